@@ -2,6 +2,7 @@
 
 import argparse
 import json
+import os
 import random
 import signal
 import socket
@@ -15,7 +16,11 @@ ROOT = Path(__file__).resolve().parent.parent
 
 
 class Rafka:
-    def __init__(self, temp: Path, flush: str, driver: str, settings: Sequence[str] = ()) -> None:
+    """One broker. It runs the same build as this process, unless is_pure."""
+
+    def __init__(
+        self, temp: Path, flush: str, driver: str, settings: Sequence[str] = (), *, is_pure: bool = False
+    ) -> None:
         ready = temp / "ready"
         command = [
             sys.executable,
@@ -38,7 +43,8 @@ class Rafka:
             "warning",
         ]
         command += [word for one in settings for word in ("--set", one)]
-        self.process = subprocess.Popen(command, cwd=ROOT, stdout=subprocess.DEVNULL)
+        environment = os.environ | {"RAFKA_PURE": "1"} if is_pure else None
+        self.process = subprocess.Popen(command, cwd=ROOT, env=environment, stdout=subprocess.DEVNULL)
         deadline = time.monotonic() + 30
         while not ready.exists():
             if self.process.poll() is not None or time.monotonic() > deadline:
@@ -55,9 +61,10 @@ class Rafka:
 class Nodes:
     """Several nodes of Rafka, as `rafka cluster` starts them."""
 
-    def __init__(self, temp: Path, args: argparse.Namespace) -> None:
+    def __init__(self, temp: Path, args: argparse.Namespace, settings: Sequence[str] = ()) -> None:
         self.directory = temp / "cluster"
         words = ["--nodes", str(args.brokers), "--port", "0", "--set", f"flush={args.flush}"]
+        words += [word for one in settings for word in ("--set", one)]
         self.bootstrap = self.rafka("up", *words).strip().removeprefix("bootstrap.servers=")
         nodes = json.loads((self.directory / "cluster.json").read_text())["nodes"]
         self.pids = ",".join(str(node["pid"]) for node in nodes)

@@ -2,10 +2,12 @@
 
 import json
 import os
+import select
 import subprocess
+import tempfile
 import time
 from contextlib import ExitStack, suppress
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from pathlib import Path
 
 from rows import Row
@@ -17,6 +19,9 @@ TICKS = os.sysconf("SC_CLK_TCK")
 MB_A_SECOND = 120
 """Large batches are limited by volume instead of time, so that a fast server does not fill the page cache."""
 WARM_UP_PART_S = 0.5
+LOAD_S_MAX = 120
+"""How much longer than planned a load may take."""
+READING_S = 0.05
 
 
 class LoadError(Exception):
@@ -28,12 +33,14 @@ class Sample:
     """One round. figure: work a second, or a latency. user, kernel: µs a unit of work; 0 if unknown.
 
     others: the share of the machine that neither the server nor the load used.
+    found: for an application, all that the load generator reported.
     """
 
     figure: float
     user: float
     kernel: float
     others: float
+    found: dict = field(default_factory=dict)
 
     @property
     def cpu(self) -> float:
@@ -66,6 +73,9 @@ class Loads:
 
     def warm_up(self, row: Row, seconds: float) -> None:
         """Run a load for about this long. A fixed volume comes in parts, since a cold server takes minutes for it."""
+        if row.kind == "application":
+            self._application(row, seconds)
+            return
         until = time.monotonic() + seconds
         self.run(row, min(seconds, WARM_UP_PART_S) if row.kind == "produce" else seconds)
         while row.kind == "produce" and time.monotonic() < until:
@@ -73,6 +83,8 @@ class Loads:
 
     def measure(self, row: Row) -> Sample:
         os.sync()  # the write-back of one server's data must not slow the next server
+        if row.kind == "application":
+            return self._application(row, self.seconds)
         before = self._clocks()
         figure, work = self.run(row, self.seconds)
         user, kernel, rest, wall = (end - start for start, end in zip(before, self._clocks(), strict=True))
@@ -117,6 +129,54 @@ class Loads:
         commits, wall, _ = (end - start for start, end in zip(before, self.java.switch(0), strict=True))
         return commits / wall, commits
 
+    def _application(self, row: Row, seconds: float) -> Sample:
+        """Run a load on a new topic. Its figure is the median latency.
+
+        The load generator creates the topic, forms the group and warms up for two seconds before it measures. It
+        reports only the sum of the server's CPU time, so readings from the same period divide that.
+        """
+        flags = self._flags(
+            pids=self.server.pids,
+            rf=row.nodes,
+            partitions=row.partitions,
+            conns=row.connections,
+            rate=row.records,
+            size=row.value_bytes,
+            compression=row.codec,
+            random=row.codec == "none",
+            secs=seconds,
+        )
+        found, readings = self._watch([self.kload, "app", *flags], seconds)
+        if found["missing"]:
+            raise LoadError(f"{found['missing']} records did not arrive")
+        last = readings[-1]
+        first = min(readings, key=lambda one: abs(last[0] - one[0] - found["secs"]))
+        _, user, kernel = (end - start for start, end in zip(first, last, strict=True))
+        scale = found.get("server_cpu_s_per_Mrec", 0) / (user + kernel or 1)
+        others = max(0, found.get("others_cpu_s", 0)) / found["secs"] / os.cpu_count()
+        return Sample(found["e2e_p50_ms"], user * scale, kernel * scale, others, found)
+
+    def _watch(self, command: list, seconds: float) -> tuple[dict, list[tuple[float, float, float]]]:
+        """Return a load's report, and readings of the time and the server's CPU time until it came."""
+        readings, until = [], time.monotonic() + seconds + LOAD_S_MAX
+        with (
+            tempfile.TemporaryFile("w+") as errors,
+            subprocess.Popen(command, stdout=subprocess.PIPE, stderr=errors) as load,
+        ):
+            try:
+                has_reported = False
+                while not has_reported and time.monotonic() < until:
+                    has_reported = bool(select.select([load.stdout], [], [], READING_S)[0])
+                    readings.append((time.monotonic(), *cpu_seconds(self.server.pids)))
+                report = load.communicate(timeout=LOAD_S_MAX)[0] if has_reported else b""
+            finally:
+                load.kill()
+            errors.seek(0)
+            trouble = errors.read().strip()
+        if not report or "create topic" in trouble:
+            raise LoadError(trouble or "the load did not end")
+        return json.loads(report), readings
+
     def _topic(self, row: Row) -> str:
         """Return the topic of a row. Its first use, in the warm-up, creates it and fills it for a fetch."""
         if self.server.protocol == "floor":
@@ -136,10 +196,13 @@ class Loads:
             for topic in self.topics.values():
                 admin.delete_topic(topic)
 
-    def _call(self, *command, **options) -> dict:
+    def _flags(self, **options) -> list[str]:
         options["bootstrap"] = self.server.bootstrap
-        flags = [f"-{name.replace('_', '-')}={value}" for name, value in options.items()]
-        done = subprocess.run([*command, *flags], capture_output=True, text=True, check=False, timeout=120)
+        return [f"-{name.replace('_', '-')}={value}" for name, value in options.items()]
+
+    def _call(self, *command, **options) -> dict:
+        words = [*command, *self._flags(**options)]
+        done = subprocess.run(words, capture_output=True, text=True, check=False, timeout=LOAD_S_MAX)
         if done.returncode or "create topic" in done.stderr:
             raise LoadError(done.stderr.strip())
         return json.loads(done.stdout)

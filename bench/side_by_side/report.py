@@ -7,13 +7,23 @@ import sys
 import sysconfig
 from collections.abc import Iterator
 from pathlib import Path
+from statistics import median
 
 from loads import Sample
 from peers import ROOT
-from rows import IDLE_MIB_GOAL, START_MS_GOAL, SYNCED_REDIS_GOAL, Row
+from rows import (
+    APPLICATION_GOALS,
+    FSYNC_COST_GOAL,
+    IDLE_MIB_GOAL,
+    KEEPS_UP_GOAL,
+    START_MS_GOAL,
+    SYNCED_REDIS_GOAL,
+    Row,
+)
 from servers import Server
 
 Results = dict[Row, dict[Server, list[Sample]]]
+CIRCUMSTANCES = "user + system", "rate", "other load"
 UNITS = {
     "small": "requests/s",
     "produce": "MB/s",
@@ -23,7 +33,7 @@ UNITS = {
 }
 
 
-def conditions(args) -> str:
+def conditions() -> str:
     version = subprocess.check_output(
         [sys.executable, "-m", "rafka", "--version"], cwd=ROOT, text=True, stderr=subprocess.STDOUT
     )
@@ -40,9 +50,50 @@ def conditions(args) -> str:
         f"{version} on {platform.python_implementation()} {platform.python_version()}, {build}.\n"
         f"{os.cpu_count()} cores ({cpu}), shared with the load; Linux {platform.release().partition('-')[0]}; "
         f"load average {os.getloadavg()[0]:.1f} before the run.\n"
-        f"Kafka is warmed up for {args.warmup:g} s. Best of {args.rounds} alternating rounds of {args.seconds:g} s; "
-        "no fsync unless a row says so."
+        "Rafka validates every record, as Kafka does. Other load is the share of the machine that neither the server\n"
+        "nor its clients used; it includes the kernel's threads for the disk."
     )
+
+
+def applications(results: Results) -> Iterator[str]:
+    yield line(
+        "load", "broker", "median ms", "ratio", "p99 ms", "ratio", "CPU µs a record", "ratio", *CIRCUMSTANCES
+    )
+    yield "|---|---|--:|---|--:|---|--:|---|--:|---|--:|"
+    for row, by_server in results.items():
+        kafka = next((figures(one) for server, one in by_server.items() if server.name == "Kafka"), [0] * 3)
+        for index, (server, samples) in enumerate(by_server.items()):
+            cells, limits = [], APPLICATION_GOALS.get(server.name, [None] * 3)
+            for ours, theirs, goal in zip(figures(samples), kafka, limits, strict=True):
+                is_compared = ours and theirs and server.name != "Kafka"
+                cells += number(ours), beside(ours / theirs, goal) if is_compared else ""
+            yield line("" if index else row.title, server.name, *cells, *circumstances(row, samples))
+
+
+def fsync_costs(results: Results) -> Iterator[str]:
+    yield line("load", "nodes", "median ms", "ratio", "p99 ms", "CPU µs a record", *CIRCUMSTANCES)
+    yield "|---|---|--:|---|--:|--:|--:|---|--:|"
+    for row, by_server in results.items():
+        unsynced = next((figures(one)[0] for server, one in by_server.items() if not server.is_synced), 0)
+        for index, (server, samples) in enumerate(by_server.items()):
+            middle, *rest = figures(samples)
+            ratio = beside(middle / unsynced, FSYNC_COST_GOAL) if server.is_synced and unsynced else ""
+            cells = number(middle), ratio, *map(number, rest), *circumstances(row, samples)
+            yield line("" if index else row.title, server.name, *cells)
+
+
+def figures(samples: list[Sample]) -> list[float]:
+    """Return an application's median latency, 99th percentile and CPU time, each the median of the rounds."""
+    rounds = [(one.figure, one.found["e2e_p99_ms"], one.cpu) for one in samples]
+    return [median(column) for column in zip(*rounds, strict=True)]
+
+
+def circumstances(row: Row, samples: list[Sample]) -> tuple[str, str, str]:
+    """Return the cells for the parts of an application's CPU time, the rate that it reached, and other load."""
+    rounds = [(one.user, one.kernel, one.found["records_per_s"] / row.records, one.others) for one in samples]
+    user, kernel, rate, others = (median(column) for column in zip(*rounds, strict=True))
+    verdict = "keeps up" if rate >= KEEPS_UP_GOAL else "**falls behind**"
+    return f"{number(user)} + {number(kernel)}", f"{rate:.0%}: {verdict}", f"{others:.0%}"
 
 
 def goals(results: Results) -> Iterator[str]:
@@ -76,8 +127,7 @@ def start_rows(start_ms: float, idle_mib: float) -> Iterator[str]:
 
 
 def details(results: Results) -> Iterator[str]:
-    yield "\nCPU is the server's, in µs for a request, MB, record or commit. Other load is the share of the machine"
-    yield "that neither the server nor its clients used; it includes the kernel's threads for the disk.\n"
+    yield "\nCPU is the server's, in µs for a request, MB, record or commit.\n"
     yield "| load | server | best round | worst round | user CPU | kernel CPU | other load |"
     yield "|---|---|--:|--:|--:|--:|--:|"
     for row, by_server in results.items():
@@ -96,6 +146,10 @@ def best(row: Row, samples: list[Sample]) -> Sample:
 def judged(figure: float, goal: float, is_limit: bool) -> tuple[str, str]:
     is_met = figure <= goal if is_limit else figure >= goal
     return f"{figure:.2f}", f"{'≤' if is_limit else '≥'} {goal:g}: {'met' if is_met else '**missed**'}"
+
+
+def beside(ratio: float, limit: float | None) -> str:
+    return f"{ratio:.2f}" if limit is None else " ".join(judged(ratio, limit, True))
 
 
 def number(figure: float) -> str:

@@ -7,13 +7,13 @@ from dataclasses import dataclass
 class Row:
     """One load. kind: a method of `Loads`. goal: for the throughput, at least; for a latency, at most.
 
-    records: in a batch, in a transaction or, for a latency, in a second.
+    records: in a batch, in a transaction or, for a latency and an application, in a second.
     """
 
     name: str
     title: str
     kind: str
-    goal: float
+    goal: float | None = None
     cpu_goal: float | None = None
     connections: int = 1
     in_flight: int = 1
@@ -21,7 +21,37 @@ class Row:
     fetch_bytes: int = 1 << 20
     nodes: int = 1
     is_synced: bool = False
+    partitions: int = 1
+    value_bytes: int = 1000
+    codec: str = "none"
 
+
+def application(name: str, title: str, partitions: int, rate: int = 10_000, **more) -> Row:
+    """Four idempotent producers send keyed records at a fixed rate, while a group of two follows and commits."""
+    return Row(name, title, "application", connections=4, records=rate, partitions=partitions, **more)
+
+
+APPLICATIONS = [
+    application("app-1p", "1 partition, 10,000 a second", 1),
+    application("app-16p", "16 partitions", 16),
+    application("app-100p", "100 partitions", 100),
+    application("app-1000p", "1,000 partitions", 1000),
+    application("app-busy", "16 partitions, 100,000 of 200 bytes", 16, 100_000, value_bytes=200),
+    application(
+        "app-zstd", "16 partitions, 50,000 of 200 bytes, zstd", 16, 50_000, value_bytes=200, codec="zstd"
+    ),
+]
+APPLICATION_GOALS = {"compiled, fsync": (1.1, 0.8, 0.5), "compiled, flush=os": (None, None, 0.35)}
+"""The most for the median, the 99th percentile and the CPU time. Kafka does not sync."""
+KEEPS_UP_GOAL = 0.95
+"""The least share of the offered rate, counting the time until the last record has arrived."""
+
+# At a higher rate, three nodes and the load would compete for two cores.
+FSYNC_COSTS = [
+    application(f"fsync-cost-{n}p", f"{n} partitions, 1,000 a second", n, 1000, nodes=3) for n in (16, 100)
+]
+FSYNC_COST_GOAL = 1.33
+"""The most for the median with fsync, against that with flush=os."""
 
 KIB_16 = {"records": 15, "in_flight": 5}
 MIB_1 = {"records": 1000, "in_flight": 5}

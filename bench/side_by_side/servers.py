@@ -3,6 +3,7 @@
 import argparse
 import socket
 import subprocess
+import tempfile
 from contextlib import ExitStack
 from dataclasses import dataclass
 from pathlib import Path
@@ -10,6 +11,7 @@ from pathlib import Path
 from peers import Kafka, Nodes, Rafka
 from rows import Row
 
+from rafka.compiled import FINDER
 from rafka.core.api.metadata_response import (
     MetadataResponse,
     MetadataResponseBroker,
@@ -21,13 +23,15 @@ from rafka.core.message import encode
 
 HERE = Path(__file__).parent
 FLOOR_TOPIC = "floor"
+AS_KAFKA = ("record.validation=full",)
+"""Kafka reads every record that it accepts."""
 
 
 @dataclass(frozen=True)
 class Server:
     """protocol: kafka, floor, redis or nats. pids: comma-separated, or "" if its CPU time is unknown.
 
-    is_synced: whether it syncs before each response; a Kafka broker is told so by the topic instead.
+    is_synced: whether it syncs before each response; a row can also ask a Kafka broker for that, by its topic.
     """
 
     name: str
@@ -63,20 +67,50 @@ def by_address(protocol: str, text: str) -> Server:
     return Server(f"{name or 'Redis'}, {mode}", protocol, address, pids, mode.endswith("always"))
 
 
-def start(nodes: int, args: argparse.Namespace, temp: Path, stack: ExitStack) -> list[Server]:
-    """Start the servers for the rows with this many nodes; `stack` stops them."""
-    cluster = argparse.Namespace(brokers=nodes, flush="os")
-    rafka = Rafka(temp, "os", args.driver) if nodes == 1 else Nodes(temp, cluster)
-    stack.callback(rafka.stop)
-    servers = [Server("Rafka", "kafka", rafka.bootstrap, rafka.pids)]
-    if not args.no_kafka:
-        kafka = Kafka(args.peers, "os", nodes)
-        stack.callback(kafka.stop)
-        servers.append(Server("Kafka", "kafka", kafka.bootstrap, kafka.pids))
-    if nodes == 1:
-        subprocess.run(["cc", "-O2", "-o", temp / "floor", HERE / "floor.c"], check=True)
-        servers += [*args.others, floor(temp, False, stack), floor(temp, True, stack)]
-    return servers
+@dataclass
+class Launcher:
+    """Starts the servers of one table, which `stack` stops."""
+
+    args: argparse.Namespace
+    temp: Path
+    stack: ExitStack
+
+    def for_applications(self) -> list[Server]:
+        """Kafka, this process's build with and without fsync, and the pure build."""
+        variants = [(FINDER.build, "fsync"), (FINDER.build, "os")]
+        if FINDER.build != "pure" and not self.args.no_pure:
+            variants.append(("pure", "fsync"))
+        return [*self._kafka(1), *(self._variant(1, *one) for one in variants), *self.args.others]
+
+    def for_fsync_costs(self) -> list[Server]:
+        return [self._variant(3, FINDER.build, flush) for flush in ("fsync", "os")]
+
+    def for_one_node(self) -> list[Server]:
+        subprocess.run(["cc", "-O2", "-o", self.temp / "floor", HERE / "floor.c"], check=True)
+        floors = [floor(self.temp, is_synced, self.stack) for is_synced in (False, True)]
+        return [self._rafka("Rafka", 1, FINDER.build, "os"), *self._kafka(1), *self.args.others, *floors]
+
+    def for_three_nodes(self) -> list[Server]:
+        return [self._rafka("Rafka", 3, FINDER.build, "os"), *self._kafka(3)]
+
+    def _variant(self, nodes: int, build: str, flush: str) -> Server:
+        return self._rafka(f"{build}, {'fsync' if flush == 'fsync' else 'flush=os'}", nodes, build, flush)
+
+    def _rafka(self, name: str, nodes: int, build: str, flush: str) -> Server:
+        place = Path(self.stack.enter_context(tempfile.TemporaryDirectory(dir=self.temp)))
+        if nodes == 1:
+            rafka = Rafka(place, flush, self.args.driver, AS_KAFKA, is_pure=build == "pure")
+        else:
+            rafka = Nodes(place, argparse.Namespace(brokers=nodes, flush=flush), AS_KAFKA)
+        self.stack.callback(rafka.stop)
+        return Server(name, "kafka", rafka.bootstrap, rafka.pids, flush == "fsync")
+
+    def _kafka(self, nodes: int) -> list[Server]:
+        if self.args.no_kafka:
+            return []
+        kafka = Kafka(self.args.peers, "os", nodes)
+        self.stack.callback(kafka.stop)
+        return [Server("Kafka", "kafka", kafka.bootstrap, kafka.pids)]
 
 
 def floor(temp: Path, is_synced: bool, stack: ExitStack) -> Server:
