@@ -155,7 +155,7 @@ test-python: setup
 # The load generator and the other broker are no part of this project: PEERS says where they are.
 PEERS ?= ../shared/peers
 BENCH ?=
-bench: setup
+bench: fast
 	$(BIN)/python bench/side_by_side --peers $(PEERS) $(BENCH)
 
 # Every commit has seeds of its own; the command that is printed runs them again, anywhere.
