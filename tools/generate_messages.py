@@ -60,7 +60,10 @@ LOG_END: list[Json] = [
         "IsSynced": "bool",
     }.items()
 ] + [{"name": "IsShortened", "type": "bool", "versions": "0+", "tag": 0, "taggedVersions": "0+"}]
+TRANSPORT = {"name": "Transport", "type": "string", "tag": 10_000, "versions": "3+", "ignorable": True}
 OURS: dict[str, list[Json]] = {
+    "ApiVersionsRequest": [TRANSPORT],
+    "ApiVersionsResponse": [TRANSPORT],
     "BrokerHeartbeatRequest": [
         {"name": "ClockMs", "type": "int64", "tag": 10_000, "default": "-1"},
         {"name": "LogEnds", "type": "[]LogEnd", "tag": 10_001, "fields": LOG_END},

@@ -214,6 +214,18 @@ class Dial:
     """As in `Ask`. The driver adds TLS if that listener has it."""
 
 
+@value
+class Upgrade:
+    """Move `conn` to UCX if both drivers can. The machine notices nothing: it is the same stream of bytes.
+
+    Both ends issue it: the acceptor with the last bytes that it sends on TCP, and the dialler when it has received
+    them. poll_us: how long an idle driver polls after the last bytes before it sleeps.
+    """
+
+    conn: ConnId
+    poll_us: int
+
+
 # ---- the node, its sessions and its peers --------------------------------------------------------
 
 
@@ -292,5 +304,5 @@ class Stop:
 DiskEffect = (
     Write | Sync | Read | HashBatches | Truncate | Rename | Unlink | MakeDir | SyncDir | List | Measure
 )
-NetEffect = Listen | Dial | Send | Fill | Pause | Unread | Resume | Close
+NetEffect = Listen | Dial | Upgrade | Send | Fill | Pause | Unread | Resume | Close
 Effect = DiskEffect | NetEffect | Reply | Acknowledge | Ask | Limit | Mute | Note | Stop

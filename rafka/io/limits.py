@@ -16,6 +16,10 @@ GC_THRESHOLD = 50_000
 The core's hot paths make no cycles, so the default of 700 only traverses live objects. See docs/decisions/0003.
 """
 HEAP_BLOCK_BYTES = 4 << 20
+FILES_MIN, FILES_MAX = 16, 4096
+"""A quarter of all descriptors is reserved for files, within these bounds."""
+DESCRIPTORS_KEPT = 16
+"""Reserved for the ring, listeners, standard streams and directories being synced."""
 
 
 def keep_freed_memory() -> None:
@@ -41,6 +45,12 @@ def raise_descriptor_limit() -> int:
                 resource.setrlimit(resource.RLIMIT_NOFILE, (limit, hard))
                 return limit
     return wanted if soft == resource.RLIM_INFINITY else soft
+
+
+def divide_descriptors(limit: int) -> tuple[int, int]:
+    """Return how many files and how many connections may be open."""
+    files = max(FILES_MIN, min(limit // 4, FILES_MAX))
+    return files, max(1, limit - files - DESCRIPTORS_KEPT)
 
 
 @contextlib.contextmanager

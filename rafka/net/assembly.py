@@ -4,6 +4,8 @@ from collections.abc import Mapping
 from typing import TYPE_CHECKING, Any
 
 from rafka.core.api_rules import API_KEYS
+from rafka.core.config.quorum import TRANSPORT, UCX, UCX_POLL
+from rafka.core.config.security.listeners import BROKER_PEER, CONTROLLER_PEER, TLS_PROTOCOLS
 from rafka.core.config.security.native import native_listeners
 from rafka.core.config.settings import Settings
 from rafka.core.machine import Entropy
@@ -60,7 +62,7 @@ def peers_of(settings: Settings, node_id: int, entropy: Entropy) -> "Peers":
 
 
 def add_listeners(server: Server[KafkaProtocol], node: "Node") -> None:
-    """Give a new server the logins and the native listeners that the node's settings ask for."""
+    """Give a new server the logins, the transport and the native listeners that the node's settings ask for."""
     authentication = services_of(node.context)["authentication"]
     if authentication is not None:
         from rafka.net.kafka.sasl import SaslProtocol
@@ -70,6 +72,15 @@ def add_listeners(server: Server[KafkaProtocol], node: "Node") -> None:
         if authentication.logins:
             server.peers = server.peers or peers_of(node.settings, node.identity.node_id, node.entropy)
             server.peers.logins = authentication.logins
+    settings = node.settings
+    if settings.given.get(TRANSPORT) == UCX:
+        server.peers = server.peers or peers_of(settings, node.identity.node_id, node.entropy)
+        server.peers.ucx_poll_us = settings.number(UCX_POLL)
+        server.peers.ucx_listeners = tuple(
+            kind
+            for kind in (BROKER_PEER, CONTROLLER_PEER)
+            if settings.security_protocol(settings.peer_listener(kind)) not in TLS_PROTOCOLS
+        )
     if native_listeners(node.settings.given):
         from rafka.net.native.protocol import native_protocols
 

@@ -8,6 +8,7 @@ Requests with the same address and lane share a connection; `core/node/channels.
     backoff        after a failure: requests fail at once, and no connection is attempted
 
 A lane whose SASL session is about to expire waits for its responses, and is connecting again until it has logged in.
+With inter.node.transport=ucx, a busy lane is connecting until one more ApiVersions has asked the peer for UCX.
 
 A failure is the end of a connection that has outstanding requests or never became ready. All its requests, sent or
 not, are Unanswered. A connection ends when the driver reports so, when the setup times out, when a response is too
@@ -30,12 +31,15 @@ Sources: Kafka's NetworkClient, ClusterConnectionStates and InterBrokerSendThrea
 from collections import deque
 from collections.abc import Hashable
 
-from rafka.core.effects import Ask, Close, Dial, Effect, Fill, Note, Send
+from rafka.core.api.api_versions_request import ApiVersionsRequest
+from rafka.core.api.api_versions_response import ApiVersionsResponse
+from rafka.core.config.quorum import UCX
+from rafka.core.effects import Ask, Close, Dial, Effect, Fill, Note, Send, Upgrade
 from rafka.core.errors import LocalProtocolError, LoginRefused, RemoteProtocolError
 from rafka.core.events import Answered, Dialled, Disconnected, Filled, PeerEvent, Received, Unanswered
 from rafka.core.machine import Alarms, Entropy, Timeouts
 from rafka.core.message import Message
-from rafka.core.node.channels import SASL_PROBE
+from rafka.core.node.channels import BUSY_CHANNELS, SASL_PROBE
 from rafka.core.security.sasl.client import SaslCredentials, SaslLogin
 from rafka.core.shape import field, mutable, value
 from rafka.core.types import ConnId, MonoNs, Now, Ticket, Token
@@ -47,6 +51,9 @@ NO_CONNECTION = ConnId(0)
 SWEEP = "sweep"
 JOIN_BYTES = 64 << 10
 """The requests of one turn are joined into one buffer up to this size."""
+BUSY_LANES = tuple(one.lane for one in BUSY_CHANNELS)
+TAGGED_VERSION = 3
+"""The first version of ApiVersions with tagged fields. Every release of Rafka and Kafka since 2.4 serves it."""
 
 LaneKey = tuple[str, int, str]
 """Host, port and lane."""
@@ -92,11 +99,13 @@ class _Lane:
     """The end of the backoff."""
     listener: str = ""
     """The kind of listener that the connection goes to."""
+    wants_ucx: bool = False
+    """Whether the request for UCX is still to be sent or answered."""
 
     @property
     def is_ready(self) -> bool:
         """Whether requests may be sent."""
-        return self.conn != NO_CONNECTION and self.session.is_ready
+        return self.conn != NO_CONNECTION and self.session.is_ready and not self.wants_ucx
 
     @property
     def is_open(self) -> bool:
@@ -119,6 +128,9 @@ class Peers:
     lanes: dict[LaneKey, _Lane] = field(factory=dict)
     logins: dict[str, SaslCredentials] = field(factory=dict)
     """This node's credentials, by the kind of listener."""
+    ucx_listeners: tuple[str, ...] = ()
+    """The kinds of listener at which busy lanes ask for UCX."""
+    ucx_poll_us: int = 0
     has_effects: bool = False
     dialled: int = 0
     """The number of connection attempts. `failed` counts those that ended in a failure."""
@@ -156,7 +168,7 @@ class Peers:
         self._timeouts.start(_ticket(ask.token), now.mono, ask.timeout_ms)
         if lane.conn == NO_CONNECTION:
             self._dial(lane, ask.listener, now)
-        elif lane.session.is_ready:
+        elif lane.is_ready:
             self._send(lane, now)
 
     def handle(self, event: Dialled | Received | Filled | Disconnected, now: Now) -> list[PeerEvent]:
@@ -278,6 +290,7 @@ class Peers:
         lane.session = self._session(lane.key)
         self._conns[conn] = lane
         lane.listener = listener
+        lane.wants_ucx = listener in self.ucx_listeners and lane.key[2].startswith(BUSY_LANES)
         self._begin_setup(lane, now)
         self._effect(Dial(conn, lane.key[0], lane.key[1], listener))
         self._effect(Send(conn, [lane.session.greet()]))
@@ -384,12 +397,14 @@ class Peers:
                 self._effect(Fill(lane.conn, buffer))
 
     def _answered(self, lane: _Lane, frame: memoryview, now: Now) -> None:
-        was_ready = lane.is_ready
+        was_ready, was_logged_in = lane.is_ready, lane.session.is_ready
         version, body = lane.session.response(frame, replica_fetch.decode_response)
         lane.active = now.mono
         if not was_ready:
-            if not lane.is_ready:
-                self._effect(Send(lane.conn, [lane.session.login_request()]))
+            if was_logged_in:
+                self._choose_transport(lane, body)
+            elif not lane.is_ready:
+                self._effect(Send(lane.conn, [_setup_request(lane.session)]))
                 return
             while (
                 lane.key[2] == SASL_PROBE.lane and lane.waiting
@@ -401,6 +416,17 @@ class Peers:
             lane.failures = 0
             return
         self._complete(lane.in_flight.popleft(), version, body)
+
+    def _choose_transport(self, lane: _Lane, response: Message) -> None:
+        """Take the response to the request for UCX. A node that does not know the field has skipped it."""
+        assert isinstance(response, ApiVersionsResponse)
+        lane.wants_ucx = False
+        if response.transport == UCX:
+            self._effect(Upgrade(lane.conn, self.ucx_poll_us))
+        else:
+            self._note(
+                "info", "connection stays on TCP", lane, why="the peer does not offer UCX to this node"
+            )
 
     def _complete(self, ask: Ask, version: int, body: Message) -> None:
         self._finish(ask)
@@ -435,6 +461,14 @@ class Peers:
     def _note(self, level: str, name: str, lane: _Lane, **fields: object) -> None:
         host, port, lane_name = lane.key
         self._effect(Note(level, name, {"host": host, "port": port, "lane": lane_name, **fields}))
+
+
+def _setup_request(session: ClientSession) -> bytes:
+    """Encode the next step of the login, or after it the request for UCX."""
+    if not session.is_ready:
+        return session.login_request()
+    request = ApiVersionsRequest(client_software_name="rafka", client_software_version="node", transport=UCX)
+    return session.send(request, version=TAGGED_VERSION)
 
 
 def _ticket(token: Token) -> Ticket:

@@ -8,7 +8,13 @@ from rafka.core.message.base import Message, Schema
 
 
 class ApiVersionsRequest(Message):
-    __slots__ = ("client_software_name", "client_software_version", "cluster_id", "node_id")
+    __slots__ = (
+        "client_software_name",
+        "client_software_version",
+        "cluster_id",
+        "node_id",
+        "transport",
+    )
     API_KEY: ClassVar[int] = 18
     VERSIONS = range(0, 6)
     FLEXIBLE_FROM = 3
@@ -17,6 +23,7 @@ class ApiVersionsRequest(Message):
         ("client_software_version", "string", None, "3+", "", "", "", True),
         ("cluster_id", "string", None, "5+", "5+", "", None, True),
         ("node_id", "int32", None, "5+", "", "", -1, True),
+        ("transport", "string", None, "3+", "", "10000:3+", "", True),
     )
 
     def __init__(
@@ -26,8 +33,10 @@ class ApiVersionsRequest(Message):
         client_software_version: str = "",
         cluster_id: str | None = None,
         node_id: int = -1,
+        transport: str = "",
     ) -> None:
         self.client_software_name: str = client_software_name
         self.client_software_version: str = client_software_version
         self.cluster_id: str | None = cluster_id
         self.node_id: int = node_id
+        self.transport: str = transport

@@ -82,6 +82,7 @@ class ApiVersionsResponse(Message):
         "finalized_features_epoch",
         "finalized_features",
         "zk_migration_ready",
+        "transport",
     )
     API_KEY: ClassVar[int] = 18
     VERSIONS = range(0, 6)
@@ -94,6 +95,7 @@ class ApiVersionsResponse(Message):
         ("finalized_features_epoch", "int64", None, "3+", "", "1:3+", -1, True),
         ("finalized_features", "[]struct", FinalizedFeatureKey, "3+", "", "2:3+", (), True),
         ("zk_migration_ready", "bool", None, "3+", "", "3:3+", False, True),
+        ("transport", "string", None, "3+", "", "10000:3+", "", True),
     )
 
     def __init__(
@@ -106,6 +108,7 @@ class ApiVersionsResponse(Message):
         finalized_features_epoch: int = -1,
         finalized_features: list[FinalizedFeatureKey] | None = None,
         zk_migration_ready: bool = False,
+        transport: str = "",
     ) -> None:
         self.error_code: int = error_code
         self.api_keys: list[ApiVersion] = [] if api_keys is None else api_keys
@@ -118,3 +121,4 @@ class ApiVersionsResponse(Message):
             [] if finalized_features is None else finalized_features
         )
         self.zk_migration_ready: bool = zk_migration_ready
+        self.transport: str = transport

@@ -25,6 +25,9 @@ CLUSTER_ID: Final = "cluster.id"
 CONTROLLER_NAMES: Final = "controller.listener.names"
 INTER_BROKER_PROTOCOL = "security.inter.broker.protocol"
 INTER_BROKER: Final = "inter.broker.listener.name"
+TRANSPORT: Final = "inter.node.transport"
+TCP, UCX = "tcp", "ucx"
+UCX_POLL: Final = "inter.node.ucx.poll.us"
 OFFSETS_REPLICAS: Final = "offsets.topic.replication.factor"
 EVERYWHERE: Final = ("", "0.0.0.0", "::")  # noqa: S104 – compared, not bound to
 """Hosts that stand for all addresses of a machine."""
@@ -105,6 +108,21 @@ ROWS: Final = (
         ConfigType.LIST,
         "",
         "The names of the controller listeners.",
+    ),
+    Setting(
+        TRANSPORT,
+        ConfigType.STRING,
+        TCP,
+        "What carries replication between nodes: TCP, or UCX where both nodes choose it. Rafka's own.",
+        choices=(TCP, UCX),
+    ),
+    Setting(
+        UCX_POLL,
+        ConfigType.INT,
+        "0",
+        "How long an idle node polls UCX after the last bytes, before it sleeps. Rafka's own.",
+        low=0,
+        high=10_000,
     ),
     Setting(
         INTER_BROKER_PROTOCOL,

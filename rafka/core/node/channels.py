@@ -99,5 +99,7 @@ AUDIT: Final = Channel("audit", INTER_BROKER, ("Produce",), timeout_ms=5_000, ba
 TENANT_USAGE: Final = Channel("tenant-usage", INTER_BROKER, ("DescribeConfigs",), timeout_ms=5_000)
 HASH_TREES: Final = Channel("hash-trees", INTER_BROKER, ("DescribeProducers",), timeout_ms=10_000)
 LAG: Final = Channel("lag", INTER_BROKER, ("DescribeLag", "DescribeConfigs"), timeout_ms=10_000)
+BUSY_CHANNELS: Final = (REPLICA_FETCH, RAFT_FETCH, TRANSACTION_PARTITIONS, TRANSACTION_MARKERS, SHARE_STATE)
+"""Clients wait for these all the time, so they may move to UCX. For the others it is not worth its memory."""
 PARTITION_LAG: Final = 120
 """The resource type of a DescribeConfigs on LAG; see `lag/legacy.py`."""

@@ -19,6 +19,7 @@ from rafka.core.api_rules import API_KEYS, ApiRule, Family
 from rafka.core.client_identity import ANONYMOUS, ClientIdentity
 from rafka.core.config.loggers import REQUEST_LOGGER, LoggerLevels
 from rafka.core.config.observability import LAG_INTERVAL_ROW, LOGGER_LEVELS, number_of
+from rafka.core.config.quorum import TRANSPORT, UCX
 from rafka.core.config.resolve import broker_number
 from rafka.core.config.security.audit import is_audited
 from rafka.core.config.security.tenants import TENANT_LISTENERS
@@ -105,6 +106,11 @@ SERVICES: Final = {
     "protections": ServiceRow(
         "cluster.protection_monitor:ProtectionMonitor",
         if_set=lambda settings: settings.membership.is_clustered,
+    ),
+    "transport": ServiceRow(
+        "cluster.transport_requests:TransportRequests",
+        if_set=lambda settings: settings.given.get(TRANSPORT) == UCX,
+        checks=("ApiVersions",),
     ),
     "quotas": ServiceRow("quota.service:QuotaService", if_changed=_has_quotas),
     "tenants": ServiceRow(

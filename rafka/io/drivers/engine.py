@@ -37,16 +37,9 @@ from rafka.core.effects import (
     Send,
     Stop,
     Unread,
+    Upgrade,
 )
-from rafka.core.events import (
-    Connected,
-    Dialled,
-    Disconnected,
-    Event,
-    Filled,
-    Received,
-    Terminated,
-)
+from rafka.core.events import Connected, Dialled, Disconnected, Event, Filled, Received, Terminated
 from rafka.core.machine import Machine
 from rafka.core.types import Piece
 from rafka.io.clock import now as read_clock
@@ -64,7 +57,7 @@ from rafka.io.drivers.sockets import (
     SocketConnection,
     hang_up,
 )
-from rafka.io.limits import keep_freed_memory, raise_descriptor_limit
+from rafka.io.limits import divide_descriptors, keep_freed_memory, raise_descriptor_limit
 from rafka.io.log_output import LogOutput
 from rafka.io.storage.disk import Disk
 from rafka.io.storage.files import OpenFiles
@@ -75,20 +68,16 @@ if TYPE_CHECKING:
     from rafka.io.storage.batch_hasher import BatchHasher
     from rafka.io.tls.handshakes import Handshakes
     from rafka.io.tls.listeners import TlsListeners
+    from rafka.io.ucx.transport import UcxTransport
 
 CLOSE_GRACE_NS = 10_000_000_000
 STOP_GRACE_NS = 1_000_000_000
-FILES_MIN, FILES_MAX = 16, 4096
-"""A quarter of all descriptors is reserved for files, within these bounds."""
-DESCRIPTORS_KEPT = 16
-"""Reserved for the ring, listeners, standard streams and directories being synced."""
 TURN_BYTES_MAX = 4 << 20
 """Bytes that all connections together may receive, and send, in one turn (about 1 ms).
 
 Skipped connections go first in the next turn, so a small request waits behind a few MiB at most, under any load.
 """
 SHORT_TURN_NS = 1_000_000
-CLOSE_DRAINS = 16
 UNSENT_MAX = 1 << 20
 """A connection with more than this unsent is not read from, until it is down to half (law 7)."""
 UNSENT_ALL_MAX = 256 << 20
@@ -108,14 +97,13 @@ class Engine:
         *,
         tls: "TlsListeners | None",
     ) -> None:
-        limit = raise_descriptor_limit()
+        files_max, self.connections_max = divide_descriptors(raise_descriptor_limit())
         keep_freed_memory()
         self.machine = machine
         self.poller = poller
         self.log_output = log_output
         self.events: list[Event] = []
-        self.files = OpenFiles(data_dir, max(FILES_MIN, min(limit // 4, FILES_MAX)))
-        self.connections_max = max(1, limit - self.files.limit - DESCRIPTORS_KEPT)
+        self.files = OpenFiles(data_dir, files_max)
         self._reclaimer = Reclaimer(poller.soon)
         self.disk = Disk(self.files, poller, self.events, tally, self._reclaimer)
         self.tally = tally
@@ -142,6 +130,7 @@ class Engine:
         self._connector = Connector(self.events, self._has_room, poller.soon, self._dialled)
         self._tls = tls
         self._hasher: BatchHasher | None = None
+        self._ucx: UcxTransport | None = None
         self._handshakes = None if tls is None else self._start_tls(tls)
         self._perform: dict[type[Effect], Callable[..., None]] = {
             **self.disk.perform,
@@ -154,6 +143,7 @@ class Engine:
             Close: self._close,
             Listen: self._acceptor.listen,
             Dial: self._connector.dial,
+            Upgrade: self._upgrade,
             Note: log_output,
             Stop: self._stop,
         }
@@ -241,6 +231,10 @@ class Engine:
 
     def wait_ns(self, now: int) -> int | None:
         """Return how long the driver may wait; None: indefinitely. now: monotonic ns."""
+        wait = self._idle_ns(now)
+        return wait if self._ucx is None else self._ucx.poll(now, wait)
+
+    def _idle_ns(self, now: int) -> int | None:
         if self.is_busy:
             return 0
         if self.exit_code is not None:
@@ -397,11 +391,13 @@ class Engine:
             self._unflushed.append(conn)
         elif found == BLOCKED:
             self._count_blocked(conn, is_blocked=True)
-            self.poller.await_room(conn)
+            if conn.ucx is None:
+                self.poller.await_room(conn)
         else:
             assert found == SENT
             if conn.closing is not None:
-                self._end_closed(conn, conn.closing)
+                conn.discard_input()
+                self._end(conn, conn.closing)
                 return before
         if conn.is_choked and unsent <= self._unsent_max // 2:
             conn.is_choked = False
@@ -431,18 +427,8 @@ class Engine:
         if conn.has_unsent:
             self._closing[conn.id] = read_clock().mono + CLOSE_GRACE_NS
         elif not conn.has_ended:
-            self._end_closed(conn, effect.reason)
-
-    def _end_closed(self, conn: SocketConnection, reason: str) -> None:
-        """End a connection that has sent all its data.
-
-        Unread input is discarded first. Otherwise the close resets the peer, which may lose the last response.
-        """
-        with contextlib.suppress(OSError):
-            for _ in range(CLOSE_DRAINS):
-                if not conn.sock.recv(1 << 16):
-                    break
-        self._end(conn, reason)
+            conn.discard_input()
+            self._end(conn, effect.reason)
 
     def _end_overdue(self, now: int) -> None:
         for conn_id in [conn_id for conn_id, due in self._closing.items() if due <= now]:
@@ -461,6 +447,8 @@ class Engine:
             self._count_blocked(conn, is_blocked=False)
         if conn.tls is not None and not conn.is_dialling:
             conn.tls.close()
+        if conn.ucx is not None and self._ucx is not None:
+            self._ucx.forget(conn)
         hang_up(conn.sock)
         del self.connections[conn.id]
         if conn.is_handshaking and self._handshakes is not None:
@@ -515,7 +503,14 @@ class Engine:
             self._requeue(conn)
         return True
 
-    # ---- TLS handshakes -----------------------------------------------------------------------------
+    # ---- parts that are imported at their first use -------------------------------------------------
+
+    def _upgrade(self, effect: Upgrade) -> None:
+        if self._ucx is None:
+            from rafka.io.ucx.transport import UcxTransport
+
+            self._ucx = UcxTransport(self.poller, self.log_output, self.readable, self.writable)
+        self._ucx.upgrade(self.connections.get(effect.conn), effect)
 
     def _hash_batches(self, effect: HashBatches) -> None:
         if self._hasher is None:
@@ -586,6 +581,8 @@ class Engine:
     def close(self) -> None:
         """Close all sockets and files. Also called after a turn has raised."""
         self._connector.close()
+        if self._ucx is not None:
+            self._ucx.close()
         for conn in self.connections.values():
             conn.discard(self.files)
             hang_up(conn.sock)

@@ -49,5 +49,8 @@ class Poller(Background, Protocol):
     def unlisten(self, listener: socket.socket) -> None:
         """Stop reporting `listener`; it is closed right after."""
 
+    def watch_descriptor(self, fd: int, call: Callable[[], None]) -> None:
+        """Run `call` before the next turn whenever `fd` becomes readable, for good. The call must empty it."""
+
     def soon(self, call: Callable[[], None]) -> None:
         """Run `call` before the next turn, and wake the loop. Thread-safe; RuntimeError if the driver has ended."""

@@ -161,6 +161,16 @@ class PortableDriver:
         trio.lowlevel.notify_closing(conn.sock)
         self._readiness.forget(conn)
 
+    def watch_descriptor(self, fd: int, call: Callable[[], None]) -> None:
+        """Run `call` before the next turn whenever `fd` becomes readable."""
+        self._nursery.start_soon(self._watch_descriptor, fd, call)
+
+    async def _watch_descriptor(self, fd: int, call: Callable[[], None]) -> None:
+        while not self._nursery.cancel_scope.cancel_called:  # by then the descriptor is closed
+            await trio.lowlevel.wait_readable(fd)
+            call()
+            self._readiness.wake()
+
     def soon(self, call: Callable[[], None]) -> None:
         """Run `call` before the next turn. Thread-safe; RuntimeError if the driver has ended."""
         assert self._token is not None

@@ -3,8 +3,8 @@
 Sockets never block. All connections receive into a shared slab with `recv_into`, and each event gets a writable view
 of its bytes, without a copy. A slab is reused or freed after its last view. Sending gathers buffers into one `sendmsg`.
 A file slice below `SENDFILE_MIN` is read and gathered with them. A longer one goes by `sendfile`, after MSG_MORE so
-that header and data share packets. With TLS every slice is read, `TLS_GATHER_BYTES` at a time, as the socket takes
-them.
+that header and data share packets. With TLS or UCX every slice is read, `TLS_GATHER_BYTES` at a time, as the stream
+takes them.
 """
 
 import contextlib
@@ -22,6 +22,7 @@ from rafka.observe.tally import Tally
 
 if TYPE_CHECKING:
     from rafka.io.tls.stream import TlsStream
+    from rafka.io.ucx.stream import UcxStream
 
 SLAB_SIZE = 256 * 1024
 SLAB_ROOM_MIN = 64 * 1024
@@ -36,6 +37,7 @@ TURN_BYTES = (1 << 20) + (64 << 10)
 """Bytes that one connection may send, or receive into a Fill, in one turn: a default fetch with its headers."""
 PIECE_BYTES_MIN = TURN_BYTES // GATHER_MAX + 1
 """A shorter piece counts as this much of a turn's bytes, since reading a slice costs a system call."""
+CLOSE_DRAINS = 16
 
 HAS_SENDFILE = hasattr(os, "sendfile") and sys.platform == "linux"
 HAS_SENDMSG = hasattr(socket.socket, "sendmsg")
@@ -65,7 +67,7 @@ class Slab:
         self._end = 0
         self.is_full = False
 
-    def receive(self, sock: "socket.socket | TlsStream") -> memoryview:
+    def receive(self, sock: "socket.socket | TlsStream | UcxStream") -> memoryview:
         """Receive once; an empty view is the end of the stream. Raises OSError, BlockingIOError among them."""
         start = self._end
         if SLAB_SIZE - start < SLAB_ROOM_MIN:
@@ -131,20 +133,21 @@ class SocketConnection:
     is_readable: reported by the poller, and not read since. unread: data to deliver again.
     fill, filled: the buffer of a Fill, and the bytes received into it. closing: the reason of the core's Close.
     is_queued: waits for a flush. is_blocked: waits for the socket to become writable.
-    is_dialling: not established yet. stream: the socket, or its TLS.
+    is_dialling: not established yet. stream: the socket, its TLS, or UCX in its place.
     """
 
     __slots__ = (
         "closing", "fd", "fill", "filled", "has_ended", "id", "is_blocked", "is_choked", "is_dialling",
         "is_handshaking", "is_paused", "is_queued", "is_readable", "outgoing", "poll", "sock", "stream",
-        "tls", "unread", "unsent",
+        "tls", "ucx", "unread", "unsent",
     )  # fmt: skip
 
     def __init__(self, conn: ConnId, sock: socket.socket) -> None:
         self.id = conn
         self.sock = sock
-        self.stream: socket.socket | TlsStream = sock
+        self.stream: socket.socket | TlsStream | UcxStream = sock
         self.tls: TlsStream | None = None
+        self.ucx: UcxStream | None = None
         self.is_handshaking = False
         self.fd = sock.fileno()
         self.outgoing: deque[Buffer | Slice] = deque()
@@ -211,7 +214,7 @@ class SocketConnection:
 
     def _send(self, buffers: list[Buffer]) -> int:
         """Send what precedes the queue in one call; return the number of bytes."""
-        if not HAS_SENDMSG or self.tls is not None:
+        if not HAS_SENDMSG or self.stream is not self.sock:
             return self.stream.send(buffers[0] if len(buffers) == 1 else b"".join(buffers))
         if self.outgoing:
             return self.sock.sendmsg(buffers, (), MSG_MORE)
@@ -226,7 +229,7 @@ class SocketConnection:
                 if share <= 0:
                     return MORE
                 first = outgoing[0]
-                if self.tls is not None:
+                if self.stream is not self.sock:
                     share -= self._send_gathered(min(share, TLS_GATHER_BYTES), files)
                 elif isinstance(first, Slice) and first.length >= SENDFILE_MIN and HAS_SENDFILE:
                     share -= self._send_slice(first, min(share, first.length), files)
@@ -265,7 +268,7 @@ class SocketConnection:
             first = outgoing[0]
             if isinstance(first, Slice):
                 if (
-                    first.length >= SENDFILE_MIN and HAS_SENDFILE and self.tls is None
+                    first.length >= SENDFILE_MIN and HAS_SENDFILE and self.stream is self.sock
                 ) or size >= GATHER_BYTES_MAX:
                     break
                 first = self._read_slice(first, min(GATHER_BYTES_MAX, share - size), files)
@@ -296,6 +299,13 @@ class SocketConnection:
             self.outgoing.popleft()
             files.release(piece.opened)
         return data
+
+    def discard_input(self) -> None:
+        """Drop unread input before a close, which would otherwise reset the peer and may lose the last response."""
+        with contextlib.suppress(OSError):
+            for _ in range(CLOSE_DRAINS):
+                if not self.sock.recv(1 << 16):
+                    break
 
     def discard(self, files: OpenFiles) -> None:
         """Drop the send queue."""

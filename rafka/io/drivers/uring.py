@@ -47,7 +47,7 @@ from rafka.observe.tally import Tally
 if TYPE_CHECKING:
     from rafka.io.tls.listeners import TlsListeners
 
-IGNORED, READABLE, ROOM, LISTENER, OPERATION, SIGNAL = range(6)
+IGNORED, READABLE, ROOM, LISTENER, OPERATION, SIGNAL, DESCRIPTOR = range(7)
 KINDS = 8
 DIALLED = 1 << 40
 """Numbers from here on encode outgoing connections, whose ids are negative."""
@@ -76,6 +76,7 @@ class UringDriver:
         self._dirs: set[int] = set()
         """The numbers of operations that sync a directory."""
         self._listeners: dict[int, socket.socket] = {}
+        self._descriptors: dict[int, Callable[[], None]] = {}
         self._last_number = 0
         self._soon: deque[Callable[[], None]] = deque()
         self._signal_from, self._signal_to = socket.socketpair()
@@ -144,6 +145,8 @@ class UringDriver:
                 self._acceptable(number, flags)
             elif kind == SIGNAL:
                 self._take_signals(flags)
+            elif kind == DESCRIPTOR:
+                self._signalled(number, flags)
 
     def _number(self) -> int:
         self._last_number += 1
@@ -171,6 +174,17 @@ class UringDriver:
         self._ring.push(CANCEL, -1, IGNORED, address=_number_of(conn) * KINDS + READABLE)
         if conn.is_blocked:
             self._ring.push(CANCEL, -1, IGNORED, address=_number_of(conn) * KINDS + ROOM)
+
+    def watch_descriptor(self, fd: int, call: Callable[[], None]) -> None:
+        """Run `call` before the next turn whenever `fd` becomes readable."""
+        self._descriptors[fd] = call
+        self._ring.push(POLL_ADD, fd, fd * KINDS + DESCRIPTOR, length=POLL_MULTISHOT, flags=select.POLLIN)
+
+    def _signalled(self, fd: int, flags: int) -> None:
+        call = self._descriptors[fd]
+        if not flags & MORE:
+            self.watch_descriptor(fd, call)
+        call()
 
     def soon(self, call: Callable[[], None]) -> None:
         """Run `call` before the next turn. Thread-safe; RuntimeError if the driver has ended."""

@@ -15,6 +15,8 @@ from collections.abc import Hashable
 from typing import Any
 
 from rafka.core.api import APIS
+from rafka.core.api.api_versions_request import ApiVersionsRequest
+from rafka.core.api.api_versions_response import ApiVersionsResponse
 from rafka.core.api.broker_heartbeat_request import BrokerHeartbeatRequest
 from rafka.core.api.broker_registration_request import BrokerRegistrationRequest
 from rafka.core.api.broker_registration_response import BrokerRegistrationResponse
@@ -75,6 +77,8 @@ SECOND_SOURCE = "f02781eae3d8c40f0a4a6db1bae6705b"
 """The same for cd8a2fb."""
 
 ADDED: AddedFields = {
+    ApiVersionsRequest: lambda: {"transport": ""},
+    ApiVersionsResponse: lambda: {"transport": ""},
     BrokerHeartbeatRequest: lambda: {"log_ends": []},
     BrokerRegistrationRequest: lambda: {"earlier_incarnations": []},
     BrokerRegistrationResponse: lambda: {"is_directory_outdated": False},

@@ -21,6 +21,7 @@ from rafka.core.effects import (
     Send,
     Stop,
     Unread,
+    Upgrade,
 )
 from rafka.core.events import Connected, Dialled, Disconnected, Event, KeysFetched, Listening, Terminated
 from rafka.core.machine import Entropy, Machine
@@ -331,6 +332,7 @@ class SimProcess:
             Close: self._close,
             Listen: self._listen,
             Dial: self._dial,
+            Upgrade: lambda _: None,  # another transport carries the same bytes
             Stop: self._begin_stop,
             Note: self._note,
             Reply: _refuse,
