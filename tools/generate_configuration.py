@@ -82,7 +82,7 @@ GROUPS = """
 ## Group settings
 
 A consumer, share or streams group can override these, before or after it exists, with
-`kafka-configs.sh --entity-type groups` or any admin client. A change applies from the next request. The broker's
+`rafka group config GROUP --set KEY=VALUE` or any admin client. A change applies from the next request. The broker's
 `group.*.min.*` and `group.*.max.*` settings limit a group's values, but not the broker's own default.
 """
 

@@ -77,7 +77,7 @@ def test_nothing_is_installed_into_the_cache_of_uvx(tmp_path):
 
 
 def test_no_page_or_message_installs_the_bare_name():
-    bare = r"""(install|add|--from) +['"]?rafka(\[[^]]*\]['"]?( [^@]|[^ ]|$)|['"`]|$)"""
+    bare = r"""(^| )(install|add|--from) +['"]?rafka(\[[^]]*\]['"]?( [^@]|[^ ]|$)|['"`]|$)"""
     places = ["*.md", "rafka", "deploy"]
     found = subprocess.run(
         ["git", "grep", "-nE", bare, "--", *places], cwd=ROOT, capture_output=True, text=True, check=False
