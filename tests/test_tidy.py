@@ -228,6 +228,9 @@ CALLED_BY_LIBRARIES = [
     for name in dir(base)
 ] + ["persistent_id", "persistent_load", "reducer_override"]  # pickle's
 CALLED_BY_LIBRARIES += ["do_GET", "do_POST", "log_message"]  # http.server's
+CALLED_BY_LIBRARIES += [*dir(asyncio.AbstractEventLoop), *dir(asyncio.Transport)]
+CALLED_BY_LIBRARIES += ["pytest_configure", "pytest_cmdline_main", "pytest_runtest_logreport"]
+CALLED_BY_LIBRARIES += ["pytest_collection_finish", "pytest_collection_modifyitems", "pytest_plugins"]
 CALLED_BY_LIBRARIES += ["emit"]  # logging's
 
 

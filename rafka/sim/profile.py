@@ -20,7 +20,7 @@ import attrs
 
 from rafka.core.errors import RafkaError
 from rafka.sim.fault_profiles import FAULT_PROFILES, SWARM, Profile
-from rafka.sim.faults import CLUSTER, EVERYWHERE, HEAVY, LEVELS, LIGHT, OFF, hint
+from rafka.sim.faults import CLUSTER, EVERYWHERE, HEAVY, LEVELS, LIGHT, OFF, Kind, hint
 from rafka.sim.knob_ranges import knob_defaults, knob_error
 from rafka.sim.knobs import Knobs
 from rafka.sim.knobs import drawn as drawn_knobs
@@ -80,11 +80,16 @@ def with_nodes(profile: Profile, nodes: int) -> Profile:
     return attrs.evolve(profile, knobs={**profile.knobs, "nodes": nodes})  # type: ignore[misc]  # an attrs class
 
 
-def levels_of(profile: Profile, chance: RandomStream, nodes: int = 1) -> dict[str, int]:
-    """Draw the level of each kind. One seed in twelve has all kinds off, and one in twelve has all on."""
+def levels_of(
+    profile: Profile, chance: RandomStream, nodes: int = 1, kinds: Mapping[str, Kind] | None = None
+) -> dict[str, int]:
+    """Draw the level of each kind. One seed in twelve has all kinds off, and one in twelve has all on.
+
+    kinds: by default those of the world and of all workloads.
+    """
     mood = chance.below(12)
     levels = {}
-    for name, kind in fault_kinds().items():
+    for name, kind in (kinds or fault_kinds()).items():
         if nodes == 1 and kind.group in CLUSTER:
             continue
         level = profile.faults.get(name, OFF)
@@ -107,6 +112,21 @@ def knobs_of(profile: Profile, chance: RandomStream) -> Knobs:
     return knobs.changed(profile.knobs)
 
 
+def levels_named(table: Mapping[str, object], known: Mapping[str, Kind]) -> dict[str, int]:
+    """Return the levels that a table gives to kinds and to patterns such as "net.*". Raises: ProfileError."""
+    levels: dict[str, int] = {}
+    for pattern, level in table.items():
+        kinds = [k for k in known if k == pattern or (pattern.endswith("*") and k.startswith(pattern[:-1]))]
+        if pattern == "*" and level != "off" and EVERYWHERE in kinds:
+            kinds.remove(EVERYWHERE)  # selects a kind of run, and excludes other faults
+        if not kinds:
+            raise ProfileError(f"there is no kind of fault {pattern}: {hint(pattern, known)}")
+        if level not in _LEVEL_NAMES:
+            raise ProfileError(f"{pattern} is {level}: it is one of {', '.join(_LEVEL_NAMES)}")
+        levels |= dict.fromkeys(kinds, _LEVEL_NAMES.index(str(level)))
+    return levels
+
+
 def _read(name: str, table: Mapping[str, object]) -> Profile:
     unknown = sorted(table.keys() - {"base", "time_ms", "faults", "knobs", "flush_os"})
     if unknown:
@@ -114,16 +134,7 @@ def _read(name: str, table: Mapping[str, object]) -> Profile:
     base = PROFILES.get(str(table.get("base", "default")))
     if base is None:
         raise ProfileError(f"there is no profile {table['base']}: base is one of {', '.join(PROFILES)}")
-    faults, known = dict(base.faults), fault_kinds()
-    for pattern, level in _table(table, "faults").items():
-        kinds = [k for k in known if k == pattern or (pattern.endswith("*") and k.startswith(pattern[:-1]))]
-        if pattern == "*" and level != "off":
-            kinds.remove(EVERYWHERE)  # selects a kind of run, and excludes other faults
-        if not kinds:
-            raise ProfileError(f"there is no kind of fault {pattern}: {hint(pattern, known)}")
-        if level not in _LEVEL_NAMES:
-            raise ProfileError(f"{pattern} is {level}: it is one of {', '.join(_LEVEL_NAMES)}")
-        faults |= dict.fromkeys(kinds, _LEVEL_NAMES.index(str(level)))
+    faults = {**base.faults, **levels_named(_table(table, "faults"), fault_kinds())}
     others = [kind for kind, level in faults.items() if level and kind != EVERYWHERE]
     if faults.get(EVERYWHERE) and others:
         raise ProfileError(f"crash enumeration ({EVERYWHERE}) allows no other faults, such as {others[0]}")

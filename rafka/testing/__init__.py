@@ -11,11 +11,24 @@ are loaded on first use.
 from importlib import import_module
 from typing import TYPE_CHECKING
 
-__all__ = ["Broker", "Cluster", "Fault", "Node", "WaitTimeout", "broker", "cluster"]
+__all__ = [
+    "Broker",
+    "Cluster",
+    "Fault",
+    "Node",
+    "SeedFailed",
+    "SimulatedCluster",
+    "WaitTimeout",
+    "broker",
+    "cluster",
+    "simulate",
+]
 
 if TYPE_CHECKING:
     from rafka.testing.faults import Fault
     from rafka.testing.nodes import Cluster, Node, cluster
+    from rafka.testing.simulation.cluster import SimulatedCluster
+    from rafka.testing.simulation.launch import SeedFailed, simulate
     from rafka.testing.standalone import Broker, broker
     from rafka.testing.waits import WaitTimeout
 else:
@@ -27,6 +40,9 @@ else:
         "cluster": "nodes",
         "Fault": "faults",
         "WaitTimeout": "waits",
+        "simulate": "simulation.launch",
+        "SimulatedCluster": "simulation.cluster",
+        "SeedFailed": "simulation.launch",
     }
 
     def __getattr__(name: str) -> object:

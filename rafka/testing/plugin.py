@@ -16,6 +16,7 @@ from rafka.compiled import FINDER
 if TYPE_CHECKING:
     from rafka.testing.deployment import Deployment
 
+pytest_plugins = ["rafka.testing.simulation.plugin"]
 SHARED = ("rafka_broker_of_session", "rafka_cluster_of_session")
 
 

@@ -76,6 +76,12 @@ def codec(cls: type[M], version: int) -> Codec[M]:
     return found
 
 
+def compiled_codecs() -> list[tuple[type[Message], int, str]]:
+    """Return the class, version and direction ("decode" or "encode") of each codec that this process has compiled."""
+    ways = ("decode", "encode")
+    return [(*key, way) for key, found in _CODECS.items() for way in ways if way in vars(found)]
+
+
 def decode(cls: type[M], version: int, data: Buffer) -> M:
     """Decode all of data as a message of class cls at the given version.
 

@@ -17,7 +17,7 @@ from collections.abc import Mapping, Sequence
 from pathlib import Path
 
 from rafka.core.shape import value
-from rafka.sim.faults import InjectedFault
+from rafka.sim.faults import InjectedFault, Kind
 from rafka.sim.oracles.history_check import header_of
 from rafka.sim.report.invariants import meaning
 from rafka.sim.report.run_log import RunLog, record
@@ -131,10 +131,10 @@ def replay_command(folder: Path, case: Case, command: str = "rafka") -> str:
     return f"{command} sim --seed {case.seed} --only {shlex.quote(str(folder / 'faults.json'))}"
 
 
-def in_words(struck: InjectedFault) -> str:
-    """Describe a fault: its time, kind, entity and effect."""
-    kind = kind_of(struck.key)
-    return f"{struck.time_ns / 1e9:9.3f} s  {kind} at {entity_of(struck.key)}: {fault_kinds()[kind].text}"
+def in_words(struck: InjectedFault, kinds: Mapping[str, Kind] | None = None) -> str:
+    """Describe a fault: its time, kind, entity and effect. kinds: by default those of the world and the workloads."""
+    kind = (kinds or fault_kinds())[kind_of(struck.key)]
+    return f"{struck.time_ns / 1e9:9.3f} s  {kind.name} at {entity_of(struck.key)}: {kind.text}"
 
 
 def regression_test(case: Case, outcome: Outcome) -> str:

@@ -36,8 +36,7 @@ from rafka.core.events import Done, Event, Failed, Filled, Loaded, Received, Syn
 from rafka.core.machine import Entropy
 from rafka.core.message import Message
 from rafka.core.types import ConnId, FileSlice, MonoNs, Now
-from rafka.sim.clients.library_driver import LibraryClient
-from rafka.sim.clients.scripted_client import ScriptDisconnected, Wait, WorkloadScript
+from rafka.sim.clients.scripted_client import ScriptDisconnected, ScriptedClient, Wait, WorkloadScript
 from rafka.sim.report.messages import End, Messages
 from rafka.sim.run import Outcome, Run, Wrap
 from rafka.sim.shrink import Case, entity_of, kind_of
@@ -262,12 +261,12 @@ class RunLogger:
     def reached(self, lane: int, wire: SimConnection, data: bytes) -> None:
         """Record the bytes that a node receives from another node or a library client."""
         far, to = wire.peer, (lane, wire.conn)
-        if isinstance(far, LibraryClient):
-            self._came((self.lane(entity_from(far.entity)), wire.conn), to, data, asks=True)
-        elif isinstance(far, HostConnection):
+        if isinstance(far, HostConnection):
             host_logger = self._host_loggers[far.host.number - 1]
             if host_logger.wire(far.conn) is far:
                 self._came((host_logger.lane, far.conn), to, data, asks=far.conn < 0)
+        elif not isinstance(far, ScriptedClient):  # a script's steps are logged instead
+            self._came((self.lane(entity_from(far.entity)), wire.conn), to, data, asks=True)
 
     def forget(self, lane: int) -> None:
         """Forget the connections of a process that has died."""

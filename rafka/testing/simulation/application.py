@@ -1,0 +1,201 @@
+"""An application under test: a function that runs as a process of its own, takes faults, and is started again."""
+
+import asyncio
+import signal
+from collections.abc import Awaitable, Callable
+from typing import Any, NoReturn, Protocol
+
+from rafka.sim.chaos.nemesis import NEMESIS_MS
+from rafka.sim.world.process import MS
+from rafka.sim.world.world import World
+from rafka.testing.simulation.loop import SimulatedLoop, UserProcess
+from rafka.testing.simulation.plan import OF_APPLICATIONS
+
+DOWN_NS = 3_000 * MS
+PAUSE_NS = 15_000 * MS
+"""Longer than aiokafka's session timeout, so that a paused member can lose its partitions."""
+GRACE_NS = 30_000 * MS
+"""The time for a shutdown, after which the application is killed."""
+RESTART_NS = 500 * MS
+"""The delay of a start after an exception."""
+HALVING = 50
+"""A fault at acknowledgements has half its rate after so many, so that a busy client still makes progress."""
+Restartable = type[BaseException] | tuple[type[BaseException], ...]
+
+
+class ApplicationOwner(Protocol):
+    """The part of a run that its applications use."""
+
+    world: World
+    loop: SimulatedLoop
+
+    def tell(self, who: str, text: str) -> None:
+        """Add a line to the timeline."""
+
+    def raised(self, who: str, error: BaseException) -> NoReturn:
+        """Fail the test with an exception."""
+
+
+class ProcessFaults:
+    """The decisions on the faults of the test or of one application. They continue over its restarts."""
+
+    def __init__(self, world: World, name: str) -> None:
+        self._sources = {kind: world.book.source(kind, name) for kind in OF_APPLICATIONS}
+
+    def strikes(self, kind: str) -> float:
+        """Decide on a fault, and return its strength."""
+        source = self._sources[kind]
+        return 0.0 if source is None else source.strikes()
+
+    def strikes_ack(self, kind: str) -> float:
+        """Decide on a fault at an acknowledgement."""
+        source = self._sources[kind]
+        return 0.0 if source is None else source.strikes(1 / (1 + source.count / HALVING))
+
+
+class SimulatedApplication:
+    """What `SimulatedCluster.start` returns. starts: how often its function has been called."""
+
+    def __init__(
+        self,
+        run: ApplicationOwner,
+        name: str,
+        main: Callable[[], Awaitable[object]],
+        restart_on: Restartable,
+    ) -> None:
+        self.name = name
+        self.starts = 0
+        self._run = run
+        self._main = main
+        self._restart_on = restart_on
+        self._faults = ProcessFaults(run.world, name)
+        self._life: tuple[UserProcess, asyncio.Task[object]] | None = None
+        self._is_wanted = False
+        """Whether it is started again when it is down."""
+        self._is_stopping = False
+        self._down_ns = 0
+        """The delay of the next start."""
+        self._result: object = None
+        self._ended = asyncio.Event()
+        self.start()
+        self._tick()
+
+    def __repr__(self) -> str:
+        return f"<SimulatedApplication {self.name}>"
+
+    def start(self) -> None:
+        """Start it again after `kill` or `stop`."""
+        self._is_wanted = True
+        self._ended.clear()
+        self._begin()
+
+    def kill(self) -> None:
+        """End it as `kill -9` would: its connections close, and no `finally` block runs. It stays down."""
+        self._is_wanted = False
+        self._end("is killed")
+
+    async def stop(self) -> None:
+        """Shut it down as SIGTERM would, and wait until it has ended. It stays down."""
+        self._is_wanted = False
+        self._terminate()
+        await self.wait()
+
+    def pause(self, seconds: float) -> None:
+        """Run none of its code for a time, as after SIGSTOP. Its connections stay open."""
+        self._pause(int(seconds * 1e9))
+
+    async def wait(self) -> Any:
+        """Wait until its function has returned by itself, or it stays down. Return the function's result."""
+        await self._ended.wait()
+        return self._result
+
+    # ---- lives ---------------------------------------------------------------------------------------
+
+    def _begin(self, _: None = None) -> None:
+        if self._life is not None or not self._is_wanted:
+            return
+
+        async def live() -> object:
+            return await self._main()
+
+        self.starts += 1
+        self._is_stopping, self._down_ns = False, RESTART_NS
+        self._run.tell(self.name, "starts")
+        process = self._run.loop.new_process(self.name)
+        process.takes_ack = self._takes_ack
+        task = self._run.loop.create_task(live(), context=process.context.copy(), name=self.name)
+        task.add_done_callback(self._finished, context=process.context)
+        self._life = process, task
+
+    def _finished(self, task: asyncio.Task[object]) -> None:
+        try:
+            result = task.result()
+        except BaseException as error:  # noqa: BLE001 – whatever ends the application
+            if self._is_stopping and isinstance(error, asyncio.CancelledError):
+                self._end("has stopped")
+            elif isinstance(error, self._restart_on):
+                self._end(f"ends with {error!r}")
+            else:
+                self._run.raised(self.name, error)
+        else:
+            if not self._is_stopping:
+                self._result, self._is_wanted = result, False
+            self._end("has stopped" if self._is_stopping else "returns")
+
+    def _end(self, how: str) -> None:
+        world = self._run.world
+        if self._life is not None:
+            self._run.tell(self.name, how)
+            self._life[0].end()
+            self._life = None
+            world.at(world.time_ns + self._down_ns, self._begin, None)
+        if not self._is_wanted:
+            self._ended.set()
+
+    def _terminate(self) -> None:
+        """Call the application's handler of SIGTERM, or else cancel its function."""
+        if self._life is None:
+            self._end("has stopped")
+        elif not self._is_stopping:
+            self._is_stopping = True
+            self._run.tell(self.name, "is asked to stop")
+            process, task = self._life
+            handler, args = process.signals.get(signal.SIGTERM, (task.cancel, ()))
+            self._run.loop.call_soon(handler, *args, context=process.context)
+            self._run.world.at(self._run.world.time_ns + GRACE_NS, self._grace_is_over, process)
+
+    def _grace_is_over(self, process: UserProcess) -> None:
+        if process.is_alive:
+            self._end("has not stopped in time, and is killed")
+
+    def _pause(self, duration_ns: int) -> None:
+        if self._life is not None:
+            self._run.tell(self.name, f"is paused for {duration_ns / 1e9:.3f} s")
+            self._run.loop.pause(self._life[0], duration_ns)
+
+    # ---- faults --------------------------------------------------------------------------------------
+
+    def _tick(self, _: None = None) -> None:
+        world = self._run.world
+        if world.book.quiet:
+            return
+        world.at(world.time_ns + NEMESIS_MS * MS, self._tick, None)
+        if self._life is None:
+            return
+        kill, stop, pause = (self._faults.strikes(f"app.{kind}") for kind in ("kill", "stop", "pause"))
+        if kill:
+            self._crash(kill)
+        elif stop:
+            self._down_ns = int(stop * DOWN_NS)
+            self._terminate()
+        elif pause:
+            self._pause(int(pause * PAUSE_NS))
+
+    def _takes_ack(self) -> bool:
+        if kill := self._faults.strikes_ack("app.kill-at-ack"):
+            self._crash(kill)
+        return not kill and not self._faults.strikes_ack("ack.lost")
+
+    def _crash(self, strength: float) -> None:
+        self._down_ns = int(strength * DOWN_NS)
+        self._end("is killed")

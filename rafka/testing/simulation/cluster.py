@@ -1,0 +1,236 @@
+"""What a simulated test is given: the cluster's address, its applications, and helpers that outlast the faults."""
+
+import asyncio
+from collections.abc import AsyncIterator, Awaitable, Callable, Coroutine
+from contextlib import asynccontextmanager
+from functools import partial
+from typing import Any, Literal, Protocol, TypeVar, overload
+
+from rafka.client.aio import Admin, Consumer, Producer
+from rafka.client.batches.reader import ConsumerRecord
+from rafka.client.offsets import TopicPartition
+from rafka.core.errors import ConfigError, RafkaError
+from rafka.core.node.node import Node
+from rafka.sim.world.cluster import PORT
+from rafka.testing.arguments import Data, HeaderValues, encoded, header_pairs, need_count
+from rafka.testing.simulation.application import ApplicationOwner, Restartable, SimulatedApplication
+from rafka.testing.waits import WaitTimeout
+
+T = TypeVar("T")
+KeyAndValue = tuple[bytes | None, bytes | None]
+TEST, HELPERS = "test", "helpers"
+"""The names of the processes that are not applications."""
+WAIT_S = 180.0
+"""Long enough for a few sessions of Kafka's default length to expire."""
+POLL_S, ASK_S = 0.02, 0.25
+"""The pauses between two looks at a condition, and between two requests."""
+
+
+class ClusterRun(ApplicationOwner, Protocol):
+    """The part of a run that the test's handle uses."""
+
+    def heal(self) -> None:
+        """End the faults."""
+
+    def nodes(self) -> list[Node]:
+        """Return the nodes that serve."""
+
+
+class SimulatedCluster:
+    """The cluster of one seed. bootstrap: the value for `bootstrap.servers`. All times are virtual."""
+
+    bootstrap = f"kafka:{PORT}"
+
+    def __init__(self) -> None:
+        self._attached: ClusterRun | None = None
+        self._names = {TEST, HELPERS}
+        self._clients: dict[type, Any] = {}
+
+    def __repr__(self) -> str:
+        return "<SimulatedCluster>"
+
+    @property
+    def _run(self) -> ClusterRun:
+        if self._attached is None:
+            raise RafkaError("the simulated cluster exists only while the test runs, and not in its fixtures")
+        return self._attached
+
+    @property
+    def seed(self) -> int:
+        """The seed of this run."""
+        return self._run.world.seed
+
+    def start(
+        self,
+        main: Callable[..., Awaitable[object]],
+        *args: object,
+        name: str | None = None,
+        restart_on: Restartable = (),
+    ) -> SimulatedApplication:
+        """Run `main(*args)` as an application, which faults kill, stop, pause and start again.
+
+        restart_on: the exceptions after which it is started again, as by a supervisor. Any other fails the test.
+        """
+        if not callable(main):
+            raise ConfigError("main", repr(main), "not a function", "write start(main, argument)")
+        if name is None:
+            stem = getattr(main, "__name__", "app").strip("<>")
+            name = next(
+                one for at in range(len(self._names)) if (one := f"{stem}-{at + 1}") not in self._names
+            )
+        if name in self._names or not name.replace("-", "_").isidentifier():
+            raise ConfigError("name", name, "impossible", "a new name of letters, digits, - and _")
+        self._names.add(name)
+        return SimulatedApplication(self._run, name, partial(main, *args), restart_on)
+
+    def heal(self) -> None:
+        """End the faults now. Nodes and applications that are down start again."""
+        self._run.heal()
+
+    async def until(self, condition: Callable[[], object], *, timeout_s: float = WAIT_S) -> None:
+        """Wait until a function returns something true. Raises: WaitTimeout."""
+        async with _limited(timeout_s, lambda: "a condition"):
+            while not condition():  # noqa: ASYNC110 – nothing tells when it changes
+                await asyncio.sleep(POLL_S)
+
+    # ---- records and offsets -------------------------------------------------------------------------
+
+    async def produce(
+        self,
+        topic: str,
+        *values: Data | tuple[Data, Data],
+        key: Data = None,
+        headers: HeaderValues = (),
+        partition: int | None = None,
+    ) -> list[tuple[int, int]]:
+        """Write a record for each value or (key, value) pair, exactly once; return their partitions and offsets."""
+        shared = header_pairs(headers)
+        pairs = [one if isinstance(one, tuple) and len(one) == 2 else (key, one) for one in values]
+        records = [(encoded("key", k), encoded("value", v)) for k, v in pairs]
+
+        async def write() -> list[tuple[int, int]]:
+            producer: Producer = await self._client(Producer)
+            count = len(self._leaders(topic)) or 1
+            deliveries = []
+            for at, (k, v) in enumerate(records):
+                place = at % count if partition is None and k is None else partition
+                deliveries.append(await producer.enqueue(topic, v, key=k, headers=shared, partition=place))
+            done = [await producer.confirmed(one) for one in deliveries]
+            return [(one.partition, one.offset) for one in done]
+
+        return await self._helped(write())
+
+    @overload
+    async def records(self, topic: str, *, details: Literal[False] = False) -> list[KeyAndValue]: ...
+    @overload
+    async def records(self, topic: str, *, details: Literal[True]) -> list[ConsumerRecord]: ...
+    async def records(self, topic: str, *, details: bool = False) -> list[KeyAndValue] | list[ConsumerRecord]:
+        """Return a topic's committed records as (key, value), ordered by partition and offset.
+
+        With `details` a record also has topic, partition, offset, timestamp and headers.
+        """
+        found = await self._helped(self._read(topic))
+        return found if details else [(one.key, one.value) for one in found]
+
+    async def wait_for(self, topic: str, count: int = 1, *, timeout_s: float = WAIT_S) -> list[KeyAndValue]:
+        """Wait until a topic has at least `count` records, and return all of them. Raises: WaitTimeout."""
+        need_count("count", count, 1)
+        found: list[KeyAndValue] = []
+        read_to: dict[TopicPartition, int] = {}
+        async with _limited(timeout_s, lambda: f"{count} records in {topic}: it has {len(found)}"):
+            while len(found) < count:
+                await asyncio.sleep(ASK_S)
+                ends = await self._ends(topic)
+                if ends != read_to:
+                    read_to, found = ends, await self.records(topic)
+        return found
+
+    async def committed(self, group: str) -> dict[tuple[str, int], int]:
+        """Return a group's committed offsets by (topic, partition)."""
+
+        async def ask() -> dict[TopicPartition, int]:
+            admin: Admin = await self._client(Admin)
+            return await admin.group_offsets(group)
+
+        return {(one.topic, one.partition): at for one, at in sorted((await self._helped(ask())).items())}
+
+    async def wait_for_commit(self, group: str, topic: str, *, timeout_s: float = WAIT_S) -> None:
+        """Wait until a group has committed all the records that a topic has now. Raises: WaitTimeout."""
+        records = await self.records(topic, details=True)
+        behind = {(topic, one.partition): one.offset + 1 for one in records}
+        async with _limited(timeout_s, lambda: f"group {group} to commit the offsets {behind}"):
+            while True:
+                offsets = await self.committed(group)
+                behind = {place: end for place, end in behind.items() if offsets.get(place, 0) < end}
+                if not behind:
+                    return
+                await asyncio.sleep(ASK_S)
+
+    async def _read(self, topic: str) -> list[ConsumerRecord]:
+        left = await self._ends(topic)
+        if not left:
+            raise RafkaError(f"there is no topic {topic}")
+        found: list[ConsumerRecord] = []
+        async with Consumer(
+            self.bootstrap,
+            auto_offset_reset="earliest",
+            isolation_level="read_committed",
+            request_timeout_ms=5000,
+        ) as consumer:
+            consumer.assign(left)
+            while left := {place: end for place, end in left.items() if await consumer.position(place) < end}:
+                found += await consumer.poll(ASK_S)
+        return sorted(found, key=lambda one: (one.partition, one.offset))
+
+    async def _ends(self, topic: str) -> dict[TopicPartition, int]:
+        """Return each partition's stable offset, past every acknowledged record outside an open transaction.
+
+        It looks into the nodes, because a leader that is cut off would give a client an old offset.
+        """
+        ends: dict[TopicPartition, int] = {}
+        while True:
+            nodes = {node.identity.node_id: node for node in self._run.nodes()}
+            leaders = self._leaders(topic) if 2 * len(nodes) > len(self._run.world.hosts) else None
+            for index, leader in enumerate(leaders or ()):
+                found = nodes[leader].partitions.find(topic, index) if leader in nodes else None
+                if found is not None and found.high_watermark == found.log.log_end_offset:
+                    ends[TopicPartition(topic, index)] = found.last_stable_offset
+            if leaders is not None and len(ends) == len(leaders):
+                return ends
+            await asyncio.sleep(POLL_S)
+
+    def _leaders(self, topic: str) -> list[int]:
+        """Return the leader of each partition, by the newest metadata."""
+        image = max((node.image for node in self._run.nodes()), key=lambda one: one.offset, default=None)
+        found = None if image is None else image.topic(topic)
+        return [] if found is None else [one.leader for one in found.partitions]
+
+    async def _client(self, kind: type[Any]) -> Any:
+        if kind not in self._clients:
+            self._clients[kind] = kind(self.bootstrap, request_timeout_ms=5000)
+            await self._clients[kind].__aenter__()
+        return self._clients[kind]
+
+    async def _helped(self, work: Coroutine[object, object, T]) -> T:
+        """Do work in the helpers' process, which is never killed and gets all its acknowledgements."""
+        loop = self._run.loop
+        (helpers,) = (one for one in loop.processes[:2] if one.name == HELPERS)
+        result: T = await loop.create_task(work, context=helpers.context.copy())
+        return result
+
+
+def attach(cluster: SimulatedCluster, run: ClusterRun) -> None:
+    """Connect a handle to its run. A fixture creates the handle before there is one."""
+    cluster._attached = run  # noqa: SLF001 – no method, because the test has no use for it
+
+
+@asynccontextmanager
+async def _limited(timeout_s: float, awaited: Callable[[], str]) -> AsyncIterator[None]:
+    limit = asyncio.timeout(timeout_s)
+    try:
+        async with limit:
+            yield
+    except TimeoutError:
+        if not limit.expired():
+            raise
+        raise WaitTimeout(f"waited {timeout_s:g} s for {awaited()}") from None

@@ -1,0 +1,136 @@
+"""Keeps a user's code inside the simulation: it gets the world's clocks and randomness, and no way out.
+
+`forward` runs before the user's imports, because a module may keep `time.time` under a name of its own. The other
+functions run in the worker or its forks, which exist only for this, so nothing is ever undone.
+"""
+
+import asyncio
+import ctypes
+import datetime as dt
+import gc
+import os
+import random
+import sys
+import threading
+import time
+from collections.abc import Callable
+from contextlib import suppress
+from importlib import import_module
+from typing import Any, NoReturn
+
+CLOCKS = ("time", "monotonic", "perf_counter")
+ESCAPES = {
+    **dict.fromkeys(
+        ("socket.connect", "socket.bind", "socket.sendto", "socket.sendmsg"), "uses a real socket"
+    ),
+    **dict.fromkeys(("socket.getaddrinfo", "socket.gethostbyname"), "looks up a host for a real socket"),
+    **dict.fromkeys(("_thread.start_new_thread", "_thread.start_joinable_thread"), "starts a thread"),
+    **dict.fromkeys(
+        ("subprocess.Popen", "os.system", "os.fork", "os.forkpty", "os.posix_spawn", "os.exec"),
+        "starts a subprocess",
+    ),
+}
+"""What the code does, by audit event."""
+
+
+class _Forwarder:
+    """Calls a function that can be replaced. Like a built-in, it does not become a method in a class."""
+
+    def __init__(self, target: Callable[..., Any]) -> None:
+        self.target = target
+        self.__name__ = self.__qualname__ = target.__name__
+
+    def __call__(self, *args: object) -> Any:
+        return self.target(*args)
+
+
+_forwarders: dict[str, _Forwarder] = {}
+
+
+def forward() -> None:
+    """Put forwarders in the place of the system's clocks and randomness. They lead there until `enter`."""
+    for module, names in ((time, (*CLOCKS, *(f"{name}_ns" for name in CLOCKS), "sleep")), (os, ("urandom",))):
+        for name in names:
+            _forwarders[name] = _Forwarder(getattr(module, name))
+            setattr(module, name, _forwarders[name])
+    vars(random)["_urandom"] = os.urandom  # of SystemRandom, and so of `secrets`
+
+
+def adapt_libraries() -> None:
+    """Make anyio run its threads' jobs as asyncio does here, if the user's code has imported it."""
+    if "anyio" not in sys.modules:
+        return
+
+    async def run_sync(function: Callable[..., object], *args: object, **_: object) -> object:
+        return await asyncio.to_thread(function, *args)
+
+    vars(import_module("anyio.to_thread"))["run_sync"] = run_sync
+    with suppress(ImportError):
+        import_module("anyio._backends._asyncio")  # now, so that its objects are numbered
+
+
+def enter(
+    now_ns: Callable[[], int], wall_ns: int, sleep: Callable[[float], None], chance: random.Random
+) -> None:
+    """Switch to virtual clocks and seeded randomness. wall_ns: the wall clock when `now_ns` is 0."""
+
+    def clock(name: str, origin_ns: int) -> None:
+        _forwarders[name].target = lambda: (origin_ns + now_ns()) / 1e9
+        _forwarders[f"{name}_ns"].target = lambda: origin_ns + now_ns()
+
+    for name in CLOCKS:
+        clock(name, wall_ns if name == "time" else 0)
+    _forwarders["sleep"].target = sleep
+    _forwarders["urandom"].target = chance.randbytes
+    random.seed(chance.getrandbits(64))
+    seed = random.Random.seed
+
+    def seed_from_chance(self: random.Random, a: Any = None, version: int = 2) -> None:
+        seed(self, chance.getrandbits(64) if a is None else a, version)
+
+    _replace(random.Random, seed=seed_from_chance)
+    _replace(dt.date, today=classmethod(lambda cls: cls.fromtimestamp(time.time())))
+    _replace(
+        dt.datetime,
+        now=classmethod(lambda cls, tz=None: cls.fromtimestamp(time.time(), tz)),
+        utcnow=classmethod(lambda cls: cls.now(dt.UTC).replace(tzinfo=None)),
+    )
+
+
+def guard(escaped: Callable[[str], NoReturn]) -> None:
+    """Call `escaped` before any code uses a socket, a thread or a subprocess."""
+
+    def audit(event: str, _: object) -> None:
+        if event in ESCAPES:
+            escaped(ESCAPES[event])
+
+    def refuse_confluent(*_: object, **__: object) -> NoReturn:
+        escaped("creates a client of confluent-kafka, which has threads and real sockets")
+
+    sys.addaudithook(audit)
+    _replace(threading.Thread, start=lambda _: escaped("starts a thread"))  # not every Python audits it
+    if native := sys.modules.get("confluent_kafka.cimpl"):  # C code raises no audit events
+        clients = [native.Producer, native.Consumer, native._AdminClientImpl]  # noqa: SLF001
+        for derived in [one for client in clients for one in client.__subclasses__()]:
+            derived.__init__ = refuse_confluent
+        for module in list(sys.modules.values()):
+            names = getattr(module, "__dict__", {})
+            for name in [name for name, one in names.items() if any(one is client for client in clients)]:
+                names[name] = refuse_confluent
+    # `multiprocessing` starts its processes without an audit event.
+    vars(import_module("_posixsubprocess"))["fork_exec"] = lambda *_: escaped("starts a subprocess")
+
+
+def thread_count() -> int:
+    """Return a number that grows with the threads of this process, those of C code too; 0 if the system has none."""
+    try:
+        return os.stat("/proc/self/task").st_nlink  # noqa: PTH116 – called often
+    except OSError:
+        return 0
+
+
+def _replace(kind: type, **members: object) -> None:
+    """Replace methods of a class, even of a built-in one: a subclass would break `isinstance` and extensions."""
+    (namespace,) = gc.get_referents(vars(kind))
+    namespace.update(members)
+    ctypes.pythonapi.PyType_Modified(ctypes.py_object(kind))

@@ -1,0 +1,74 @@
+"""The marker `rafka_simulate` and its fixture. A marked test is handed to a worker, fixtures and all."""
+
+from __future__ import annotations
+
+import inspect
+import os
+from functools import partial
+from typing import TYPE_CHECKING, Any
+
+import pytest
+
+if TYPE_CHECKING:
+    from rafka.testing.simulation.cluster import SimulatedCluster
+
+MARKER, FIXTURE = "rafka_simulate", "rafka_simulation"
+
+
+def pytest_configure(config: pytest.Config) -> None:
+    """Declare the marker."""
+    options = "seeds=50, nodes=3, topics={}, settings={}, faults={}, faults_s=10, limit_s=600"
+    text = "run an async test for many seeds on a simulated Kafka cluster, in virtual time and under faults"
+    config.addinivalue_line("markers", f"{MARKER}({options}): {text}")
+
+
+def pytest_collection_finish(session: pytest.Session) -> None:
+    """Replace the set-up and the call of each marked test, unless this is the worker, which has replaced the call."""
+    for item in session.items:
+        if (
+            isinstance(item, pytest.Function)
+            and item.get_closest_marker(MARKER)
+            and "runtest" not in vars(item)
+        ):
+            vars(item).update(setup=lambda: None, runtest=partial(_delegate, item))
+
+
+@pytest.fixture
+def rafka_simulation(request: pytest.FixtureRequest) -> SimulatedCluster:
+    """The simulated cluster of a test that is marked `rafka_simulate`."""
+    from rafka.testing.simulation.cluster import SimulatedCluster
+
+    if not request.node.get_closest_marker(MARKER):
+        pytest.fail(f"{FIXTURE} needs the marker @pytest.mark.{MARKER}", pytrace=False)
+    return SimulatedCluster()
+
+
+def _options_of(item: pytest.Item) -> dict[str, Any]:
+    """Return the options of a test's markers. Its own win over those of its class and its module."""
+    markers = reversed(list(item.iter_markers(MARKER)))
+    return {name: given for marker in markers for name, given in marker.kwargs.items()}
+
+
+def _delegate(item: pytest.Function) -> None:
+    from rafka.testing.simulation.launch import PytestJob, pytest_command, verdict_of
+    from rafka.testing.simulation.plan import plan_of
+
+    if not inspect.iscoroutinefunction(item.obj):
+        pytest.fail(f"{MARKER} needs a test that is an `async def` function", pytrace=False)
+    if any(marker.args for marker in item.iter_markers(MARKER)):
+        pytest.fail(f"{MARKER} takes options by name, such as seeds=100", pytrace=False)
+    started = item.config.invocation_params
+    arguments = [str(one) for one in started.args]
+    if item.config.pluginmanager.hasplugin("_cov"):
+        arguments.append("--no-cov")
+    command = pytest_command(f"{os.path.relpath(item.path, started.dir)}::{item.nodeid.partition('::')[2]}")
+    plan = plan_of(**_options_of(item))
+    verdict = verdict_of(PytestJob(arguments, str(started.dir), str(item.path), item.nodeid, plan, command))
+    if verdict.skipped:
+        pytest.skip(verdict.skipped)
+    if verdict.failure:
+        pytest.fail(verdict.failure, pytrace=False)
+    faults = sum(len(one.decisions) for one in verdict.outcomes)
+    virtual_s = sum(one.virtual_ns for one in verdict.outcomes) / 1e9
+    summary = f"{len(verdict.outcomes)} seeds, {faults} faults, {virtual_s:.0f} virtual seconds"
+    item.add_report_section("call", "simulation", summary)

@@ -1,0 +1,94 @@
+"""The report of a failed seed: what broke, the faults that it needs, a timeline, and the command that repeats it."""
+
+import re
+import shlex
+from pathlib import Path
+
+from rafka.sim.outcome import Outcome
+from rafka.sim.report.failure import in_words
+from rafka.sim.report.run_log import RunLog, RunLogger
+from rafka.sim.report.timeline import page
+from rafka.testing.simulation.cluster import HELPERS
+from rafka.testing.simulation.plan import FAULTS, REPLAY, replay_text
+from rafka.testing.simulation.run import RunEnd, StoryLine
+from rafka.testing.simulation.transport import WRITES
+
+FOLDER = Path(".rafka-sim")
+REQUESTS = (*WRITES, "JoinGroup", "LeaveGroup")
+"""The requests that the printed timeline shows."""
+BEFORE, AFTER = 4, 8
+"""The lines that it shows around each fault. It also shows the last ones."""
+FAULTS_SHOWN = 6
+WIDTH = 150
+UNSTEADY = """\
+The run does not repeat exactly: its trace hash was {} and then {}.
+Something outside the simulation decides what the code does, such as a file, an id() or the order of a set of objects
+whose class is defined or imported while the test runs."""
+
+
+def add_story(logger: RunLogger, ended: RunEnd) -> RunLog:
+    """Return the log of a run, with what its processes did and printed in their lanes."""
+    lanes = {who: logger.lane(who) for _, who, _ in ended.story}
+    log = logger.recording(ended.outcome)
+    log.marks += [(lanes[who], at, "info", text) for at, who, text in ended.story]
+    log.marks.sort(key=lambda mark: mark[1])
+    return log
+
+
+def report(found: Outcome, small: Outcome, again: RunEnd, log: RunLog, name: str, command: str) -> str:
+    """Describe a failure, and write its timeline's page. small: its shrunk run; again: the repetition of that."""
+    replay = replay_text(small.seed, (one.key for one in small.decisions))
+    faults = [in_words(one, FAULTS) for one in small.decisions]
+    needs = f"It needs {len(faults)} of the {len(found.decisions)} faults that struck:"
+    parts = [
+        f"Seed {small.seed}: {small.violation}",
+        again.details.rstrip(),
+        "\n".join([needs, *faults]) if faults else "It needs no fault.",
+        "\n".join(["Timeline:", *_excerpt(again, log), _written(log, name)]),
+        f"Repeat it:\n    {REPLAY}={shlex.quote(replay)} {command}",
+    ]
+    if again.outcome.trace_hash != small.trace_hash:
+        parts.append(UNSTEADY.format(small.trace_hash, again.outcome.trace_hash))
+    return "\n\n".join(filter(None, parts))
+
+
+def _excerpt(ended: RunEnd, log: RunLog) -> list[str]:
+    """Return the lines around the faults and at the end."""
+    struck = [(one.time_ns, "FAULT", one.key) for one in ended.outcome.decisions]
+    lines = sorted([*struck, *_requests(log), *ended.story, *_crashes(log)], key=lambda line: line[0])
+    centres = [*(lines.index(one) for one in struck[-FAULTS_SHOWN:]), len(lines) - AFTER]
+    width = max(len(who) for _, who, _ in lines)
+    shown: list[str] = []
+    for number, (at, who, text) in enumerate(lines):
+        if any(-BEFORE <= number - centre <= AFTER for centre in centres):
+            shown.append(f"{at / 1e9:9.3f} s  {who:{width}}  {text}"[:WIDTH])
+        elif shown[-1:] != ["      ..."]:
+            shown.append("      ...")
+    return shown
+
+
+def _requests(log: RunLog) -> list[StoryLine]:
+    """Return the requests of the test and its applications that change something, without their routine fields."""
+    lines = []
+    for sender, at, receiver, _, kind, words in log.arrows:
+        who, api = log.lanes[sender], words.partition(" ")[0]
+        if kind == "request" and sender >= log.fixed and who != HELPERS and api in REQUESTS:
+            topics = "".join(f" {name}" for name in re.findall(r"topic\w* \[\(name ([\w.-]+)", words))
+            lines.append((at, who, f"-> {log.lanes[receiver]}: {api}{topics}"))
+    return lines
+
+
+def _crashes(log: RunLog) -> list[StoryLine]:
+    ends = {"crash": "crashes", "stop": "has stopped"}
+    return [(at, log.lanes[lane], ends[kind]) for lane, at, kind, _ in log.marks if kind in ends]
+
+
+def _written(log: RunLog, name: str) -> str:
+    stem = re.sub(r"[^\w.-]+", "-", name).strip("-")[:100]
+    path = FOLDER / f"{stem}-seed-{log.outcome.seed}.html"
+    try:
+        FOLDER.mkdir(exist_ok=True)
+        path.write_text(page(log), "utf-8", "replace")
+    except OSError as error:
+        return f"The whole timeline cannot be written to {path}: {error.strerror}"
+    return f"The whole timeline, with every message: {path}"

@@ -1,0 +1,254 @@
+"""One run of a user's test. It takes over its process, and ends it from wherever the test ends or fails.
+
+1  the cluster starts and the topics are created, without faults
+2  the test runs. Faults strike for `faults_s`, and are then healed
+"""
+
+import asyncio
+import gc
+import io
+import logging
+import signal
+import sys
+import time
+from collections.abc import Awaitable, Callable, Sequence
+from typing import Any, NoReturn
+
+from rafka.client.aio import Admin
+from rafka.core.node.node import Node
+from rafka.core.node.startup import Stage
+from rafka.core.shape import value
+from rafka.sim.chaos.nemesis import Nemesis
+from rafka.sim.fault_profiles import Profile
+from rafka.sim.outcome import Outcome
+from rafka.sim.profile import levels_of
+from rafka.sim.random_streams import RandomStream
+from rafka.sim.world.cluster import cluster
+from rafka.sim.world.process import MS, WALL_MS, Boot, HostLatencies
+from rafka.sim.world.world import Stuck, World
+from rafka.testing.simulation import isolation, places
+from rafka.testing.simulation.application import ProcessFaults
+from rafka.testing.simulation.cluster import HELPERS, TEST, SimulatedCluster, attach
+from rafka.testing.simulation.loop import loop_of
+from rafka.testing.simulation.plan import FAULTS, SimulationPlan
+
+RESPITE_MS = 500
+"""The least time between two faults of nodes: a cluster that only elects leaders does not test an application."""
+COLLECT_EVENTS = 200_000
+"""The collector runs after so many events, and so at the same points of every repetition."""
+THREADS_EVENTS = 100
+"""Threads are counted after so many events."""
+BLOCKED_S = 60
+"""The real time after which a callback that has not returned fails the test."""
+WAY_OUT = "Replace it with a fake, or test it against the real broker of `rafka_broker`."
+StoryLine = tuple[int, str, str]
+"""A time in ns, a process, and what it did or printed."""
+
+
+@value
+class SimulatedTest:
+    """A test with its arguments bound, the handle among them, and its plan."""
+
+    call: Callable[[], Awaitable[object]]
+    cluster: SimulatedCluster
+    plan: SimulationPlan
+
+
+@value
+class RunEnd:
+    """How a run has ended. details: the traceback of its violation."""
+
+    outcome: Outcome
+    details: str
+    story: list[StoryLine]
+
+
+class SeedRun:
+    """The world, the loop and the nemesis of one run. wrap: wraps each node's boot function."""
+
+    def __init__(
+        self,
+        test: SimulatedTest,
+        seed: int,
+        only: Sequence[str] | None,
+        wrap: Callable[[Boot], Boot] = lambda boot: boot,
+    ) -> None:
+        self.seed = seed
+        self._began_s = time.process_time()
+        self._test = test
+        plan = test.plan
+        chance = self._chance = RandomStream(seed, "test")
+        addresses = [f"10.0.0.{at + 1}" for at in range(plan.nodes)] if plan.nodes > 1 else ["127.0.0.1"]
+        weather = chance.fork("latencies")
+        self.world = World(
+            seed,
+            [wrap(boot) for boot in cluster(addresses, plan.settings)],
+            levels=levels_of(Profile(TEST, plan.faults), chance.fork("levels"), plan.nodes, FAULTS),
+            only=only,
+            latencies=HostLatencies(
+                disk_ns=weather.one_of(100_000, MS), net_ns=weather.one_of(100_000, MS), turn_ns=20_000
+            ),
+        )
+        self.world.book.add_kinds(FAULTS)
+        self._nemesis = Nemesis(self.world, chance.fork("nemesis"), respite_ms=RESPITE_MS)
+        self.loop = loop_of(self, chance.fork("loop"))
+        self._story: list[StoryLine] = []
+        self._threads = isolation.thread_count()
+        self._count_at = 0
+        self._collect_at = COLLECT_EVENTS
+        self._popped = -1
+        """The world's count of events at the last alarm."""
+
+    def run(self, end: Callable[[RunEnd], NoReturn]) -> NoReturn:
+        """Run the test, and call `end`."""
+        self._end = end
+        world, plan = self.world, self._test.plan
+        process, helpers = self.loop.new_process(TEST), self.loop.new_process(HELPERS)
+        faults = ProcessFaults(world, TEST)
+        process.takes_ack = lambda: not faults.strikes_ack("ack.lost")
+        attach(self._test.cluster, self)
+        self._take_over()
+        task = self.loop.create_task(self._set_up(), context=helpers.context.copy())
+        try:
+            world.run(task.done)
+            task.result()
+            world.book.quiet = False
+            self._nemesis.begin()
+            world.at(world.time_ns + int(plan.faults_s * 1e9), lambda _: self.heal(), None)
+            self.tell(TEST, "starts")
+            task = self.loop.create_task(self._call(), context=process.context.copy(), name=TEST)
+            world.run(task.done, limit_ms=int(plan.limit_s * 1000))
+            task.result()
+        except Stuck:
+            place, stack = places.of_waiting(task)
+            self._finish(f"Waiting at {place}: the test has not ended after {self.loop.time():.0f} s", stack)
+        except BaseException as error:  # noqa: BLE001 – pytest's failures are no Exceptions
+            self.raised(TEST, error)
+        self._count_threads()
+        self._finish("", "")
+
+    async def _set_up(self) -> None:
+        handle, topics = self._test.cluster, self._test.plan.topics
+        await handle.until(lambda: len(self.nodes()) == len(self.world.hosts))
+        if topics:
+            async with Admin(handle.bootstrap) as admin:
+                for name, partitions in topics.items():
+                    await admin.create_topic(name, partitions)
+            await handle.until(
+                lambda: all(node.image.topic(name) for node in self.nodes() for name in topics)
+            )
+
+    async def _call(self) -> None:
+        await self._test.call()
+
+    def _take_over(self) -> None:
+        """Give this process the world's clocks and loop, and collect what it prints."""
+        loop: Any = self.loop
+        chance = self._chance.fork("user").random
+        isolation.enter(lambda: self.world.time_ns, WALL_MS * MS, loop.block, chance)
+        isolation.guard(self.escaped)
+        asyncio._set_running_loop(loop)  # noqa: SLF001 – the way for other event loops
+        vars(asyncio)["all_tasks"] = lambda *_, **__: {one for one in loop.current.tasks if not one.done()}
+        sys.set_asyncgen_hooks(None, lambda generator: loop.create_task(generator.aclose()))
+        sys.stdout = sys.stderr = _Output(lambda line: self.tell(loop.current.name, line))
+        logging.root.handlers = [logging.StreamHandler()]
+        signal.signal(signal.SIGALRM, self._alarm)
+        signal.setitimer(signal.ITIMER_REAL, BLOCKED_S / 2, BLOCKED_S / 2)
+
+    def nodes(self) -> list[Node]:
+        """Return the nodes that serve."""
+        machines: list[Any] = [
+            host.process.machine for host in self.world.hosts if host.process and host.is_up
+        ]
+        return [one.core for one in machines if one.core.startup.stage is Stage.SERVING]
+
+    def heal(self) -> None:
+        """End the faults."""
+        if self._nemesis.is_active:
+            self.tell("faults", "end")
+            self._nemesis.heal()
+
+    def tell(self, who: str, text: str) -> None:
+        """Add a line to the timeline."""
+        self._story.append((self.world.time_ns, who, text))
+
+    def turned(self) -> None:
+        """Notice a thread that C code has started, and collect garbage now and then."""
+        if self.world.popped >= self._count_at:
+            self._count_at = self.world.popped + THREADS_EVENTS
+            self._count_threads()
+        if self.world.popped >= self._collect_at:
+            self._collect_at += COLLECT_EVENTS
+            gc.collect()
+
+    def _count_threads(self) -> None:
+        if isolation.thread_count() > self._threads:
+            self._finish("Escape in an extension module: it starts a thread", WAY_OUT)
+
+    # ---- ends ----------------------------------------------------------------------------------------
+
+    def unhandled(self, message: str, error: BaseException | None) -> None:
+        """Note an error that no task has caught. A failed assertion fails the test."""
+        if isinstance(error, AssertionError):
+            self.raised(self.loop.current.name, error)
+        self.tell(self.loop.current.name, message if error is None else f"{message}: {error!r}")
+
+    def raised(self, who: str, error: BaseException) -> NoReturn:
+        """Fail the test with an exception."""
+        place, details = places.of_exception(error)
+        if who != TEST and not isinstance(error, AssertionError):
+            details += f"It has ended {who}. If a supervisor would start it again, name it in `restart_on`.\n"
+        summary = str(error).partition("\n")[0]
+        self._finish(f"{type(error).__name__} at {place}: {summary}".removesuffix(": "), details)
+
+    def escaped(self, what: str) -> NoReturn:
+        """Fail the test, because the running code leaves the simulation."""
+        place, stack = places.of_caller()
+        self._finish(f"Escape at {place}: {self.loop.current.name} {what}", stack + WAY_OUT)
+
+    def _alarm(self, *_: object) -> None:
+        is_blocked = self._popped == self.world.popped
+        self._popped = self.world.popped
+        if is_blocked and sys.gettrace() is None:
+            place, stack = places.of_caller()
+            self._finish(f"Blocked at {place}: {self.loop.current.name} does not return to the loop", stack)
+
+    def _finish(self, violation: str, details: str) -> NoReturn:
+        signal.setitimer(signal.ITIMER_REAL, 0)
+        world = self.world
+        self.tell(TEST, "fails" if violation else "passes")
+        outcome = Outcome(
+            seed=self.seed,
+            profile=TEST,
+            violation=violation,
+            trace_hash=world.trace.digest,
+            events=world.popped + world.handed,
+            virtual_ns=world.time_ns,
+            real_s=time.process_time() - self._began_s,
+            lives=world.lives,
+            fired={kind: count for kind, count in world.book.fired.items() if count},
+            decisions=world.book.struck,
+            checked={},
+            excused={},
+            knobs={},
+            levels={kind: level for kind, level in world.book.levels.items() if level},
+            history=[],
+            trace=[],
+            hosts=[(host.name, host.lives, tuple(host.crashes)) for host in world.hosts],
+            sites={},
+        )
+        self._end(RunEnd(outcome, details, self._story if violation else []))
+
+
+class _Output(io.TextIOBase):
+    """Standard output, as lines for a function."""
+
+    def __init__(self, take: Callable[[str], None]) -> None:
+        self._take = take
+        self._begun = ""
+
+    def write(self, text: str) -> int:
+        *lines, self._begun = (self._begun + text).split("\n")
+        for line in lines:
+            self._take(line)
+        return len(text)

@@ -1,0 +1,133 @@
+"""Runs a test's seeds, each in a fork of the worker, and shrinks and reports the first that fails."""
+
+import gc
+import os
+import pickle
+import sys
+import traceback
+import warnings
+from collections.abc import Callable, Sequence
+from contextlib import suppress
+from importlib import import_module
+from typing import Any, NoReturn
+
+from rafka.core.errors import RafkaError
+from rafka.core.message import codec
+from rafka.core.message.compiler import compiled_codecs
+from rafka.sim.outcome import Outcome
+from rafka.testing.simulation import isolation
+from rafka.testing.simulation.hashes import number_objects
+from rafka.testing.simulation.run import RunEnd, SeedRun, SimulatedTest
+
+WARM_UP_MS = 1000
+"""The worker runs a cluster for so long, so that no fork has to compile what a start needs."""
+SHRINK_RUNS = 100
+SHRINK_EVENTS = 2_000_000
+"""The budget of a shrink, in runs and in total events (about half a minute)."""
+
+
+def search(test: SimulatedTest, name: str, command: str) -> tuple[list[Outcome], str]:
+    """Run seeds until one fails. Return their outcomes, and the report of the failure or "".
+
+    name: the test's, for the timeline's file; command: the one that runs this test.
+    """
+    isolation.adapt_libraries()
+    gc.disable()
+    SeedRun(test, 0, None).world.pass_time(WARM_UP_MS)
+    number_objects()
+    outcomes = []
+    try:
+        for seed in test.plan.seeds:
+            ended = run_seed(test, seed, test.plan.only)
+            outcomes.append(ended.outcome)
+            if not ended.outcome.is_ok:
+                return outcomes, _reported(test, ended.outcome, name, command)
+    finally:
+        gc.enable()
+    return outcomes, ""
+
+
+def run_seed(test: SimulatedTest, seed: int, only: Sequence[str] | None) -> RunEnd:
+    """Run one seed in a fork. only: the keys of the faults that may strike, None for all."""
+    ended: RunEnd = _in_fork(lambda end: SeedRun(test, seed, only).run(end), seed)
+    return ended
+
+
+def _reported(test: SimulatedTest, found: Outcome, name: str, command: str) -> str:
+    """Shrink a failure, repeat it with a log of its messages, and describe it."""
+    from rafka.sim.report.run_log import RunLogger
+    from rafka.testing.simulation.report import add_story, report
+
+    small = found if test.plan.only is not None else _shrunk(test, found)
+
+    def logged(end: Callable[[object], NoReturn]) -> NoReturn:
+        logger = RunLogger(nodes=test.plan.nodes)
+        run = SeedRun(test, found.seed, [one.key for one in small.decisions], logger.wrap)
+        logger.prepare(run)  # type: ignore[arg-type]  # it needs only the world
+        run.run(lambda ended: end((ended, add_story(logger, ended))))
+
+    again, log = _in_fork(logged, found.seed)
+    return report(found, small, again, log, name, command)
+
+
+def _shrunk(test: SimulatedTest, found: Outcome) -> Outcome:
+    from rafka.sim.shrink import Case, shrink
+
+    keys = [one.key for one in found.decisions]
+    known = {tuple(keys): found}
+
+    def run(case: Case) -> Outcome:
+        """Run a case. Only its faults matter: the test decides its own length, and has no knobs."""
+        only = tuple(case.only or ())
+        if only not in known:
+            known[only] = run_seed(test, found.seed, only).outcome
+        return known[only]
+
+    case = Case(found.seed, 0, only=keys)
+    return shrink(case, found, runs=run, runs_max=SHRINK_RUNS, events_max=SHRINK_EVENTS).outcome
+
+
+def _in_fork(work: Callable[[Callable[[object], NoReturn]], NoReturn], seed: int) -> Any:
+    """Call `work` in a fork, and return what it passes to its argument, which ends the fork.
+
+    The worker then loads the modules and codecs of Rafka that the fork has needed, so that later forks have them.
+    """
+    gc.freeze()  # a collection in the fork would touch, and so copy, every page
+    reading, writing = os.pipe()
+    with warnings.catch_warnings(action="ignore", category=DeprecationWarning):  # fixtures may have threads
+        child = os.fork()
+    if not child:
+        os.close(reading)
+        _work(work, writing)
+    os.close(writing)
+    with os.fdopen(reading, "rb") as pipe:
+        data = pipe.read()
+    code = os.waitstatus_to_exitcode(os.waitpid(child, 0)[1])
+    if code or not data:
+        raise RafkaError(f"the process of seed {seed} has ended with {code}\n{data.decode(errors='replace')}")
+    result, modules, codecs = pickle.loads(data)  # noqa: S301 – from our own fork
+    for module in modules:
+        import_module(module)
+    for kind, version, direction in codecs:
+        getattr(codec(kind, version), direction)
+    return result
+
+
+def _work(work: Callable[[Callable[[object], NoReturn]], NoReturn], pipe: int) -> NoReturn:
+    def leave(data: bytes, code: int) -> NoReturn:
+        with suppress(OSError), os.fdopen(pipe, "wb") as file:
+            file.write(data)
+        os._exit(code)
+
+    def end(result: object) -> NoReturn:
+        modules = [name for name in list(sys.modules)[known:] if name.startswith("rafka.")]
+        leave(pickle.dumps((result, modules, compiled_codecs())), 0)
+
+    known = len(sys.modules)
+    try:
+        quiet = os.open(os.devnull, os.O_WRONLY)
+        os.dup2(quiet, 1)
+        os.dup2(quiet, 2)
+        work(end)
+    except BaseException:  # noqa: BLE001 – the fork must not return into the worker's code
+        leave(traceback.format_exc().encode(), 1)

@@ -1,0 +1,129 @@
+"""Simulated tests that `test_simulate.py` runs. The worker imports this module, so it imports little."""
+
+import asyncio
+import datetime as dt
+import os
+import random
+import secrets
+import signal
+import time
+import uuid
+from time import monotonic
+
+from rafka.client.aio import Consumer, Producer
+from rafka.client.errors import ClientError
+
+TOPICS = {"in": 2, "out": 1}
+VALUES = [b"%d" % number for number in range(8)]
+
+
+async def exactly_once(kafka):
+    async def copy():
+        options = {"group_id": "g", "auto_offset_reset": "earliest", "session_timeout_ms": 6000}
+        async with (
+            Consumer(kafka.bootstrap, "in", enable_auto_commit=False, **options) as consumer,
+            Producer(kafka.bootstrap, transactional_id="copier") as producer,
+        ):
+            while True:
+                if records := await consumer.poll():
+                    async with producer.transaction(consumer):
+                        for record in records:
+                            await producer.send("out", record.value)
+
+    kafka.start(copy, restart_on=ClientError)
+    for value in VALUES:
+        await kafka.produce("in", (value, value))
+        await asyncio.sleep(0.3)
+    await kafka.wait_for_commit("g", "in")
+    assert sorted(value for _, value in await kafka.records("out")) == VALUES
+
+
+class Thing:
+    def __init__(self, number):
+        self.number = number
+
+
+async def publishes_all_that_varies(kafka):
+    """Whatever differs between two processes ends up in the trace."""
+    ballast = [Thing(0) for _ in range(os.getpid() % 97)]  # moves the addresses
+    del ballast[::3]
+    tasks = {asyncio.create_task(asyncio.sleep(0), name=str(number)) for number in range(20)}
+    varying = [
+        [thing.number for thing in {Thing(number) for number in range(20)}],
+        [task.get_name() for task in tasks],
+        list({f"name-{number}" for number in range(20)}),
+        (random.random(), random.Random().random(), secrets.token_hex(), uuid.uuid4()),
+        (time.time(), monotonic(), time.perf_counter_ns(), dt.datetime.now(dt.UTC), dt.date.today()),  # noqa: DTZ011
+    ]
+    await kafka.produce("in", repr(varying))
+
+
+async def lives_in_virtual_time(kafka):
+    began, today = monotonic(), dt.datetime.now(dt.UTC)
+    assert today.year == 2023
+    await asyncio.sleep(5)
+    time.sleep(2)  # noqa: ASYNC251
+    await asyncio.to_thread(time.sleep, 1)
+    while monotonic() < began + 9:  # noqa: ASYNC110
+        await asyncio.sleep(0)
+    assert round(monotonic() - began) == (dt.datetime.now(dt.UTC) - today).seconds == 9
+    assert await kafka.produce("in", "a", "b", headers={"h": "v"}) == [(0, 0), (1, 0)]
+    assert [one.headers for one in await kafka.records("in", details=True)] == [(("h", b"v"),)] * 2
+    assert await kafka.committed("nobody") == {}
+    await kafka.produce("new", "c")
+    assert await kafka.wait_for("new") == [(None, b"c")]
+
+
+async def controls_an_application(kafka):
+    seen = []
+
+    async def tick():
+        try:
+            while True:
+                await asyncio.sleep(0.1)
+                seen.append("tick")
+        finally:
+            seen.append("finally")
+
+    async def main():
+        ticking = asyncio.create_task(tick())
+        await asyncio.sleep(0)
+        assert len(asyncio.all_tasks()) == 2
+        await ticking
+
+    async def seen_within(seconds):
+        seen.clear()
+        await asyncio.sleep(seconds)
+        return set(seen)
+
+    app = kafka.start(main)
+    assert await seen_within(1) == {"tick"}
+    app.pause(2)
+    assert await seen_within(1.9) == set()
+    assert await seen_within(1) == {"tick"}
+    app.kill()
+    assert await seen_within(2) == set()
+    app.start()
+    assert await seen_within(1) == {"tick"}
+    await app.stop()
+    assert (seen[-1], app.starts, app.name) == ("finally", 2, "main-1")
+
+    async def polite():
+        asked = asyncio.Event()
+        asyncio.get_running_loop().add_signal_handler(signal.SIGTERM, asked.set)
+        await asked.wait()
+        seen.append("goodbye")
+
+    app = kafka.start(polite)
+    await asyncio.sleep(0.1)
+    await app.stop()
+    assert seen[-1] == "goodbye"
+
+    async def flaky(limit):
+        seen.append("try")
+        if seen.count("try") < limit:
+            raise KeyError
+        return "done"
+
+    app = kafka.start(flaky, 3, restart_on=KeyError)
+    assert (await app.wait(), app.starts) == ("done", 3)
