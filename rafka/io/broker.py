@@ -39,7 +39,7 @@ from rafka.io.drivers.selection import DriverChoice, choose
 from rafka.io.drivers.sockets import bound_socket
 from rafka.io.entropy import SystemEntropy
 from rafka.io.log_output import LogOutput, open_log_output
-from rafka.io.storage.datadir import DataDir, is_full, need_unused, open_data_dir
+from rafka.io.storage.datadir import META, DataDir, is_full, need_unused, open_data_dir
 from rafka.io.storage.headroom import set_aside
 from rafka.net.assembly import add_listeners, limits_of, peers_factory_of, protocol_of
 from rafka.net.kafka.session import KafkaProtocol
@@ -98,9 +98,7 @@ def run(  # noqa: PLR0913 – one keyword for each option of the command
     directory = _open(obeyed.log_dirs or data_dir, obeyed, notes)
     try:
         remove_ready_file(ready_file)  # a killed broker may have left one with a stale address
-        identity = NodeIdentity(
-            directory.node_id, directory.cluster_id, directory.directory_id, os.path.abspath(directory.path)
-        )
+        identity = _identity(directory, obeyed, notes)
         reporter = StartupReporter(notes, ready_file, on_ready, is_broker=BROKER in obeyed.membership.roles)
         notes(
             Note("info", "starting", {"driver": choice.name, "why": choice.reason, "data": identity.data_dir})
@@ -144,6 +142,19 @@ def _open(path: str, settings: Settings, notes: LogOutput) -> DataDir:
             notes(Note("info", "formatted", {"data": path, "why": "this node is its own only controller"}))
     node_id = settings.node_id if "node.id" in settings.given else None
     return open_data_dir(path, node_id, is_clustered=is_clustered, cluster_id=settings.given.get(CLUSTER_ID))
+
+
+def _identity(directory: DataDir, settings: Settings, notes: LogOutput) -> NodeIdentity:
+    """Return the node's identity, after marking the directory for a journal if the settings want one."""
+    allows_journal = settings.has_journal
+    try:
+        if allows_journal:
+            directory.allow_journal()
+    except OSError as error:
+        notes(Note("warning", "no journal", {"why": f"{META} cannot be changed: {error.strerror}"}))
+        allows_journal = False
+    path = os.path.abspath(directory.path)
+    return NodeIdentity(directory.node_id, directory.cluster_id, directory.directory_id, path, allows_journal)
 
 
 def _prepare(directory: DataDir, settings: Settings, notes: LogOutput) -> None:

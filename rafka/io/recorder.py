@@ -397,6 +397,7 @@ def begin(
             "cluster_id": identity.cluster_id,
             "directory_id": identity.directory_id.hex(),
             "data_dir": identity.data_dir,
+            "allows_journal": identity.allows_journal,
         },
     )
     try:

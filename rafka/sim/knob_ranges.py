@@ -38,6 +38,7 @@ RANGES: Mapping[str, tuple[int, int]] = {
     "offsets_check_ms": (1, INT_MAX),
     "roll_ms": (1, INT_MAX),
     "requests_max": (1, INT_MAX),
+    "journal_bytes": (0, 256 << 20),
     "replacement_ms": (-1, INT_MAX),
 }
 """Inclusive ranges. Other knobs range from 0 to 1 if they are shares, and from 0 upwards otherwise."""

@@ -15,6 +15,9 @@ from rafka.sim.random_streams import RandomStream
 
 SEQUENCES = 1 << 31
 WEEK_MS = 604_800_000
+JOURNAL_BYTES = "log.journal.bytes"
+JOURNAL_SEEDS = 1000
+"""Lower seeds draw no journal: tests and the zoo have recorded what they show."""
 SOON_MINUTES = 60
 """With a shorter retention, offsets can expire even in a short run, because clocks are off by up to a day."""
 
@@ -125,6 +128,8 @@ class Knobs:
     """The minimum time between two host faults or network partitions in a cluster."""
     replacement_ms: int = -1
     """The delay before the replicas of an absent broker move to spare brokers; -1: never."""
+    journal_bytes: int = 0
+    """The size of a file of the write-ahead journal; 0: none. Seeds below 1000 do not draw it."""
     copy_backoff_ms: int = 1000
     """A follower's backoff after an error; never drawn."""
     trims: bool = False
@@ -167,7 +172,7 @@ class Knobs:
             "log.cleaner.backoff.ms": str(self.cleaner_backoff_ms),
             "offsets.retention.minutes": str(self.offsets_retention_minutes),
             "offsets.retention.check.interval.ms": str(self.offsets_check_ms),
-        }
+        } | ({JOURNAL_BYTES: str(self.journal_bytes)} if self.journal_bytes else {})
 
     def beyond(self) -> dict[str, str]:
         """Return settings outside their valid ranges, which expose more bugs in less time."""
@@ -239,6 +244,7 @@ def drawn(chance: RandomStream, *, flush_os: float = 0.15) -> Knobs:
         renews=chance.happens(0.3),
         respite_ms=one_of(0, 300, 1000),
         replacement_ms=one_of(-1, -1, 400),
+        journal_bytes=one_of(0, 600, 4000, 4000, 30_000, 1 << 20),
     )
 
 

@@ -207,6 +207,14 @@ def test_a_single_broker_changes_its_version_on_the_same_directory(released, tmp
             if step == 1:
                 assert coordinator_levels(broker.bootstrap) == COORDINATOR_LEVELS
             getattr(broker, end)()
+        if end == "kill" and step == 1:
+            words = ["run", "--data-dir", tmp_path / "data", "--listen", "127.0.0.1:0"]
+            refused = rafka(*words, env=ENVIRONMENT | {"PYTHONPATH": str(released)}, cwd=released)
+            assert "use a newer Rafka" in refused.stderr
+            (segment,) = (tmp_path / "data" / "t-0").glob("*.log")
+            os.truncate(segment, segment.stat().st_size - 5)  # as a power loss may
+            assert "rafka log repair" in in_process("log", "verify", tmp_path / "data").stderr
+            command_of(ROOT, "log", "repair", tmp_path / "data")
 
 
 def record_produces(source, directory, count, size_bytes):

@@ -9,6 +9,7 @@ MODULES = {
     "core/history": "store",
     "core/log": "appender epochs log producers roll segment state traffic transactions writer",
     "core/log/compaction": "removals",
+    "core/log/journal": "journal queue",
     "core/log/read": "index_cache offsets search segment_reader tail time_scan",
     "core/message": "wire",
     "core/node": "broker_client context hooks log_events node partition_events partitions purgatory",

@@ -2,7 +2,7 @@
 
 A path is a partition directory (`data/orders-0`), a segment file or a data directory. `dump` and `verify` only read, so
 they work on copies, on another user's files and on Kafka's. `repair` needs the directory's lock, and refuses while a
-broker holds it.
+broker holds it. Only `repair` replays the journal; the others refuse a log that lacks records of it.
 """
 
 import os
@@ -24,6 +24,7 @@ from rafka.formats.timestamps import iso
 
 if TYPE_CHECKING:
     from rafka.core.log.recovery.inspection import LogFinding, LogReport
+    from rafka.core.machine import Outbox
     from rafka.core.record.batch import Header
 
 CODECS = {0: "none", 1: "gzip", 2: "snappy", 3: "lz4", 4: "zstd", 7: "encrypted"}
@@ -97,6 +98,7 @@ def dump(
         else:
             batches.append(facts)
 
+    need_replayed([directory])
     report = inspected(directory, see)
     if batches and terminal_width():
         draw_batches(batches)
@@ -125,9 +127,9 @@ def verify(
 
     codecs = Compression() if deep else None
     keyring = keyring_from(key_file, key_provider)
-    reports = [
-        inspected(directory, codecs=codecs, keyring=keyring) for path in paths for directory in logs_in(path)
-    ]
+    directories = [directory for path in paths for directory in logs_in(path)]
+    need_replayed(directories)
+    reports = [inspected(directory, codecs=codecs, keyring=keyring) for directory in directories]
     if as_json:
         for report in reports:
             show_json(report_data(report))
@@ -140,8 +142,9 @@ def verify(
 
 
 @log.command(
-    short_help="Recover a partition directory.",
+    short_help="Recover a partition directory, or replay the journal.",
     examples=[
+        "rafka log repair ./data",
         "rafka log repair ./data/orders-0",
         "rafka log repair ./data/orders-0 --cut --keep-in ./damaged",
     ],
@@ -158,11 +161,27 @@ def repair(path: Path, *, cut: bool, keep_in: Path | None, as_json: bool) -> Non
     """Recover a partition directory as a starting broker does: truncate a torn tail and rebuild missing indexes.
 
     Damage in acknowledged records is removed only by --cut, which loses every record from there on.
+
+    The journal that a crash has left is replayed first. If PATH is a data directory, that is all: Apache Kafka and
+    older versions can then open it.
     """
+    from rafka.io.storage.datadir import META
+
     if cut and keep_in is None:
         raise click.UsageError("--cut needs --keep-in DIR, for a copy of the original files")
     path = path.resolve()  # "." has no parent to lock
+    if (path / META).exists():
+        if cut:
+            raise click.UsageError("--cut needs a partition directory, which has a name such as orders-0")
+        with held(path):
+            replay(path)
+        if as_json:
+            show_json({"log": None, "is_cut": False})
+        else:
+            click.echo(f"{path} has no journal now")
+        return
     with held(path.parent):
+        replay(path.parent)
         report = inspected(path)
         if report.is_damaged:
             if not cut:
@@ -241,6 +260,30 @@ def inspected(
     return report
 
 
+def need_replayed(directories: list[Path]) -> None:
+    """Raise RafkaError if one of these logs lacks records that are in its data directory's journal."""
+    from rafka.core.log.journal.replay import incomplete_segments
+    from rafka.core.machine import Outbox
+    from rafka.io.storage.script_runner import ReadOnlyRunner
+
+    logs = {directory.resolve() for directory in directories}
+    for data_dir in sorted({one.parent for one in logs if has_journal(one.parent)}):
+        for segment in ReadOnlyRunner(str(data_dir)).run(incomplete_segments(Outbox())):
+            if (data_dir / segment).parent in logs:
+                raise RafkaError(
+                    f"{data_dir / segment} lacks records that are in the journal: "
+                    f"start the broker, or run `rafka log repair {data_dir}`"
+                )
+
+
+def has_journal(path: Path) -> bool:
+    """Whether a directory is a data directory with a journal."""
+    from rafka.core.log.formats.journal import JOURNAL
+    from rafka.io.storage.datadir import META
+
+    return (path / META).exists() and (path / JOURNAL).is_dir()
+
+
 def partition_of(directory: Path) -> int:
     """Return the number of the partition whose directory this is."""
     return int(directory.name.rpartition("-")[2])
@@ -260,6 +303,18 @@ def held(data_dir: Path) -> Iterator[None]:
     finally:
         if directory is not None:
             directory.close()
+
+
+def replay(data_dir: Path) -> None:
+    """Replay and remove the journal of a locked data directory, if it has one. Raises RafkaError."""
+    from rafka.core.log.journal.replay import replay_journal
+    from rafka.core.machine import Outbox
+    from rafka.io.storage.script_runner import ReadWriteRunner
+
+    if has_journal(data_dir):
+        out = Outbox()
+        ReadWriteRunner(str(data_dir)).run(replay_journal(out))
+        show_notes(out)
 
 
 def cut_at_damage(path: Path, report: "LogReport") -> None:
@@ -294,7 +349,6 @@ def cut_at_damage(path: Path, report: "LogReport") -> None:
 def reopen(path: Path) -> None:
     """Open a log as the broker does, and close it. Raises RafkaError if that cannot be done."""
     from rafka.core.config import LogConfig
-    from rafka.core.effects import Note
     from rafka.core.log.directory import IDENTITY, topic_id_in
     from rafka.core.log.log import Log
     from rafka.core.machine import Outbox
@@ -310,15 +364,22 @@ def reopen(path: Path) -> None:
     files.run(opened.recover())
     if not opened.is_offline:
         files.run(opened.close())
-    for effect in out.drain():
-        if isinstance(effect, Note):
-            words = " ".join(f"{name}={value}" for name, value in effect.fields.items())
-            click.echo(f"{effect.name}: {words}", err=True)
+    show_notes(out)
     if opened.is_offline:
         raise RafkaError(f"{path} cannot be opened: the line above says why")
 
 
 # ---- output ----------------------------------------------------------------------------------------
+
+
+def show_notes(out: "Outbox") -> None:
+    """Print the log lines of a script to standard error."""
+    from rafka.core.effects import Note
+
+    for effect in out.drain():
+        if isinstance(effect, Note):
+            words = " ".join(f"{name}={value}" for name, value in effect.fields.items())
+            click.echo(f"{effect.name}: {words}", err=True)
 
 
 def show_batches(batches: list[dict[str, Any]]) -> None:

@@ -294,6 +294,14 @@ BROKER_SETTINGS: dict[str, Setting] = table(
         check=_address,
     ),
     Setting(
+        "log.journal.bytes",
+        ConfigType.INT,
+        "33554432",
+        "With flush=fsync, the size of each of the write-ahead journal's two files; 0: no journal. Rafka's own.",
+        low=0,
+        high=256 << 20,
+    ),
+    Setting(
         "record.history.bytes",
         ConfigType.INT,
         "1048576",

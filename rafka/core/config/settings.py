@@ -172,6 +172,7 @@ class Settings:
     initial_broker_registration_timeout_ms: int
     controlled_shutdown_enable: bool
     record_history_bytes: int = 0
+    log_journal_bytes: int = 0
     secrets: Mapping[str, Secret] = {}
     """The values of type PASSWORD. `given` has `HIDDEN` in their place."""
 
@@ -252,6 +253,11 @@ class Settings:
     def has_sasl(self, listener: str) -> bool:
         """Whether a listener, of this node or of one that it dials, requires a login."""
         return self.security_protocol(listener).startswith("SASL")
+
+    @property
+    def has_journal(self) -> bool:
+        """Whether the logs share the syncs of a write-ahead journal."""
+        return self.log_journal_bytes > 0 and self.flush == "fsync" and BROKER in self.membership.roles
 
     @property
     def uses_sasl(self) -> bool:

@@ -46,6 +46,8 @@ def fail(log: LogState, event: Failed, now: Now, *, may_retry: bool) -> None:
 
 def _roll_back(log: LogState, now: Now) -> None:
     """Return to the last written batch, in memory and in the file. No later batch was acknowledged."""
+    if log.journal is not None:
+        log.journal.is_disk_full = True
     end = log.written_offset
     log.rewind(end)
     log.retry_at = now.mono + RETRY_NS

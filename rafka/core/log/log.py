@@ -115,6 +115,7 @@ class Log(LogState):
         """Assert every invariant; the simulator calls it after each event."""
         assert self.local_start_offset <= self.durable_offset <= self.written_offset <= self.log_end_offset
         assert self.synced_offset <= self.syncing_offset
+        assert self.journalled_offset <= self.framed_offset <= self.written_offset
         bases = [segment.base_offset for segment in self.segments]
         assert all(map(lt, bases, bases[1:])), "segments are in order"
         assert self.active is None or self.active is self.segments[-1]

@@ -167,7 +167,9 @@ def drop_segments(log: LogState, now: Now) -> None:
         if log.transactions is not None:
             log.transactions.aborted.advance(log.end_of(log.segments[count - 1]))
         del log.segments[:count]
-        log.mark_synced(log.log_start_offset)
+        # The journal counts on the sync of a whole segment: recovery stops at a hole, even among deleted batches.
+        is_whole = log.journal is not None and bool(log.segments)
+        log.mark_synced(log.segments[0].base_offset if is_whole else log.log_start_offset)
     _drop_snapshots(log)
 
 

@@ -21,6 +21,7 @@ from rafka.core.log.epochs import Epochs
 from rafka.core.log.formats.chain import NO_PRODUCERS, seed
 from rafka.core.log.formats.producer_snapshot import TransactionSnapshot
 from rafka.core.log.formats.txn_index import TXN_INDEX
+from rafka.core.log.journal.queue import JournalQueue
 from rafka.core.log.producers import Producers, ProducerStateEntry
 from rafka.core.log.read.index_cache import IndexCache
 from rafka.core.log.read.tail import Tail
@@ -44,7 +45,16 @@ Tier = Callable[[File, int, int], Script[bytes]]
 class PendingWrite:
     """Consecutive batches of one segment that wait for their Write or for its completion."""
 
-    __slots__ = ("buffers", "chain", "end_offset", "position", "segment", "size_bytes", "token")
+    __slots__ = (
+        "buffers",
+        "chain",
+        "end_offset",
+        "is_journalled",
+        "position",
+        "segment",
+        "size_bytes",
+        "token",
+    )
 
     def __init__(self, segment: Segment, position: int) -> None:
         self.segment = segment
@@ -54,6 +64,7 @@ class PendingWrite:
         self.chain = 0
         self.buffers: list[Buffer] = []
         self.token: Token = NO_ANSWER
+        self.is_journalled = False
 
 
 @value
@@ -207,6 +218,10 @@ class LogState:
         "synced_offset": "The end of the last completed Sync.",
         "syncing_offset": "The end of the last issued Sync.",
         "sync_token": "The Sync in flight.",
+        "journal": "The node's; None: every write is synced in its segment.",
+        "direct_offset": "The end of the last write that the journal does not have.",
+        "framed_offset": "The end of the last write that the journal has synced.",
+        "journalled_offset": "Every batch below it is synced, in its segment or in the journal.",
         "unnamed": "The new segment whose directory entry is not durable yet.",
         "name_token": "The SyncDir that makes that entry durable.",
         "rollback_token": "The Truncate, and then the Sync, that remove a failed write from the file.",
@@ -264,8 +279,7 @@ class LogState:
         self.active: Segment | None = None
         self.roll_limits: RollLimits | None = None
         self.retry_at = 0
-        self.is_copying = False
-        self.is_followed = False
+        self.is_copying = self.is_followed = False
         self.traffic = Traffic()
         self.queue: list[PendingWrite] = []
         self.in_flight: list[PendingWrite] = []
@@ -276,6 +290,8 @@ class LogState:
         self.written_chain = self.seed
         self.synced_offset = self.syncing_offset = 0
         self.sync_token = NO_ANSWER
+        self.journal: JournalQueue[LogState, PendingWrite] | None = None
+        self.direct_offset = self.framed_offset = self.journalled_offset = 0
         self.unnamed: Segment | None = None
         self.name_token = NO_ANSWER
         self.rollback_token = NO_ANSWER
@@ -288,16 +304,14 @@ class LogState:
         self.deletions = FileDeletions()
         self.first_dirty_offset = -1
         self.removals = Removals()
-        self.is_swapping = False
-        self.is_truncating = False
+        self.is_swapping = self.is_truncating = False
         self.replays = 0
         self.holds: tuple[Hold, ...] = ()
         self.keyring = NO_KEYS
         self.has_copied_encrypted = False
         self.decryption_error = ""
         self.failed: ErrorCode | None = None
-        self.is_offline = False
-        self.is_damaged = False
+        self.is_offline = self.is_damaged = False
         self.failed_searches = self.next_verification_at = 0
 
     @abstractmethod
@@ -411,6 +425,10 @@ class LogState:
         return self.epochs.end(epoch, self.log_end_offset)
 
     def recoverable_offset(self) -> int:
+        """Return the offset up to which the batches survive any crash."""
+        return max(self.segment_synced_offset(), self.journalled_offset)
+
+    def segment_synced_offset(self) -> int:
         """Return the offset up to which both the batches and the names of their files are synced."""
         # A Sync may complete before a Write that it was to cover, and that Write may still fail.
         synced = min(self.synced_offset, self.written_offset)
@@ -488,6 +506,10 @@ class LogState:
         moved = Hold(initial.name, keep_from, compact_to, initial.needs_originals)
         self.holds = (*[one for one in self.holds if one.name != moved.name], moved)
 
+    def leave_journal(self) -> bool:
+        """Return whether the journal has nothing of this directory, so that segments may change. Else ask for that."""
+        return self.journal is None or self.journal.release(self.directory)
+
     def mark_altered(self, offset: int) -> None:
         """Record from which offset on every batch is as its leader appended it; NEVER if that is unknown."""
         self.altered_offset = offset
@@ -525,6 +547,9 @@ class LogState:
         # A Sync may complete before a Write that it was to cover fails.
         self.synced_offset = min(self.synced_offset, end)
         self.syncing_offset = min(self.syncing_offset, end)
+        self.direct_offset = min(self.direct_offset, end)
+        self.framed_offset = min(self.framed_offset, end)
+        self.journalled_offset = min(self.journalled_offset, end)
         if self.altered_offset != NEVER:
             self.altered_offset = min(self.altered_offset, end)
         self.tail.truncate(end)
@@ -561,3 +586,4 @@ class LogState:
         self.keep_segments(len(self.segments))
         self.mark_written()
         self.durable_offset = self.synced_offset = self.syncing_offset = self.log_end_offset
+        self.direct_offset = self.framed_offset = self.journalled_offset = 0

@@ -38,8 +38,9 @@ def truncate_to(
     """Remove the batch that holds `offset` and all later batches. copies: their prefix, if they are to be kept.
 
     Without `needs_copy` a full disk does not stop it, since space may come back only after this replica has caught up.
-    No write may be queued or in flight, and the log takes no append until the script ends.
+    No write may be queued, in flight or in the journal, and the log takes no append until the script ends.
     """
+    assert log.leave_journal()
     assert offset >= log.local_start_offset
     assert not log.queue
     assert not log.in_flight
@@ -53,9 +54,10 @@ def truncate_to(
 def restart_at(log: LogState, offset: int, copies: str | None = None) -> Script[ErrorCode | None]:
     """Empty the log and start it at `offset`, because the leader's records do not continue it.
 
-    No write may be queued or in flight, and the log takes no append until the script ends. A crash leaves the old
-    log, a prefix of it, or an empty log at `offset`.
+    No write may be queued, in flight or in the journal, and the log takes no append until the script ends. A crash
+    leaves the old log, a prefix of it, or an empty log at `offset`.
     """
+    assert log.leave_journal()
     assert not log.queue
     assert not log.in_flight
     log.is_truncating = True

@@ -6,6 +6,9 @@ meanwhile join the next (group commit). Operations on different files have no or
 - The directory is created, gets its `partition.metadata` and has its name synced before the first segment.
 - A segment is first written only after all earlier segments are synced.
 - No batch is durable before the name of its segment is.
+
+On a node with a journal (`journal/journal.py`) a small Write needs no Sync of its own: once it has succeeded, the
+journal syncs a copy. The others are direct, and a later write is not durable before they are synced.
 """
 
 from functools import partial
@@ -14,6 +17,7 @@ from rafka.core.effects import Sync, SyncDir, Write
 from rafka.core.events import DiskEvent, Failed, Synced, Written
 from rafka.core.log import disk_errors
 from rafka.core.log.directory import make
+from rafka.core.log.journal.queue import WRITE_BYTES_MAX
 from rafka.core.log.recovery import recovery_point
 from rafka.core.log.state import KeptWrite, LogState, PendingWrite
 from rafka.core.script import run_inline
@@ -47,8 +51,14 @@ def completed(log: LogState, event: DiskEvent, now: Now) -> None:
         log.unnamed = None
     _advance_durable_offset(log)
     if log.points.unsynced:
-        recovery_point.save_synced(log, log.recoverable_offset(), now)
+        recovery_point.save_synced(log, log.segment_synced_offset(), now)
     flush(log, now)
+
+
+def on_journalled(log: LogState, end_offset: int) -> None:
+    """Handle the journal's sync of the write that ends at `end_offset`."""
+    log.framed_offset = end_offset
+    _advance_durable_offset(log)
 
 
 def _write(log: LogState, now: Now) -> None:
@@ -57,28 +67,59 @@ def _write(log: LogState, now: Now) -> None:
         log.writes += 1
         chunk.token = log.out.token(log)
         log.in_flight.append(chunk)
+        if _fits_journal(log, chunk):
+            chunk.is_journalled = True
+        else:
+            log.direct_offset = chunk.end_offset
         if not log.is_copying:
             log.traffic.appended(chunk.buffers, chunk.size_bytes, chunk.end_offset)
         log.out.effects.append(Write(chunk.segment.file, chunk.position, chunk.buffers, chunk.token))
+
+
+def _fits_journal(log: LogState, chunk: PendingWrite) -> bool:
+    """Whether the journal is to sync a write. The first of a segment is direct: a replay creates no file."""
+    if log.journal is None or not log.journal.is_open:
+        return False
+    return log.config.flush_fsync and chunk.position > 0 and chunk.size_bytes <= WRITE_BYTES_MAX
 
 
 def _may_write(log: LogState, chunk: PendingWrite, now: Now) -> bool:
     if chunk.position > 0:
         return True
     if not log.has_directory:
-        if not log.is_making_directory:
+        if log.journal is not None and not log.leave_journal():  # a deleted log had this name
+            log.journal.blocked[log] = None
+        elif not log.is_making_directory:
             log.is_making_directory = True
             run_inline(make(log.directory, log.identity[0]), log.out, partial(_on_directory, log), now)
         return False
-    if log.unnamed is not None or log.recoverable_offset() < chunk.segment.base_offset:
+    if log.unnamed is not None or log.segment_synced_offset() < chunk.segment.base_offset:
         return False
+    if log.config.cleanup_compact:
+        log.leave_journal()  # so that the cleaner may have the rolled segment
     log.unnamed = chunk.segment
     return True
 
 
 def _sync(log: LogState, now: Now) -> None:
-    """Issue a Sync that covers all issued Writes; under flush=os only before a roll."""
+    """Sync the segment if a direct write or a roll waits for that; under flush=os only for a roll."""
     if log.sync_token or not (log.config.flush_fsync or log.queue):
+        return
+    if log.journal is None or log.queue or log.direct_offset > log.syncing_offset or _needs_point(log):
+        sync_segment(log, now)
+
+
+def _needs_point(log: LogState) -> bool:
+    """Whether the active segment has grown enough for a recovery point, which only its own Sync allows."""
+    active = log.active
+    if active is None or active.size_bytes - active.saved_position < recovery_point.SAVE_BYTES:
+        return False
+    return not (log.points.is_saving or log.points.unsynced)
+
+
+def sync_segment(log: LogState, now: Now) -> None:
+    """Issue a Sync that covers all issued Writes, unless one is in flight."""
+    if log.sync_token or log.rollback_token:
         return
     newest = log.in_flight[-1] if log.in_flight else None
     target = newest.end_offset if newest is not None else log.written_offset
@@ -101,6 +142,9 @@ def _on_written(log: LogState, token: Token) -> None:
         log.written_offset = chunk.end_offset
         log.written_position = chunk.position + chunk.size_bytes
         log.written_chain = chunk.chain
+        if chunk.is_journalled and log.journal is not None:
+            log.journal.writes.append((log, chunk))
+            log.journal.held.setdefault(log.directory, chunk.segment.base_offset)
         log.failed = None
         log.kept_write = None
         if log.is_awaited and chunk.size_bytes <= KEPT_BYTES_MAX:
@@ -125,6 +169,8 @@ def _on_directory(log: LogState, failed: Failed | None, now: Now) -> None:
 
 
 def _advance_durable_offset(log: LogState) -> None:
+    if log.framed_offset > log.journalled_offset and log.segment_synced_offset() >= log.direct_offset:
+        log.journalled_offset = log.framed_offset
     offset = log.written_offset
     if log.config.flush_fsync:
         offset = min(offset, log.recoverable_offset())

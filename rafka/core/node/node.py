@@ -34,6 +34,7 @@ from rafka.core.events import (
     Unanswered,
 )
 from rafka.core.history.store import HistoryStore
+from rafka.core.log.journal.journal import Journal
 from rafka.core.log.log import Log
 from rafka.core.machine import Entropy, Outbox
 from rafka.core.metadata.api_versions import served_versions
@@ -90,12 +91,16 @@ ALARMS_A_TURN = 100
 
 @value
 class NodeIdentity:
-    """A node's ids, from its data directory. data_dir: the path that DescribeLogDirs shows."""
+    """A node's ids, from its data directory. data_dir: the path that DescribeLogDirs shows.
+
+    allows_journal: versions that cannot replay a journal refuse the directory.
+    """
 
     node_id: int
     cluster_id: str
     directory_id: Uuid
     data_dir: str
+    allows_journal: bool = False
 
 
 class Node:
@@ -124,7 +129,9 @@ class Node:
         self.purgatory = Purgatory()
         clients: dict[ConnId, ClientIdentity] = {}
         history = HistoryStore(settings.record_history_bytes, clients)
-        self.partitions = Partitions(out, keyring_of(settings), history=history)
+        has_journal = identity.allows_journal and settings.has_journal
+        journal = Journal(out, entropy, settings.log_journal_bytes) if has_journal else None
+        self.partitions = Partitions(out, keyring_of(settings), history=history, journal=journal)
         self.image = Image(NodeId(identity.node_id), settings.given, identity.data_dir)
         self.brokers = BrokerClient(out, self.image, settings.membership.inter_broker, self._serve_local)
         self.coordinators = Coordinators(out, self.partitions, self.image, codecs, self.brokers)

@@ -12,6 +12,7 @@ from rafka.core.config import LogConfig
 from rafka.core.effects import Rename, SyncDir
 from rafka.core.history.store import HistoryStore
 from rafka.core.log.directory import ROOT, name_aside
+from rafka.core.log.journal.journal import Journal
 from rafka.core.log.log import IndexCache, Log
 from rafka.core.log.traffic import Traffic
 from rafka.core.machine import Outbox
@@ -37,6 +38,7 @@ class Partitions:
     unowned: dict[File, None] = field(factory=dict)
     """Directories found at start-up that are named like logs but belong to no topic."""
     history: HistoryStore = field(factory=HistoryStore)
+    journal: Journal | None = None
     doomed: dict[File, Partition] = field(factory=dict)
     """The closed partitions whose log's deletion has not begun, by directory."""
     unopened: deque[tuple[Uuid, int]] = field(factory=deque)
@@ -81,6 +83,7 @@ class Partitions:
             self._put_aside(directory, topic_id)
         log = Log(directory, self.out, config, (topic_id, index), self._restored)
         log.keyring = self.keyring
+        log.journal = None if self.journal is None else self.journal.queue
         log.traffic = self._traffic.setdefault(topic_id, log.traffic)
         return Partition(topic, topic_id, index, log)
 
@@ -158,3 +161,5 @@ class Partitions:
             partition.is_dirty = False
             partition.log.flush(now)
         self._dirty.clear()
+        if self.journal is not None:
+            self.journal.flush(now)

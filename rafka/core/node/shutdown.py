@@ -1,9 +1,9 @@
 """The shutdown of a node: accept no more requests, write and sync everything, then Stop.
 
 Parked fetches are answered with the available data. Appends in flight are committed or fail as usual, and are answered;
-then the logs are closed, a few at a time. Finally a cluster broker writes its clean-shutdown file
-(`restart/clean_shutdown.py`), and a single broker its log ends (`restart/markers.py`). Work that exceeds GRACE_NS is
-left to the next start's recovery: no acknowledged record depends on a clean shutdown.
+the journal is removed; then the logs are closed, a few at a time. Finally a cluster broker writes its clean-shutdown
+file (`restart/clean_shutdown.py`), and a single broker its log ends (`restart/markers.py`). Work that exceeds GRACE_NS
+is left to the next start's recovery: no acknowledged record depends on a clean shutdown.
 """
 
 from rafka.core.effects import Stop
@@ -60,6 +60,8 @@ class Shutdown:
         self.out.note("info", "stopping", signal=signal)
         self.out.alarms.set(self._wake, self._until)
         self.epochs.end()
+        if self.partitions.journal is not None:
+            self.partitions.journal.close()
         self.fetches.answer_all(now)
         self.control.quorum.resign(now)
 
@@ -79,7 +81,7 @@ class Shutdown:
             return
         if now.mono >= self._until:
             self._stop()
-        elif not self._is_closing and self.control.quorum.is_settled and all(map(_is_settled, self._logs())):
+        elif not self._is_closing and self._may_close():
             self._is_closing = True
             for log in self._logs():
                 if log.segment_count:
@@ -91,6 +93,12 @@ class Shutdown:
                 self._has_marker = True
             else:
                 self._stop()
+
+    def _may_close(self) -> bool:
+        journal = self.partitions.journal
+        if journal is not None and journal.is_active:
+            return False
+        return self.control.quorum.is_settled and all(map(_is_settled, self._logs()))
 
     def _write_marker(self, broker_epoch: int) -> Script[None]:
         try:

@@ -1,6 +1,6 @@
 """From a data directory to a node that serves: a chain of stages, each begun when the one before has ended.
 
-    OPENING     list the directory, open the metadata log and the quorum's other files
+    OPENING     list the directory, replay the journal, open the metadata log and the quorum's other files
     JOINING     in a cluster: accept connections; wait until the image has caught up with the leader
     BOOTING     append this start's metadata records, and wait until they are committed
     RECOVERING  open the log of every partition of the image whose directory is there, some at a time
@@ -42,6 +42,8 @@ from rafka.core.log.directory import (
     remove,
 )
 from rafka.core.log.formats.checkpoint import forget
+from rafka.core.log.formats.journal import JOURNAL
+from rafka.core.log.journal.replay import replay_journal
 from rafka.core.machine import Outbox
 from rafka.core.metadata.configs.encryption import missing_keys
 from rafka.core.metadata.image import NO_LEADER, TopicImage
@@ -175,6 +177,10 @@ class Startup:
             assert isinstance(listed, Failed)
             return f"the data directory cannot be listed: {listed.text}"
         try:
+            yield from self._open_journal(listed.entries)
+        except StorageError as error:
+            return f"the journal, which may have acknowledged records, cannot be replayed: {error}"
+        try:
             self.last_epoch = yield from take_clean_shutdown(listed.entries)
             yield from self.epochs.read(listed.entries)
             yield from _take_over(listed.entries)
@@ -196,6 +202,13 @@ class Startup:
             return found
         self._stored = found
         return listed.entries
+
+    def _open_journal(self, entries: list[Entry]) -> Script[None]:
+        """Replay the journal that a crash has left, whatever the settings are now. Raises StorageError."""
+        if any(entry.name == JOURNAL for entry in entries):
+            yield from replay_journal(self.out)
+        if self.partitions.journal is not None:
+            self.partitions.journal.begin()
 
     def _note_start(self, member: "ClusterMembership", entries: list[Entry]) -> Script[None]:
         """Read the earlier incarnations, and add this one. A full disk must not prevent the start."""
@@ -257,6 +270,7 @@ class Startup:
         self.stage = Stage.RECOVERING
         directories = {entry.name: None for entry in found if entry.is_dir}
         directories.pop(METADATA_DIRECTORY, None)
+        directories.pop(JOURNAL, None)
         image = self.control.image
         # As the image is now: a topic may be deleted while the logs are being opened.
         known = {**dict.fromkeys(one.topic_id for one in image.changes.deleted), **image.topics_by_id}

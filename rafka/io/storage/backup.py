@@ -27,19 +27,31 @@ _STATX = Struct("=I28xQ40xqI164x")
 
 def mark_if_copied(path: str, meta: str, lock: int) -> None:
     """Create the marker if the directory is a copy. meta: path of meta.properties; lock: the open lock file."""
-    started = f"{path}/{STARTED}"
     with contextlib.suppress(OSError):  # on a full disk the old stamp stays for the next start
-        changed = b"%020d\n" % os.stat(meta).st_ctime_ns
         os.lseek(lock, 0, os.SEEK_SET)
         found = os.read(lock, STAMP_BYTES)
-        if found and found[:LINE_BYTES] != changed and found[LINE_BYTES:] != _birth_of(started):
+        if (
+            found
+            and found[:LINE_BYTES] != _change_of(meta)
+            and found[LINE_BYTES:] != _birth_of(f"{path}/{STARTED}")
+        ):
             with open(f"{path}/{RESTORED}", "wb") as marker:
                 os.fsync(marker.fileno())
-        with contextlib.suppress(OSError):
-            os.close(os.open(f"{started}.tmp", os.O_RDONLY | os.O_CREAT, 0o666))
-            os.replace(f"{started}.tmp", started)
-        os.lseek(lock, 0, os.SEEK_SET)
-        os.write(lock, changed + (_birth_of(started) or b""))
+        stamp(path, meta, lock)
+
+
+def stamp(path: str, meta: str, lock: int) -> None:
+    """Record that the directory as it is now is no copy. Raises OSError."""
+    started = f"{path}/{STARTED}"
+    with contextlib.suppress(OSError):
+        os.close(os.open(f"{started}.tmp", os.O_RDONLY | os.O_CREAT, 0o666))
+        os.replace(f"{started}.tmp", started)
+    os.lseek(lock, 0, os.SEEK_SET)
+    os.write(lock, _change_of(meta) + (_birth_of(started) or b""))
+
+
+def _change_of(path: str) -> bytes:
+    return b"%020d\n" % os.stat(path).st_ctime_ns
 
 
 def _birth_of(path: str) -> bytes | None:

@@ -5,6 +5,10 @@ Two top-level files have Kafka's names and formats, so that Rafka and Kafka resp
     .lock             locked by the process that uses the directory; `backup.py` describes its content
     meta.properties   Java properties: version=1, cluster.id=<text>, node.id=<int>, directory.id=<uuid>
 
+While the directory may have a journal, the version is 9. Kafka and the Rafkas without a journal refuse that, where
+they would otherwise open logs that lack acknowledged records. The digit is overwritten in place, which is atomic and
+needs no free space.
+
 A uuid is sixteen bytes (RFC 9562, version 4) as URL-safe base64 without padding: 22 characters. It never begins with
 "-", which a command would take for an option. A generated cluster.id is such a uuid; a given one may be any text.
 
@@ -23,17 +27,20 @@ import binascii
 import contextlib
 import errno
 import os
+import re
 import struct
 import sys
 from collections.abc import Iterator, Mapping
 
 from rafka.core.config.properties import read_properties
 from rafka.core.errors import DISK_FULL, RafkaError
+from rafka.core.log.formats.journal import JOURNAL
 from rafka.core.shape import evolve, mutable, value
 from rafka.core.types import Uuid
 
 DEFAULT_NODE_ID = 1
 VERSION = 1
+JOURNAL_VERSION = 9
 META = "meta.properties"
 TEMPORARY = ".tmp"
 META_NEW = META + TEMPORARY
@@ -76,9 +83,37 @@ class DataDir:
 
         mark_if_copied(self.path, f"{self.path}/{META}", self._lock)
 
+    def allow_journal(self) -> None:
+        """Make the programs that cannot replay a journal refuse the directory, until `close`. Raises OSError."""
+        self._set_version(JOURNAL_VERSION)
+
+    def _set_version(self, version: int) -> None:
+        meta = f"{self.path}/{META}"
+        with open(meta, "rb") as file:
+            found = list(re.finditer(rb"(?m)^\s*version\s*[=:]\s*(\d)\s*$", file.read()))
+        if not found:
+            raise OSError(errno.EINVAL, f"{META} has no line such as version={VERSION}")
+        if int(found[-1][1]) == version:
+            return
+        from rafka.io.storage.backup import stamp
+
+        self.mark_if_copied()  # the write changes a time by which a copy is told
+        with open(meta, "r+b", buffering=0) as file:
+            file.seek(found[-1].start(1))
+            file.write(b"%d" % version)
+            os.fsync(file.fileno())
+        with contextlib.suppress(OSError):
+            stamp(self.path, meta, self._lock)
+
     def close(self) -> None:
-        """Release the lock. The lock file stays: removing it would race with the next owner."""
+        """Take back `allow_journal` unless a journal is left, and release the lock.
+
+        The lock file stays: removing it would race with the next owner.
+        """
         if self._lock >= 0:
+            with contextlib.suppress(OSError):
+                _remove_unused(f"{self.path}/{JOURNAL}")
+                self._set_version(VERSION)
             with contextlib.suppress(OSError):  # a forked child may have inherited the descriptor
                 _lock_file(self._lock, unlocks=True)
             os.close(self._lock)
@@ -250,7 +285,7 @@ def _is_begun(path: str, name: str, begun: Mapping[str, bytes]) -> bool:
 
 def _identity(path: str, found: dict[str, str]) -> MetaProperties:
     version = _number(path, found, "version")
-    if version > VERSION:
+    if version > VERSION and version != JOURNAL_VERSION:
         raise DataDirError(
             path, f"has version {version}, and this Rafka knows none above {VERSION}: use a newer Rafka"
         )
@@ -306,6 +341,16 @@ def _make_dirs(path: str) -> None:
     with contextlib.suppress(FileExistsError):
         os.mkdir(path)
     _sync_names(parent)
+
+
+def _remove_unused(journal: str) -> None:
+    """Remove the empty files that a failed start leaves of a journal. Raises OSError if it has any other."""
+    if os.path.exists(journal):
+        for name in os.listdir(journal):
+            if not os.path.getsize(f"{journal}/{name}"):
+                os.unlink(f"{journal}/{name}")
+        os.rmdir(journal)
+        _sync_names(os.path.dirname(journal))
 
 
 def _need_write(path: str) -> None:

@@ -12,10 +12,12 @@ from rafka.core.config.security.encryption import KEY_BYTES
 from rafka.core.effects import Write
 from rafka.core.errors import CorruptRecord
 from rafka.core.log.compaction.swap import CLEANED
+from rafka.core.log.formats.journal import FRAME, entries_in
 from rafka.core.machine import Entropy
 from rafka.core.record.batch import CRC_STARTS, ENCRYPTED, check, split
 from rafka.core.record.encryption import DecryptionError, Keyring
 from rafka.core.types import Now
+from rafka.sim.oracles.journals import is_journal_file
 from rafka.sim.oracles.ledger import Violation
 from rafka.sim.world.broker import CheckedBroker
 from rafka.sim.world.process import Boot
@@ -45,12 +47,19 @@ class EncryptionOracle:
 
     def _written(self, write: Write) -> None:
         data = b"".join(write.buffers)
-        if write.file.startswith("__") or not (data and write.file.endswith((".log", CLEANED))):
+        if is_journal_file(write.file):
+            for segment, _, batches in entries_in(memoryview(data)[FRAME.size :]):
+                self._check(segment, bytes(batches))
+        else:
+            self._check(write.file, data)
+
+    def _check(self, file: str, data: bytes) -> None:
+        if file.startswith("__") or not (data and file.endswith((".log", CLEANED))):
             return
         for batch, header in split(memoryview(data)):
             if header.is_control or not header.count:
                 continue
-            where, message = f"offset {header.base_offset} of {write.file}", bytes(batch[CRC_STARTS:])
+            where, message = f"offset {header.base_offset} of {file}", bytes(batch[CRC_STARTS:])
             if header.codec != ENCRYPTED or _IN_RECORDS in message:
                 raise Violation("EN1", f"{where} is written in plain")
             if self._messages.setdefault(bytes(batch[_FINGERPRINT_AND_SALT]), message) != message:

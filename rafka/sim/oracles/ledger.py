@@ -22,6 +22,7 @@ import attrs
 from rafka.core.errors import CorruptRecord
 from rafka.core.log.segment import base_offset_of
 from rafka.core.record.batch import check
+from rafka.sim.oracles.journals import JournalReader, is_journal_file
 from rafka.sim.world.disk import SimDisk
 
 ASKED, UNTOLD = "asked", "untold"
@@ -119,6 +120,10 @@ class Ledger:
     """Group and instance id → its confirmed member id, ASKED or UNTOLD; None if unknown."""
     _instant: int = 0
     _has_lost_commits: bool = False
+    _journal: JournalReader = attrs.field(init=False)
+
+    def __attrs_post_init__(self) -> None:
+        self._journal = JournalReader(self.disk, durable=True)
 
     def book(self, key: str) -> PartitionLedger:
         """Return the ledger of a partition."""
@@ -137,7 +142,7 @@ class Ledger:
         self.counts[what] = self.counts.get(what, 0) + number
 
     def is_damaged(self, directory: str) -> bool:
-        """Return whether faults have corrupted a log directory or the metadata log.
+        """Return whether faults have corrupted a log directory, the journal or the metadata log.
 
         Indexes do not count. They duplicate the batches, so a corrupt index may fail a read but never falsify it.
         """
@@ -149,7 +154,7 @@ class Ledger:
 
     def _damaged_in(self, directory: str) -> list[str]:
         places = (directory + "/", "__cluster_metadata-0")
-        return [file for file in self.damaged if file.startswith(places)]
+        return [file for file in self.damaged if file.startswith(places) or is_journal_file(file)]
 
     @property
     def is_broken(self) -> bool:
@@ -300,6 +305,7 @@ class Ledger:
 
     def crashed(self, how: str) -> None:
         """Check the disk after a crash, before the broker restarts."""
+        self._journal = JournalReader(self.disk, durable=True)
         for book in self._books.values():
             if book.is_gone or not book.at:
                 continue
@@ -344,7 +350,7 @@ class Ledger:
         The scan stops there because unacknowledged batches can be truncated and overwritten.
         """
         if book.scan_file:
-            data = self.disk.durable(book.scan_file)
+            data = self._journal.content(book.scan_file)
             if data is not None and len(data) > book.scan_at:
                 book.scan_at, book.scan_next = _walk(memoryview(data), book.scan_at, book.scan_next, wanted)
         if book.scan_next >= wanted:
@@ -365,14 +371,9 @@ class Ledger:
         return book.scan_next
 
     def _segments(self, directory: str, *, durable: bool) -> list[tuple[str, bytearray]]:
-        found = []
-        for name in self.disk.names_in(directory):
-            if name.endswith(".log"):
-                inode = self.disk.files[name]
-                data = self.disk.durable(name) if durable else None if inode is None else inode.data
-                if data is not None:
-                    found.append((name, data))
-        return found
+        reader = self._journal if durable else JournalReader(self.disk, durable=False)
+        names = [name for name in self.disk.names_in(directory) if name.endswith(".log")]
+        return [(name, data) for name in names if (data := reader.content(name)) is not None]
 
     # ---- groups --------------------------------------------------------------------------------------
 
@@ -451,7 +452,7 @@ class Ledger:
 
     def _may_have_lost_groups(self) -> bool:
         return self._has_lost_commits or any(
-            f.startswith(("__consumer_offsets", "__cluster")) for f in self.damaged
+            f.startswith(("__consumer_offsets", "__cluster")) or is_journal_file(f) for f in self.damaged
         )
 
     def fetched(self, group: str, key: str, offset: int, since: int) -> int:

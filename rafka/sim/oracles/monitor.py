@@ -6,6 +6,7 @@ from rafka.core.coordinator.group.partitioner import partition_for
 from rafka.core.log.formats.checkpoint import LOG_START, log_start_in
 from rafka.core.log.segment import base_offset_of
 from rafka.core.record.batch import HEADER_BYTES, Header
+from rafka.sim.oracles.journals import JournalReader
 from rafka.sim.oracles.node_probe import NodeProbe
 from rafka.sim.oracles.replication import ReplicationOracle
 from rafka.sim.world.disk import SimDisk
@@ -94,13 +95,13 @@ def stored_end(disk: SimDisk, key: str) -> int:
     """
     checkpoint = disk.files.get(f"{key}/{LOG_START}")
     start = (None if checkpoint is None else log_start_in(bytes(checkpoint.data))) or 0
-    end = -1
+    end, journal = -1, JournalReader(disk, durable=False)
     for name in disk.names_in(key):
         base = base_offset_of(name.rpartition("/")[2]) if name.endswith(".log") else None
-        inode = disk.files.get(name)
-        if base is None or inode is None or (end >= 0 and base > max(end, start)):
+        data = None if base is None else journal.content(name)
+        if base is None or data is None or (end >= 0 and base > max(end, start)):
             continue
-        at, end, data = 0, max(end, base), inode.data
+        at, end = 0, max(end, base)
         while at + HEADER_BYTES <= len(data):
             header = Header(data, at)
             if at + header.size_bytes > len(data) or header.base_offset < end:

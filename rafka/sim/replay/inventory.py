@@ -25,7 +25,9 @@ FileContent = int | bytes
 
 
 def files_of(node: Node, data_dir: str) -> Iterator[tuple[str, FileContent]]:
-    """Yield each file of each log of a node."""
+    """Yield each file of each log of a node. Those of the journal are empty: the segments have the same bytes."""
+    if node.partitions.journal is not None:
+        yield from ((file.path, b"") for file in node.partitions.journal.files)
     for log in (node.control.partition.log, *(partition.log for partition in node.partitions)):
         for segment in log.segments:
             yield from _segment(segment)

@@ -419,6 +419,7 @@ def broker_of(header: RecordingHeader, chance: Entropy) -> CheckedBroker:
         str(recorded["cluster_id"]),
         Uuid(bytes.fromhex(str(recorded["directory_id"]))),
         str(recorded["data_dir"]),
+        bool(recorded.get("allows_journal")),
     )
     # The release raised no features and measured no lag.
     held_back = {AUTO_UPGRADE: "false", LAG_INTERVAL: "0"} if header.source == RELEASED_SOURCE else {}

@@ -33,6 +33,7 @@ from rafka.sim.clients.library import FETCH_WAIT_MS, LibraryReader
 from rafka.sim.clients.voter_replacement import VoterReplacer
 from rafka.sim.fault_profiles import DAMAGING
 from rafka.sim.knobs import SOON_MINUTES, Knobs
+from rafka.sim.oracles.journals import is_journal_file
 from rafka.sim.oracles.ledger import Ledger, PartitionLedger, Violation
 from rafka.sim.oracles.liveness import unmet, wrong_clocks
 from rafka.sim.oracles.metadata import MetadataOracle
@@ -42,7 +43,7 @@ from rafka.sim.oracles.replication import ReplicationOracle
 from rafka.sim.oracles.views import PartitionView
 from rafka.sim.runs.multi_host import STEP_MS, MultiHostRun
 from rafka.sim.runs.single_node import SETTLE_EVENTS, SETTLE_MS
-from rafka.sim.world.broker import METADATA, CheckedBroker, beyond_bounds
+from rafka.sim.world.broker import METADATA, CheckedBroker, beyond_bounds, with_journal
 from rafka.sim.world.cluster import CLUSTER, PORT, node_settings
 from rafka.sim.world.disk import SimDisk
 from rafka.sim.world.host import Host
@@ -179,7 +180,7 @@ class ReplicatedRun(MultiHostRun):
             del now
             quorum_config = self._quorum_config(settings)
             identity = NodeIdentity(number, CLUSTER, Uuid(quorum_config.key.directory_id), "/sim")
-            node = Node(settings, identity, entropy, Compression(), quorum_config)
+            node = Node(settings, with_journal(identity, settings), entropy, Compression(), quorum_config)
             limits = Limits(unanswered_max=self.knobs.requests_max)
             broker = MonitoredBroker(
                 node, protocol_of(node.served), limits, peers_of(settings, number, entropy)
@@ -205,7 +206,7 @@ class ReplicatedRun(MultiHostRun):
         weak = 1 + self.chance.fork("weak disk").below(len(world.hosts))
         self._weak = weak if any(world.book.is_on(kind) for kind in DAMAGING) else None
         for host in world.hosts:
-            host.disk_faults.may_damage = _is_partition_file if host.number == weak else lambda _: False
+            host.disk_faults.may_damage = _is_log_file if host.number == weak else lambda _: False
             host.disk_faults.may_lie = _is_partition_file
         return world
 
@@ -278,6 +279,8 @@ class ReplicatedRun(MultiHostRun):
     def _lost_by_lies(self, host: Host) -> list[str]:
         """Return the directories that a power loss has damaged because their syncs had no effect."""
         files, host.disk_faults.lied = host.disk_faults.lied, {}
+        if any(map(is_journal_file, files)):
+            files = dict.fromkeys(filter(_is_log_file, host.disk.files)) | files
         for file in files:
             host.damaged.setdefault(file, self.world.time_ns)
         return [file.partition("/")[0] for file in files]
@@ -558,6 +561,11 @@ def _is_partition_file(file: str) -> bool:
     A voter whose metadata log is damaged must be replaced by hand; one that forgets its vote may vote twice.
     """
     return "/" in file and not file.startswith(METADATA)
+
+
+def _is_log_file(file: str) -> bool:
+    """Whether a file is in a partition's directory. A node that cannot read its journal does not start."""
+    return _is_partition_file(file) and not is_journal_file(file)
 
 
 def _key(number: int) -> ReplicaKey:

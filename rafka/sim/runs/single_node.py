@@ -23,7 +23,7 @@ from rafka.sim.clients.shared_state import SharedState, ask_for, learn
 from rafka.sim.clients.workload import ClientFactory, ClientWorkload
 from rafka.sim.fault_profiles import DAMAGING
 from rafka.sim.knob_ranges import knob_defaults
-from rafka.sim.knobs import SOON_MINUTES, Knobs, as_dict
+from rafka.sim.knobs import JOURNAL_SEEDS, SOON_MINUTES, Knobs, as_dict
 from rafka.sim.oracles.compacted_replicas import compare_compacted
 from rafka.sim.oracles.ledger import Ledger, Violation
 from rafka.sim.oracles.memory_audit import audit_start
@@ -68,7 +68,10 @@ class Run:
         self.profile = profile
         self.time_ms = profile.time_ms if time_ms is None else time_ms
         chance = self.chance = RandomStream(seed, "run")
-        self.knobs = self._adjust_knobs(_scaled(knobs_of(profile, chance.fork("knobs")), clients))
+        knobs = knobs_of(profile, chance.fork("knobs"))
+        if seed < JOURNAL_SEEDS and "journal_bytes" not in profile.knobs:
+            knobs = knobs.changed({"journal_bytes": 0})
+        self.knobs = self._adjust_knobs(_scaled(knobs, clients))
         self.levels = levels_of(profile, chance.fork("levels"), self.knobs.nodes)
         self.workloads = switched_on(self.knobs)
         boots = self._boots()

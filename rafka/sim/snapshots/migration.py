@@ -32,7 +32,7 @@ from rafka.core.events import Requested
 from rafka.core.log.compaction.removals import Removals
 from rafka.core.log.log import Log
 from rafka.core.log.segment import Segment
-from rafka.core.log.state import FileDeletions, RecoveryPoints, StartCheckpoint
+from rafka.core.log.state import FileDeletions, PendingWrite, RecoveryPoints, StartCheckpoint
 from rafka.core.machine import Alarm, Entropy, Machine, OffsetWaiters, Timeouts, bind
 from rafka.core.node import channels
 from rafka.core.node.cluster.broker_lifecycle import BrokerLifecycle
@@ -96,12 +96,17 @@ ADDED: AddedFields = {
         "tiered_offset": 0,
         "is_awaited": False,
         "kept_write": None,
+        "journal": None,
+        "direct_offset": 0,
+        "framed_offset": 0,
+        "journalled_offset": 0,
         "altered_offset": 0,
         "removals": Removals(),
         "points": RecoveryPoints(),
         "start_checkpoint": StartCheckpoint(),
         "deletions": FileDeletions(),
     },
+    PendingWrite: lambda: {"is_journalled": False},
     LeaderState: lambda: {"candidates": ()},
     Partition: lambda: {"once_committed": 0, "lost": None},
     StartedScript: lambda: {"on_done": None},  # it was delivered or cancelled

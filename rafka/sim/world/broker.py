@@ -12,12 +12,14 @@ from rafka.core.machine import Entropy
 from rafka.core.node.node import Node, NodeIdentity
 from rafka.core.node.startup import Stage
 from rafka.core.replication.partition import Partition
+from rafka.core.shape import evolve
 from rafka.core.types import Now, Uuid
 from rafka.net.assembly import add_listeners, limits_of, peers_of, protocol_of
 from rafka.net.compression import Compression
 from rafka.net.kafka.session import KafkaProtocol
 from rafka.net.peers import Peers
 from rafka.net.server import Limits, Server
+from rafka.sim.knobs import JOURNAL_BYTES
 from rafka.sim.oracles.memory_audit import check_groups, check_readers, check_stable_offset
 from rafka.sim.world.process import Boot
 
@@ -116,6 +118,11 @@ class CheckedBroker(Server[KafkaProtocol]):
         self._ends[log] = (log.log_start_offset, log.durable_offset)
 
 
+def with_journal(identity: NodeIdentity, settings: Settings) -> NodeIdentity:
+    """Allow a simulated node a journal if its settings name one."""
+    return evolve(identity, allows_journal=JOURNAL_BYTES in settings.given)
+
+
 def beyond_bounds(settings: Settings, beyond: Mapping[str, str]) -> Settings:
     """Return the settings with overrides that bypass validation."""
     settings = copy(settings)
@@ -135,7 +142,7 @@ def broker(
 
     def boot(entropy: Entropy, now: Now) -> CheckedBroker:
         del now
-        node = Node(settings, IDENTITY, entropy, Compression())
+        node = Node(settings, with_journal(IDENTITY, settings), entropy, Compression())
         limits = limits_of(settings, unanswered_max=requests_max)
         peers = peers_of(settings, node.identity.node_id, entropy)
         return CheckedBroker(node, protocol_of(node.served), limits, peers)

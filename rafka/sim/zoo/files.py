@@ -288,14 +288,14 @@ def _removes_first(plant: Plant) -> None:
     value_bytes=300,
 )
 def _vouches_early(plant: Plant) -> None:
-    def recoverable_offset(original: Any, log: Any) -> Any:
+    def synced_offset(original: Any, log: Any) -> Any:
         told = original(log)
         synced = log.synced_offset if log.unnamed is None else min(log.synced_offset, log.unnamed.base_offset)
         if synced > told:
             plant.hit()
         return synced
 
-    plant.patch(LogState, "recoverable_offset", recoverable_offset)
+    plant.patch(LogState, "segment_synced_offset", synced_offset)
 
 
 @bug(

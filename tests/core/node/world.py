@@ -115,7 +115,9 @@ class World:
 
     def boot(self):
         settings = Settings.from_pairs(self.pairs)
-        identity = NodeIdentity(self.node_id, "cluster", Uuid(b"directory-of-one"), "/data")
+        identity = NodeIdentity(
+            self.node_id, "cluster", Uuid(b"directory-of-one"), "/data", "log.journal.bytes" in self.pairs
+        )
         self.node = Node(settings, identity, self.chance, Compression())
         protocol = protocol_of(self.node.served, has_plain=self.has_plain)
         limits = Limits(frame_bytes_max=settings.socket_request_max_bytes)

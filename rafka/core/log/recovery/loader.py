@@ -18,6 +18,7 @@ Source: Kafka's `LogLoader`.
 """
 
 from collections.abc import Container, Iterable, Sequence
+from errno import EBUSY
 from itertools import pairwise
 
 from rafka.core.effects import Read
@@ -143,6 +144,10 @@ class _LogLoader:
         if not (yield from self._is_ours(entries)):
             yield from self._free_name(entries, known)
             return
+        if not log.leave_journal():
+            raise StorageError(
+                "recover", log.directory, EBUSY, "a log that could not be deleted is in the journal"
+            )
         yield from file_deletion.remove(log, [one.name for one in entries if _is_needless(log, one.name)])
         if (yield from finish(log.directory, entries)):
             entries = (yield from entries_of(log.directory)) or []

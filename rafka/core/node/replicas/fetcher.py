@@ -471,7 +471,9 @@ class ReplicaFetcher:
         """Truncate the log, restart it or reject the response, as the follower has decided."""
         from rafka.core.node.replicas.truncations import announce_cut
 
-        if isinstance(outcome, TruncateTo):
+        if isinstance(outcome, TruncateTo | RestartAt) and not partition.log.leave_journal():
+            self.delay(partition, now, SOON_MS)  # the leader says the same again
+        elif isinstance(outcome, TruncateTo):
             copies = announce_cut(self.out, partition, outcome.offset)
             is_committed = outcome.offset < partition.once_committed
             run(

@@ -35,6 +35,8 @@ from rafka.core.shape import field, mutable, value
 from rafka.core.sweep import Sweep
 from rafka.core.types import MonoNs, Now, Uuid
 
+CHECKPOINT_NS = 50_000_000
+"""How often a failed replica asks whether the journal has let go of it."""
 RENEW_NS = 10_000_000_000
 """The interval between attempts to reopen a failed log."""
 MS = 1_000_000
@@ -198,6 +200,8 @@ class ReplicaManager:
     def _may_renew(self, partition: Partition, now: Now) -> bool:
         """Whether a replica may be reopened now. Attempts are spaced out, because the disk may be faulty."""
         not_before = self._renewed.get((partition.topic_id, partition.index), now.mono)
+        if not partition.log.leave_journal():  # it may have batches that a failed sync has lost
+            not_before = MonoNs(max(not_before, now.mono + CHECKPOINT_NS))
         if now.mono < not_before:
             self._failed[partition] = None
             self.out.alarms.set(self._retry_failed, not_before)

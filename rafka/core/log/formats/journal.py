@@ -1,0 +1,64 @@
+"""The files of the write-ahead journal: `journal/<id, 16 hex digits>`. All numbers are big-endian.
+
+    frame   the file's id (8 bytes), the length of the entries (4), their CRC-32C (4), the entries
+    entry   a position (8), the length of the bytes (4), the length of the path (2), a segment's path, the bytes
+
+An entry says that a segment has these bytes at this position. A file is overwritten under a new id, which turns its old
+frames into noise. The id is random, so no record can pass for a frame.
+"""
+
+from collections.abc import Iterator
+from struct import Struct
+from typing import Final
+
+from rafka.core.record.crc32c import crc32c
+from rafka.core.types import Buffer, File
+
+JOURNAL: Final = File("journal")
+ID_BYTES: Final = 8
+FRAME: Final = Struct(">8sII")
+ENTRY: Final = Struct(">qIH")
+
+JournalEntry = tuple[File, int, memoryview]
+"""A segment, a position and the bytes there."""
+
+
+def path_of(file_id: bytes) -> File:
+    """Return the path of a journal file."""
+    return File(f"{JOURNAL}/{file_id.hex()}")
+
+
+def id_of(name: str) -> bytes | None:
+    """Return the id in the name or path of a journal file; None for any other name."""
+    digits = name.rpartition("/")[2]
+    is_id = len(digits) == 2 * ID_BYTES and not digits.strip("0123456789abcdef")
+    return bytes.fromhex(digits) if is_id else None
+
+
+def frame(file_id: bytes, parts: list[Buffer]) -> list[Buffer]:
+    """Return the buffers of a frame. parts: for each entry its ENTRY, its path and its bytes."""
+    body = b"".join(parts)
+    return [FRAME.pack(file_id, len(body), crc32c(body)), body]
+
+
+def frames_in(data: bytes | bytearray, file_id: bytes) -> Iterator[tuple[int, memoryview]]:
+    """Yield the position and the entries of each valid frame, also of those behind a damaged one."""
+    view, start = memoryview(data), 0
+    while 0 <= (start := data.find(file_id, start)) <= len(data) - FRAME.size:
+        _, length, crc = FRAME.unpack_from(data, start)
+        body = view[start + FRAME.size : start + FRAME.size + length]
+        if 0 < length == len(body) and crc32c(body) == crc:
+            yield start, body
+            start += FRAME.size + length
+        else:
+            start += 1
+
+
+def entries_in(body: memoryview) -> Iterator[JournalEntry]:
+    """Yield the entries of a valid frame."""
+    at = 0
+    while at < len(body):
+        position, length, path_length = ENTRY.unpack_from(body, at)
+        start = at + ENTRY.size + path_length
+        yield File(str(body[at + ENTRY.size : start], "utf-8")), position, body[start : start + length]
+        at = start + length

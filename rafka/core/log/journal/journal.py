@@ -1,0 +1,307 @@
+"""A node's write-ahead journal: one sync makes the small writes of all its logs durable.
+
+A log writes its batches to its segment, so readers know nothing of the journal. Instead of syncing the segment it hands
+the completed write to the journal, which copies a turn's writes into one frame and syncs that. Three rules keep every
+acknowledged batch:
+
+1. A write is durable when its frame is synced and all before it in its log is durable (`writer.py`).
+2. A file of the journal goes only after a checkpoint: the segments of its entries are synced. If such a sync has
+   failed, the entries are written to the segment again first.
+3. While the journal has an entry for a segment, that file only grows or is deleted, and no other takes its name.
+   Truncation, compaction, a new recovery and a new log of the same name wait for a checkpoint (`JournalQueue.held`).
+
+So a replay (`replay.py`) only puts back bytes that the segments had. Whenever the journal fails or has no room, logs
+sync their own segments. Two files take turns: one is open, while the other has its checkpoint and then waits as the
+spare. A full file is reused, because a sync of overwritten blocks needs no commit of the file system's own journal.
+
+Sources: BookKeeper's journal; PostgreSQL's checkpoints and recycled WAL segments.
+"""
+
+from typing import Final
+
+from rafka.core.effects import MakeDir, Rename, Sync, SyncDir, Write
+from rafka.core.errors import StorageError
+from rafka.core.events import DiskEvent, Failed
+from rafka.core.log import writer
+from rafka.core.log.directory import ROOT, ensure
+from rafka.core.log.formats.journal import ENTRY, ID_BYTES, JOURNAL, frame, path_of
+from rafka.core.log.journal import replay
+from rafka.core.log.journal.queue import JournalQueue
+from rafka.core.log.state import LogState, PendingWrite
+from rafka.core.machine import Entropy, Outbox
+from rafka.core.script import Script, run
+from rafka.core.types import Buffer, MonoNs, Now
+
+AGE_NS: Final = 30_000_000_000
+"""The longest time between two checkpoints."""
+PAUSE_NS: Final = 3_000_000_000
+"""How long the journal stays empty after a failure or a full disk."""
+RETRY_NS: Final = 500_000_000
+SYNCS_AT_ONCE: Final = 4
+"""Of a checkpoint. More would make the journal's own sync wait for the device, or for one of the driver's threads."""
+SYNCS_AT_THE_END: Final = 64
+
+
+class JournalFile:
+    """One file. size_bytes: of its frames. logs: those with entries, each with the base offset of the first segment."""
+
+    __slots__ = ("id", "is_reused", "is_sealed", "logs", "path", "size_bytes")
+
+    def __init__(self, file_id: bytes, *, is_reused: bool) -> None:
+        self.id = file_id
+        self.path = path_of(file_id)
+        self.is_reused = is_reused
+        self.is_sealed = False
+        """Whether it must take no more frames, under any id."""
+        self.size_bytes = 0
+        self.logs: dict[LogState, int] = {}
+
+
+class Journal:
+    """A node's journal. file_bytes: the size at which a file gets its checkpoint; it takes up to twice as much."""
+
+    def __init__(self, out: Outbox, entropy: Entropy, file_bytes: int) -> None:
+        self.out = out
+        self.entropy = entropy
+        self.file_bytes = file_bytes
+        self.queue: JournalQueue[LogState, PendingWrite] = JournalQueue()
+        self.is_active = False
+        """Whether it has begun, and not yet removed its directory."""
+        self._is_closing = False
+        self._open: JournalFile | None = None
+        self._spare: JournalFile | None = None
+        self._closed: JournalFile | None = None
+        """The file whose checkpoint is in progress."""
+        self._unsynced: list[LogState] = []
+        self._syncing: dict[LogState, int] = {}
+        """The logs that the checkpoint has yet to sync, and those that it waits for, with the offset to reach."""
+        self._failed: list[LogState] = []
+        self._is_working = False
+        """Whether a script is creating or removing a file."""
+        self._paused_until = 0
+        self._retry_at = 0
+        self._frame: list[tuple[LogState, PendingWrite]] = []
+        self._frame_file: JournalFile | None = None
+        self._unanswered = 0
+        """The writes in the frame that is being synced, its file, and its effects in flight."""
+
+    @property
+    def files(self) -> list[JournalFile]:
+        """Its files, oldest first."""
+        return [file for file in (self._closed, self._open, self._spare) if file is not None]
+
+    def begin(self) -> None:
+        """Start, once the journal of the last process is replayed."""
+        self.is_active = not self._is_closing
+
+    def close(self) -> None:
+        """Take no more writes, and remove all files after their checkpoint. `is_active` ends then."""
+        self._is_closing = True
+        self._seal()
+
+    def flush(self, now: Now) -> None:
+        """Issue the Write and Sync of a frame unless one is in flight, and continue a checkpoint; once a turn."""
+        queue = self.queue
+        if queue.is_disk_full:
+            queue.is_disk_full = False
+            self._pause(now)
+        if queue.writes and self._frame_file is None:
+            self._write_frame(now)
+        is_steady = queue.is_open and self._spare is not None and not queue.is_checkpoint_due
+        if not is_steady and self.is_active and not self._is_working:
+            self._maintain(now)
+
+    # ---- frames --------------------------------------------------------------------------------------
+
+    def _write_frame(self, now: Now) -> None:
+        queue, file, out = self.queue, self._open, self.out
+        writes, queue.writes = queue.writes, []
+        if file is None or not queue.is_open:
+            self._give_back(writes, now)
+            return
+        parts: list[Buffer] = []
+        for log, chunk in writes:
+            path = chunk.segment.file.encode()
+            parts.append(ENTRY.pack(chunk.position, chunk.size_bytes, len(path)))
+            parts.append(path)
+            parts += chunk.buffers
+            if log not in file.logs:
+                file.logs[log] = chunk.segment.base_offset
+        buffers = frame(file.id, parts)
+        out.effects.append(Write(file.path, file.size_bytes, buffers, out.token(self)))
+        out.effects.append(Sync(file.path, out.token(self)))
+        self._frame, self._frame_file, self._unanswered = writes, file, 2
+        if self._expire not in out.alarms:
+            out.alarms.set(self._expire, MonoNs(now.mono + AGE_NS))
+        file.size_bytes += len(buffers[0]) + len(buffers[1])
+        if file.size_bytes >= self.file_bytes:
+            queue.is_checkpoint_due = True
+            queue.is_open = file.size_bytes < 2 * self.file_bytes
+
+    def completed(self, event: DiskEvent, now: Now) -> None:
+        """Handle the answer to a frame's Write or Sync. The frame is durable if both have succeeded."""
+        self._unanswered -= 1
+        if isinstance(event, Failed):
+            assert self._frame_file is not None
+            self._frame_file.is_sealed = True
+            self._warn(StorageError(event.op, event.file, event.errno, event.text))
+            self._pause(now)
+            writes, self._frame = self._frame, []
+            self._give_back(writes, now)
+        if not self._unanswered:
+            for log, chunk in self._frame:
+                writer.on_journalled(log, chunk.end_offset)
+            self._frame, self._frame_file = [], None
+
+    def _give_back(self, writes: list[tuple[LogState, PendingWrite]], now: Now) -> None:
+        """Let the logs sync these writes themselves."""
+        for log, chunk in writes:
+            log.direct_offset = max(log.direct_offset, chunk.end_offset)
+            writer.flush(log, now)
+        self._update_held(now)
+
+    def _pause(self, now: Now) -> None:
+        self._paused_until = now.mono + PAUSE_NS
+        self._seal()
+
+    def _seal(self) -> None:
+        self.queue.is_open = False
+        if self._open is not None:
+            self._open.is_sealed = True
+
+    def _warn(self, error: StorageError) -> None:
+        self.out.note("warning", "journal failed", reason=str(error))
+
+    # ---- checkpoints ---------------------------------------------------------------------------------
+
+    def _expire(self, _now: Now) -> None:
+        self.queue.is_checkpoint_due = True
+
+    def _wake(self, _now: Now) -> None:
+        """Cause a turn, which ends with `flush`."""
+
+    def _maintain(self, now: Now) -> None:
+        """Take the next step towards an open file and a spare, or towards no file in a pause and at the end."""
+        is_wanted = not self._is_closing and now.mono >= self._paused_until
+        if self._closed is None:
+            self._rotate(now, is_wanted=is_wanted)
+        closed = self._closed
+        if now.mono < self._retry_at:
+            self.out.alarms.set(self._wake, MonoNs(self._retry_at))
+        elif closed is not None:
+            if self._sync_logs(now) and closed is not self._frame_file:
+                self._start(self._retire(closed, may_reuse=is_wanted))
+        elif is_wanted:
+            if self._spare is None:
+                self._start(self._create())
+        elif self._is_closing:
+            self._start(self._end())
+        else:
+            self.out.alarms.set(self._wake, MonoNs(self._paused_until))
+
+    def _rotate(self, now: Now, *, is_wanted: bool) -> None:
+        """Close the open file if its checkpoint is due, and open the spare."""
+        queue, former = self.queue, self._open
+        if former is not None and not (former.is_sealed or queue.is_checkpoint_due):
+            return
+        queue.is_checkpoint_due = False
+        self._closed, self._open = former, None
+        if is_wanted:
+            self._open, self._spare = self._spare, None
+        elif former is None:
+            self._closed, self._spare = self._spare, None
+        queue.is_open = self._open is not None
+        self._unsynced = [] if former is None else list(former.logs)
+        self.out.alarms.clear(self._expire)
+        if (former is not None and former.size_bytes) or (self._open is not None and self._open.is_reused):
+            self.out.alarms.set(self._expire, MonoNs(now.mono + AGE_NS))  # old records must not stay for ever
+
+    def _sync_logs(self, now: Now) -> bool:
+        """Have a few logs of the closed file sync their segments; return whether all have done so, or have failed."""
+        limit = SYNCS_AT_THE_END if self._is_closing else SYNCS_AT_ONCE
+        for log, end in list(self._syncing.items()):
+            if self._is_done(log, end, now):
+                del self._syncing[log]
+        while self._unsynced and len(self._syncing) < limit:
+            log = self._unsynced.pop()
+            if not self._is_done(log, log.written_offset, now):
+                self._syncing[log] = log.written_offset
+        return not self._syncing
+
+    def _is_done(self, log: LogState, end: int, now: Now) -> bool:
+        if log.segment_synced_offset() >= end:
+            return True
+        if log.is_offline:
+            self._failed.append(log)
+            return True
+        writer.sync_segment(log, now)
+        return False
+
+    def _retire(self, file: JournalFile, *, may_reuse: bool) -> Script[None]:
+        """End the checkpoint: restore the segments of failed logs, then remove the file or make it the spare."""
+        # Only a log's last written segment can be unsynced. That of a deleted log is not there.
+        lasts = [log.segment_before(log.written_offset).file for log in self._failed if log.segments]
+        if segments := (yield from replay.existing(lasts)):
+            writes: replay.SegmentWrites = {}
+            yield from replay.read_writes(self.out, file.id, file.size_bytes, writes)
+            yield from replay.restore(writes, segments)
+        self._failed = []
+        if may_reuse and self._spare is None and file.size_bytes >= self.file_bytes and not file.is_sealed:
+            spare = JournalFile(self.entropy.bytes(ID_BYTES), is_reused=True)
+            file.is_sealed = True  # if a step fails, the next attempt removes it
+            ensure((yield Rename(file.path, spare.path)))
+            file.path = spare.path
+            ensure((yield SyncDir(JOURNAL)))
+            self._spare = spare
+        else:
+            yield from replay.remove_files([file.path])
+        self._closed = None
+
+    def _create(self) -> Script[None]:
+        """Make an empty spare with a durable name."""
+        file = self._closed = JournalFile(
+            self.entropy.bytes(ID_BYTES), is_reused=False
+        )  # removed if a step fails
+        ensure((yield MakeDir(JOURNAL)))
+        ensure((yield SyncDir(ROOT)))
+        ensure((yield Write(file.path, 0, [b""])))
+        ensure((yield SyncDir(JOURNAL)))
+        self._spare, self._closed = file, None
+
+    def _end(self) -> Script[None]:
+        yield from replay.remove_directory()
+        self.is_active = False
+
+    def _start(self, script: Script[None]) -> None:
+        self._is_working = True
+        run(_error_of(script), self.out, self._on_finished)
+
+    def _on_finished(self, error: StorageError | None, now: Now) -> None:
+        self._is_working = False
+        if error is None:
+            self._update_held(now)
+        else:
+            self._warn(error)
+            self._retry_at = now.mono + RETRY_NS
+            self._pause(now)
+
+    def _update_held(self, now: Now) -> None:
+        """Forget the directories that have no entries any more, and continue the logs that waited for that."""
+        queue = self.queue
+        held = queue.held = {}
+        for file in self.files:
+            for log, base_offset in file.logs.items():
+                held.setdefault(log.directory, base_offset)
+        for log, chunk in queue.writes:
+            held.setdefault(log.directory, chunk.segment.base_offset)
+        blocked, queue.blocked = queue.blocked, {}
+        for log in blocked:
+            writer.flush(log, now)
+
+
+def _error_of(script: Script[None]) -> Script[StorageError | None]:
+    try:
+        yield from script
+    except StorageError as error:
+        return error
+    return None

@@ -1,0 +1,128 @@
+"""Writes the journal's entries to their segments again: after a crash, and after a segment's sync has failed.
+
+No byte of a segment changes while the journal has an entry for it, so a replay may be repeated, interrupted, and done
+in any order. It only writes to files that exist; any other was deleted, or never had an acknowledged batch.
+"""
+
+from collections.abc import Container, Iterable
+from errno import ENOENT
+
+from rafka.core.effects import DiskEffect, Read, Sync, SyncDir, Unlink, Write
+from rafka.core.errors import StorageError
+from rafka.core.events import DiskEvent, Failed
+from rafka.core.log.directory import ROOT, data_of, ensure, entries_of
+from rafka.core.log.formats.journal import FRAME, JOURNAL, entries_in, frames_in, id_of, path_of
+from rafka.core.machine import Outbox
+from rafka.core.script import Script
+from rafka.core.types import NO_ANSWER, Buffer, File
+
+SegmentWrites = dict[File, list[tuple[int, memoryview]]]
+"""The positions and bytes of entries, by segment."""
+REPLAYED = "journal replayed"
+DAMAGED = "journal damaged"
+READ_BYTES = 1 << 20
+
+
+def replay_journal(out: Outbox) -> Script[None]:
+    """Replay the journal that a crash has left, and remove it. No log may be open. Raises StorageError."""
+    writes: SegmentWrites = {}
+    files = yield from journal_files()
+    for file_id, size_bytes in files.items():
+        yield from read_writes(out, file_id, size_bytes, writes)
+    yield from restore(writes, (yield from existing(writes)))
+    yield from remove_files(map(path_of, files))
+    yield from remove_directory()
+    if writes:
+        out.note("info", REPLAYED, segments=len(writes), writes=sum(map(len, writes.values())))
+
+
+def journal_files() -> Script[dict[bytes, int]]:
+    """Return the size of each file of the journal, by id. Raises StorageError."""
+    entries = (yield from entries_of(JOURNAL)) or []
+    return {file_id: entry.size for entry in entries if (file_id := id_of(entry.name)) is not None}
+
+
+def incomplete_segments(out: Outbox) -> Script[list[File]]:
+    """Return the segments that a replay would change, without changing anything. Raises StorageError."""
+    writes: SegmentWrites = {}
+    for file_id, size_bytes in (yield from journal_files()).items():
+        try:
+            yield from read_writes(out, file_id, size_bytes, writes)
+        except StorageError as error:
+            if error.errno != ENOENT:  # a running broker has just finished a checkpoint
+                raise
+    found: list[File] = []
+    for file, entries in writes.items():
+        for position, buffers in _runs(entries):
+            data = b"".join(buffers)
+            loaded = yield Read(file, position, len(data))
+            if not _is_missing(loaded) and data_of(loaded) != data:
+                found.append(file)
+                break
+    return found
+
+
+def read_writes(out: Outbox, file_id: bytes, size_bytes: int, into: SegmentWrites) -> Script[None]:
+    """Collect the entries of a journal file. Raises StorageError."""
+    content, end = bytearray(), 0
+    for start in range(0, size_bytes, READ_BYTES):
+        content += data_of((yield Read(path_of(file_id), start, min(READ_BYTES, size_bytes - start))))
+    for position, body in frames_in(content, file_id):
+        if (
+            position > end
+        ):  # a frame is written only after the previous one is synced, so this is no torn write
+            out.note("error", DAMAGED, file=path_of(file_id), position=end, bytes=position - end)
+        end = position + FRAME.size + len(body)
+        for segment, at, data in entries_in(body):
+            into.setdefault(segment, []).append((at, data))
+
+
+def existing(files: Iterable[File]) -> Script[set[File]]:
+    """Return the files that are not known to be missing."""
+    found: set[File] = set()
+    for file in files:
+        if not _is_missing((yield Read(file, 0, 1))):
+            found.add(file)
+    return found
+
+
+def restore(writes: SegmentWrites, segments: Container[File]) -> Script[None]:
+    """Write and sync the entries of some segments. Raises StorageError.
+
+    They are written even if the file seems to have them: after a failed sync the page cache is not what the disk has.
+    """
+    for file in [file for file in writes if file in segments]:
+        effects: list[DiskEffect] = [Write(file, at, buffers) for at, buffers in _runs(writes[file])]
+        for effect in (*effects, Sync(file, NO_ANSWER)):
+            ensure((yield effect))
+
+
+def remove_files(files: Iterable[File]) -> Script[None]:
+    """Remove files of the journal durably. Raises StorageError."""
+    for file in files:
+        ensure((yield Unlink(file)))
+    synced = yield SyncDir(JOURNAL)
+    if not _is_missing(synced):
+        ensure(synced)
+
+
+def remove_directory() -> Script[None]:
+    """Remove the journal's empty directory durably. Raises StorageError."""
+    ensure((yield Unlink(JOURNAL)))
+    ensure((yield SyncDir(ROOT)))
+
+
+def _runs(entries: list[tuple[int, memoryview]]) -> list[tuple[int, list[Buffer]]]:
+    """Join adjacent entries."""
+    runs: list[tuple[int, list[Buffer]]] = []
+    end = -1
+    for position, data in sorted(entries, key=lambda entry: entry[0]):
+        if position != end:
+            runs.append((position, []))
+        runs[-1][1].append(data)
+        end = position + len(data)
+    return runs
+
+
+def _is_missing(event: DiskEvent) -> bool:
+    return isinstance(event, Failed) and event.errno == ENOENT

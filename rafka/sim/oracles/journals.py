@@ -1,0 +1,54 @@
+"""What a disk's segments hold once its journal counts too. It shares the format with the replay, and no more."""
+
+from rafka.core.log.formats.journal import FRAME, JOURNAL, entries_in, frames_in, id_of
+from rafka.sim.world.disk import SimDisk
+
+
+class JournalReader:
+    """Reads one disk. durable: only what survives any crash; otherwise what a process would find now."""
+
+    def __init__(self, disk: SimDisk, *, durable: bool) -> None:
+        self._disk = disk
+        self._durable = durable
+        self._files: dict[str, tuple[int, dict[str, list[tuple[int, bytes]]]]] = {}
+        """For each journal file: how far it was read, and its entries by segment."""
+
+    def content(self, segment: str) -> bytearray | None:
+        """Return a segment with the journal's entries in place; None if there is no such file."""
+        data = self._data(segment)
+        if data is None:
+            return None
+        self._read_on()
+        entries = [entry for _, by_segment in self._files.values() for entry in by_segment.get(segment, ())]
+        if entries:
+            data = bytearray(data)
+        for position, written in entries:
+            data.extend(bytes(max(0, position - len(data))))
+            data[position : position + len(written)] = written
+        return data
+
+    def _data(self, name: str) -> bytearray | None:
+        if self._durable:
+            return self._disk.durable(name)
+        inode = self._disk.files.get(name)
+        return None if inode is None else inode.data
+
+    def _read_on(self) -> None:
+        """Read the new frames. A file whose removal has begun no longer counts, because a crash may complete that."""
+        known, self._files = self._files, {}
+        for name in self._disk.names_in(JOURNAL):
+            data, file_id = self._data(name), id_of(name)
+            if data is None or file_id is None:
+                continue
+            end, by_segment = known.get(name, (0, {}))
+            start, rest = end, bytes(data[end:])
+            for position, body in frames_in(rest, file_id):
+                end = start + position + FRAME.size + len(body)
+                for segment, at, written in entries_in(body):
+                    by_segment.setdefault(segment, []).append((at, bytes(written)))
+            self._files[name] = end, by_segment
+
+
+def is_journal_file(name: str) -> bool:
+    """Whether a path is in the journal's directory."""
+    return name.startswith(f"{JOURNAL}/")
