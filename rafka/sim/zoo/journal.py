@@ -193,7 +193,7 @@ def _leave_at_once(plant: Plant, *, has_directory: bool) -> None:
     "LO2",
     "LV",
     faults=("proc.kill", "part.isolate"),
-    **{**BUSY, "journal_bytes": 1 << 20, "segment_bytes": 1 << 20, "moves": False},  # type: ignore[arg-type]
+    **{**BUSY, "journal_bytes": 1 << 20, "segment_bytes": 1 << 20, "moves": False},
 )
 def _truncates_held(plant: Plant) -> None:
     _leave_at_once(plant, has_directory=True)

@@ -182,7 +182,7 @@ def test_a_data_directory_may_be_called_like_a_partition(data: Path) -> None:
     worker = data.rename(data.with_name("worker-1"))
     result = ran("verify", worker)
     assert "orders-0" in result.stdout, "and not: worker-1 is good"
-    assert "is not a partition directory" in ran("repair", worker).output
+    assert "has no journal now" in ran("repair", worker).output
 
 
 def test_wrong_paths_say_what_is_wrong(tmp_path: Path) -> None:
