@@ -5,7 +5,6 @@ from rafka.sim.zoo import (
     controllers,
     files,
     groups,
-    journal,
     native,
     producers,
     protocol,
@@ -18,6 +17,7 @@ from rafka.sim.zoo import (
     streams,
     transactions,
 )
+from rafka.sim.zoo.journal import bugs as journal
 from rafka.sim.zoo.registry import Bug, Bugs
 
 FAMILIES: tuple[Bugs, ...] = (

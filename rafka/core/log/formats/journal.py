@@ -19,7 +19,7 @@ ID_BYTES: Final = 8
 FRAME: Final = Struct(">8sII")
 ENTRY: Final = Struct(">qIH")
 
-JournalEntry = tuple[File, int, memoryview]
+SegmentBytes = tuple[File, int, memoryview]
 """A segment, a position and the bytes there."""
 
 
@@ -54,7 +54,7 @@ def frames_in(data: bytes | bytearray, file_id: bytes) -> Iterator[tuple[int, me
             start += 1
 
 
-def entries_in(body: memoryview) -> Iterator[JournalEntry]:
+def entries_in(body: memoryview) -> Iterator[SegmentBytes]:
     """Yield the entries of a valid frame."""
     at = 0
     while at < len(body):
