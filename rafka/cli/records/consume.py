@@ -231,7 +231,7 @@ def consume(  # noqa: PLR0913 – one parameter for each option
         else:
             from rafka.cli.records.member import read_in_group
 
-            read_in_group(session, group)
+            read_in_group(session, output, group)
 
 
 def check_share_options(share: str | None) -> None:

@@ -1,8 +1,9 @@
 """`rafka consume --group`: one member of a classic consumer group, which shares partitions by the range assignor.
 
-The member joins, assigns the partitions of all members if it is the leader, and sends heartbeats between fetches.
-When the group, its topics or their partitions change, it commits and joins again. Printed records are committed
-every few seconds and at the end, also at Ctrl-C and SIGTERM. Others never are, so delivery is at least once.
+The member joins, and assigns the partitions of all members if it is the leader. While the command reads and prints,
+a thread sends heartbeats and commits, so a slow reader of the output costs no membership. When the group, its topics
+or their partitions change, the member commits and joins again. It commits where it starts, and what it has printed:
+every few seconds and at the end, also at Ctrl-C and SIGTERM. So delivery is at least once.
 Sources: KIP-62, KIP-394, Kafka's `AbstractCoordinator` and `ConsumerCoordinator`.
 """
 
@@ -10,12 +11,17 @@ import time
 from collections.abc import Sequence
 from contextlib import suppress
 
+import click
+
 from rafka.cli.network import retry
 from rafka.cli.network.coordinator import NO_GENERATION, CommitPending, CoordinatorConnection
 from rafka.cli.network.errors import check
 from rafka.cli.network.offsets import PartitionKey
+from rafka.cli.network.pool import ConnectionPool
+from rafka.cli.records.background import INTERRUPT_S, PeriodicThread
 from rafka.cli.records.bounds import offsets_at
 from rafka.cli.records.consumer import DELETED
+from rafka.cli.records.output import RecordPrinter
 from rafka.cli.records.session import PollLoop
 from rafka.cli.terminal.signals import exit_on_sigterm
 from rafka.client.group.protocol import (
@@ -43,77 +49,91 @@ REBALANCE_MS = 30_000
 """The time that a rebalance waits for this member. A join is answered within it."""
 HEARTBEAT_S = 3.0
 COMMIT_S = 5.0
-LEAVE_S = 3.0
-"""How long an interrupted member waits for an unavailable coordinator."""
 LOST = (ErrorCode.UNKNOWN_MEMBER_ID, ErrorCode.ILLEGAL_GENERATION, ErrorCode.REBALANCE_IN_PROGRESS)
 """The errors after which a member joins again."""
+NOT_COMMITTED = "group {} did not take the last commit, so printed records will be read again: {}"
+EVICTED = "it has gone on without this member"
 
 
 @exit_on_sigterm()
-def read_in_group(session: PollLoop, group: str) -> None:
-    """Read as a member until the session ends. Raises RafkaError."""
-    consumer = session.consumer
-    coordinator = CoordinatorConnection(consumer.cluster, group)
-    member = ConsoleMember(coordinator)
-    try:
-        while read_generation(session, member):
-            pass
-        member.leave()
-    except BaseException:
-        # The interrupted request may still be answered, so the member leaves on a new connection.
-        consumer.cluster.close_all()
-        coordinator.limit_s = LEAVE_S
-        with suppress(RafkaError):
-            member.commit(consumer.positions)
-        with suppress(RafkaError):
+def read_in_group(session: PollLoop, output: RecordPrinter, group: str) -> None:
+    """Read as a member until the session ends. Raises RafkaError, also if the last commit is lost."""
+    with session.subscription.connect(session.consumer.cluster.bootstrap_servers) as cluster:
+        member = ConsoleMember(CoordinatorConnection(cluster, group))
+        try:
+            while read_generation(session, output, member):
+                if member.uncommitted():
+                    click.echo(
+                        f"warning: group {group} has gone on without this member:"
+                        " other members may print its last records again",
+                        err=True,
+                    )
             member.leave()
-        raise
+        except BaseException:
+            member.abort()
+            raise
+    if member.uncommitted():
+        raise RafkaError(NOT_COMMITTED.format(group, EVICTED))
 
 
-def read_generation(session: PollLoop, member: "ConsoleMember") -> bool:
+def read_generation(session: PollLoop, output: RecordPrinter, member: "ConsoleMember") -> bool:
     """Join, read and commit; return whether to join again. Raises RafkaError."""
     consumer, cluster = session.consumer, session.consumer.cluster
-    consumer.assign({})  # the positions of the last generation must not be committed in the next
+    consumer.assign({})
     topics = session.subscription.topics(cluster)
     assigned = member.join(topics)
     consumer.refresh()  # the leader may know of newer partitions
     assigned = [place for place in assigned if place[0] in cluster.topics]
-    committed = member.committed(assigned)
-    if committed is None:
+    positions = member.resume(assigned)
+    if positions is None:
         return True
-    positions = session.starts([place for place in assigned if place not in committed])
-    for place, earliest in offsets_at(cluster, committed, EARLIEST).items():
-        positions[place] = max(committed[place], Position(earliest))
-    member.mark(positions)
-    consumer.assign(dict(sorted(positions.items())))
+    for place, earliest in offsets_at(cluster, positions, EARLIEST).items():
+        positions[place] = max(positions[place], Position(earliest))
+    member.positions = positions | session.starts([place for place in assigned if place not in positions])
+    member.commit()  # or the next reader of a partition would start at a later end
+    consumer.assign(dict(sorted(member.positions.items())))
+
+    def printed(place: PartitionKey, offset: int) -> bool:
+        member.positions[place] = consumer.readers[place].at(offset)
+        return member.may_read
+
+    output.on_printed, output.is_paused = printed, False
     is_more = True
-    while member.heartbeat() and (is_more := session.poll()):
-        member.commit_when_due(consumer.positions)
-        if session.refresh_when_due():
-            is_same = session.subscription.topics(cluster) == topics and len(consumer.readers) == len(
-                assigned
-            )
-            if not is_same or member.has_stale_assignment():
-                break
-    if is_more:  # without a commit, the next owner of a partition would start at a later end
-        member.mark(committed)
-    member.commit(consumer.positions)
+    with member.heartbeats():
+        while is_more and member.may_read:
+            is_more = session.poll() or (output.is_paused and output.room > 0)
+            member.positions = consumer.positions
+            if is_more and session.refresh_when_due():
+                is_same = session.subscription.topics(cluster) == topics
+                if not is_same or len(consumer.readers) != len(assigned) or member.is_stale(cluster):
+                    break
+    member.commit()
     return is_more
 
 
 class ConsoleMember:
-    """One membership: its id, its generation and the offsets that it has committed."""
+    """One membership. Its connections are its own, and belong to the thread of `heartbeats` while that runs.
+
+    positions: after the printed records of its partitions.
+    """
 
     def __init__(self, coordinator: CoordinatorConnection) -> None:
         self.coordinator = coordinator
         self.group = coordinator.group
         self.member_id = ""
         self.generation = NO_GENERATION
+        self.positions: dict[PartitionKey, Position] = {}
         self._committed: dict[PartitionKey, int] = {}
         self._counts: dict[str, int] = {}
         """The partition counts by which this member, as the leader, made the assignment."""
-        self._beat_s = 0.0
+        self._must_join = True
+        self._thread: PeriodicThread | None = None
         self._commit_s = 0.0
+
+    @property
+    def may_read(self) -> bool:
+        """Whether the generation holds, and the heartbeats go on."""
+        return not self._must_join and self._thread is not None and self._thread.is_running
 
     def join(self, topics: Sequence[str]) -> list[PartitionKey]:
         """Join, or join again, and return the assigned partitions. Raises RafkaError."""
@@ -125,55 +145,87 @@ class ConsoleMember:
                 self.member_id, self.generation = joined.member_id, joined.generation_id
                 synced = self._sync(joined)
                 if not self._is_lost(synced.error_code):
-                    self._beat_s = time.monotonic()
+                    self._must_join = False
                     share = read_assignment(synced.assignment)
                     return [(name, partition) for name in share for partition in share[name]]
 
-    def committed(self, places: Sequence[PartitionKey]) -> dict[PartitionKey, Position] | None:
-        """Return the group's positions once no commit is pending; None if a rebalance begins first."""
+    def resume(self, places: Sequence[PartitionKey]) -> dict[PartitionKey, Position] | None:
+        """Return the positions of the partitions that have one; None if a rebalance begins first.
+
+        They are the group's, or this member's own where its commit was lost and nobody has committed since.
+        """
+        self.coordinator.cluster.persist(self.coordinator.cluster.learn)  # commits name topics by their ids
+        stable = self._stable_positions(places)
+        if stable is None:
+            return None
+        before, unsaved = self._committed, self.uncommitted()
+        self.positions, self._committed = {}, {place: at.offset for place, at in stable.items()}
+        return stable | {
+            place: unsaved[place]
+            for place in places
+            if place in unsaved and before.get(place) == self._committed.get(place)
+        }
+
+    def _stable_positions(self, places: Sequence[PartitionKey]) -> dict[PartitionKey, Position] | None:
         retries = retry.RetryTimer(retry.OUTAGE_S)
-        while self.heartbeat():
+        while not self._must_join:
             try:
                 return self.coordinator.stable_positions(places)
             except CommitPending as error:
                 if not retries.wait(str(error)):
                     raise
+            self._heartbeat()
         return None
 
-    def has_stale_assignment(self) -> bool:
+    def is_stale(self, cluster: ConnectionPool) -> bool:
         """Whether this member leads and a topic of the group has changed its number of partitions."""
-        return bool(self._counts) and self.coordinator.cluster.partitions(list(self._counts)) != self._counts
+        return bool(self._counts) and cluster.partitions(list(self._counts)) != self._counts
 
-    def mark(self, positions: dict[PartitionKey, Position]) -> None:
-        """Remember where reading starts: there is nothing to commit before it moves on."""
-        self._committed = {place: at.offset for place, at in positions.items()}
+    def heartbeats(self) -> PeriodicThread:
+        """Return the thread that sends heartbeats and commits. It goes on while a rebalance waits for the member."""
+        self._thread = PeriodicThread(self._tick, HEARTBEAT_S)
+        return self._thread
+
+    def _tick(self) -> None:
+        self._heartbeat()
+        if self._must_join or time.monotonic() - self._commit_s >= COMMIT_S:
+            self.commit()
+
+    def _heartbeat(self) -> None:
+        if self.member_id:
+            request = HeartbeatRequest(
+                group_id=self.group, generation_id=self.generation, member_id=self.member_id
+            )
+            self._is_lost(self.coordinator.ask(request, HeartbeatResponse, _code).error_code)
+
+    def uncommitted(self) -> dict[PartitionKey, Position]:
+        """Return the positions that the group does not have."""
+        positions = self.positions.copy()  # the other thread changes them
+        return {place: at for place, at in positions.items() if self._committed.get(place) != at.offset}
+
+    def commit(self) -> None:
+        """Commit the positions that have moved. If the group has gone on, they stay `uncommitted`."""
         self._commit_s = time.monotonic()
+        if self.member_id and (moved := self.uncommitted()):
+            code = self.coordinator.commit(moved, self.member_id, self.generation)
+            if code in DELETED or not self._is_lost(code):
+                self._committed |= {place: at.offset for place, at in moved.items()}
 
-    def heartbeat(self) -> bool:
-        """Send a heartbeat if one is due; return whether the generation still holds. Raises RafkaError."""
-        now = time.monotonic()
-        if now - self._beat_s < HEARTBEAT_S:
-            return True
-        self._beat_s = now
-        request = HeartbeatRequest(
-            group_id=self.group, generation_id=self.generation, member_id=self.member_id
-        )
-        return not self._is_lost(self.coordinator.ask(request, HeartbeatResponse, _code).error_code)
-
-    def commit_when_due(self, positions: dict[PartitionKey, Position]) -> None:
-        """Commit, unless that was just done."""
-        if time.monotonic() - self._commit_s >= COMMIT_S:
-            self.commit(positions)
-
-    def commit(self, positions: dict[PartitionKey, Position]) -> None:
-        """Commit the positions that have moved. A group in a newer generation ignores them."""
-        self._commit_s = time.monotonic()
-        moved = {place: at for place, at in positions.items() if self._committed.get(place) != at.offset}
-        code = self.coordinator.commit(moved, self.member_id, self.generation)
-        if code == ErrorCode.NONE:
-            self._committed |= {place: at.offset for place, at in moved.items()}
-        elif code not in DELETED and self._is_lost(code):
-            self._beat_s = 0.0  # the next heartbeat reports the member's state
+    def abort(self) -> None:
+        """Commit and leave after an exception, without waiting long. Warn if the commit is lost."""
+        why = "its coordinator does not answer"
+        if self._thread is None or not self._thread.is_running:
+            self.coordinator.cluster.close_all()  # an interrupted request may still be answered
+            self.coordinator.limit_s = INTERRUPT_S
+            try:
+                self.commit()
+                why = EVICTED
+            except RafkaError as error:
+                why = str(error)
+            with suppress(RafkaError):
+                self.leave()
+        if self.uncommitted():
+            click.echo(f"warning: {NOT_COMMITTED.format(self.group, why)}", err=True)
 
     def leave(self) -> None:
         """Leave the group, so that it rebalances without waiting for the session timeout."""
@@ -225,6 +277,7 @@ class ConsoleMember:
             return False
         if code == ErrorCode.UNKNOWN_MEMBER_ID:
             self.member_id = ""
+        self._must_join = True
         return True
 
 

@@ -2,7 +2,7 @@
 
 import re
 import sys
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
 from functools import cache, partial
 from typing import NamedTuple
 
@@ -14,6 +14,9 @@ from rafka.cli.records.options import at_most_one
 from rafka.cli.terminal.progress import ProgressLine
 from rafka.client.batches.reader import ConsumerBatch
 from rafka.core.record.reader import RecordRow
+
+WRITE_RECORDS = 100
+"""The most records of one write. A slow reader of the output delays a commit or a rebalance by so many."""
 
 
 class OutputFormat(NamedTuple):
@@ -52,7 +55,11 @@ class OutputFormat(NamedTuple):
 
 
 class RecordPrinter:
-    """Prints records. They are flushed when a method returns, so their offsets may be committed."""
+    """Prints records. They are flushed when a method returns, so their offsets may be committed.
+
+    on_printed: gets the offset after each write of `take`, and returns whether to go on.
+    is_paused: whether it has ended the last `take`.
+    """
 
     def __init__(
         self, form: OutputFormat, grep: re.Pattern[str] | None, limit: int | None, *, names_topic: bool
@@ -63,6 +70,8 @@ class RecordPrinter:
         self._is_plain = form == OutputFormat() and grep is None
         self._grep = grep
         self._limit = limit
+        self.on_printed: Callable[[PartitionKey, int], bool] = lambda _place, _offset: True
+        self.is_paused = False
 
     @property
     def room(self) -> int:
@@ -71,13 +80,26 @@ class RecordPrinter:
 
     def take(self, batch: ConsumerBatch) -> int | None:
         """Print a batch, as the consumer's sink. Raises ClientError, BrokenPipeError."""
-        if self._is_plain and 0 < len(batch) < self.room:
+        for offset in self._writes(batch):
+            self.is_paused = not self.on_printed(batch.place, offset)
+            if self.is_paused or not self.room:
+                return offset
+        return None
+
+    def _writes(self, batch: ConsumerBatch) -> Iterator[int]:
+        """Print a batch in parts, and yield the offset after each."""
+        if self._is_plain and len(batch) == batch.end - batch.start <= self.room:
             values = [value or b"" for value in batch.values()]
-            self._write(b"\n".join(values) + b"\n", len(values))
-            return None
+            for at in range(0, len(values), WRITE_RECORDS):
+                some = values[at : at + WRITE_RECORDS]
+                self._write(b"\n".join(some) + b"\n", len(some))
+                yield batch.start + at + len(some)
+            return
         rows = self.select(batch)[: self.room]
-        self.show(batch.place, rows)
-        return None if self.room else rows[-1][4] + 1
+        for at in range(0, len(rows), WRITE_RECORDS):
+            part = rows[at : at + WRITE_RECORDS]
+            self.show(batch.place, part)
+            yield part[-1][4] + 1
 
     def select(self, batch: ConsumerBatch) -> list[RecordRow]:
         """Return the records whose key or value matches --grep."""

@@ -1,14 +1,19 @@
-"""`rafka consume --share`: a member of a share group, which acknowledges each record after it was printed."""
+"""`rafka consume --share`: a member of a share group, which acknowledges each record after it was printed.
+
+While the output blocks, a thread renews the locks of the records that wait for it.
+"""
 
 import sys
 import time
 from collections.abc import Sequence
+from contextlib import suppress
 from itertools import groupby
 
 import click
 
 from rafka.cli.network import credentials, retry
 from rafka.cli.network.errors import Unavailable
+from rafka.cli.records.background import PeriodicThread
 from rafka.cli.records.consumer import WAIT_S
 from rafka.cli.records.output import RecordPrinter
 from rafka.cli.records.session import HINT_AFTER_S
@@ -16,12 +21,15 @@ from rafka.cli.terminal.signals import exit_on_sigterm
 from rafka.client.blocking import ShareConsumer
 from rafka.client.errors import CommitFailed
 from rafka.client.share.records import ShareRecord
+from rafka.core.config.setting import INT32_MAX
+from rafka.core.errors import RafkaError
 
 HINT = (
     "waiting for records; a new share group starts at the end unless its share.auto.offset.reset is earliest"
 )
 JOIN_MIN_S = 15.0
 """A new member gets its partitions with a later heartbeat, and this is the longest interval between two."""
+RENEW_S = 3.0
 
 
 def read_shared(
@@ -40,14 +48,16 @@ def read_shared(
         client_id=credentials.client_id(),
         security=credentials.current(),
         share_acknowledgement_mode="explicit",
+        max_poll_interval_ms=INT32_MAX,
     )
+    is_acknowledged = True
     with exit_on_sigterm(), consumer:
         wants_hint = sys.stderr.isatty()
         read_s = served_s = time.monotonic()
         while output.room:
             was_assigned = bool(consumer.assignment())
             if records := consumer.poll(WAIT_S, output.room):
-                deliver(consumer, records, output, ack)
+                is_acknowledged = deliver(consumer, records, output, ack)
             now_s, failure = time.monotonic(), consumer.machine.cluster.failure
             if records or (was_assigned and not failure):
                 served_s = now_s
@@ -56,23 +66,34 @@ def read_shared(
             if records or not was_assigned:
                 read_s = now_s
             elif timeout_s is not None and now_s - read_s >= timeout_s:
-                return
+                break
             elif wants_hint and not output.progress.records and now_s - read_s >= HINT_AFTER_S:
                 click.echo(HINT, err=True)
                 wants_hint = False
+    if not is_acknowledged:
+        raise RafkaError(f"group {group} did not take the last acknowledgements: the records may come again")
 
 
-def deliver(consumer: ShareConsumer, records: list[ShareRecord], output: RecordPrinter, ack: str) -> None:
-    """Print records, then accept, release or reject them."""
+def deliver(consumer: ShareConsumer, records: list[ShareRecord], output: RecordPrinter, ack: str) -> bool:
+    """Print records, then accept, release or reject them; return whether the group has taken that."""
     acknowledge = {"accept": consumer.accept, "release": consumer.release, "reject": consumer.reject}[ack]
-    for (topic, partition, count), run in groupby(
-        records, lambda r: (r.topic, r.partition, r.delivery_count)
-    ):
-        rows = [(r.key, r.value, r.headers, r.timestamp, r.offset) for r in run]
-        output.show((topic, partition), rows, count)
+
+    def renew() -> None:
+        for record in records:
+            with suppress(CommitFailed):  # the commit reports its lost lock
+                consumer.renew(record)
+
+    with PeriodicThread(renew, RENEW_S):
+        for (topic, partition, count), run in groupby(
+            records, lambda r: (r.topic, r.partition, r.delivery_count)
+        ):
+            rows = [(r.key, r.value, r.headers, r.timestamp, r.offset) for r in run]
+            output.show((topic, partition), rows, count)
     for record in records:
         acknowledge(record)
     try:
         consumer.commit()
     except CommitFailed as error:
         click.echo(f"warning: {error}", err=True)
+        return False
+    return True

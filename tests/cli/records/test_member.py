@@ -1,0 +1,173 @@
+"""`consume` in a group: what it commits, and its membership and locks while its output blocks."""
+
+import signal
+
+import pytest
+
+from rafka import testing
+from rafka.cli.network.coordinator import CoordinatorConnection
+from rafka.cli.records import member, share
+from rafka.cli.records.output import WRITE_RECORDS, RecordPrinter
+from rafka.client import ShareConsumer
+from rafka.core.api.heartbeat_request import HeartbeatRequest
+from tests.cli.process import until
+from tests.cli.records.test_session import between_polls
+
+VALUES = [str(number) for number in range(3 * WRITE_RECORDS)]
+
+
+@pytest.fixture
+def broker():
+    with testing.broker(topics={"t": 1}) as broker:
+        yield broker
+
+
+@pytest.fixture
+def bootstrap(broker):
+    return broker.bootstrap
+
+
+@pytest.fixture(autouse=True)
+def _short_intervals(monkeypatch):
+    monkeypatch.setattr(member, "HEARTBEAT_S", 0.02)
+    monkeypatch.setattr(share, "RENEW_S", 0.02)
+
+
+def while_blocked(monkeypatch, *steps):
+    """Run a step before each write, as if the reader of the output took that long."""
+    pending, write = list(steps), RecordPrinter._write
+
+    def blocked_write(*arguments):
+        if pending and (step := pending.pop(0)):
+            step()
+        write(*arguments)
+
+    monkeypatch.setattr(RecordPrinter, "_write", blocked_write)
+
+
+def calls_of(monkeypatch, owner, name):
+    """Return the arguments and the result of each call of a method, as the calls end."""
+    calls, real = [], getattr(owner, name)
+
+    def recorded(self, first, *rest, **options):
+        calls.append((first, answer := real(self, first, *rest, **options)))
+        return answer
+
+    monkeypatch.setattr(owner, name, recorded)
+    return calls
+
+
+def wait_for_more(count, more):
+    wanted = count() + more
+    until(lambda: count() >= wanted, "the thread works while the output blocks")
+
+
+def heartbeats_of(monkeypatch):
+    calls = calls_of(monkeypatch, CoordinatorConnection, "ask")
+    return lambda: [answer.error_code for asked, answer in calls if isinstance(asked, HeartbeatRequest)]
+
+
+@pytest.mark.parametrize("columns", [[], ["-f", r"%s\n"]])
+def test_a_member_outlasts_its_session_and_commits_while_its_output_blocks(broker, run, monkeypatch, columns):
+    def pause():
+        for _ in range(4):
+            broker.advance(seconds=member.SESSION_MS / 3000)
+            wait_for_more(lambda: len(heartbeats()), 2)
+        until(lambda: broker.committed("g") == {("t", 0): WRITE_RECORDS}, "the first write is committed")
+
+    run("produce", "t", *VALUES)
+    heartbeats = heartbeats_of(monkeypatch)
+    monkeypatch.setattr(member, "COMMIT_S", 0)
+    while_blocked(monkeypatch, None, pause)
+    result = run("consume", "t", "-g", "g", "-e", *columns)
+    assert (result.stdout.split(), result.stderr, set(heartbeats())) == (VALUES, "", {0})
+    assert broker.committed("g") == {("t", 0): len(VALUES)}
+
+
+def test_a_rebalance_interrupts_a_batch_and_repeats_nothing(broker, run, monkeypatch):
+    def rebalance():
+        broker.fail("Heartbeat", "REBALANCE_IN_PROGRESS", times=1)
+        until(lambda: broker.committed("g") == {("t", 0): WRITE_RECORDS}, "the member commits at once")
+
+    run("produce", "t", *VALUES)
+    joins = calls_of(monkeypatch, member.ConsoleMember, "join")
+    monkeypatch.setattr(member, "COMMIT_S", float("inf"))
+    while_blocked(monkeypatch, None, rebalance, lambda: joins.append("third write"))
+    result = run("consume", "t", "-g", "g", "-e")
+    assert (result.stdout.split(), result.stderr, joins.index("third write")) == (VALUES, "", 2)
+
+
+def test_a_member_that_was_dropped_says_so_and_goes_on_where_it_was(broker, run, monkeypatch):
+    def drop():
+        broker.fail("Heartbeat", "UNKNOWN_MEMBER_ID", times=1)
+        until(lambda: any(heartbeats()), "the member learns of it")
+        broker.advance(seconds=member.SESSION_MS / 500)
+
+    run("produce", "t", *VALUES)
+    heartbeats = heartbeats_of(monkeypatch)
+    while_blocked(monkeypatch, drop)
+    result = run("consume", "t", "-g", "g", "-e")
+    assert result.stdout.split() == VALUES
+    assert "warning: group g has gone on without this member" in result.stderr
+    assert broker.committed("g") == {("t", 0): len(VALUES)}
+
+
+@pytest.mark.parametrize(("ending", "code"), [(lambda: None, 1), (lambda: signal.raise_signal(15), 143)])
+def test_a_lost_last_commit_is_reported(broker, run, monkeypatch, ending, code):
+    run("produce", "t", *VALUES)
+    monkeypatch.setattr(member, "COMMIT_S", float("inf"))
+    while_blocked(monkeypatch, lambda: broker.fail("OffsetCommit", "ILLEGAL_GENERATION"), ending)
+    result = run("consume", "t", "-g", "g", "-e", code=code)
+    assert "printed records will be read again" in result.stderr
+
+
+def test_a_closed_pipe_commits_the_writes_before_it(broker, run, monkeypatch):
+    def close():
+        raise BrokenPipeError
+
+    run("produce", "t", *VALUES)
+    monkeypatch.setattr("rafka.cli.main.forget_output", lambda: None)
+    while_blocked(monkeypatch, None, close)
+    run("consume", "t", "-g", "g", "-e", code=141)
+    assert broker.committed("g") == {("t", 0): WRITE_RECORDS}
+
+
+def test_a_refused_heartbeat_ends_the_command(broker, run):
+    broker.fail("Heartbeat", "GROUP_AUTHORIZATION_FAILED")
+    assert "Error: g: " in run("consume", "t", "-g", "g", code=1).stderr
+
+
+@pytest.mark.parametrize("start", [[], ["--last", 1], ["--since", "1h"]])
+def test_a_run_that_reads_nothing_loses_no_record_before_the_next(run, start):
+    assert run("consume", "t", "-g", "cron", "--timeout", 0, *start).stdout == ""
+    run("produce", "t", "a", "b")
+    assert run("consume", "t", "-g", "cron", "-n", 2, "--timeout", 30, *start).stdout == "a\nb\n"
+
+
+def test_the_start_is_committed_before_anything_can_end_the_run(broker, run, monkeypatch):
+    run("produce", "t", "old")
+    seen = []
+    between_polls(monkeypatch, lambda: seen.append(broker.committed("g")))
+    run("consume", "t", "-g", "g", "--timeout", 0)
+    assert seen == [{("t", 0): 1}]
+
+
+def test_a_share_member_renews_its_locks_while_its_output_blocks(broker, run, monkeypatch):
+    def pause():
+        for _ in range(4):
+            broker.advance(seconds=10)
+            wait_for_more(lambda: len(renewals), 4)
+
+    run("produce", "t", "a", "b")
+    run("group", "config", "g", "--set", "share.auto.offset.reset=earliest")
+    renewals = calls_of(monkeypatch, ShareConsumer, "renew")
+    while_blocked(monkeypatch, pause)
+    result = run("consume", "t", "--share", "g", "-n", 2)
+    assert (result.stdout, result.stderr) == ("a\nb\n", "")
+
+
+def test_lost_last_acknowledgements_are_an_error(broker, run, monkeypatch):
+    run("produce", "t", "a")
+    run("group", "config", "g", "--set", "share.auto.offset.reset=earliest")
+    while_blocked(monkeypatch, lambda: broker.fail("ShareAcknowledge", "INVALID_RECORD_STATE"))
+    assert "the records may come again" in run("consume", "t", "--share", "g", "-n", 1, code=1).stderr
