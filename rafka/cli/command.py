@@ -1,23 +1,13 @@
-"""The base classes of all commands: help with examples, N for a number, and suggestions for misspelt names."""
+"""The base classes of all commands: help with examples, N for a number, and hints for names that do not exist."""
 
+import os
 from collections.abc import Sequence
 from typing import Any
 
 import click
 
-BOOTSTRAP_NAMES = ("--bootstrap-server", "--bootstrap-servers", "--broker-list", "--brokers")
-CONFIG_NAMES = (
-    "--producer.config",
-    "--consumer.config",
-    "--security-protocol",
-    "--sasl-mechanism",
-    "-F",
-    "-X",
-)
-ARGUMENT_NAMES = {"--topic": "topic", "-t": "topic", "--group": "group"}
-"""Options of Kafka's tools, kcat and rpk that are arguments here."""
-TAKES = {"topic": "topic", "produce": "topic", "consume": "topic", "group": "group"}
-"""The argument of each top-level command and of its subcommands."""
+WORDS = "rafka.words"
+"""The key of the whole command line in a context's `meta`."""
 
 
 class Command(click.Command):
@@ -36,23 +26,20 @@ class Command(click.Command):
 
     def parse_args(self, ctx: click.Context, args: list[str]) -> list[str]:
         """Parse as usual, and explain options that users know from other Kafka tools."""
+        ctx.meta.setdefault(WORDS, tuple(args))
         try:
             return super().parse_args(ctx, args)
         except click.NoSuchOption as error:
-            if hint := self._hint(ctx, error.option_name):
+            from rafka.cli.spellings import option_hint
+
+            if hint := option_hint(ctx, error.option_name, ctx.meta[WORDS]):
                 raise click.UsageError(f"No such option '{error.option_name}': {hint}", ctx) from error
             raise
-
-    def _hint(self, ctx: click.Context, option: str) -> str | None:
-        if option in BOOTSTRAP_NAMES and any(one.name == "bootstrap" for one in self.params):
-            return "use --bootstrap or -b"
-        if option in CONFIG_NAMES and any(one.name == "command_config" for one in self.params):
-            return "client properties go in a file, with --command-config"
-        noun = ARGUMENT_NAMES.get(option)
-        has_argument = any(isinstance(one, click.Argument) for one in self.params)
-        if noun and has_argument and noun == TAKES.get(ctx.find_root().invoked_subcommand or ""):
-            return f"the {noun} is an argument, as in `{ctx.command_path} my-{noun}`"
-        return None
+        except click.BadParameter as error:
+            one = error.param
+            if one and isinstance(one.envvar, str) and not os.environ.get(one.envvar):
+                error.param_hint = error.param_hint or one.opts  # click would name the variable too
+            raise
 
     def format_epilog(self, ctx: click.Context, formatter: click.HelpFormatter) -> None:
         """Write the examples last, unwrapped, so that they can be copied."""
@@ -68,15 +55,18 @@ class CommandGroup(Command, click.Group):
 
     command_class: type[click.Command] | None = Command
 
+    def parse_args(self, ctx: click.Context, args: list[str]) -> list[str]:
+        """Take `help COMMAND` for `COMMAND --help`."""
+        return super().parse_args(ctx, [*args[1:], "--help"] if args[:1] == ["help"] else args)
+
     def resolve_command(
         self, ctx: click.Context, args: list[str]
     ) -> tuple[str | None, click.Command | None, list[str]]:
         """Find the command; a usage error, with the nearest names, when there is none."""
         name = args[0]
         if not ctx.resilient_parsing and not name.startswith("-") and self.get_command(ctx, name) is None:
-            from difflib import get_close_matches
+            from rafka.cli.spellings import command_hint
 
-            near = get_close_matches(name, self.list_commands(ctx))
-            hint = f" Did you mean {' or '.join(near)}?" if near else ""
+            hint = command_hint(name, self.list_commands(ctx), ctx.meta.get(WORDS, ()))
             raise click.UsageError(f"No such command '{name}'.{hint}", ctx)
         return super().resolve_command(ctx, args)

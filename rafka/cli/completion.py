@@ -6,6 +6,7 @@ click completes commands and options; `suggestions.py` completes settings, topic
 import click
 from click.shell_completion import get_completion_class
 
+from rafka.cli.bash import BashCompletion
 from rafka.cli.command import Command
 
 
@@ -22,6 +23,6 @@ def completion(shell: str) -> None:
     """Print the completion script for a shell. Source it from the shell's start-up file."""
     from rafka.cli.main import rafka
 
-    script = get_completion_class(shell)
+    script = BashCompletion if shell == "bash" else get_completion_class(shell)
     assert script is not None, "the choices are click's own"
     click.echo(script(rafka, {}, "rafka", "_RAFKA_COMPLETE").source())

@@ -11,7 +11,7 @@ from rafka.cli.network.connection import BrokerConnection
 from rafka.cli.network.errors import Unavailable
 from rafka.cli.network.retry import RetryTimer
 from rafka.cli.network.scripts import run
-from rafka.cli.options import with_bootstrap, with_json
+from rafka.cli.options import Seconds, with_bootstrap, with_json
 from rafka.cli.terminal.output import show_json
 from rafka.client.reports.health import ClusterHealth, cluster_health
 from rafka.client.reports.probes.service import ServiceFaults
@@ -31,7 +31,7 @@ ANSWER_S = 10.0
     "-w",
     "--wait",
     "wait_s",
-    type=click.FloatRange(min=0),
+    type=Seconds(),
     default=0,
     metavar="SECONDS",
     help="Wait this long for the cluster to become healthy, as between the steps of a rolling restart.",

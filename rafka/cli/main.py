@@ -1,7 +1,8 @@
 """The command `rafka`: the table of subcommands, and the mapping of errors to messages and exit codes.
 
 To start quickly, a subcommand's module is imported only when it runs or help lists it. Exit codes: 0 done, 1 failure
-(one sentence on stderr), 2 usage error, 130 interrupted (128 + SIGINT), 141 closed output (128 + SIGPIPE).
+(one sentence on stderr), 2 usage error, 3 too few records,
+130 interrupted (128 + SIGINT), 141 closed output (128 + SIGPIPE).
 """
 
 import errno
@@ -114,8 +115,12 @@ class Root(LazyGroup):
                     text = command.get_short_help_str(formatter.width - width)
                     formatter.write(f"{'':>{formatter.current_indent}}{name:<{width}}{text}\n")
 
+    def parse_args(self, ctx: click.Context, args: list[str]) -> list[str]:
+        """Take `version` for `--version`."""
+        return super().parse_args(ctx, ["--version"] if args == ["version"] else args)
+
     def invoke(self, ctx: click.Context) -> Any:
-        wants_json = "--json" in ctx.args
+        wants_json = "--json" in ctx.args or "--json-values" in ctx.args
         try:
             return self._invoke(ctx)
         except click.ClickException as error:
@@ -213,6 +218,8 @@ def main() -> None:
     """Run the command line and leave the process with its exit code."""
     open_missing_streams()
     write_output_whole()
+    if "_RAFKA_COMPLETE" in os.environ:
+        from rafka.cli import bash  # noqa: F401 – it replaces click's completion for bash
     try:
         code = rafka.main(prog_name="rafka", standalone_mode=False)
     except PureBuildRequired:

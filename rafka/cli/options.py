@@ -16,6 +16,27 @@ DEFAULT_BOOTSTRAP = "127.0.0.1:9092"
 F = TypeVar("F", bound=Callable[..., object])
 
 
+class Seconds(click.ParamType):  # type: ignore[type-arg]  # generic only in new versions of click
+    """A number of seconds, or a duration with units. numbers: the seconds that are allowed."""
+
+    name = "seconds"
+
+    def __init__(self, numbers: click.IntRange | click.FloatRange | None = None) -> None:
+        self._numbers: Any = numbers or click.FloatRange(min=0)
+
+    def convert(self, value: Any, param: click.Parameter | None, ctx: click.Context | None) -> Any:
+        from rafka.formats.timestamps import duration_ms
+
+        ms = duration_ms(str(value))
+        try:
+            seconds = float(value) if ms is None else ms / 1000
+        except ValueError:
+            self.fail(f"{value!r} is neither seconds nor a duration such as 500ms, 90s or 1h30m", param, ctx)
+        if isinstance(self._numbers, click.IntRange) and not seconds.is_integer():
+            self.fail(f"{value!r} is not a whole number of seconds", param, ctx)
+        return self._numbers.convert(seconds, param, ctx)
+
+
 def suggested(by: str) -> Callable[[click.Context, click.Parameter, str], Any]:
     """Let a function of `suggestions.py` complete a parameter: imported when a shell asks, not at each start."""
 
@@ -26,6 +47,11 @@ def suggested(by: str) -> Callable[[click.Context, click.Parameter, str], Any]:
             return getattr(load("rafka.cli.suggestions"), by)(ctx, *question)
 
     return complete
+
+
+def directories(ctx: click.Context, param: click.Parameter, incomplete: str) -> Any:
+    """Let the shell complete the name of a directory."""
+    return click.Path(file_okay=False).shell_complete(ctx, param, incomplete)
 
 
 def with_json(command: F) -> F:
@@ -42,6 +68,7 @@ def with_data_dir(what: str) -> Callable[[F], F]:
         default="./data",
         show_default=True,
         metavar="DIR",
+        shell_complete=directories,
         help=what,
     )
 
@@ -93,9 +120,9 @@ def _ask_again_for(ctx: click.Context, parameter: click.Parameter, seconds: floa
 
 
 def read_bootstrap(_ctx: click.Context, _param: click.Parameter, text: str) -> str:
-    """Return addresses with their ports, which is 9092 where none is given. Raises a usage error."""
+    """Return addresses with their ports, which is 9092 where none is given, and without a scheme."""
     try:
-        return ",".join(full_address(part.strip()) for part in text.split(","))
+        return ",".join(full_address(part.strip().rpartition("://")[2]) for part in text.split(","))
     except ValueError as error:
         raise click.BadParameter(str(error)) from error
 
@@ -155,7 +182,7 @@ def with_broker(command: F) -> F:
     """Give a command that talks to a broker `--bootstrap`, `--retry-for` and `--json`."""
     retry = click.option(
         "--retry-for",
-        type=click.FloatRange(min=0),
+        type=Seconds(),
         metavar="SECONDS",
         envvar="RAFKA_RETRY_FOR",
         show_envvar=True,

@@ -109,9 +109,28 @@ def _bootstrap(ctx: click.Context) -> str:
 
 
 def _settings(settings: "Iterable[Setting]", incomplete: str, end: str) -> list[CompletionItem]:
-    return [
-        CompletionItem(one.name + end, help=one.text) for one in settings if one.name.startswith(incomplete)
-    ]
+    name, equals, text = incomplete.partition("=")
+    if equals:
+        return [
+            CompletionItem(f"{name}={value}")
+            for one in settings
+            if one.name == name
+            for value in _values(one, text)
+            if value.startswith(text)
+        ]
+    return [CompletionItem(one.name + end, help=one.text) for one in settings if one.name.startswith(name)]
+
+
+def _values(setting: "Setting", text: str) -> list[str]:
+    """Return the values of a setting that has few. In a list they follow the entries that are typed already."""
+    from rafka.core.config.setting import ConfigType
+
+    if setting.fixed:
+        return [setting.default or ""]
+    if setting.kind is ConfigType.BOOLEAN:
+        return ["true", "false"]
+    typed = text.split(",")[:-1] if setting.kind is ConfigType.LIST else []
+    return [",".join([*typed, choice]) for choice in setting.choices if choice not in typed]
 
 
 def _beginning(incomplete: str, names: Iterable[str]) -> list[CompletionItem]:

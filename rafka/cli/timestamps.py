@@ -1,8 +1,8 @@
-"""The options that take a time."""
+"""The options that take a time or a duration."""
 
 import click
 
-from rafka.formats.timestamps import AGE, MS, moment_of
+from rafka.formats.timestamps import duration_ms, moment_of
 
 
 def read_moment(_ctx: click.Context, _param: click.Parameter, text: str | None) -> int | None:
@@ -17,6 +17,6 @@ def read_duration(_ctx: click.Context, _param: click.Parameter, text: str | None
     """Return the ms of a positive duration. Raises a usage error."""
     if text is None:
         return None
-    if not (found := AGE.fullmatch(text)) or not int(found[1]):
-        raise click.BadParameter(f"{text!r} is not a duration such as 90s, 15m, 2h or 7d")
-    return int(found[1]) * MS[found[2]]
+    if not (ms := round(duration_ms(text) or 0)):
+        raise click.BadParameter(f"{text!r} is not a duration such as 90s, 15m, 1h30m or 7d")
+    return ms

@@ -23,13 +23,12 @@ import attrs
 from rafka.connect.errors import SettingError
 from rafka.core.config.security.secret import HIDDEN, Secret
 from rafka.formats.encoding import EncodingError, decode
+from rafka.formats.timestamps import duration_ms
 from rafka.formats.units import without_unit
 
 T = TypeVar("T")
 ByteSize = NewType("ByteSize", int)
 """A number of bytes, which a file may give with a unit."""
-DURATION = re.compile(r"(\d{1,9}(?:\.\d+)?) ?(ms|s|m|min|h|d)", re.ASCII)
-SECONDS = {"ms": 0.001, "s": 1, "m": 60, "min": 60, "h": 3600, "d": 86_400}
 WANTED: dict[object, str] = {
     str: "text in quotes",
     Path: "a path in quotes",
@@ -142,8 +141,8 @@ class SettingsReader:
                 return self.folder / Path(content).expanduser()
             case str() if hint is ByteSize and (size := without_unit(content)).isdecimal():
                 return int(size)
-            case str() if hint is timedelta and (found := DURATION.fullmatch(content)):
-                return timedelta(seconds=float(found[1]) * SECONDS[found[2]])
+            case str() if hint is timedelta and (ms := duration_ms(content)) is not None:
+                return timedelta(milliseconds=ms)
             case timedelta() if hint is timedelta:
                 return content
         raise SettingError((), f"expected {WANTED[hint]}")

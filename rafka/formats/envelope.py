@@ -2,6 +2,8 @@
 
 Bytes that are not UTF-8 are shown with backslash escapes, which are ambiguous. Such a field therefore has an exact
 twin, `key_base64`, `value_base64` or `headers_base64`, which wins on input. The objects of `kcat -J` are read too.
+On request, a key or value that is a JSON object or array stands as such. Other JSON stays a string, because the
+input could not tell the JSON string "a" from the text a.
 """
 
 import json
@@ -14,6 +16,7 @@ from rafka.core.record.builder import Record
 from rafka.core.record.reader import Headers, RecordRow
 from rafka.formats.documents import Document, bytes_of
 from rafka.formats.stream import InputError, InputRecord, excerpt
+from rafka.formats.strict_json import is_json, without_space
 from rafka.formats.timestamps import ms_of
 
 VALUES = frozenset({"value", "value_base64", "payload"})
@@ -36,12 +39,17 @@ _encode = json.JSONEncoder(ensure_ascii=False).encode
 
 
 def write_envelopes(
-    place: tuple[str, int], rows: list[RecordRow], *, is_base64: bool, delivery_count: int = 0
+    place: tuple[str, int],
+    rows: list[RecordRow],
+    *,
+    is_base64: bool,
+    delivery_count: int = 0,
+    nests: bool = False,
 ) -> bytes:
-    """Return one line of JSON for each record of a partition."""
+    """Return one line of JSON for each record of a partition. nests: keys and values may be JSON."""
     head = f'{{"topic": {_encode(place[0])}, "partition": {place[1]}, "offset": '
     tail = f', "delivery_count": {delivery_count}' if delivery_count else ""
-    contents = _all_base64 if is_base64 else _contents
+    contents = _all_base64 if is_base64 else partial(_contents, _nested if nests else _text)
     lines = [
         f'{head}{offset}, "timestamp": {timestamp}, {contents(key, value, headers)}{tail}}}\n'
         for key, value, headers, timestamp, offset in rows
@@ -52,19 +60,25 @@ def write_envelopes(
     return text.encode()
 
 
-def _contents(key: bytes | None, value: bytes | None, headers: Headers, errors: str = "strict") -> str:
+def _contents(
+    write: Callable[[bytes | None, str], str],
+    key: bytes | None,
+    value: bytes | None,
+    headers: Headers,
+    errors: str = "strict",
+) -> str:
     try:
         pairs = (
             ", ".join([f"[{_encode(name)}, {_text(data, errors)}]" for name, data in headers])
             if headers
             else ""
         )
-        return f'"key": {_text(key, errors)}, "value": {_text(value, errors)}, "headers": [{pairs}]'
+        return f'"key": {write(key, errors)}, "value": {write(value, errors)}, "headers": [{pairs}]'
     except UnicodeDecodeError:
         parts = {"key": [key], "value": [value], "headers": [data for _, data in headers]}
         exact = _base64_fields(key, value, headers)
         twins = {f"{name}_base64": exact[name] for name in parts if not all(map(_is_utf8, parts[name]))}
-        return f"{_contents(key, value, headers, 'backslashreplace')}, {_encode(twins)[1:-1]}"
+        return f"{_contents(write, key, value, headers, 'backslashreplace')}, {_encode(twins)[1:-1]}"
 
 
 def _all_base64(key: bytes | None, value: bytes | None, headers: Headers) -> str:
@@ -85,6 +99,12 @@ def _base64(data: bytes | None) -> str | None:
 
 def _text(data: bytes | None, errors: str) -> str:
     return "null" if data is None else _encode(data.decode("utf-8", errors))
+
+
+def _nested(data: bytes | None, errors: str) -> str:
+    if data is not None and data.lstrip().startswith((b"{", b"[")) and is_json(data):
+        return without_space(data.decode())
+    return _text(data, errors)
 
 
 def _is_utf8(data: bytes | None) -> bool:

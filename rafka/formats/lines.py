@@ -15,13 +15,15 @@ class LineFormat(NamedTuple):
     null: bytes | None
     is_base64: bool
     keeps_blank: bool
+    is_numbered: bool = False
+    """Whether each record needs its line, as for an error in its content."""
 
     def entries(self, blocks: Iterable[tuple[int, list[bytes]]]) -> Iterator[InputRecord | list[bytes]]:
         """Yield the records of numbered lines; short lines that need no parsing as lists of values.
 
         Raises InputError.
         """
-        is_plain = self.separator is None and self.null is None and not self.is_base64
+        is_plain = self.separator is None and self.null is None and not (self.is_base64 or self.is_numbered)
         for first, lines in blocks:
             if is_plain and len(lines[0]) <= CHUNK_BYTES:  # only the first line can span chunks
                 yield lines if self.keeps_blank else list(filter(bytes.strip, lines))

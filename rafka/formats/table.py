@@ -1,4 +1,4 @@
-"""CSV with a header as records: one JSON object per row, with every cell as a string.
+"""CSV with a header as records: one JSON object per row, with each cell as a string unless it is cast.
 
 Spreadsheets choose the separator by locale and allow titles above the header, so both are detected from the first
 lines. `csv.Sniffer` cannot do that: it needs the same number of separators on nearly every line.
@@ -8,7 +8,7 @@ import csv
 import json
 import re
 from collections import Counter
-from collections.abc import Callable, Iterable, Iterator
+from collections.abc import Callable, Iterable, Iterator, Mapping
 from contextlib import suppress
 from functools import cache
 from itertools import chain, islice
@@ -16,6 +16,7 @@ from statistics import mode
 from typing import NamedTuple
 
 from rafka.core.record.builder import Record
+from rafka.formats.cells import cast_row
 from rafka.formats.stream import (
     NOT_UTF8,
     RECORD_BYTES_MAX,
@@ -63,6 +64,8 @@ class TableFormat(NamedTuple):
     """Returns what stands for a row of the wrong width, given its cells. By default such a row is an error."""
     settle: Callable[[CsvLayout], CsvLayout] | None = None
     """Returns the layout to use, given the detected one. A file that is read in parts must keep that of its first."""
+    casts: Mapping[str, str] = {}
+    """The types of the columns that are no strings, by `cells.CASTS`."""
 
     def entries(self, text: Iterable[bytes], notify: Callable[[str], None]) -> Iterator[InputRecord]:
         """Yield a record for each row that is not empty. Raises InputError."""
@@ -110,7 +113,8 @@ class TableFormat(NamedTuple):
         name, count = Counter(names).most_common(1)[0]
         if count > 1:
             raise InputError(header_line, f"the header has {count} columns named {excerpt(name)}: rename one")
-        key_name = self._key_name(names, header_line)
+        key_name = None if self.key_column is None else _column(self.key_column, names, header_line)
+        casts = {_column(name, names, header_line): kind for name, kind in self.casts.items()}
         width = _width(header)
         notify_once = cache(notify)
         if self.header_line is None and (odd := next(filter(UNLIKELY_NAME.fullmatch, names), None)):
@@ -144,18 +148,19 @@ class TableFormat(NamedTuple):
                 else:
                     fields.pop(name, None)
             key = None if key_name is None else fields.get(key_name)
-            yield InputRecord(line, Record(key.encode() if key else None, _encode(fields).encode()))
+            value = cast_row(fields, casts, line) if casts else _encode(fields)
+            yield InputRecord(line, Record(key.encode() if key else None, value.encode()))
 
-    def _key_name(self, names: list[str], line: int) -> str | None:
-        if self.key_column is None or self.key_column in names:
-            return self.key_column
-        alike = [name for name in names if name.casefold() == self.key_column.casefold()]
-        if len(alike) != 1:
-            known = ", ".join(map(excerpt, names[:30]))
-            raise InputError(
-                line, f"there is no column {self.key_column!r}: the header has {known} (see --header-line)"
-            )
-        return alike[0]
+
+def _column(wanted: str, names: list[str], line: int) -> str:
+    """Find a column by its name, or else by that in another case. Raises InputError."""
+    if wanted in names:
+        return wanted
+    alike = [name for name in names if name.casefold() == wanted.casefold()]
+    if len(alike) != 1:
+        known = ", ".join(map(excerpt, names[:30]))
+        raise InputError(line, f"there is no column {wanted!r}: the header has {known} (see --header-line)")
+    return alike[0]
 
 
 def _try(sample: list[str], first: int, separator: str, may_have_title: bool) -> CsvLayout:

@@ -1,24 +1,32 @@
-"""Parsing and formatting of times: ISO 8601, or an age."""
+"""Parsing and formatting of times and durations."""
 
 import re
 import time
 from datetime import UTC, datetime
 
-MS = {"s": 1000, "m": 60_000, "h": 3_600_000, "d": 86_400_000}
-AGE = re.compile(r"(\d{1,9})([smhd])", re.ASCII)
+MS = {"ms": 1, "min": 60_000, "s": 1000, "m": 60_000, "h": 3_600_000, "d": 86_400_000}
+TERM = re.compile(rf"(\d{{1,9}}(?:\.\d+)?) ?({'|'.join(MS)})", re.ASCII)
+DURATION = re.compile(rf"{TERM.pattern}(?: ?{TERM.pattern}){{0,4}}", re.ASCII)
 MILLISECONDS = re.compile(r"\d{13}", re.ASCII)
 """A timestamp as `consume --json` prints it. Shorter numbers could be seconds or dates."""
 
 
+def duration_ms(text: str) -> float | None:
+    """Return the length of a duration such as 500ms, 90s, 1.5h or 1h30m; None for any other text."""
+    if not DURATION.fullmatch(text):
+        return None
+    return sum(float(number) * MS[unit] for number, unit in TERM.findall(text))
+
+
 def moment_of(text: str) -> int:
-    """Return ms since 1970 of an ISO 8601 time, UTC without a zone, or of an age: 90s, 15m, 2h, 7d.
+    """Return ms since 1970 of an ISO 8601 time, UTC without a zone, or of a duration before now.
 
     Times before 1970 become 0, because ListOffsets gives negative ones special meanings.
 
     Raises ValueError.
     """
-    if age := AGE.fullmatch(text):
-        return max(0, time.time_ns() // 1_000_000 - int(age[1]) * MS[age[2]])
+    if (age := duration_ms(text)) is not None:
+        return max(0, time.time_ns() // 1_000_000 - round(age))
     if MILLISECONDS.fullmatch(text):
         return int(text)
     try:

@@ -66,7 +66,7 @@ def datum_of(value: Any, schema: Any, path: str, is_default: bool = False) -> An
         case "int" | "long", _ if type(value) is int and -(1 << _BITS[kind]) <= value < 1 << _BITS[kind]:
             return value
         case "float" | "double", _ if value in _NOT_FINITE or (
-            type(value) in (int, float) and abs(value) < _OVERFLOW[kind]
+            (type(value) is int or isinstance(value, float)) and abs(value) < _OVERFLOW[kind]
         ):
             return float(value)
         case "float" | "double", str() if is_default:  # Java's parser accepts "0.5"

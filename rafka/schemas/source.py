@@ -1,14 +1,14 @@
 """A schema as text, and the interface of a parsed one."""
 
 import json
-import re
 from typing import Any, Protocol, Self
 
 import attrs
 
+from rafka.formats.strict_json import without_space
+
 AVRO, JSON, PROTOBUF = KINDS = ("AVRO", "JSON", "PROTOBUF")
 DEPENDENCIES_MAX = 1000
-_STRING_OR_SPACE = re.compile(r'("(?:[^"\\]++|\\.)*+")|\s+')
 
 
 @attrs.frozen
@@ -46,4 +46,4 @@ def compact_json(text: str, *, normalize: bool) -> str:
     """Remove the spaces from valid JSON. normalize: also sort its keys."""
     if normalize:
         return json.dumps(json.loads(text), sort_keys=True, separators=(",", ":"))
-    return _STRING_OR_SPACE.sub(r"\1", text)
+    return without_space(text)

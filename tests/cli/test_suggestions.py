@@ -1,16 +1,21 @@
 """What a shell is offered when it asks rafka itself: settings by their tables, topics and groups by the broker."""
 
+import subprocess
+import sys
 import threading
 
 import pytest
 from click.shell_completion import BashComplete
 
 from rafka.cli import suggestions
+from rafka.cli.bash import BashCompletion
 from rafka.cli.main import rafka
 from rafka.core.api.list_groups_response import ListedGroup, ListGroupsResponse
 from rafka.core.api.metadata_response import MetadataResponse, MetadataResponseBroker, MetadataResponseTopic
 from rafka.core.config.topic import TOPIC_SETTINGS
-from tests.cli.process import PATIENCE_S
+from tests.cli.command import in_process
+from tests.cli.process import ENVIRONMENT, PATIENCE_S
+from tests.cli.test_command import ALL
 
 TIMEOUT_S = suggestions.TIMEOUT_S
 
@@ -84,3 +89,51 @@ def test_a_broker_that_does_not_answer_is_not_waited_for(offered, scripted, monk
     scripted.answers["MetadataRequest"] = late
     assert offered("consume", "") == []
     has_ended.set()
+
+
+def test_the_values_of_a_setting_are_offered(offered):
+    def values(text):
+        return [one.partition("=")[2] for one in offered("topic", "config", "t", "--set", text)]
+
+    assert sorted(values("cleanup.policy=")) == ["compact", "delete"]
+    assert values("cleanup.policy=compact,") == ["compact,delete"]
+    assert values("unclean.leader.election.enable=t") == ["true"]
+    assert values("retention.ms=") == values("nothing=") == []
+
+
+def test_every_data_directory_is_completed_by_the_shell():
+    options = [one for _, command in ALL for one in command.params if "--data-dir" in one.opts]
+    assert len(options) > 5
+    assert {item.type for one in options for item in one.shell_complete(None, "da")} <= {"dir", "file"}
+    assert all(one.shell_complete(None, "da") for one in options)
+
+
+@pytest.mark.parametrize(
+    ("words", "expected"),
+    [
+        ("topic create t -c cleanup.policy = co", "compact"),
+        ("topic create t -c cleanup.policy =", "compact delete"),
+        ("topic create t --config = cleanup.policy = d", "delete"),
+        ("topic create t -c flush = os -c cleanup.p", "nospace cleanup.policy="),
+    ],
+)
+def test_bash_completes_the_words_that_it_has_cut(tmp_path, words, expected):
+    (program := tmp_path / "rafka").write_text(f'#!/bin/sh\nexec "{sys.executable}" -m rafka')
+    program.chmod(0o700)
+    cut = words.split()
+    script = f"""
+        compopt() {{ echo "$2"; }}
+        {in_process("completion", "bash").stdout}
+        COMP_WORDS=(rafka "$@") COMP_CWORD=$#
+        _rafka_settings {program}
+        printf '%s\\n' "${{COMPREPLY[@]}}" | sort
+    """
+    printed = subprocess.check_output(["bash", "-c", script, "bash", *cut], env=ENVIRONMENT, text=True)
+    assert printed.split() == expected.split()
+
+
+def test_bash_completes_from_the_broker_whose_address_it_has_cut(offered, scripted, monkeypatch):
+    monkeypatch.delenv("RAFKA_BOOTSTRAP")
+    words = ["topic", "describe", "-b", *scripted.bootstrap.partition(":")]
+    found = BashCompletion(rafka, {}, "rafka", "_RAFKA_COMPLETE").get_completions(words, "orders-")
+    assert [one.value for one in found] == ["orders-old"]

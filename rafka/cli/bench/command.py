@@ -8,7 +8,7 @@ from typing import Any
 import click
 
 from rafka.cli.command import Command
-from rafka.cli.options import read_pairs, with_bootstrap, with_json, with_new_topic
+from rafka.cli.options import Seconds, read_pairs, with_bootstrap, with_json, with_new_topic
 from rafka.cli.terminal.output import show_json
 
 
@@ -26,7 +26,7 @@ from rafka.cli.terminal.output import show_json
     "-d",
     "--duration",
     "seconds",
-    type=click.IntRange(1, 1800),
+    type=Seconds(click.IntRange(1, 1800)),
     default=30,
     metavar="SECONDS",
     help="Time for all phases together.",

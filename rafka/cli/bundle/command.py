@@ -11,7 +11,7 @@ import click
 
 from rafka.cli.build_info import about
 from rafka.cli.command import Command
-from rafka.cli.options import with_bootstrap, with_json
+from rafka.cli.options import Seconds, with_bootstrap, with_json
 from rafka.cli.terminal.output import show_json
 from rafka.cli.terminal.text import printable
 from rafka.core.errors import RafkaError
@@ -55,7 +55,7 @@ _DIRECTORY = click.Path(exists=True, file_okay=False)
 @click.option(
     "--timeout",
     "timeout_s",
-    type=click.IntRange(1, 3600),
+    type=Seconds(click.IntRange(1, 3600)),
     default=6,
     show_default=True,
     metavar="SECONDS",

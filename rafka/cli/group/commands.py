@@ -6,11 +6,12 @@ import click
 
 from rafka.cli.lazy import LazyGroup
 from rafka.cli.network.coordinator import CoordinatorConnection
-from rafka.cli.network.errors import check
+from rafka.cli.network.errors import Unavailable, check
 from rafka.cli.network.pool import ConnectionPool
 from rafka.cli.network.scripts import run
 from rafka.cli.options import suggested, with_broker
 from rafka.cli.terminal.output import show_json, show_listing, show_table
+from rafka.client.offsets import TopicPartition
 from rafka.client.reports.descriptions import MemberDescription
 from rafka.client.reports.groups import GROUP_TYPES, SHARE
 from rafka.client.reports.lag import GroupLag, group_lag
@@ -24,6 +25,8 @@ from rafka.formats.address import join_address
 
 ELSEWHERE = {
     "config": "rafka.cli.group.config:config",
+    "delete-offsets": "rafka.cli.group.offsets:delete_offsets",
+    "export-offsets": "rafka.cli.group.offsets:export_offsets",
     "reset-offsets": "rafka.cli.group.reset_offsets:reset_offsets",
 }
 COLUMNS = ["topic", "partition", "committed", "end", "lag", "client_id", "host", "member_id"]
@@ -42,7 +45,9 @@ def group() -> None:
 
 
 @group.command(
-    name="list", short_help="List groups.", examples=["rafka group list", "rafka group list --type share"]
+    name="list",
+    short_help="List groups.",
+    examples=["rafka group list", "rafka group list --lag --type share"],
 )
 @click.option(
     "--type",
@@ -52,13 +57,49 @@ def group() -> None:
     metavar="TYPE",
     help="List only classic, consumer, share or streams groups. Repeatable.",
 )
+@click.option("--lag", is_flag=True, help="Add each group's number of members and its total lag.")
 @with_broker
-def list_groups(*, types: tuple[str, ...], bootstrap: str, as_json: bool) -> None:
+def list_groups(*, types: tuple[str, ...], lag: bool, bootstrap: str, as_json: bool) -> None:
     """List groups with their states and types."""
-    with ConnectionPool(bootstrap, []) as cluster:
+    with ConnectionPool(bootstrap, None if lag else []) as cluster:
         found = cluster.persist(lambda: sorted(listed(cluster)))
-    found = [row for row in found if not types or (row[2].lower() or "classic") in types]
-    show_listing(["group", "state", "type", "protocol"], found, as_json=as_json)
+        found = [row for row in found if not types or (row[2].lower() or "classic") in types]
+        rows = [(*row, *(summary(cluster, row[0]) if lag else ())) for row in found]
+    show_listing(["group", "state", "type", "protocol", *["members", "lag"] * lag], rows, as_json=as_json)
+
+
+def summary(cluster: ConnectionPool, name: str) -> tuple[int | None, int | None]:
+    """Return a group's number of members and its lag. That is unknown without offsets or with an offline partition."""
+    try:
+        found = lag_of(cluster, name, skips_offline=True)
+    except Unavailable:
+        raise
+    except RafkaError as error:  # one group that may not be read must not hide the others
+        click.echo(f"warning: {error}", err=True)
+        found = None
+    if found is None:
+        return None, None
+    lags = [
+        one.lag
+        for place, one in found.partitions.items()
+        if one.committed is not None and place.topic in cluster.topics
+    ]
+    return len(found.group.members), found.total if lags and None not in lags else None
+
+
+def lag_of(cluster: ConnectionPool, name: str, *, skips_offline: bool) -> GroupLag | None:
+    """Return a group's lag; None if there is no such group. Raises RafkaError."""
+
+    def ask() -> GroupLag | None:
+        offline = {
+            TopicPartition(topic, partition)
+            for topic, known in (cluster.topics.items() if skips_offline else ())
+            for partition, leader in known.leaders.items()
+            if leader not in cluster.topology.addresses
+        }
+        return run(cluster, lambda topology: group_lag(topology, cluster.described, name, offline))
+
+    return cluster.persist(ask)
 
 
 def listed(cluster: ConnectionPool) -> Iterator[tuple[str, str, str, str]]:
@@ -72,18 +113,33 @@ def listed(cluster: ConnectionPool) -> Iterator[tuple[str, str, str, str]]:
 
 @group.command(
     short_help="Show a group's members, offsets and lag.",
-    examples=["rafka group describe billing", "rafka group describe billing --json"],
+    examples=["rafka group describe billing", "rafka group describe --all --json"],
 )
-@click.argument("name", shell_complete=suggested("groups"))
+@click.argument("names", nargs=-1, metavar="[NAME]...", shell_complete=suggested("groups"))
+@click.option("--all", "--all-groups", "everyone", is_flag=True, help="Describe all groups.")
 @with_broker
-def describe(*, name: str, bootstrap: str, as_json: bool) -> None:
-    """Show the members of the group NAME, their assigned partitions, the committed offsets and the lag."""
+def describe(*, names: tuple[str, ...], everyone: bool, bootstrap: str, as_json: bool) -> None:
+    """Show the members of each group NAME, their assigned partitions, the committed offsets and the lag."""
+    if bool(names) == everyone:
+        raise click.UsageError("give the NAME of a group, or --all")
+    missing, is_first = [], True
     with ConnectionPool(bootstrap) as cluster:
-        found = cluster.persist(
-            lambda: run(cluster, lambda topology: group_lag(topology, cluster.described, name))
-        )
-    if found is None:
-        raise RafkaError(f"there is no group {name}: see `rafka group list`")
+        for name in dict.fromkeys(names) or [
+            row[0] for row in cluster.persist(lambda: sorted(listed(cluster)))
+        ]:
+            if (found := lag_of(cluster, name, skips_offline=everyone)) is None:
+                missing.append(name)
+                continue
+            if not (is_first or as_json):
+                click.echo()
+            show_group(name, found, as_json=as_json)
+            is_first = False
+    if missing and names:
+        raise RafkaError(f"there is no group {', '.join(missing)}: see `rafka group list`")
+
+
+def show_group(name: str, found: GroupLag, *, as_json: bool) -> None:
+    """Print a group's facts, members and partitions."""
     described, coordinator, rows = found.group, found.coordinator, list(lag_rows(found))
     facts = {
         "group": name,

@@ -5,16 +5,19 @@ A dry run unless told otherwise.
 
 from collections.abc import Iterable, Mapping
 from functools import partial
+from typing import BinaryIO
 
 import click
 
 from rafka.cli.command import Command
+from rafka.cli.group.offsets_file import offsets_text, read_offsets_file
 from rafka.cli.network.coordinator import CoordinatorConnection
 from rafka.cli.network.errors import check
 from rafka.cli.network.offsets import PartitionKey
 from rafka.cli.network.pool import ConnectionPool
 from rafka.cli.network.scripts import perform
 from rafka.cli.options import suggested, with_broker
+from rafka.cli.records.options import at_most_one
 from rafka.cli.terminal.output import show_json, show_table
 from rafka.cli.timestamps import read_moment
 from rafka.client.offsets import TopicPartition
@@ -23,6 +26,11 @@ from rafka.client.reports.offset_reset import ResetGoal, reset_targets
 from rafka.client.share.offsets import alter_start_offsets, start_offsets
 from rafka.core.errors import RafkaError
 
+Offsets = Mapping[PartitionKey, int]
+TopicChoice = tuple[str, list[int] | None]
+"""A topic and its partitions; None: all."""
+GOALS = "--to-earliest, --to-latest, --to-offset, --shift-by, --to-datetime, --to-current, --to-group, --from-file"
+
 
 @click.command(
     cls=Command,
@@ -30,6 +38,8 @@ from rafka.core.errors import RafkaError
     examples=[
         "rafka group reset-offsets billing --to-earliest",
         "rafka group reset-offsets billing -t orders:0,1 --to-datetime 2h --execute",
+        "rafka group reset-offsets billing --from-file saved.csv --execute",
+        "rafka group reset-offsets billing-v2 --to-group billing --execute",
     ],
 )
 @click.argument("name", shell_complete=suggested("groups"))
@@ -42,6 +52,7 @@ from rafka.core.errors import RafkaError
     help="Reset this topic or these partitions instead of all with committed offsets. Repeatable.",
     shell_complete=suggested("topics"),
 )
+@click.option("--all-topics", is_flag=True, help="Reset all topics with committed offsets.  [default]")
 @click.option("--to-earliest", is_flag=True, help="Reset to the log start offset.")
 @click.option("--to-latest", is_flag=True, help="Reset to the end.")
 @click.option("--to-offset", type=click.IntRange(min=0), help="Reset to this offset.")
@@ -52,48 +63,130 @@ from rafka.core.errors import RafkaError
     metavar="TIME",
     help="Reset to the first record at or after TIME: ISO 8601 (UTC without a zone), or an age such as 15m.",
 )
+@click.option("--to-current", is_flag=True, help="Keep the offsets; a partition without one gets its end.")
+@click.option(
+    "--to-group", metavar="GROUP", help="Copy the offsets of this group.", shell_complete=suggested("groups")
+)
+@click.option(
+    "--from-file",
+    type=click.File("rb"),
+    help="Restore the offsets in a file of `export-offsets`, of Kafka's --export, or for rpk's --to-file.",
+)
 @click.option("--execute", is_flag=True, help="Commit the new offsets.")
+@click.option("--dry-run", is_flag=True, help="Only show the new offsets.  [default]")
+@click.option("--export", is_flag=True, help="Print the new offsets as a file for --from-file.")
 @with_broker
 def reset_offsets(  # noqa: PLR0913 – one parameter for each option
     *,
     name: str,
     topics: tuple[str, ...],
-    to_earliest: bool,
-    to_latest: bool,
-    to_offset: int | None,
-    shift_by: int | None,
-    to_datetime: int | None,
+    all_topics: bool,
+    to_group: str | None,
+    from_file: BinaryIO | None,
     execute: bool,
+    dry_run: bool,
+    export: bool,
     bootstrap: str,
     as_json: bool,
+    **goal_options: int | None,
 ) -> None:
     """Reset the committed offsets of the group NAME, which must have no active members.
 
     Without --execute, the command only shows the new offsets. A share group gets new start offsets, and
     forgets its acknowledgements and delivery counts in those partitions.
     """
-    goals = [ResetGoal("earliest")] * to_earliest + [ResetGoal("latest")] * to_latest
-    numbers = {"offset": to_offset, "shift": shift_by, "datetime": to_datetime}
-    goals += [ResetGoal(kind, number) for kind, number in numbers.items() if number is not None]
-    if len(goals) != 1:
-        raise click.UsageError(
-            "give exactly one of --to-earliest, --to-latest, --to-offset, --shift-by, --to-datetime"
-        )
+    at_most_one({"--execute": execute, "--dry-run": dry_run})
+    at_most_one({"--topic": bool(topics), "--all-topics": all_topics})
+    at_most_one({"--export": export, "--json": as_json})
+    goals = [
+        ResetGoal(option.removeprefix("to_").removesuffix("_by"), 0 if number is True else number)
+        for option, number in goal_options.items()
+        if number is not None and number is not False
+    ]
+    if len(goals) + (to_group is not None) + (from_file is not None) != 1:
+        raise click.UsageError(f"give exactly one of {GOALS}")
     wanted = [read_topic(text) for text in topics]
+    warnings: list[str] = []
+    saved = None if from_file is None else read_offsets_file(from_file, name, warnings.append)
     with ConnectionPool(bootstrap) as cluster:
         coordinator = CoordinatorConnection(cluster, name)
-        is_share = inactive_type(coordinator, is_named=bool(wanted)) == SHARE
+        is_share = inactive_type(coordinator, is_named=bool(wanted) or not goals) == SHARE
         committed = share_offsets(coordinator) if is_share else coordinator.committed()
-        places = chosen(cluster, wanted) if wanted else sorted(committed)
-        moved = targets(cluster, places, committed, goals[0])
+        if goals:
+            places = chosen(cluster, wanted) if wanted else sorted(committed)
+            asked = asked_by(cluster, goals[0], places, committed)
+        else:
+            asked = selected(group_offsets(cluster, to_group or "") if saved is None else saved, wanted)
+        moved = targets(cluster, asked, asked, ResetGoal("shift"))  # by 0: into each log
         if execute and is_share:
             coordinator.perform(lambda node: alter_start_offsets(node, name, moved.items()))
         elif execute:
             check(coordinator.commit(moved), name, None)
-    show(name, committed, moved, executed=execute, as_json=as_json)
+    warnings += shortfalls(name, asked, moved)
+    show(
+        name,
+        committed,
+        moved,
+        warnings,
+        executed=execute,
+        form="json" if as_json else "csv" if export else "table",
+    )
 
 
-def read_topic(text: str) -> tuple[str, list[int] | None]:
+def asked_by(
+    cluster: ConnectionPool, goal: ResetGoal, places: list[PartitionKey], committed: Offsets
+) -> Offsets:
+    """Return the offsets that a goal asks for, which may lie outside the logs. Raises RafkaError."""
+    match goal.kind:
+        case "offset":
+            return dict.fromkeys(places, goal.number)
+        case "shift" if all(place in committed for place in places):
+            return {place: committed[place] + goal.number for place in places}
+        case "current":
+            ends = targets(cluster, places, committed, ResetGoal("latest"))
+            return {place: committed.get(place, end) for place, end in ends.items()}
+        case _:
+            return targets(cluster, places, committed, goal)
+
+
+def group_offsets(cluster: ConnectionPool, name: str) -> Offsets:
+    """Return the offsets of a group of any type, which may be active. Raises RafkaError if it has none."""
+    coordinator = CoordinatorConnection(cluster, name)
+    described = coordinator.perform(lambda node: describe_any_group(node, name))
+    if described is None:
+        raise RafkaError(f"there is no group {name}: see `rafka group list`")
+    offsets = share_offsets(coordinator) if described.type == SHARE else coordinator.committed()
+    if not offsets:
+        raise RafkaError(f"{name} has no committed offsets")
+    return offsets
+
+
+def selected(offsets: Offsets, wanted: list[TopicChoice]) -> Offsets:
+    """Return the offsets of some topics, or all. Raises RafkaError if a named topic or partition has none."""
+    places: list[PartitionKey] = []
+    for topic, partitions in wanted:
+        found = sorted(partition for name, partition in offsets if name == topic)
+        if not found:
+            raise RafkaError(f"there are no offsets of {topic} to take")
+        if missing := sorted(set(partitions or ()) - set(found)):
+            raise RafkaError(f"there is no offset of {topic}-{missing[0]} to take")
+        places += [(topic, partition) for partition in partitions or found]
+    return {place: offsets[place] for place in places or offsets}
+
+
+def shortfalls(name: str, asked: Offsets, moved: Offsets) -> list[str]:
+    """Return a sentence for each partition that does not get the offset that was asked for."""
+    if not moved:
+        return [f"{name} has no committed offsets, so there is nothing to reset: --topic names a topic"]
+    return [
+        f"{topic}-{partition} {'starts' if offset > asked[topic, partition] else 'ends'} at {offset},"
+        f" so it gets that offset instead of {asked[topic, partition]}"
+        for (topic, partition), offset in sorted(moved.items())
+        if offset != asked[topic, partition]
+    ]
+
+
+def read_topic(text: str) -> TopicChoice:
     """Split TOPIC:P,P; None: all partitions. Raises a usage error."""
     name, colon, numbers = text.partition(":")
     parts = numbers.split(",")
@@ -123,7 +216,7 @@ def share_offsets(coordinator: CoordinatorConnection) -> dict[PartitionKey, int]
     return {place: start for place, (start, _) in starts.items()}
 
 
-def chosen(cluster: ConnectionPool, wanted: Iterable[tuple[str, list[int] | None]]) -> list[PartitionKey]:
+def chosen(cluster: ConnectionPool, wanted: Iterable[TopicChoice]) -> list[PartitionKey]:
     """Return the partitions that were named. Raises RafkaError when there is no such topic."""
     places: list[PartitionKey] = []
     for topic, partitions in wanted:
@@ -142,25 +235,28 @@ def targets(
     """Return each partition's new offset. Raises RafkaError for a shift without a committed offset."""
     before = {TopicPartition(*place): committed.get(place) for place in places}
     for place in before:
+        if place.topic not in cluster.topics:
+            raise RafkaError(f"there is no topic {place.topic}: --topic chooses among the others")
         cluster.persist(partial(cluster.leader, *place))  # names a missing partition
     return dict(list(perform(cluster, reset_targets, before, goal).items()))
 
 
 def show(
-    name: str,
-    committed: Mapping[PartitionKey, int],
-    moved: Mapping[PartitionKey, int],
-    *,
-    executed: bool,
-    as_json: bool,
+    name: str, committed: Offsets, moved: Offsets, warnings: list[str], *, executed: bool, form: str
 ) -> None:
-    """Print the old and the new offsets."""
+    """Print the old and the new offsets. form: json, csv or table."""
     rows = [(*place, committed.get(place), moved[place]) for place in sorted(moved)]
     columns = ["topic", "partition", "committed", "new"]
-    if as_json:
+    if form == "json":
         partitions = [dict(zip(columns, row, strict=True)) for row in rows]
-        show_json({"group": name, "executed": executed, "partitions": partitions})
+        notices = {"notices": warnings} if warnings else {}
+        show_json({"group": name, "executed": executed, "partitions": partitions, **notices})
         return
-    show_table(columns, rows, keys=2)
+    if form == "csv":
+        click.echo(offsets_text(moved), nl=False)
+    else:
+        show_table(columns, rows, keys=2)
+    for warning in warnings:
+        click.echo(f"warning: {warning}", err=True)
     if not executed:
         click.echo("nothing was changed: add --execute to commit these offsets", err=True)

@@ -16,6 +16,7 @@ from statistics import median
 import click
 
 from rafka.cli.command import Command
+from rafka.cli.options import directories
 from rafka.cli.terminal.output import show_json, show_table
 from rafka.compiled import FINDER
 
@@ -39,7 +40,12 @@ DoctorReport = dict[str, Fact]
     examples=["rafka doctor", "rafka doctor --data-dir /var/lib/rafka --json"],
 )
 @click.option(
-    "--data-dir", default="./data", show_default=True, metavar="DIR", help="The data directory to measure."
+    "--data-dir",
+    default="./data",
+    show_default=True,
+    metavar="DIR",
+    shell_complete=directories,
+    help="The data directory to measure.",
 )
 @click.option("--json", "as_json", is_flag=True, help="Print one JSON object.")
 def doctor(data_dir: str, as_json: bool) -> None:

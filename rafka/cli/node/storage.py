@@ -11,7 +11,7 @@ import click
 
 from rafka.cli.command import Command
 from rafka.cli.node.run import with_add_scram
-from rafka.cli.options import read_pairs, with_json, with_settings
+from rafka.cli.options import directories, read_pairs, with_json, with_settings
 from rafka.cli.settings.sources import read_settings, with_config
 from rafka.cli.terminal.output import show_json
 from rafka.core.errors import ConfigError
@@ -42,6 +42,7 @@ DEFAULT_DATA_DIR = "./data"
     envvar="RAFKA_DATA_DIR",
     show_envvar=True,
     metavar="DIR",
+    shell_complete=directories,
     help="The directory to format. [default: log.dirs, or ./data]",
 )
 @click.option("--node-id", type=click.IntRange(min=0), help="The id of this node. [default: node.id]")

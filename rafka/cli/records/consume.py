@@ -13,24 +13,29 @@ import click
 from rafka.cli.command import Command
 from rafka.cli.network.offsets import PartitionKey
 from rafka.cli.network.pool import ConnectionPool
-from rafka.cli.options import refuse_idle, suggested, with_broker
+from rafka.cli.options import Seconds, refuse_idle, suggested, with_broker
 from rafka.cli.records.bounds import Start, StopCondition, offsets_at
 from rafka.cli.records.consumer import ConsoleConsumer
 from rafka.cli.records.options import at_most_one
 from rafka.cli.records.output import OutputFormat, RecordPrinter
+from rafka.cli.records.schemas import DecodingChoice, with_decoding
 from rafka.cli.records.session import PollLoop
-from rafka.cli.records.subscription import Subscription, compile_regex
+from rafka.cli.records.subscription import Subscription
 from rafka.cli.records.tail import last_records
+from rafka.cli.terminal.output import json_of
 from rafka.cli.timestamps import read_moment
+from rafka.cli.topic.patterns import compile_regex
 from rafka.client.offsets import EARLIEST, ISOLATION_LEVELS, LATEST, Position
 
 PARTITIONS = re.compile(r"(\d{1,10})(?:-(\d{1,10}))?", re.ASCII)
+TOO_FEW = 3
 EXAMPLES = (
     "rafka consume orders --to-end --keys",
     "rafka consume orders --tail 10 --follow",
     "rafka consume 'orders-*' --since 2h --until 1h --grep alice",
     r"rafka consume orders -p 0 -o 12 -n 5 -f '%o %T{iso} %k %s\n'",
     "rafka consume orders payments --group billing --json",
+    "rafka consume orders --registry http://localhost:8081 -n 5 --min 5 --timeout 10s",
     "rafka consume jobs --share workers -n 1",
 )
 
@@ -45,6 +50,19 @@ def read_partitions(_ctx: click.Context, _param: click.Parameter, texts: tuple[s
             raise click.BadParameter(f"{part!r} is neither a partition such as 0 nor a range such as 2-4")
         ranges.append(numbers)
     return ranges
+
+
+def read_offset(ctx: click.Context, param: click.Parameter, text: str | None) -> int | None:
+    """Read an offset, and explain the other starts that kcat, rpk and Kafka's consumer take here."""
+    if text is None:
+        return None
+    if not text.isdecimal():
+        from rafka.cli.spellings import offset_hint
+
+        if hint := offset_hint(text):
+            raise click.BadParameter(f"{text!r} is not an offset: {hint}")
+    offset: int = click.IntRange(min=0).convert(click.INT.convert(text, param, ctx), param, ctx)
+    return offset
 
 
 with_partitions = click.option(
@@ -145,7 +163,9 @@ class Window(NamedTuple):
     metavar="TIME",
     help="Start at this time: ISO 8601 (UTC without a zone), or an age such as 15m.",
 )
-@click.option("-o", "--offset", type=click.IntRange(min=0), help="Start at this offset; needs --partition.")
+@click.option(
+    "-o", "--offset", callback=read_offset, metavar="N", help="Start at this offset; needs --partition."
+)
 @click.option("--last", type=click.IntRange(min=1), help="Start N offsets before the end of each partition.")
 @click.option(
     "--tail",
@@ -157,8 +177,14 @@ class Window(NamedTuple):
 @click.option("--until", callback=read_moment, metavar="TIME", help="Stop before this time.")
 @click.option("-n", "--max", "limit", type=click.IntRange(min=1), help="Stop after printing N records.")
 @click.option(
+    "--min",
+    "least",
+    type=click.IntRange(min=1),
+    help=f"Exit with {TOO_FEW} if fewer than N records are printed.",
+)
+@click.option(
     "--timeout",
-    type=click.FloatRange(min=0),
+    type=Seconds(),
     metavar="SECONDS",
     help="Stop after this long without a record.",
 )
@@ -177,6 +203,12 @@ class Window(NamedTuple):
     r" %h headers, %K and %S sizes, \n, \t. {hex}, {base64}, {json} or {escaped} may follow %k, %s and %h.",
 )
 @click.option("--base64", is_flag=True, help="Print keys, values and header values as base64.")
+@click.option(
+    "--json-values",
+    is_flag=True,
+    help="Like --json, with keys and values that are objects or arrays as JSON.",
+)
+@with_decoding
 @with_broker
 def consume(  # noqa: PLR0913 – one parameter for each option
     *,
@@ -188,9 +220,8 @@ def consume(  # noqa: PLR0913 – one parameter for each option
     ack: str,
     isolation: str,
     limit: int | None,
+    least: int | None,
     timeout: float | None,
-    grep: str | None,
-    ignore_case: bool,
     bootstrap: str,
     **options: Any,
 ) -> None:
@@ -202,36 +233,68 @@ def consume(  # noqa: PLR0913 – one parameter for each option
     window = Window(*map(options.pop, Window._fields))
     check_share_options(share)
     window.check(partitions, group)
-    if ignore_case and grep is None:
-        raise click.UsageError("--ignore-case goes with --grep")
+    if least and least > min(limit or least, least if window.follow else window.tail or least):
+        raise click.UsageError("--min is more than --max or --tail allows")
     subscription = Subscription(topics, partitions, is_regex=regex)
-    pattern = None if grep is None else compile_regex(grep, "--grep", re.IGNORECASE if ignore_case else 0)
-    names_topic = len(topics) > 1 or bool(subscription.patterns)
-    output = RecordPrinter(OutputFormat(**options), pattern, limit, names_topic=names_topic)
+    output = printer_of(limit, names_topic=len(topics) > 1 or bool(subscription.patterns), **options)
     with subscription.connect(bootstrap) as cluster, output.progress:
         subscription.check(cluster)
-        if share is not None:
+        if share is None:
+            cluster.isolation = ISOLATION_LEVELS.index(isolation)
+            read_log(cluster, subscription, window, group, timeout, output)
+        else:
             from rafka.cli.records.share import read_shared
 
             read_shared(bootstrap, subscription.topics(cluster), share, output, ack, timeout)
-            return
-        cluster.isolation = ISOLATION_LEVELS.index(isolation)
-        places = subscription.places(cluster)
-        ends = None
-        if window.tail is not None:
-            ends = print_tail(cluster, places, window.tail, window.until, output)
-            if not (window.follow and output.room):
-                return
-        consumer = ConsoleConsumer(
-            cluster, output.take, StopCondition(window.to_end, window.until), subscription.names
-        )
-        session = PollLoop(consumer, subscription, window.start, timeout, window.hint(group))
-        if group is None:
-            session.read_alone(ends or session.starts(places))
-        else:
-            from rafka.cli.records.member import read_in_group
+    if least and output.progress.records < least:
+        problem = f"{output.progress.records} record(s) came, and --min asks for {least}"
+        is_json = options["as_json"] or options["json_values"]
+        click.echo(json_of({"error": problem}) if is_json else f"Error: {problem}", err=True)
+        click.get_current_context().exit(TOO_FEW)
 
-            read_in_group(session, output, group)
+
+def printer_of(
+    limit: int | None, *, names_topic: bool, grep: str | None, ignore_case: bool, **options: Any
+) -> RecordPrinter:
+    """Return the printer for the options of the output. Raises a usage error, RafkaError."""
+    if ignore_case and grep is None:
+        raise click.UsageError("--ignore-case goes with --grep")
+    pattern = None if grep is None else compile_regex(grep, "--grep", re.IGNORECASE if ignore_case else 0)
+    decoder = DecodingChoice(*map(options.pop, DecodingChoice._fields)).decoder()
+    form = OutputFormat(**options)
+    at_most_one({"--format": form.template, "--json-values": form.json_values})
+    at_most_one({"--base64": form.base64, "--json-values": form.json_values})
+    if form.json_values:
+        form = form._replace(as_json=True)
+    elif form.is_json and decoder is not None:
+        form = form._replace(json_values=True)
+    return RecordPrinter(form, pattern, limit, decoder, names_topic=names_topic)
+
+
+def read_log(
+    cluster: ConnectionPool,
+    subscription: Subscription,
+    window: Window,
+    group: str | None,
+    timeout_s: float | None,
+    output: RecordPrinter,
+) -> None:
+    """Print records alone or in a consumer group. Raises RafkaError."""
+    places = subscription.places(cluster)
+    ends = None
+    if window.tail is not None:
+        ends = print_tail(cluster, places, window.tail, window.until, output)
+        if not (window.follow and output.room):
+            return
+    stop = StopCondition(window.to_end, window.until)
+    consumer = ConsoleConsumer(cluster, output.take, stop, subscription.names)
+    session = PollLoop(consumer, subscription, window.start, timeout_s, window.hint(group))
+    if group is None:
+        session.read_alone(ends or session.starts(places))
+    else:
+        from rafka.cli.records.member import read_in_group
+
+        read_in_group(session, output, group)
 
 
 def check_share_options(share: str | None) -> None:

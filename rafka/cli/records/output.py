@@ -11,6 +11,7 @@ import click
 from rafka.cli.network.offsets import PartitionKey
 from rafka.cli.records.formats import Template
 from rafka.cli.records.options import at_most_one
+from rafka.cli.records.schemas import RecordDecoder
 from rafka.cli.terminal.progress import ProgressLine
 from rafka.client.batches.reader import ConsumerBatch
 from rafka.core.record.reader import RecordRow
@@ -29,6 +30,12 @@ class OutputFormat(NamedTuple):
     timestamps: bool = False
     headers: bool = False
     keys: bool = False
+    json_values: bool = False
+
+    @property
+    def is_json(self) -> bool:
+        """Whether records are printed as envelopes."""
+        return self.as_json or self.template == "json"
 
     def renderer(
         self, delivery_count: int = 0, *, names_topic: bool
@@ -43,10 +50,12 @@ class OutputFormat(NamedTuple):
         }
         for name in columns:
             at_most_one({"--format": self.template, f"--{name}": getattr(self, name)})
-        if self.as_json or self.template == "json":
+        if self.is_json:
             from rafka.formats.envelope import write_envelopes
 
-            return partial(write_envelopes, is_base64=self.base64, delivery_count=delivery_count)
+            return partial(
+                write_envelopes, is_base64=self.base64, delivery_count=delivery_count, nests=self.json_values
+            )
         line = "".join(f"{token}\t" for name, token in columns.items() if getattr(self, name)) + "%s\n"
         try:
             return Template(line if self.template is None else self.template, is_base64=self.base64)
@@ -62,12 +71,19 @@ class RecordPrinter:
     """
 
     def __init__(
-        self, form: OutputFormat, grep: re.Pattern[str] | None, limit: int | None, *, names_topic: bool
+        self,
+        form: OutputFormat,
+        grep: re.Pattern[str] | None,
+        limit: int | None,
+        decoder: RecordDecoder | None,
+        *,
+        names_topic: bool,
     ) -> None:
         self.progress = ProgressLine("read", wanted=limit is not None and not sys.stdout.isatty())
         self._renderer = cache(partial(form.renderer, names_topic=names_topic))
         self._renderer(0)  # refuses a bad format before anything is read
-        self._is_plain = form == OutputFormat() and grep is None
+        self._is_plain = form == OutputFormat() and grep is None and decoder is None
+        self._decoder = decoder
         self._grep = grep
         self._limit = limit
         self.on_printed: Callable[[PartitionKey, int], bool] = lambda _place, _offset: True
@@ -95,22 +111,27 @@ class RecordPrinter:
                 self._write(b"\n".join(some) + b"\n", len(some))
                 yield batch.start + at + len(some)
             return
-        rows = self.select(batch)[: self.room]
+        rows = self.select(batch, self.room)
         for at in range(0, len(rows), WRITE_RECORDS):
             part = rows[at : at + WRITE_RECORDS]
             self.show(batch.place, part)
             yield part[-1][4] + 1
 
-    def select(self, batch: ConsumerBatch) -> list[RecordRow]:
-        """Return the records whose key or value matches --grep."""
+    def select(self, batch: ConsumerBatch, most: int | None = None) -> list[RecordRow]:
+        """Return the records whose key or value matches --grep, decoded. Raises ClientError, RafkaError."""
+        rows = self.decoded(batch.place, batch.rows()[:most] if self._grep is None else batch.rows())
         if self._grep is None:
-            return batch.rows()
+            return rows
         search = self._grep.search
 
         def matches(data: bytes | None) -> bool:
             return data is not None and search(data.decode("utf-8", "surrogateescape")) is not None
 
-        return [row for row in batch.rows() if matches(row[1]) or matches(row[0])]
+        return [row for row in rows if matches(row[1]) or matches(row[0])][:most]
+
+    def decoded(self, place: PartitionKey, rows: list[RecordRow]) -> list[RecordRow]:
+        """Return records with their keys and values as JSON, if that was asked for. Raises RafkaError."""
+        return rows if self._decoder is None else [self._decoder(place, row) for row in rows]
 
     def show(self, place: PartitionKey, rows: list[RecordRow], delivery_count: int = 0) -> None:
         """Print records of one partition. delivery_count: in a share group."""

@@ -13,9 +13,10 @@ import click
 
 from rafka.cli.command import Command
 from rafka.cli.network.pool import ConnectionPool
-from rafka.cli.options import refuse_idle, suggested, with_broker
+from rafka.cli.options import Seconds, refuse_idle, suggested, with_broker
 from rafka.cli.records.options import at_most_one, unescape
 from rafka.cli.records.producer import ALL, ConsoleProducer
+from rafka.cli.records.schemas import RecordEncoder, SchemaChoice, with_schemas
 from rafka.cli.records.source import InputFormat
 from rafka.cli.terminal.output import show_json
 from rafka.cli.terminal.progress import ProgressLine
@@ -35,6 +36,7 @@ EXAMPLES = (
     "rafka produce orders -k alice 'two apples' 'one pear'",
     r"rafka produce orders -K '\t' < keys-and-values.txt",
     "rafka produce orders --csv --key-column customer < orders.csv",
+    "rafka produce orders --registry http://localhost:8081 --schema order.avsc < orders.jsonl",
     "rafka produce images --whole -k logo < logo.png",
     "rafka consume orders --to-end --json | rafka produce copy --json-lines",
 )
@@ -72,6 +74,18 @@ def read_csv_separator(_ctx: click.Context, _param: click.Parameter, text: str |
     if char is not None and (len(char) != 1 or char in '"\r\n'):
         raise click.BadParameter(r"it must be one character, such as ';' or '\t', and no quote or line end")
     return char
+
+
+def read_casts(_ctx: click.Context, _param: click.Parameter, pairs: tuple[str, ...]) -> dict[str, str] | None:
+    """Read each COLUMN=TYPE."""
+    if not pairs:
+        return None
+    from rafka.formats.cells import CASTS
+
+    casts = {name: kind for name, _, kind in (pair.rpartition("=") for pair in pairs)}
+    if "" in casts or not CASTS.keys() >= set(casts.values()):
+        raise click.BadParameter(f"write COLUMN=TYPE, with one of the types {', '.join(CASTS)}")
+    return casts
 
 
 def read_encoding(_ctx: click.Context, _param: click.Parameter, name: str | None) -> str | None:
@@ -148,6 +162,14 @@ def read_encoding(_ctx: click.Context, _param: click.Parameter, name: str | None
 @click.option(
     "--header-line", type=click.IntRange(min=1), help="The line of the CSV header.  [default: detected]"
 )
+@click.option(
+    "--cast",
+    multiple=True,
+    callback=read_casts,
+    metavar="COLUMN=TYPE",
+    help="Send a CSV column as integer, number, comma-number (1,5), boolean or json. Repeatable.",
+)
+@with_schemas
 @click.option("--no-create", is_flag=True, help="Fail if the topic does not exist.")
 @click.option(
     "--acks",
@@ -169,17 +191,14 @@ def read_encoding(_ctx: click.Context, _param: click.Parameter, name: str | None
 )
 @click.option(
     "--transaction-timeout",
-    type=click.IntRange(1, 2_000_000),
+    type=Seconds(click.IntRange(1, 2_000_000)),
     default=60,
     metavar="SECONDS",
     show_default=True,
     help="The time after which the broker aborts the transaction.",
 )
 @with_broker
-@click.pass_context
 def produce(  # noqa: PLR0913 – one parameter for each option
-    ctx: click.Context,
-    /,
     *,
     topic: str,
     values: tuple[str, ...],
@@ -199,26 +218,17 @@ def produce(  # noqa: PLR0913 – one parameter for each option
     **input_options: Any,
 ) -> None:
     """Send each VALUE to TOPIC as a record; without values, each line of standard input."""
-    form = InputFormat(**input_options)
+    schemas = SchemaChoice(*map(input_options.pop, SchemaChoice._fields)).checked()
+    form = InputFormat(**input_options, is_numbered=schemas.is_used)
     form.check()
     at_most_one({"--key": key, "--key-separator": form.key_separator, "--key-column": form.key_column})
     at_most_one({"--partition": partition, "--repartition": repartition})
-    if transactional_id is None:
-        refuse_idle(ctx, ("transaction_timeout",), "--transactional-id")
-    elif not transactional_id or ACKS[acks] != ALL:
-        raise click.UsageError("--transactional-id needs a name, and --acks all")
-    if not form.json_lines:
-        refuse_idle(ctx, ("repartition",), "--json-lines")
-    if values:
-        refuse_idle(
-            ctx, ("files", "delimiter", "encoding"), "no VALUE: it is for reading records from a file"
-        )
-    elif files[0].isatty():
+    check_idle_options(form, transactional_id, acks, has_values=bool(values))
+    if not values and files[0].isatty():
         click.echo("Ctrl-D ends the record" if form.whole else "each line is a record; Ctrl-D ends", err=True)
-    overrides = Overrides(
-        None if key is None else os.fsencode(key), headers, timestamp, partition, repartition
-    )
-    is_new = not no_create and not exists(bootstrap, topic)
+    is_new = not exists(bootstrap, topic, is_required=no_create)
+    fixed_key = None if key is None else os.fsencode(key)
+    overrides = Overrides(fixed_key, headers, timestamp, partition, repartition, schemas.encoder(topic))
     report = ProduceSummary(topic, as_json, is_atomic=transactional_id is not None)
     with report.running(), ConnectionPool(bootstrap, [topic], may_create=not no_create) as cluster:
         if is_new:
@@ -233,6 +243,23 @@ def produce(  # noqa: PLR0913 – one parameter for each option
             finally:
                 if producer.in_doubt and transaction is None:
                     report.notify(f"{producer.in_doubt} record(s) were not acknowledged, but may be stored")
+
+
+def check_idle_options(
+    form: InputFormat, transactional_id: str | None, acks: str, *, has_values: bool
+) -> None:
+    """Raise a usage error for options that would have no effect."""
+    ctx = click.get_current_context()
+    if transactional_id is None:
+        refuse_idle(ctx, ("transaction_timeout",), "--transactional-id")
+    elif not transactional_id or ACKS[acks] != ALL:
+        raise click.UsageError("--transactional-id needs a name, and --acks all")
+    if not form.json_lines:
+        refuse_idle(ctx, ("repartition",), "--json-lines")
+    if has_values:
+        refuse_idle(
+            ctx, ("files", "delimiter", "encoding"), "no VALUE: it is for reading records from a file"
+        )
 
 
 def transaction_of(
@@ -266,10 +293,10 @@ def send_input(
     producer.flush()
 
 
-def exists(bootstrap: str, topic: str) -> bool:
-    """Ask for a topic without creating it. Raises RafkaError."""
-    with ConnectionPool(bootstrap, []) as cluster:
-        return bool(cluster.partitions([topic]).get(topic))
+def exists(bootstrap: str, topic: str, *, is_required: bool) -> bool:
+    """Ask for a topic without creating it. Raises RafkaError, also if a required topic is missing."""
+    with ConnectionPool(bootstrap, [topic] if is_required else []) as cluster:
+        return is_required or bool(cluster.partitions([topic]).get(topic))
 
 
 @contextmanager
@@ -290,6 +317,7 @@ class Overrides(NamedTuple):
     timestamp: int | None
     partition: int | None
     repartition: bool
+    encoder: RecordEncoder | None
 
     def send(self, entries: Iterable[InputRecord | list[bytes]], producer: ConsoleProducer) -> None:
         """Hand records to the producer. Raises InputError, or RafkaError when the broker refuses."""
@@ -297,6 +325,8 @@ class Overrides(NamedTuple):
         for entry in entries:
             if isinstance(entry, InputRecord):
                 record = entry.record if is_plain else self._applied(entry.record)
+                if self.encoder is not None:
+                    record = self.encoder(record, entry.line)
                 producer.add(record, self._partition(entry, producer), entry.line)
             elif is_plain:
                 producer.send_values(entry, self.partition)

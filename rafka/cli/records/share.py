@@ -88,7 +88,7 @@ def deliver(consumer: ShareConsumer, records: list[ShareRecord], output: RecordP
             records, lambda r: (r.topic, r.partition, r.delivery_count)
         ):
             rows = [(r.key, r.value, r.headers, r.timestamp, r.offset) for r in run]
-            output.show((topic, partition), rows, count)
+            output.show((topic, partition), output.decoded((topic, partition), rows), count)
     for record in records:
         acknowledge(record)
     try:

@@ -2,7 +2,7 @@
 
 import os
 import re
-from collections.abc import Callable, Iterable, Iterator
+from collections.abc import Callable, Iterable, Iterator, Mapping
 from itertools import chain
 from typing import NamedTuple
 
@@ -14,6 +14,12 @@ from rafka.formats.stream import InputRecord, split, text_of, whole, without_mar
 
 OPEN_ARRAY = re.compile(rb'\s*+\[[ \t]*+(\n\s*+[{\["\d-]|\{[ \t]*\n|\{[ \t]*".*(,[ \t]*\n|\n\s*+,))')
 """The beginning of a JSON array that continues on the next line: none of its lines is a document."""
+ENVELOPE = re.compile(rb'\s*+\{\s*+"topic":\s*+"[^"]*+",\s*+"partition":\s*+\d++,\s*+"offset":')
+"""The beginning of what `consume --json` and `kcat -J` print."""
+ENVELOPES_AS_VALUES = (
+    "the input looks like the output of `consume --json`, but each line is sent as a value;"
+    " --json-lines restores keys, values and headers"
+)
 APPLIES_TO = {
     "key_separator": ("--lines",),
     "delimiter": ("--lines",),
@@ -25,6 +31,7 @@ APPLIES_TO = {
     "key_column": ("--csv", "--json-array"),
     "csv_separator": ("--csv",),
     "header_line": ("--csv",),
+    "cast": ("--csv",),
 }
 
 
@@ -46,6 +53,9 @@ class InputFormat(NamedTuple):
     key_column: str | None
     csv_separator: str | None
     header_line: int | None
+    cast: Mapping[str, str] | None
+    is_numbered: bool = False
+    """Not an option: whether each record needs its line."""
 
     def check(self) -> None:
         """Raise a usage error for options that contradict each other or would have no effect."""
@@ -78,6 +88,8 @@ class InputFormat(NamedTuple):
             notify(f"{os.fsdecode(data[0])!r} is taken as a value; --file reads the file of that name")
         if self.csv or self.json_array or self.json_lines:
             return self.of_stream([b"\n".join(data)], "", notify)
+        if not (self.lines or self.whole) and ENVELOPE.match(data[0]):
+            notify(ENVELOPES_AS_VALUES)
         return (self._line_format().entry(number, value) for number, value in enumerate(data, 1))
 
     def of_stream(
@@ -97,9 +109,8 @@ class InputFormat(NamedTuple):
         if self.csv:
             from rafka.formats.table import TableFormat
 
-            return TableFormat(self.csv_separator, self.header_line, self.key_column, self.null).entries(
-                text, notify
-            )
+            table = TableFormat(self.csv_separator, self.header_line, self.key_column, self.null)
+            return table._replace(casts=self.cast or {}).entries(text, notify)
         return self._of_json(text, notify)
 
     def _of_lines(
@@ -113,7 +124,9 @@ class InputFormat(NamedTuple):
             notify(
                 "the input has NUL bytes but is read as lines of text; --whole or --binary keeps all bytes"
             )
-        if not self.lines and self.key_separator is None:
+        if not self.lines and ENVELOPE.match(head):
+            notify(ENVELOPES_AS_VALUES)
+        elif not self.lines and self.key_separator is None:
             if OPEN_ARRAY.match(head):
                 notify("the input is a JSON array, so each element is a record; --lines sends its lines")
                 return self._of_json(text, notify)
@@ -133,4 +146,4 @@ class InputFormat(NamedTuple):
 
     def _line_format(self) -> LineFormat:
         null = None if self.null is None else os.fsencode(self.null)
-        return LineFormat(self.key_separator, null, self.base64, self.keep_blank_lines)
+        return LineFormat(self.key_separator, null, self.base64, self.keep_blank_lines, self.is_numbered)

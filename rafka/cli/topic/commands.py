@@ -1,14 +1,17 @@
 """`rafka topic`: the topics of a running broker, any that speaks Kafka's protocol."""
 
+from collections.abc import Callable, Iterable, Sequence
+
 import click
 
 from rafka.cli.lazy import LazyGroup
 from rafka.cli.network.connection import BrokerConnection
-from rafka.cli.network.errors import check
+from rafka.cli.network.errors import Unavailable, check
 from rafka.cli.network.pool import ConnectionPool
 from rafka.cli.network.retry import answer_ms, until_ready
 from rafka.cli.options import read_pairs, suggested, with_broker, with_new_topic
 from rafka.cli.terminal.output import show_json, uuid_text
+from rafka.cli.topic.patterns import TopicPatterns
 from rafka.cli.topic.requests import create_topic, delete_topics
 from rafka.client.network.topology import metadata_request
 from rafka.core.api.create_partitions_request import CreatePartitionsRequest, CreatePartitionsTopic
@@ -19,6 +22,9 @@ from rafka.core.metadata.topics.names import CONSUMER_OFFSETS, is_internal
 
 KEYS_MOVE = (
     "warning: keys go to other partitions now, so a key's newer records may be read before its older ones"
+)
+with_regex = click.option(
+    "-r", "--regex", is_flag=True, help="Take each NAME as a regular expression for whole names."
 )
 
 
@@ -40,10 +46,10 @@ def topic() -> None:
     short_help="Create a topic.",
     examples=[
         "rafka topic create orders --partitions 6 --replication-factor 3",
-        "rafka topic create users -c cleanup.policy=compact --if-not-exists",
+        "rafka topic create users accounts -c cleanup.policy=compact --if-not-exists",
     ],
 )
-@click.argument("name")
+@click.argument("names", nargs=-1, required=True, metavar="NAME...")
 @click.option(
     "-p",
     "--partitions",
@@ -55,7 +61,7 @@ def topic() -> None:
 @with_broker
 def create(
     *,
-    name: str,
+    names: tuple[str, ...],
     partitions: int | None,
     replication_factor: int | None,
     pairs: tuple[str, ...],
@@ -63,9 +69,10 @@ def create(
     bootstrap: str,
     as_json: bool,
 ) -> None:
-    """Create the topic NAME."""
+    """Create each topic NAME. If the broker refuses one, the others are still created."""
     settings = list(read_pairs(pairs, "--config"))
-    with BrokerConnection(bootstrap) as wire:
+
+    def create_one(name: str) -> None:
         made = create_topic(wire, name, partitions, replication_factor, settings)
         exists = if_not_exists and made.error_code == ErrorCode.TOPIC_ALREADY_EXISTS
         if exists:
@@ -79,12 +86,40 @@ def create(
         else:
             check(made.error_code, name, made.error_message)
             topic_id, count = made.topic_id, made.num_partitions
-    if as_json:
-        facts = {"name": name, "topic_id": uuid_text(topic_id), "partitions": count}
-        show_json(facts | {"created": not exists} if if_not_exists else facts)
-    else:
-        done = f"{name} already exists" if exists else f"created {name}"
-        click.echo(f"{done} with {count} partition(s)")
+        if as_json:
+            facts = {"name": name, "topic_id": uuid_text(topic_id), "partitions": count}
+            show_json(facts | {"created": not exists} if if_not_exists else facts)
+        else:
+            done = f"{name} already exists" if exists else f"created {name}"
+            click.echo(f"{done} with {count} partition(s)")
+
+    with BrokerConnection(bootstrap) as wire:
+        for_each(dict.fromkeys(names), create_one)
+
+
+def for_each(names: Iterable[str], act: Callable[[str], None]) -> None:
+    """Act on every topic, and then raise RafkaError with all refusals. An unavailable broker ends it early."""
+    refusals = []
+    for name in names:
+        try:
+            act(name)
+        except RafkaError as error:
+            refusals.append(str(error))
+            if isinstance(error, Unavailable):
+                break
+    if refusals:
+        raise RafkaError("\n".join(refusals))
+
+
+def expanded(wire: BrokerConnection, wanted: TopicPatterns, *, may_be_empty: bool = False) -> Sequence[str]:
+    """Return the named topics, and those that patterns match, which leave out internal ones. Raises RafkaError."""
+    if not wanted.patterns:
+        return wanted.names
+    found = wire.call(metadata_request(None), MetadataResponse).topics
+    topics = wanted.choose(one.name for one in found if one.name and not one.is_internal)
+    if not may_be_empty:
+        wanted.check_matches(topics)
+    return topics
 
 
 @topic.command(short_help="Add partitions to a topic.", examples=["rafka topic alter orders --partitions 12"])
@@ -115,19 +150,32 @@ def alter(*, name: str, partitions: int, bootstrap: str, as_json: bool) -> None:
 @topic.command(
     name="list",
     short_help="List topics with their record counts and sizes.",
-    examples=["rafka topic list", "rafka topic list --internal --json", "rafka topic list --names"],
+    examples=[
+        "rafka topic list",
+        "rafka topic list --internal --json",
+        "rafka topic list --names 'orders-*'",
+    ],
 )
+@click.argument("names", nargs=-1, metavar="[NAME]...", shell_complete=suggested("topics"))
+@with_regex
 @click.option("-i", "--internal", is_flag=True, help="Include internal topics, such as __consumer_offsets.")
 @click.option("-q", "--names", "names_only", is_flag=True, help="Print only the names.")
 @with_broker
-def list_topics(*, internal: bool, names_only: bool, bootstrap: str, as_json: bool) -> None:
+def list_topics(
+    *, names: tuple[str, ...], regex: bool, internal: bool, names_only: bool, bootstrap: str, as_json: bool
+) -> None:
     """List topics with their partition count, replication factor, records and bytes.
+
+    With a NAME, which may be a pattern such as 'orders-*', only the topics that match.
 
     `records` counts offsets, so a compacted or transactional topic holds fewer. `bytes` is the size of one replica.
     Both are `-` while a partition of the topic is offline.
     """
+    wanted = TopicPatterns(names or ["*"], is_regex=regex and bool(names))
     with ConnectionPool(bootstrap) as cluster:
-        topics = {one.name or "": one for one in cluster.described.topics if internal or not one.is_internal}
+        known = {one.name or "": one for one in cluster.described.topics}
+    chosen = wanted.choose(name for name, one in known.items() if internal or not one.is_internal)
+    topics = {name: known[name] for name in chosen if name in known}
     if names_only:
         if as_json:
             show_json(sorted(topics))
@@ -141,12 +189,15 @@ def list_topics(*, internal: bool, names_only: bool, bootstrap: str, as_json: bo
 
 @topic.command(
     short_help="Show a topic's partitions, replicas, offsets and sizes.",
-    examples=["rafka topic describe orders", "rafka topic describe orders --json"],
+    examples=["rafka topic describe orders", "rafka topic describe 'orders-*' payments --json"],
 )
-@click.argument("name", shell_complete=suggested("topics"))
+@click.argument("names", nargs=-1, required=True, metavar="NAME...", shell_complete=suggested("topics"))
+@with_regex
 @with_broker
-def describe(*, name: str, bootstrap: str, as_json: bool) -> None:
-    """Show each partition of the topic NAME, and whether acknowledged records survive a power loss.
+def describe(*, names: tuple[str, ...], regex: bool, bootstrap: str, as_json: bool) -> None:
+    """Show the partitions of each topic NAME, and whether acknowledged records survive a power loss.
+
+    NAME may be a pattern such as 'orders-*'.
 
     `start` is the first offset, and `end` the offset after the last committed record. `records` is their difference,
     so a compacted or transactional topic holds fewer. `bytes` is the size on the leader.
@@ -155,26 +206,61 @@ def describe(*, name: str, bootstrap: str, as_json: bool) -> None:
     """
     from rafka.cli.topic.status import show_topic
 
-    with BrokerConnection(bootstrap) as wire:
+    wanted = TopicPatterns(names, is_regex=regex)
+
+    def describe_one(name: str) -> None:
+        if (len(names) > 1 or wanted.patterns) and not as_json:
+            click.echo(f"topic: {name}" if name == topics[0] else f"\ntopic: {name}")
         show_topic(wire, name, as_json=as_json)
+
+    with BrokerConnection(bootstrap) as wire:
+        topics = expanded(wire, wanted)
+        for_each(topics, describe_one)
 
 
 @topic.command(
     short_help="Delete topics and their records.",
-    examples=["rafka topic delete orders", "rafka topic delete orders payments --if-exists"],
+    examples=[
+        "rafka topic delete orders",
+        "rafka topic delete orders payments --if-exists",
+        "rafka topic delete 'test-*' --execute",
+    ],
 )
 @click.argument("names", nargs=-1, required=True, metavar="NAME...", shell_complete=suggested("topics"))
+@with_regex
+@click.option("--execute", is_flag=True, help="Delete the topics that a pattern matches.")
 @click.option("--if-exists", is_flag=True, help="Succeed if a topic does not exist.")
 @click.option("--force", is_flag=True, help="Allow deleting internal topics, such as __consumer_offsets.")
 @with_broker
-def delete(*, names: tuple[str, ...], if_exists: bool, force: bool, bootstrap: str, as_json: bool) -> None:
-    """Delete topics and all their records. If the broker refuses one topic, the others are still deleted."""
-    for name in names:
+def delete(
+    *,
+    names: tuple[str, ...],
+    regex: bool,
+    execute: bool,
+    if_exists: bool,
+    force: bool,
+    bootstrap: str,
+    as_json: bool,
+) -> None:
+    """Delete topics and all their records. If the broker refuses one topic, the others are still deleted.
+
+    With a pattern such as 'test-*', the command only shows the topics, unless --execute is given.
+    """
+    wanted = TopicPatterns(names, is_regex=regex)
+    for name in wanted.names:
         if is_internal(name) and not force:
             lost = "the committed offsets of every group" if name == CONSUMER_OFFSETS else "coordinator state"
             raise RafkaError(f"{name} is an internal topic that holds {lost}: add --force to delete it")
     with BrokerConnection(bootstrap) as wire:
-        results = delete_topics(wire, list(dict.fromkeys(names)))
+        topics = expanded(wire, wanted, may_be_empty=if_exists)
+        if wanted.patterns and topics and not execute:
+            if as_json:
+                show_json({"deleted": [], "matched": topics})
+            else:
+                click.echo(f"would delete {', '.join(topics)}")
+                click.echo("nothing was changed: add --execute to delete these topics", err=True)
+            return
+        results = delete_topics(wire, topics) if topics else []
     gone = [result.name for result in results if result.error_code == ErrorCode.NONE]
     if as_json:
         show_json({"deleted": gone})

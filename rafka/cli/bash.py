@@ -1,0 +1,41 @@
+"""Completion in bash, which cuts words at `=` and `:`, and so cuts NAME=VALUE and HOST:PORT."""
+
+import re
+
+from click.shell_completion import BashComplete, CompletionItem, add_completion_class
+
+BREAKS = ("=", ":")
+UP_TO_LAST_BREAK = re.compile(r".*[=:]|")
+NO_SPACE_AFTER_EQUALS = """
+_rafka_settings() {
+    _rafka_completion "$@"
+    if [[ ${#COMPREPLY[@]} -eq 1 && ${COMPREPLY[0]} == *= ]]; then
+        compopt -o nospace
+    fi
+}
+
+complete -o nosort -F _rafka_settings rafka
+"""
+
+
+@add_completion_class
+class BashCompletion(BashComplete):
+    """Joins the words that bash has cut, and answers with what follows the last cut."""
+
+    def source(self) -> str:
+        return super().source() + NO_SPACE_AFTER_EQUALS
+
+    def get_completions(self, args: list[str], incomplete: str) -> list[CompletionItem]:
+        words = [""]
+        for word in [*args, incomplete]:
+            if word in BREAKS or (word and words[-1].endswith(BREAKS)):
+                words[-1] += word
+            else:
+                words.append(word)
+        before = UP_TO_LAST_BREAK.match(words[-1])
+        assert before is not None, "it matches the empty text"
+        kept = before[0] if words[-1] != incomplete else ""
+        found = super().get_completions(words[1:-1], words[-1])
+        if kept.startswith("--"):  # click answers --option=VALUE with the value alone
+            kept = kept.partition("=")[2]
+        return [CompletionItem(one.value.removeprefix(kept), one.type, one.help) for one in found]

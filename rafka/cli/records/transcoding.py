@@ -1,0 +1,126 @@
+"""The records of `produce` and `consume` between JSON and the formats of a schema registry."""
+
+from collections.abc import Callable, Iterator
+from contextlib import contextmanager, suppress
+from pathlib import Path
+
+import click
+
+from rafka.cli.network import retry
+from rafka.cli.network.offsets import PartitionKey
+from rafka.cli.web.options import registry_login
+from rafka.core.errors import RafkaError
+from rafka.core.record.builder import Record
+from rafka.core.record.reader import RecordRow
+from rafka.formats.stream import InputError, text_of
+from rafka.formats.strict_json import dump_json, load_json
+from rafka.schemas.source import AVRO, JSON, PROTOBUF, SchemaSource
+from rafka.serdes.errors import RegistryUnavailable, Unreadable, Unwritable
+from rafka.serdes.json_text import json_text_of, json_text_writer
+from rafka.serdes.lookup import SchemaLookup
+
+PATIENCE_S = 5.0
+UNKNOWN_S = 10.0
+WARNINGS_MAX = 10
+KINDS = {".avsc": AVRO, ".proto": PROTOBUF, ".json": JSON}
+NAMED_TYPES = ("record", "enum", "fixed")
+"""Types that tell an Avro schema in a .json file from a JSON Schema."""
+
+SchemaOptions = tuple[str | None, str | None]
+"""The schema and the Protobuf message of keys, or of values."""
+
+
+class Transcoder:
+    """Makes the functions that convert records. They raise RafkaError while the registry is unavailable."""
+
+    def __init__(self, url: str, authority: str | None) -> None:
+        token, tls = registry_login(url, authority)
+        self._lookup = SchemaLookup(url, token, tls, min(PATIENCE_S, retry.OUTAGE_S), UNKNOWN_S)
+        self._warned: set[tuple[str, str, str]] = set()
+
+    def encoder(
+        self, topic: str, key: SchemaOptions, value: SchemaOptions
+    ) -> Callable[[Record, int], Record]:
+        """Return what serializes the record of a line, and raises InputError. Null stays null."""
+        write_key = self._writer(topic, "key", *key)
+        write_value = self._writer(topic, "value", *value)
+        return lambda record, line: Record(
+            write_key(record.key, line), write_value(record.value, line), record.headers, record.timestamp
+        )
+
+    def decoder(self, *, keys: bool, values: bool) -> Callable[[PartitionKey, RecordRow], RecordRow]:
+        """Return what turns a record into JSON. What it cannot read stays as it is, with a warning."""
+        return lambda place, row: (
+            self._decoded(row[0], "key", place, row[4]) if keys else row[0],
+            self._decoded(row[1], "value", place, row[4]) if values else row[1],
+            *row[2:],
+        )
+
+    def _decoded(self, data: bytes | None, part: str, place: PartitionKey, offset: int) -> bytes | None:
+        try:
+            return None if data is None else json_text_of(self._lookup, data)
+        except RegistryUnavailable as error:
+            raise RafkaError(str(error)) from error
+        except Unreadable as error:
+            cause = place[0], part, str(error)
+            if cause not in self._warned and len(self._warned) < WARNINGS_MAX:
+                self._warned.add(cause)
+                where = f"the {part} at {place[0]}-{place[1]} offset {offset}"
+                click.echo(f"warning: {where}, and any like it, is printed as it is: {error}", err=True)
+            return data
+
+    def _writer(
+        self, topic: str, part: str, schema: str | None, message: str | None
+    ) -> Callable[[bytes | None, int], bytes | None]:
+        if schema is None:
+            return lambda data, _line: data
+        with _explained():
+            schema_id = self._schema_id(f"{topic}-{part}", schema, message)
+            write = json_text_writer(self._lookup, schema_id, message)
+
+        def written(data: bytes | None, line: int) -> bytes | None:
+            try:
+                return None if data is None else write(data)
+            except RegistryUnavailable as error:
+                raise RafkaError(str(error)) from error
+            except Unwritable as error:
+                if part == "key" and data is not None and not data.lstrip().startswith((b"{", b"[")):
+                    with suppress(Unwritable, UnicodeDecodeError):  # -k and --key-column give no quotes
+                        return write(dump_json(data.decode()))
+                raise InputError(line, f"the {part} is refused by schema {schema_id}: {error}") from error
+
+        return written
+
+    def _schema_id(self, subject: str, schema: str, message: str | None) -> int:
+        if schema.isascii() and schema.isdecimal():
+            schema_id, source = int(schema), self._lookup.source(int(schema))
+        elif schema == "latest":
+            source = self._lookup.source(schema_id := self._lookup.id_in(subject, None))
+        else:
+            schema_id, source = None, read_schema(Path(schema))
+        if message is not None and source.kind != PROTOBUF:
+            raise click.UsageError(
+                f"a message goes with a Protobuf schema, but that of {subject} is {source.kind}"
+            )
+        return self._lookup.id_in(subject, source) if schema_id is None else schema_id
+
+
+def read_schema(path: Path) -> SchemaSource:
+    """Read a schema, whose format the file's name tells. Raises a usage error, OSError."""
+    if (kind := KINDS.get(path.suffix.lower())) is None:
+        raise click.UsageError(f"a schema is latest, an id, or an .avsc, .proto or .json file, not {path}")
+    try:
+        text = b"".join(text_of([path.read_bytes()], None, cr_ends_lines=True)).decode()
+        document = None if kind == PROTOBUF else load_json(text)
+    except (InputError, ValueError) as error:
+        raise click.UsageError(f"{path} is not a schema: {error}") from error
+    is_avro = isinstance(document, dict) and document.get("type") in NAMED_TYPES
+    return SchemaSource(AVRO if is_avro else kind, text)
+
+
+@contextmanager
+def _explained() -> Iterator[None]:
+    try:
+        yield
+    except (RegistryUnavailable, Unreadable, Unwritable) as error:
+        raise RafkaError(str(error).replace("name the format to write", "give --schema FILE")) from error

@@ -1,0 +1,48 @@
+"""Converts between JSON text and a registry's wire format, in the JSON of the HTTP API. No number is rounded."""
+
+from collections.abc import Callable
+
+from rafka.core.record.schema_id import PREFIX_BYTES, schema_id_of, schema_prefix
+from rafka.formats.strict_json import dump_json, load_json, without_space
+from rafka.schemas import operations
+from rafka.schemas.errors import RegistryCode, RegistryError
+from rafka.schemas.source import JSON
+from rafka.serdes.errors import RegistryUnavailable, Unreadable, Unwritable
+from rafka.serdes.lookup import SchemaLookup
+
+
+def json_text_of(lookup: SchemaLookup, data: bytes) -> bytes:
+    """Return a key or value as one line of JSON. Raises Unreadable, RegistryUnavailable."""
+    if (schema_id := schema_id_of(data)) is None:
+        raise Unreadable("the bytes do not start with a zero and the id of a schema")
+    source, body = lookup.source(schema_id), data[PREFIX_BYTES:]
+    try:
+        value = operations.decode(source, body)
+        return without_space(body.decode()).encode() if source.kind == JSON else dump_json(value)
+    except (RegistryError, ValueError, RecursionError, MemoryError) as error:
+        raise _refusal(Unreadable, error) from error
+
+
+def json_text_writer(lookup: SchemaLookup, schema_id: int, message: str | None) -> Callable[[bytes], bytes]:
+    """Return what writes JSON by a schema, and raises Unwritable. Raises Unreadable, RegistryUnavailable."""
+    source, prefix = lookup.source(schema_id), schema_prefix(schema_id)
+
+    def write(text: bytes) -> bytes:
+        try:
+            value = load_json(document := text.decode(), is_exact=True)
+        except ValueError as error:
+            raise Unwritable(f"it is not JSON: {error}") from error
+        try:
+            data = operations.encode(source, value, message)
+        except (RegistryError, RecursionError) as error:
+            raise _refusal(Unwritable, error) from error
+        return prefix + (without_space(document).encode() if source.kind == JSON else data)
+
+    return write
+
+
+def _refusal(kind: type[ValueError], error: BaseException) -> Exception:
+    """Blame the data, unless the schema or a missing library is the cause."""
+    if isinstance(error, RegistryError) and error.code != RegistryCode.INVALID_DATA:
+        return RegistryUnavailable(str(error))
+    return kind(str(error) or type(error).__name__)

@@ -1,0 +1,80 @@
+"""Blocking look-ups in a schema registry, with retries while it is away."""
+
+import asyncio
+import ssl
+import time
+from collections.abc import Awaitable, Callable
+from concurrent.futures import ThreadPoolExecutor
+from typing import TypeVar
+
+from rafka.core.errors import RafkaError
+from rafka.schemas.client import RegistryClient, subject_path
+from rafka.schemas.errors import RegistryCode, RegistryError
+from rafka.schemas.source import SchemaSource
+from rafka.serdes.errors import RegistryUnavailable, Unreadable, Unwritable
+
+T = TypeVar("T")
+PAUSE_MAX_S = 5.0
+UNKNOWN_MAX = 10_000
+
+
+class SchemaLookup:
+    """Fetches each schema once. The arguments are those of `SchemaRegistry`; methods raise RegistryUnavailable."""
+
+    def __init__(
+        self, url: str, token: str, tls: ssl.SSLContext | None, patience_s: float, unknown_s: float
+    ) -> None:
+        self._url, self._token, self._tls, self._patience_s = url, token, tls, patience_s
+        self._sources: dict[int, SchemaSource] = {}
+        self._unknown_s = unknown_s
+        self._unknown_until: dict[int, float] = {}
+
+    def source(self, schema_id: int) -> SchemaSource:
+        """Return a schema. Raises Unreadable if there is none of that id."""
+        if self._unknown_until.get(schema_id, 0) > time.monotonic():
+            raise Unreadable(f"the registry has no schema {schema_id}")
+        if schema_id not in self._sources:
+            try:
+                self._sources[schema_id] = self._ask(lambda client: client.source(schema_id))
+            except RegistryError as error:
+                if error.code == RegistryCode.SCHEMA_NOT_FOUND or schema_id >> 31:
+                    if len(self._unknown_until) >= UNKNOWN_MAX:
+                        self._unknown_until.clear()
+                    self._unknown_until[schema_id] = time.monotonic() + self._unknown_s
+                    raise Unreadable(f"the registry has no schema {schema_id}") from None
+                raise RegistryUnavailable(f"The registry refuses schema {schema_id}: {error}") from None
+        return self._sources[schema_id]
+
+    def id_in(self, subject: str, own: SchemaSource | None) -> int:
+        """Register a schema in a subject, or find the subject's latest. Raises Unwritable."""
+        path = f"{subject_path(subject)}/versions"
+        try:
+            if own is None:
+                return int(self._ask(lambda client: client.get(f"{path}/latest"))["id"])
+            body = {"schemaType": own.kind, "schema": own.text}
+            return int(self._ask(lambda client: client.request("POST", path, body))["id"])
+        except RegistryError as error:
+            advice = "" if own else " Register a schema for it, or name the format to write."
+            raise Unwritable(f"the registry refuses the subject {subject}: {error}{advice}") from None
+
+    def _ask(self, question: Callable[[RegistryClient], Awaitable[T]]) -> T:
+        """Wait for an answer, in a thread of its own since the caller's may have an event loop."""
+
+        async def ask() -> T:
+            async with RegistryClient(self._url, token=self._token, tls=self._tls) as client:
+                return await question(client)
+
+        deadline, pause_s = time.monotonic() + self._patience_s, 0.1
+        while True:
+            try:
+                with ThreadPoolExecutor(1) as pool:
+                    return pool.submit(asyncio.run, ask()).result()
+            except RegistryError as error:
+                if error.status < 500 and error.status != 429:
+                    raise
+                if time.monotonic() + pause_s > deadline:
+                    raise RegistryUnavailable(str(error)) from None
+            except RafkaError as error:  # a malformed URL or token
+                raise RegistryUnavailable(str(error)) from None
+            time.sleep(pause_s)
+            pause_s = min(2 * pause_s, PAUSE_MAX_S)
