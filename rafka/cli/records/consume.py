@@ -61,8 +61,7 @@ def read_offset(ctx: click.Context, param: click.Parameter, text: str | None) ->
 
         if hint := offset_hint(text):
             raise click.BadParameter(f"{text!r} is not an offset: {hint}")
-    offset: int = click.IntRange(min=0).convert(click.INT.convert(text, param, ctx), param, ctx)
-    return offset
+    return click.IntRange(min=0).convert(click.INT(text, param, ctx), param, ctx)
 
 
 with_partitions = click.option(
