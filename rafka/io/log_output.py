@@ -169,6 +169,11 @@ class NonblockingWriter:
             self._write(data, timeout_ms=None)
 
 
+def text_line(note: Note, wall_ns: int) -> str:
+    """Return a note as the text format writes it."""
+    return _text_line(note, _stamp(wall_ns))
+
+
 def _stamp(wall_ns: int) -> str:
     seconds, rest = divmod(wall_ns, 1_000_000_000)
     return time.strftime("%Y-%m-%dT%H:%M:%S", time.gmtime(seconds)) + f".{rest // 1_000_000:03d}Z"

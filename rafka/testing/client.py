@@ -11,6 +11,10 @@ from rafka.client.settings import EARLIEST
 from rafka.clocks import wall_ns
 from rafka.core.api.create_topics_request import CreatableTopic, CreatableTopicConfig, CreateTopicsRequest
 from rafka.core.api.create_topics_response import CreateTopicsResponse
+from rafka.core.api.delete_topics_request import DeleteTopicsRequest, DeleteTopicState
+from rafka.core.api.delete_topics_response import DeleteTopicsResponse
+from rafka.core.api.describe_configs_request import DescribeConfigsRequest, DescribeConfigsResource
+from rafka.core.api.describe_configs_response import DescribeConfigsResponse
 from rafka.core.api.fetch_request import FetchPartition, FetchRequest, FetchTopic
 from rafka.core.api.fetch_response import FetchResponse
 from rafka.core.api.find_coordinator_request import FindCoordinatorRequest
@@ -38,6 +42,7 @@ if TYPE_CHECKING:
 R = TypeVar("R", bound=Message)
 FETCH_BYTES = 1 << 20
 REQUEST_MS = 10_000
+TOPIC_RESOURCE = 2
 
 
 class SecurePort(NamedTuple):
@@ -68,8 +73,8 @@ class LeaderEndpoint(NamedTuple):
 
 def create_topic(
     port: HelperPort, name: str, partitions: int, configs: Mapping[str, str], replicas: int = 1
-) -> None:
-    """Create a topic unless it exists."""
+) -> bool:
+    """Create a topic unless it exists; return whether it is new."""
     pairs = [CreatableTopicConfig(name=key, value=value) for key, value in configs.items()]
     wanted = CreatableTopic(name=name, num_partitions=partitions, replication_factor=replicas, configs=pairs)
     (result,) = _call(
@@ -77,6 +82,27 @@ def create_topic(
     ).topics
     if result.error_code != ErrorCode.TOPIC_ALREADY_EXISTS:
         check(result.error_code, f"cannot create topic {name}", result.error_message)
+    return not result.error_code
+
+
+def delete_topic(port: HelperPort, topic: MetadataResponseTopic) -> None:
+    """Delete a topic by its id, unless it is gone already."""
+    wanted = DeleteTopicState(name=None, topic_id=topic.topic_id)
+    (result,) = _call(
+        port, DeleteTopicsRequest(topics=[wanted], timeout_ms=REQUEST_MS), DeleteTopicsResponse
+    ).responses
+    if result.error_code != ErrorCode.UNKNOWN_TOPIC_ID:
+        check(result.error_code, f"cannot delete topic {topic.name}", result.error_message)
+
+
+def topic_configs(port: HelperPort, name: str) -> dict[str, str | None]:
+    """Return all settings of a topic."""
+    resource = DescribeConfigsResource(
+        resource_type=TOPIC_RESOURCE, resource_name=name, configuration_keys=None
+    )
+    (result,) = _call(port, DescribeConfigsRequest(resources=[resource]), DescribeConfigsResponse).results
+    check(result.error_code, f"topic {name}", result.error_message)
+    return {one.name: one.value for one in result.configs}
 
 
 def set_password(port: HelperPort, user: str, password: str) -> None:

@@ -6,11 +6,17 @@ docs/decisions/0035-move-the-wall-clock-in-tests.md.
 """
 
 from collections.abc import Hashable
+from typing import Any
 
 from rafka.clocks import wall_ns
+from rafka.core.api.consumer_group_heartbeat_request import ConsumerGroupHeartbeatRequest
+from rafka.core.api.streams_group_heartbeat_request import StreamsGroupHeartbeatRequest
 from rafka.core.coordinator.group.partitioner import OFFSETS_TOPIC
-from rafka.core.coordinator.group.shard import EXPIRY
+from rafka.core.coordinator.group.shard import EXPIRY, GroupShard
+from rafka.core.errors import ErrorCode
 from rafka.core.machine import Alarms
+from rafka.core.message import Message
+from rafka.core.message.base import replaced
 from rafka.core.metadata.topics.names import TRANSACTION_STATE
 from rafka.core.node.node import Node
 from rafka.core.types import MonoNs, Now
@@ -36,6 +42,7 @@ def has_closed_segments(node: Node, _now: Now) -> bool:
 def skip_time(elapsed_ms: int, node: Node, now: Now) -> None:
     """Age the group timers of a node, and start its periodic checks without waiting for their intervals."""
     for index, shard in list(node.groups.shards.items()):
+        _renew_offsets(shard, now)
         _bring_forward(shard.rebalancer.alarms, elapsed_ms * 1_000_000, now)
         shard.rebalancer.alarms.set(EXPIRY, now.mono)
         node.groups.tick(index, now)
@@ -59,6 +66,36 @@ def has_caught_up(node: Node, now: Now) -> bool:
         and all((shard.rebalancer.alarms.next() or 0) > now.mono for shard in node.groups.shards.values())
         and not any(len(partition.acks) for partition in offsets.values())
     )
+
+
+def is_members_heartbeat(request: object) -> bool:
+    """Whether a request is a heartbeat of one who has joined a consumer group or a streams group."""
+    return (
+        isinstance(request, ConsumerGroupHeartbeatRequest | StreamsGroupHeartbeatRequest)
+        and request.member_epoch > 0
+    )
+
+
+def with_rejoin(response: Any) -> Message:
+    """Amend the response to such a heartbeat, if steps of the clock have emptied the group and deleted it.
+
+    In real time the member would have heard of its removal first. GROUP_ID_NOT_FOUND ends a client for good.
+    """
+    is_gone = response.error_code == ErrorCode.GROUP_ID_NOT_FOUND
+    amended: Message = replaced(response, error_code=ErrorCode.UNKNOWN_MEMBER_ID) if is_gone else response
+    return amended
+
+
+def _renew_offsets(shard: GroupShard, now: Now) -> None:
+    """Date the offsets that members use at the end of a step, which may remove these members.
+
+    A classic group notes when it became empty. The others go by each commit, so the step would expire it at once.
+    """
+    for group in shard.modern or ():
+        offsets, used = shard.offsets.of.get(group.group_id, {}), group.subscribed_topics()
+        offsets |= {
+            key: replaced(one, commit_timestamp=now.wall) for key, one in offsets.items() if key[0] in used
+        }
 
 
 def _bring_forward(alarms: Alarms[Hashable], by_ns: int, now: Now) -> None:

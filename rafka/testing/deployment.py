@@ -4,17 +4,20 @@ from __future__ import annotations
 
 import os
 import shutil
-import tempfile
-import weakref
 from abc import ABC, abstractmethod
-from collections.abc import Mapping
+from collections.abc import Callable, Iterator, Mapping, Sequence
 from datetime import timedelta
 from functools import partial
-from typing import TYPE_CHECKING, Literal, Self, get_args, overload
+from pathlib import Path
+from typing import TYPE_CHECKING, Literal, Self, TypeVar, get_args, overload
 
+from rafka.clocks import monotonic_s, wall_ns
 from rafka.core.config.settings import Settings
-from rafka.core.errors import ConfigError, RafkaError
+from rafka.core.effects import Note
+from rafka.core.errors import ConfigError, ErrorCode, RafkaError
+from rafka.core.node.node import Node
 from rafka.core.record.builder import Record
+from rafka.hosting.ports import HOST
 from rafka.testing.arguments import (
     Data,
     HeaderValues,
@@ -25,20 +28,28 @@ from rafka.testing.arguments import (
     setting_text,
 )
 from rafka.testing.clock import Clock, has_caught_up, has_closed_segments, skip_time
-from rafka.testing.faults import FaultTarget
-from rafka.testing.runner import Runner
-from rafka.testing.waits import WaitTimeout
+from rafka.testing.faults import Fault, FaultTarget, FaultyNode
+from rafka.testing.groups.watch import ConsumerWatch
+from rafka.testing.log import RECENT
+from rafka.testing.runner import Runner, need_process
+from rafka.testing.scratch import ScratchDirectory, parent_for_data
+from rafka.testing.waits import WaitTimeout, attempts
 from rafka.tls.references import with_references_resolved
 
 if TYPE_CHECKING:
     from rafka.client.consumer.partition import ConsumerRecord
+    from rafka.core.types import Now
+    from rafka.testing.groups.assignment import NodeSighting
     from rafka.testing.routes import Routes
     from rafka.testing.security import DeploymentSecurity
+    from rafka.testing.served.registry import RegistryProcess
 
+T = TypeVar("T")
 ClientStyle = Literal["librdkafka", "java", "kafka-python"]
 Pair = tuple[bytes | None, bytes | None]
-MEMORY = "/dev/shm"  # noqa: S108 – the parent of a private directory
 WAIT_S = 10.0
+GROUP_WAIT_S = 30.0
+"""A member hears of a rebalance with its next heartbeat, by default every 3 or 5 seconds."""
 DEFAULTS = {
     "flush": "os",
     "group.initial.rebalance.delay.ms": "0",
@@ -71,7 +82,11 @@ class Deployment(FaultTarget, ABC):
         self._clock = Clock()
         self._is_secure = secure
         self._security: DeploymentSecurity | None = None
-        self._remove_directory: weakref.finalize[..., Deployment] | None = None
+        self._scratch: ScratchDirectory | None = None
+        self._registry: RegistryProcess | None = None
+        self._watches: dict[int, ConsumerWatch] = {}
+        self._has_topics = False
+        self._pid = os.getpid()
 
     def __repr__(self) -> str:
         name = type(self).__name__
@@ -86,33 +101,40 @@ class Deployment(FaultTarget, ABC):
         return self
 
     def __exit__(self, *exception: object) -> None:
+        if os.getpid() != self._pid:  # a forked child leaves the block
+            return
         try:
             self.stop()
         finally:
+            if self._registry is not None:
+                self._registry.close()
+                self._registry = None
             if self._security is not None:
                 self._security.close()
                 self._security = None
-            if self._remove_directory is not None:
-                self._remove_directory()
-                self._remove_directory, self.data_dir = None, ""
+            if self._scratch is not None:
+                self._scratch.remove()
+                self._scratch, self.data_dir, self._has_topics = None, "", False
 
     # ---- start and stop ----------------------------------------------------------------------------
 
     def start(self) -> None:
         """Start, and return once clients can connect. A later start finds the same data and ports."""
+        if not self._runners():
+            self._pid = os.getpid()
+        need_process(self._pid)
         if self._is_secure and self._security is None:
             from rafka.testing.security import DeploymentSecurity
 
             self._security = DeploymentSecurity(self.data_dir)
         if not self.data_dir:
-            where = MEMORY if os.access(MEMORY, os.W_OK) else None
-            self.data_dir = tempfile.mkdtemp(prefix="rafka-test-", dir=where)
-            # Without a `with`, the directory lasts as long as this object.
-            self._remove_directory = weakref.finalize(self, shutil.rmtree, self.data_dir, ignore_errors=True)
+            self._scratch = ScratchDirectory("rafka-test-", parent_for_data())
+            self.data_dir = self._scratch.path
         try:
             self._launch()
-            for name, partitions in self._topics.items():
+            for name, partitions in () if self._has_topics else self._topics.items():
                 self.create_topic(name, partitions)
+            self._has_topics = True
         except BaseException:
             self.kill()
             raise
@@ -130,6 +152,22 @@ class Deployment(FaultTarget, ABC):
         self.stop()
         self.start()
 
+    def reset(self) -> None:
+        """Start anew at the same address: with the first `topics`, and no other data, faults or moved clock."""
+        if self._scratch is None and self.data_dir:
+            raise RafkaError(
+                f"reset would erase {self.data_dir}: it works only with a temporary data directory"
+            )
+        self.kill()
+        self.heal()
+        self._clock.offset_ms, self._has_topics = 0, False
+        if self._scratch is not None:
+            shutil.rmtree(self.data_dir)
+            Path(self.data_dir).mkdir(mode=0o700)
+        if self._security is not None:
+            self._security.logins.clear()
+        self.start()
+
     @abstractmethod
     def _launch(self) -> None:
         """Start every node that is not running, and wait until all serve."""
@@ -144,6 +182,16 @@ class Deployment(FaultTarget, ABC):
             name = type(self).__name__.lower()
             raise RafkaError(f"the test {name} is not running: use it within its `with`, or start it")
         return runners
+
+    def _wrap(self, node: Node, *own: list[Fault], internal_ports: Sequence[int] = ()) -> FaultyNode:
+        """Put the faults around a node that starts. own: those of that node alone."""
+        watch = self._watches[node.identity.node_id] = ConsumerWatch()
+        return FaultyNode(node, [*own, self._faults], self._clock, watch, internal_ports)
+
+    def _note(self, notes: list[Note], port: int, note: Note) -> None:
+        notes.append(note)
+        if note.level != "debug":
+            RECENT.append((wall_ns(), f"{HOST}:{port}", note))
 
     def _routes(self) -> Routes:
         from rafka.testing.client import SecurePort
@@ -178,16 +226,36 @@ class Deployment(FaultTarget, ABC):
             raise RafkaError("users need a broker or cluster with secure=True")
         self._security.create_user(name, password, routes, [runner.port for runner in self._serving()])
 
+    # ---- the schema registry -----------------------------------------------------------------------
+
+    def schema_registry(self) -> str:
+        """Return the URL of a schema registry, which the first call starts. It needs the extra `web`."""
+        self._serving()
+        if self._registry is None:
+            from rafka.testing.served.registry import RegistryProcess
+
+            need_process(self._pid)
+            security = {} if self._security is None else self._security.admin.properties
+            self._registry = RegistryProcess(self.bootstrap, security)
+        return self._registry.url
+
     # ---- topics, records and groups ----------------------------------------------------------------
 
     def create_topic(
         self, name: str, partitions: int = 1, *, replication_factor: int | None = None, **configs: object
     ) -> None:
-        """Create a topic unless it exists. configs: topic settings, with underscores for dots."""
+        """Create a topic. configs: its settings, with underscores for dots. An existing one must be the same."""
         pairs = {key.replace("_", "."): setting_text(value) for key, value in configs.items()}
-        if replication_factor is None:
-            replication_factor = self._replication_factor()
-        self._routes().create_topic(name, partitions, replication_factor, pairs)
+        replicas = self._replication_factor() if replication_factor is None else replication_factor
+        routes = self._routes()
+        is_new = routes.create_topic(name, partitions, replicas, pairs)
+        if not is_new and (found := routes.differences(name, partitions, replication_factor, pairs)):
+            advice = "create it before a client uses it, or call delete_topic first"
+            raise RafkaError(f"topic {name} exists already with {'; '.join(found)}: {advice}")
+
+    def delete_topic(self, name: str) -> None:
+        """Delete a topic with its records. Raises RafkaError if there is none."""
+        self._routes().delete_topic(name)
 
     @abstractmethod
     def _replication_factor(self) -> int:
@@ -207,13 +275,22 @@ class Deployment(FaultTarget, ABC):
         A missing topic is created. Keys are partitioned as by the Java client, and records without a key round-robin.
         timestamp: milliseconds since the epoch; by default `now_ms()`.
         """
+        from rafka.client.errors import BrokerError
+
         if timestamp is None:
             timestamp = self.now_ms()
         need_count("timestamp", timestamp, 0)
         shared = header_pairs(headers)
         pairs = [one if isinstance(one, tuple) and len(one) == 2 else (key, one) for one in values]
         records = [Record(encoded("key", k), encoded("value", v), shared) for k, v in pairs]
-        return self._routes().produce(topic, records, partition, timestamp, self._replication_factor())
+        try:
+            return self._routes().produce(topic, records, partition, timestamp, self._replication_factor())
+        except BrokerError as error:
+            if error.code is not ErrorCode.KAFKA_STORAGE_ERROR:
+                raise
+            free = f"{shutil.disk_usage(self.data_dir).free >> 20} MiB free"
+            why = f"{error.code.name} in {self.data_dir}, which has {free}; TMPDIR or data_dir chooses another place"
+            raise BrokerError(error.code, error.about, why) from error
 
     @overload
     def records(
@@ -294,6 +371,18 @@ class Deployment(FaultTarget, ABC):
             raise WaitTimeout(f"waited {timeout_s:g} s for records in {where}: {problem}")
         return _shaped(topic, found, details)
 
+    def assert_no_records(
+        self, topic: str, *, for_s: float = 0, isolation_level: str = "read_committed"
+    ) -> None:
+        """Raise AssertionError if a topic has a record now, or gets one within `for_s`. A missing topic has none."""
+        __tracebackhide__ = True
+        for _ in attempts(for_s):
+            found = self._routes().read_if_present(topic, _isolation(isolation_level))
+            if pairs := _shaped(topic, found, details=False):
+                raise AssertionError(
+                    f"expected no records in {topic}, found {len(pairs)}: {pairs[:5]!r:.500}"
+                )
+
     def committed(self, group: str) -> dict[tuple[str, int], int]:
         """Return a group's committed offsets by (topic, partition). An unknown group has none."""
         return self._routes().committed(group)
@@ -304,6 +393,64 @@ class Deployment(FaultTarget, ABC):
         problem = self._routes().wait_for_commit(group, topic, timeout_s)
         if problem:
             raise WaitTimeout(f"waited {timeout_s:g} s for group {group} to commit: {problem}")
+
+    def wait_for_assignment(
+        self,
+        group: str,
+        members: int = 1,
+        *,
+        poll: Callable[[], object] | None = None,
+        timeout_s: float = GROUP_WAIT_S,
+    ) -> dict[str, list[tuple[str, int]]]:
+        """Wait until a group is stable with at least `members`, and fetches its partitions; return them by member id.
+
+        poll: is called meanwhile, for a consumer that no other thread polls. Raises: WaitTimeout.
+        """
+        __tracebackhide__ = True
+        from rafka.testing.groups.assignment import assignment_of
+
+        need_count("members", members, 1)
+        problem = ""
+        for _ in _polling(poll, timeout_s):
+            assignment, problem = assignment_of(group, members, self._sightings())
+            if not problem:
+                return assignment
+        hint = "" if poll else " (if no other thread polls the consumer, pass poll=)"
+        raise WaitTimeout(
+            f"waited {round(timeout_s, 1):g} s for the assignment of group {group}: {problem}{hint}"
+        )
+
+    def rebalance(
+        self, group: str, *, poll: Callable[[], object] | None = None, timeout_s: float = GROUP_WAIT_S
+    ) -> dict[str, list[tuple[str, int]]]:
+        """Make a consumer group rebalance, between two waits as by `wait_for_assignment`. Raises: WaitTimeout."""
+        __tracebackhide__ = True
+        from rafka.testing.groups.rebalance import assign_again, begin_rebalance, is_revoking
+
+        deadline = monotonic_s() + timeout_s
+        self.wait_for_assignment(group, poll=poll, timeout_s=timeout_s)
+        if any(one.groups[group].is_share for one in self._sightings() if group in one.groups):
+            raise RafkaError(
+                f"{group} is a share group: its members own no partitions that they could give up"
+            )
+        if epoch := max(self._at_nodes(partial(begin_rebalance, group))):
+            try:
+                is_waiting = partial(is_revoking, group, epoch)
+                if all(any(self._at_nodes(is_waiting)) for _ in _polling(poll, deadline - monotonic_s())):
+                    raise WaitTimeout(
+                        f"waited {timeout_s:g} s for a heartbeat from each member of group {group}"
+                    )
+            finally:
+                self._at_nodes(partial(assign_again, group))
+        return self.wait_for_assignment(group, poll=poll, timeout_s=max(deadline - monotonic_s(), 0))
+
+    def _sightings(self) -> list[NodeSighting]:
+        from rafka.testing.groups.assignment import sight
+
+        return self._at_nodes(lambda node, now: sight(self._watches[node.identity.node_id], node, now))
+
+    def _at_nodes(self, function: Callable[[Node, Now], T]) -> list[T]:
+        return [runner.call(function) for runner in self._serving()]
 
     # ---- the clock ---------------------------------------------------------------------------------
 
@@ -338,6 +485,14 @@ class Deployment(FaultTarget, ABC):
             runner.call(partial(skip_time, elapsed_ms))
         for runner in runners:
             runner.wait_until(has_caught_up, "catch up with the clock")
+
+
+def _polling(poll: Callable[[], object] | None, timeout_s: float) -> Iterator[None]:
+    """Yield as `attempts` does, with a call of `poll` between two attempts."""
+    for _ in attempts(timeout_s):
+        yield
+        if poll is not None:
+            poll()
 
 
 def _isolation(level: str) -> int:

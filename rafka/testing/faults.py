@@ -7,18 +7,25 @@ oldest fires, and a node's own come before those of its cluster. Requests of oth
 
 import threading
 from collections.abc import Sequence
+from functools import partial
 from heapq import heappop, heappush
+from typing import TypedDict, Unpack
 
 import attrs
 
 from rafka.core.api import APIS
+from rafka.core.api.fetch_request import FetchRequest
 from rafka.core.api.produce_request import ProduceRequest
-from rafka.core.effects import Close, Effect, Reply
+from rafka.core.api.share_fetch_request import ShareFetchRequest
+from rafka.core.effects import Close, Effect, Note, Reply
 from rafka.core.errors import ConfigError, ErrorCode
 from rafka.core.events import Connected, Disconnected, Event, Requested
-from rafka.core.machine import Machine
+from rafka.core.node.node import Node
 from rafka.core.types import ConnId, MonoNs, Now
+from rafka.testing.aims import ResponseEdit, failed_fetch, names_group, names_topic, paths_to, without_topic
 from rafka.testing.arguments import need_count
+from rafka.testing.clock import Clock, is_members_heartbeat, with_rejoin
+from rafka.testing.groups.watch import ConsumerWatch
 from rafka.testing.refusals import refusal
 
 MS = 1_000_000
@@ -26,6 +33,14 @@ ALWAYS = 1 << 62
 HELPER_CLIENT_ID = "rafka-testing"
 
 SLOW, DROP, CLOSE, FAIL = "slow", "drop acks", "close", "fail"
+
+
+class FaultAim(TypedDict, total=False):
+    """Narrows a fault to the requests that name a topic or a group, or that come from a `client.id`."""
+
+    topic: str | None
+    group: str | None
+    client: str | None
 
 
 @attrs.define(eq=False)
@@ -38,10 +53,13 @@ class Fault:
     ms: int = 0
     code: ErrorCode = ErrorCode.NONE
     fired: int = 0
+    topic: str | None = None
+    group: str | None = None
+    client: str | None = None
     _lock: threading.Lock = attrs.field(factory=threading.Lock, init=False, repr=False)
 
     def fire(self, event: Requested) -> bool:
-        """Count a request if the fault applies to it. The nodes of a cluster call this from their own threads."""
+        """Count a request if the fault applies to its API. The nodes of a cluster call this from their own threads."""
         with self._lock:
             if self.times <= 0 or self.api_key not in (None, event.api_key):
                 return False
@@ -56,40 +74,66 @@ class FaultTarget:
     def __init__(self) -> None:
         self._faults: list[Fault] = []
 
-    def slow(self, api: str | None = None, *, ms: int, times: int | None = None) -> Fault:
+    def slow(
+        self, api: str | None = None, *, ms: int, times: int | None = None, **aim: Unpack[FaultAim]
+    ) -> Fault:
         """Delay responses by `ms` milliseconds."""
         need_count("ms", ms, 0)
-        return self._add(SLOW, api, times, ms=ms)
+        return self._add(SLOW, api, times, aim, ms=ms)
 
-    def drop_acks(self, api: str | None = "Produce", *, times: int | None = None) -> Fault:
+    def drop_acks(
+        self, api: str | None = "Produce", *, times: int | None = None, **aim: Unpack[FaultAim]
+    ) -> Fault:
         """Carry requests out, then close the connection instead of responding."""
-        return self._add(DROP, api, times)
+        return self._add(DROP, api, times, aim)
 
-    def close(self, api: str | None = None, *, times: int | None = None) -> Fault:
+    def close(self, api: str | None = None, *, times: int | None = None, **aim: Unpack[FaultAim]) -> Fault:
         """Close the connection when a request arrives, without carrying it out."""
-        return self._add(CLOSE, api, times)
+        return self._add(CLOSE, api, times, aim)
 
-    def fail(self, api: str, error: str, *, times: int | None = None) -> Fault:
-        """Reject everything in a request with an error code, given by its name in Kafka."""
+    def fail(self, api: str, error: str, *, times: int | None = None, **aim: Unpack[FaultAim]) -> Fault:
+        """Reject a request with an error code, given by its name in Kafka. With `topic`, its other topics succeed."""
         code = ErrorCode.__members__.get(error)
         if not code:
             why = "no such error" if code is None else "no error"
             raise ConfigError("error", error, why, "a name such as NOT_LEADER_OR_FOLLOWER")
-        return self._add(FAIL, api, times, code=code)
+        return self._add(FAIL, api, times, aim, code=code)
 
     def heal(self) -> None:
         """Remove all faults. Responses that are already delayed stay delayed."""
         self._faults.clear()
 
     def _add(
-        self, kind: str, api: str | None, times: int | None, ms: int = 0, code: ErrorCode = ErrorCode.NONE
+        self,
+        kind: str,
+        api: str | None,
+        times: int | None,
+        aim: FaultAim,
+        ms: int = 0,
+        code: ErrorCode = ErrorCode.NONE,
     ) -> Fault:
         if times is not None:
             need_count("times", times, 1)
         key = next((key for key, known in APIS.items() if known.name == api), None)
         if api is not None and key is None:
             raise ConfigError("api", api, "no such API", "a name such as Produce, Fetch or OffsetCommit")
-        fault = Fault(kind, key, ALWAYS if times is None else times, ms, code)
+        for name, text in aim.items():
+            if name not in FaultAim.__annotations__:
+                raise ConfigError(
+                    name, repr(text), "no such argument", "a fault takes topic, group and client"
+                )
+            if not isinstance(text, str | None):
+                raise ConfigError(name, repr(text), "not a name")
+            if (
+                text is not None
+                and name != "client"
+                and key is not None
+                and not paths_to(name, APIS[key].request)
+            ):
+                raise ConfigError(
+                    name, text, f"no {api} request names a {name}", "aim at its client.id with client"
+                )
+        fault = Fault(kind, key, ALWAYS if times is None else times, ms, code, **aim)
         self._faults.append(fault)
         return fault
 
@@ -98,12 +142,15 @@ class FaultTarget:
 class FaultyNode:
     """A node with faults. targets: lists that the test's thread changes; internal_ports: listeners for other nodes."""
 
-    node: Machine
+    node: Node
     targets: Sequence[list[Fault]]
+    clock: Clock
+    watch: ConsumerWatch
     internal_ports: Sequence[int] = ()
     _internal: set[ConnId] = attrs.field(factory=set)
     _of_request: dict[tuple[ConnId, int], Fault] = attrs.field(factory=dict)
     """The faults that wait for a response."""
+    _amendments: dict[tuple[ConnId, int], ResponseEdit] = attrs.field(factory=dict)
     _late: list[tuple[MonoNs, int, Reply]] = attrs.field(factory=list)
     _count: int = 0
     _now: MonoNs = MonoNs(0)
@@ -114,15 +161,17 @@ class FaultyNode:
         self._now = now.mono
         if isinstance(event, Requested):
             if event.client_id != HELPER_CLIENT_ID and event.conn not in self._internal:
-                fault = next((one for faults in self.targets for one in faults if one.fire(event)), None)
-                if fault is not None and not self._let_through(event, fault):
+                if (passed := self._passed(event)) is None:
                     return
+                event = passed
         elif isinstance(event, Connected) and event.local_port in self.internal_ports:
             self._internal.add(event.conn)
         elif isinstance(event, Disconnected):
             self._internal.discard(event.conn)
-            for key in [key for key in self._of_request if key[0] == event.conn]:
-                del self._of_request[key]
+            self.watch.disconnected(event.conn)
+            for waiting in (self._of_request, self._amendments):
+                for key in [key for key in waiting if key[0] == event.conn]:
+                    del waiting[key]
         self.node.handle(event, now)
 
     def tick(self, now: Now) -> None:
@@ -136,20 +185,7 @@ class FaultyNode:
         """Return the turn's effects, without delayed and dropped responses."""
         effects, self._effects = self._effects, []
         for effect in self.node.drain():
-            fault = (
-                self._of_request.pop((effect.conn, effect.correlation), None)
-                if isinstance(effect, Reply)
-                else None
-            )
-            if fault is None:
-                effects.append(effect)
-                continue
-            assert isinstance(effect, Reply)
-            if fault.kind == SLOW:
-                self._count += 1
-                heappush(self._late, (MonoNs(self._now + fault.ms * MS), self._count, effect))
-            else:  # carried out, but the response is dropped
-                effects.append(Close(effect.conn, "a test drops this acknowledgement"))
+            effects += self._outcome(effect) if isinstance(effect, Reply) else [effect]
         return effects
 
     def deadline(self) -> MonoNs | None:
@@ -159,20 +195,73 @@ class FaultyNode:
             return at
         return self._late[0][0] if at is None else min(at, self._late[0][0])
 
-    def _let_through(self, event: Requested, fault: Fault) -> bool:
-        """Apply a fault to a request; return whether the request still reaches the node."""
+    def _outcome(self, reply: Reply) -> list[Effect]:
+        """Return what happens now instead of a response."""
+        key = reply.conn, reply.correlation
+        self.watch.answered(reply, self._now)
+        if (amend := self._amendments.pop(key, None)) is not None:
+            if reply.body is None:
+                return [reply, _closed_without_acks(reply.conn)]
+            reply = Reply(*key, amend(reply.body))
+        if (fault := self._of_request.pop(key, None)) is None:
+            return [reply]
+        if fault.kind == DROP:
+            return [Close(reply.conn, "a test drops this acknowledgement")]
+        self._count += 1
+        heappush(self._late, (MonoNs(self._now + fault.ms * MS), self._count, reply))
+        return []
+
+    def _passed(self, event: Requested) -> Requested | None:
+        """Apply a matching fault to a client's request; return what of it still reaches the node."""
+        key = event.conn, event.correlation
+        self.watch.requested(event, self.node.image, self._now)
+        if self.clock.offset_ms and is_members_heartbeat(event.body):
+            self._amendments[key] = with_rejoin
+        faults = [one for faults in self.targets for one in faults]
+        fault = next((one for one in faults if self._is_aimed_at(one, event) and one.fire(event)), None)
+        if fault is None:
+            return event
+        if fault.fired == 1:
+            fields = {"kind": fault.kind, "api": APIS[event.api_key].name, "client": event.client_id}
+            self._effects.append(
+                Note("info", "fault", {**fields, **({"error": fault.code.name} if fault.code else {})})
+            )
+        if fault.kind == FAIL:
+            return self._failed(event, fault)
         if fault.kind == CLOSE:
             self._effects.append(Close(event.conn, "a test closes this connection"))
+            return None
+        self._of_request[key] = fault
+        return event
+
+    def _is_aimed_at(self, fault: Fault, event: Requested) -> bool:
+        if fault.client not in (None, event.client_id):
             return False
-        if fault.kind == FAIL and isinstance(event.body, ProduceRequest) and event.body.acks == 0:
-            self._effects.append(Reply(event.conn, event.correlation, None))  # the request has no response
-            self._effects.append(
-                Close(event.conn, f"a test refuses a produce without acks: {fault.code.name}")
-            )
+        if fault.group is not None and not names_group(event, fault.group):
             return False
-        if fault.kind == FAIL:
-            body = refusal(event, fault.code)
-            self._effects.append(Reply(event.conn, event.correlation, body))
-            return False
-        self._of_request[event.conn, event.correlation] = fault
-        return True
+        if fault.topic is not None and isinstance(event.body, FetchRequest | ShareFetchRequest):
+            return bool(self.watch.partitions_fetched(event.conn, fault.topic))
+        return fault.topic is None or names_topic(event.body, fault.topic, self.node.image)
+
+    def _failed(self, event: Requested, fault: Fault) -> Requested | None:
+        """Refuse a request, or one topic of it; return the rest."""
+        key, body, image = (event.conn, event.correlation), event.body, self.node.image
+        if fault.topic is not None and isinstance(body, FetchRequest):
+            if (topic := image.topic(fault.topic)) is not None:
+                partitions = self.watch.partitions_fetched(event.conn, topic.name)
+                self._amendments[key] = partial(failed_fetch, topic, partitions, fault.code)
+            return event
+        if fault.topic is not None and (split := without_topic(event, fault.topic, fault.code, image)):
+            rest, self._amendments[key] = split
+            return rest
+        self._amendments.pop(key, None)
+        if isinstance(body, ProduceRequest) and body.acks == 0:
+            self._effects += [Reply(*key, None), _closed_without_acks(event.conn)]
+        else:
+            self._effects.append(Reply(*key, refusal(event, fault.code)))
+        return None
+
+
+def _closed_without_acks(conn: ConnId) -> Close:
+    """A produce with acks=0 has no response, so a broker can only report its failure this way."""
+    return Close(conn, "a test refuses a produce without acks")

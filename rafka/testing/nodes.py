@@ -24,7 +24,7 @@ from rafka.testing.arguments import need_count
 from rafka.testing.deployment import Deployment
 from rafka.testing.faults import FaultTarget, FaultyNode
 from rafka.testing.native_ports import NativePorts, native_ports
-from rafka.testing.runner import Runner
+from rafka.testing.runner import Runner, need_process
 from rafka.testing.waits import TIMEOUT_S, WaitTimeout, attempts
 
 # ruff: noqa: SLF001 – Cluster and Node share state that is no part of the public interface
@@ -104,11 +104,13 @@ class Node(FaultTarget):
     def _launch(self) -> None:
         if self._runner is None:
             owner = self._cluster
+            notes = partial(owner._note, self.notes, self.port)
             self._runner = Runner(
-                self._settings(), self.data_dir, owner._driver, owner._clock, self.notes, self._wrap
+                self._settings(), self.data_dir, owner._driver, owner._clock, notes, self._wrap
             )
 
     def _end(self, *, is_killed: bool = False, hands_over: bool = False) -> None:
+        need_process(self._cluster._pid)
         runner, self._runner = self._runner, None
         if runner is not None and is_killed:
             runner.kill()
@@ -141,7 +143,7 @@ class Node(FaultTarget):
     def _wrap(self, core: Core) -> FaultyNode:
         assert core.member is not None
         core.member.clock = _SharedTime(core.out)
-        return FaultyNode(core, [self._faults, self._cluster._faults], internal_ports=self._ports[1:])
+        return self._cluster._wrap(core, self._faults, internal_ports=self._ports[1:])
 
 
 class _SharedTime(ClusterClock):

@@ -3,15 +3,16 @@
 from __future__ import annotations
 
 import sys
-from collections.abc import Callable, Iterator, Sequence
+from collections.abc import Callable, Generator, Iterator, Sequence
 from contextlib import ExitStack
 from importlib.machinery import ModuleSpec, PathFinder
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, Any
 
 import pytest
 
 from rafka import testing
 from rafka.compiled import FINDER
+from rafka.testing import log
 
 if TYPE_CHECKING:
     from rafka.testing.deployment import Deployment
@@ -58,6 +59,19 @@ def pytest_generate_tests(metafunc: pytest.Metafunc) -> None:
                 if "_rafka_pool" not in metafunc.fixturenames:
                     metafunc.fixturenames.append("_rafka_pool")
                 definitions[name] = (*stand_in, *definitions[name][1:])
+
+
+def pytest_runtest_logstart() -> None:
+    """Begin a test without the log output of earlier ones."""
+    log.RECENT.clear()
+
+
+@pytest.hookimpl(hookwrapper=True)
+def pytest_runtest_makereport() -> Generator[None, Any, None]:
+    """Show the brokers' log output with a failed test."""
+    report = (yield).get_result()
+    if report.failed and (text := log.recent_text()):
+        report.sections.append((f"Rafka's log {report.when}", text))
 
 
 class _Pool:

@@ -6,6 +6,7 @@ point at a proxy or at a name that only a container resolves.
 
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from contextlib import suppress
+from decimal import Decimal, InvalidOperation
 from functools import partial
 from itertools import cycle
 from typing import TypeVar
@@ -19,7 +20,7 @@ from rafka.core.errors import ErrorCode
 from rafka.core.record.builder import Record
 from rafka.testing import client
 from rafka.testing.client import LeaderEndpoint
-from rafka.testing.waits import attempts
+from rafka.testing.waits import WaitTimeout, attempts
 
 T = TypeVar("T")
 BATCH_BYTES = 256 << 10
@@ -41,11 +42,41 @@ class Routes:
         """Store a user's SCRAM credentials."""
         _retried(lambda: client.set_password(self._any_port, user, password))
 
-    def create_topic(self, name: str, partitions: int, replicas: int, configs: Mapping[str, str]) -> None:
-        """Create a topic unless it exists; return once every node knows it."""
-        _retried(lambda: client.create_topic(self._any_port, name, partitions, configs, replicas))
+    def create_topic(self, name: str, partitions: int, replicas: int, configs: Mapping[str, str]) -> bool:
+        """Create a topic unless it exists; return whether it is new, once every node knows it."""
+        is_new = _retried(lambda: client.create_topic(self._any_port, name, partitions, configs, replicas))
         for port in self._ports.values():
             _retried(partial(client.describe, port, name))
+        return is_new
+
+    def differences(
+        self, name: str, partitions: int, replicas: int | None, configs: Mapping[str, str]
+    ) -> list[str]:
+        """Describe how a topic differs from what is given. -1 stands for any number."""
+        layout = self._describe(name).partitions
+        found = {
+            "partitions": str(len(layout)),
+            "replication_factor": str(len(layout[0].replica_nodes)),
+            **_retried(lambda: client.topic_configs(self._any_port, name)),
+        }
+        counts = {"partitions": partitions, "replication_factor": replicas}
+        wanted = {**{key: str(count) for key, count in counts.items() if count not in (None, -1)}, **configs}
+        return [
+            f"{key}={found.get(key)}, not {text}"
+            for key, text in wanted.items()
+            if _meaning(found.get(key) or "") != _meaning(text)
+        ]
+
+    def delete_topic(self, name: str) -> None:
+        """Delete a topic; return once no node knows it. A client may have created another of that name by then."""
+        topic = self._describe(name)
+        _retried(lambda: client.delete_topic(self._any_port, topic))
+        for _ in attempts():
+            if all(
+                one.topic_id != topic.topic_id for port in self._ports.values() for one in client.topics(port)
+            ):
+                return
+        raise WaitTimeout(f"topic {name} was deleted, but a node still has it")
 
     def leader(self, topic: str, partition: int) -> int:
         """Return the id of a partition's leader."""
@@ -133,6 +164,14 @@ class Routes:
         _retried(lambda: self._read_once(topic, partition, isolation, found))
         return found
 
+    def read_if_present(self, topic: str, isolation: int) -> dict[int, list[Record]]:
+        """Return the records of a topic by partition; none if there is no such topic."""
+        try:
+            self._describe(topic)
+        except NotThere:
+            return {}
+        return self.read(topic, None, isolation)
+
     def wait_for_records(
         self, topic: str, partition: int | None, isolation: int, count: int, timeout_s: float
     ) -> tuple[dict[int, list[Record]], str]:
@@ -211,6 +250,14 @@ class Routes:
         return any(
             one.offset < end for one in client.read(leader, start, end, READ_COMMITTED, first_only=True)
         )
+
+
+def _meaning(text: str) -> object:
+    """Return what a setting's text means, so that "0" equals "0.0" and a list has no order."""
+    try:
+        return Decimal(text)
+    except InvalidOperation:
+        return {part.strip().lower() for part in text.split(",")}
 
 
 def _batches(records: Sequence[Record]) -> Iterator[list[Record]]:

@@ -7,6 +7,7 @@ functions over with `Runner.call`.
 """
 
 import contextlib
+import os
 import threading
 from collections import deque
 from collections.abc import Callable
@@ -24,6 +25,7 @@ from rafka.io.broker import serving, tls_of, with_keys, with_oauth
 from rafka.io.drivers.interfaces import Poller
 from rafka.io.drivers.selection import choose
 from rafka.io.entropy import SystemEntropy
+from rafka.io.log_output import LogOutput
 from rafka.io.storage.datadir import open_data_dir
 from rafka.net.compression import Compression
 from rafka.testing.clock import Clock
@@ -31,6 +33,14 @@ from rafka.testing.waits import TIMEOUT_S, WaitTimeout, attempts
 
 T = TypeVar("T")
 KILLED = 137
+
+
+def need_process(pid: int) -> None:
+    """Raise RafkaError in a forked child, which has the brokers' objects but not their threads."""
+    if os.getpid() != pid:
+        raise RafkaError(
+            "a forked child can connect to the test's brokers, but only its parent controls them"
+        )
 
 
 class Harness:
@@ -85,19 +95,22 @@ class Runner:
         data_dir: str,
         driver: str,
         clock: Clock,
-        notes: list[Note],
+        notes: LogOutput,
         wrap: Callable[[Node], Machine],
     ) -> None:
         self.port = 0
+        self._pid = os.getpid()
         self._notes = notes
         self._changed = threading.Condition()
-        self._has_ended = False
+        self.has_ended = False
         self._refusal = ""
         self._error: BaseException | None = None
         choice = choose(driver)
         settings = with_keys(settings, data_dir)
         self._tls = tls_of(settings)
-        self._directory = found = open_data_dir(data_dir, None)
+        self._directory = found = open_data_dir(
+            data_dir, settings.node_id if "node.id" in settings.given else None
+        )
         try:
             identity = NodeIdentity(found.node_id, found.cluster_id, found.directory_id, found.path)
             self.node_id = found.node_id
@@ -117,7 +130,7 @@ class Runner:
     def wait_until_serving(self) -> None:
         """Return once clients can connect. Raises RafkaError if the node does not start."""
         with self._changed:
-            self._changed.wait_for(lambda: self.port or self._has_ended, TIMEOUT_S)
+            self._changed.wait_for(lambda: self.port or self.has_ended, TIMEOUT_S)
         if not self.port:
             error, self._error = self._error, None
             why = self._refusal or error or f"it did not serve within {TIMEOUT_S:.0f} s"
@@ -125,6 +138,7 @@ class Runner:
 
     def call(self, function: Callable[[Node, Now], T]) -> T:
         """Run a function in the thread of a node that serves, and return its result."""
+        need_process(self._pid)
         results: list[T] = []
 
         def run(now: Now) -> None:
@@ -136,7 +150,7 @@ class Runner:
         with contextlib.suppress(RuntimeError):  # the driver has ended
             cast("Poller", self._driver).soon(lambda: None)
         with self._changed:
-            self._changed.wait_for(lambda: results or self._has_ended)
+            self._changed.wait_for(lambda: results or self.has_ended)
         if not results:
             raise RafkaError(f"test broker {self.node_id} has ended; see its notes") from self._error
         return results[0]
@@ -166,11 +180,11 @@ class Runner:
         except BaseException as error:  # noqa: BLE001 – raised again in the test's thread
             self._error = error
         with self._changed:
-            self._has_ended = True
+            self.has_ended = True
             self._changed.notify_all()
 
     def _note(self, note: Note) -> None:
-        self._notes.append(note)
+        self._notes(note)
         if note.name == CANNOT_START:
             self._refusal = str(note.fields["reason"])
         elif note.name == SERVING:

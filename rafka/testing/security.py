@@ -1,8 +1,5 @@
 """The certificates and users of a secure test broker or cluster."""
 
-import shutil
-import tempfile
-import weakref
 from collections.abc import Mapping, Sequence
 from contextlib import suppress
 
@@ -16,6 +13,7 @@ from rafka.io.secure_setup import ADMIN, NODE, SecureSetup
 from rafka.io.storage.datadir import secure_dir_of
 from rafka.testing.client import SecurePort, ask
 from rafka.testing.routes import Routes
+from rafka.testing.scratch import ScratchDirectory
 from rafka.testing.waits import WaitTimeout, attempts
 
 STYLES = {
@@ -29,16 +27,14 @@ class DeploymentSecurity:
     """data_dir: one that outlasts the test, and then its keys do too; otherwise "". logins: by user."""
 
     def __init__(self, data_dir: str) -> None:
-        self._directory = secure_dir_of(data_dir) if data_dir else tempfile.mkdtemp(prefix="rafka-test-keys-")
-        self._remove = (
-            None if data_dir else weakref.finalize(self, shutil.rmtree, self._directory, ignore_errors=True)
-        )
+        self._temporary = None if data_dir else ScratchDirectory("rafka-test-keys-")
+        self._directory = secure_dir_of(data_dir) if self._temporary is None else self._temporary.path
         self.logins: dict[str, ClientSecurity] = {}
 
     def close(self) -> None:
         """Remove a temporary directory."""
-        if self._remove is not None:
-            self._remove()
+        if self._temporary is not None:
+            self._temporary.remove()
 
     def complete(self, given: Mapping[str, str]) -> dict[str, str]:
         """Return a node's settings with TLS, SCRAM and ACLs on."""

@@ -7,9 +7,8 @@ from functools import partial
 from rafka.core.effects import Note
 from rafka.hosting.ports import HOST, steady_port, steady_ports
 from rafka.testing.deployment import Deployment
-from rafka.testing.faults import FaultyNode
 from rafka.testing.native_ports import NativePorts, native_ports
-from rafka.testing.runner import Runner
+from rafka.testing.runner import Runner, need_process
 
 
 class Broker(Deployment):
@@ -43,12 +42,14 @@ class Broker(Deployment):
 
     def stop(self) -> None:
         """Shut down cleanly, as on SIGTERM. Raises the exception that ended the broker's thread, if one did."""
+        need_process(self._pid)
         runner, self._runner = self._runner, None
         if runner is not None:
             runner.stop()
 
     def kill(self) -> None:
         """End abruptly, as on SIGKILL. The next start recovers the logs."""
+        need_process(self._pid)
         runner, self._runner = self._runner, None
         if runner is not None:
             runner.kill()
@@ -59,8 +60,8 @@ class Broker(Deployment):
         listener = f"{self._protocol}://{HOST}:{self.port or steady_port()}"
         settings = self._node_settings({"listeners": listener, **self._settings})
         settings = settings if self._native is None else self._native.added_to(settings)
-        wrap = partial(FaultyNode, targets=[self._faults])
-        self._runner = Runner(settings, self.data_dir, self._driver, self._clock, self.notes, wrap)
+        notes = partial(self._note, self.notes, settings.listeners[0].port)
+        self._runner = Runner(settings, self.data_dir, self._driver, self._clock, notes, self._wrap)
         self._runner.wait_until_serving()
         self.port = self._runner.port
         self.bootstrap = f"{HOST}:{self.port}"

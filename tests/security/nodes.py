@@ -14,7 +14,9 @@ class ThreadNode:
 
     def start(self):
         settings = Settings.from_pairs(self.pairs)
-        self.runner = Runner(settings, str(self.directory), "auto", Clock(), self.notes, lambda node: node)
+        self.runner = Runner(
+            settings, str(self.directory), "auto", Clock(), self.notes.append, lambda node: node
+        )
 
     def restart(self):
         self.runner.stop()

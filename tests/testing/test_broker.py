@@ -118,7 +118,7 @@ def test_nothing_is_left_behind() -> None:
     ids=lambda wrong: next(iter(wrong)),
 )
 def test_a_broker_that_does_not_start_leaves_nothing_behind_either(wrong, tmp_path, monkeypatch) -> None:
-    monkeypatch.setattr("rafka.testing.deployment.MEMORY", str(tmp_path))
+    monkeypatch.setenv("TMPDIR", str(tmp_path))
     threads = set(threading.enumerate())
     with pytest.raises(RafkaError), rafka.testing.broker(**wrong):
         pass
@@ -127,7 +127,7 @@ def test_a_broker_that_does_not_start_leaves_nothing_behind_either(wrong, tmp_pa
 
 
 def test_without_a_context_the_data_goes_with_the_broker(tmp_path, monkeypatch) -> None:
-    monkeypatch.setattr("rafka.testing.deployment.MEMORY", str(tmp_path))
+    monkeypatch.setenv("TMPDIR", str(tmp_path))
     b = rafka.testing.broker(topics={"kept": 1})
     b.start()
     b.restart()

@@ -86,7 +86,7 @@ def test_a_killed_broker_does_not_shut_down_and_keeps_its_records(rafka_broker):
     "wrong", [{"nodes": 0}, {"nodes": 10}, {"settings": {"node.id": 4}}, {"driver": "x"}]
 )
 def test_a_refused_cluster_leaves_no_files(wrong, tmp_path, monkeypatch):
-    monkeypatch.setattr("rafka.testing.deployment.MEMORY", str(tmp_path))
+    monkeypatch.setenv("TMPDIR", str(tmp_path))
     with pytest.raises(ConfigError), rafka.testing.cluster(**wrong):
         pass
     assert list(tmp_path.iterdir()) == []

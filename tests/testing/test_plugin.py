@@ -1,6 +1,7 @@
 """The fixtures in a pytest run of another project."""
 
 import os
+import re
 import subprocess
 import sys
 from pathlib import Path
@@ -54,3 +55,29 @@ def test_settings_of_any_scope_apply_and_the_broker_is_not_rewritten(tmp_path):
     done = subprocess.run(command, cwd=tmp_path, env=os.environ | variables, capture_output=True, text=True)
     assert done.returncode == 0, done.stdout + done.stderr
     assert "7 passed" in done.stdout
+
+
+FAILING = """
+import rafka.testing
+
+def test_passes(rafka_broker_of_session):
+    rafka_broker_of_session.restart()
+
+def test_fails_later(rafka_broker_of_session):
+    assert False
+
+def test_fails_with_its_own():
+    with rafka.testing.broker() as b:
+        assert False
+"""
+
+
+def test_a_failed_test_shows_the_log_of_its_own_time(tmp_path):
+    (tmp_path / "test_suite.py").write_text(FAILING, "utf-8")
+    command = [sys.executable, "-m", "pytest", "-q", "--tb=short", "-p", "rafka.testing.plugin"]
+    variables = {"PYTEST_DISABLE_PLUGIN_AUTOLOAD": "1", "PYTHONPATH": str(Path(__file__).parents[2])}
+    done = subprocess.run(command, cwd=tmp_path, env=os.environ | variables, capture_output=True, text=True)
+    later, own = done.stdout.split("_ test_fails_with_its_own _")
+    assert "stopped" not in later
+    assert re.search(r"Rafka's log call -+\n127\.0\.0\.1:\d+ \S+Z info ", own), own
+    assert "stopped" in own

@@ -76,6 +76,7 @@ def with_add_scram(purpose: str) -> Callable[[Callable[..., None]], Callable[...
         "rafka run",
         "rafka run --secure",
         "rafka run --native 7993",
+        "rafka run --testing --listen 127.0.0.1:0",
         "rafka run --data-dir /var/lib/rafka --set num.partitions=3",
         "rafka run --listen :9092 --advertise broker.example.com:9092",
         "rafka run --config server.properties",
@@ -113,6 +114,17 @@ def with_add_scram(purpose: str) -> Callable[[Callable[..., None]], Callable[...
     "--secure-dir",
     metavar="DIR",
     help="The directory for the keys and passwords of --secure; by default the data directory's name with -secure.",
+)
+@click.option(
+    "--testing",
+    is_flag=True,
+    help="Run a broker for tests, with temporary data, and serve its faults, clock, waits and reset over HTTP.",
+)
+@click.option(
+    "--testing-listen",
+    default="127.0.0.1:0",
+    metavar="[HOST:]PORT",
+    help="The loopback address of these controls; by default a free port.",
 )
 @click.option("--node-id", type=click.IntRange(min=0), help="The id of this node in its cluster.")
 @with_config
@@ -188,7 +200,7 @@ def run(  # noqa: PLR0913 – one parameter for each option
     if record is None:
         refuse_idle(ctx, ("record_bytes",), "--record")
     _check_addresses(listen, advertise)
-    launcher = _launcher(workers)
+    launcher = _launcher(ctx, workers)
     settings = read_settings(sources, read_pairs(pairs, "--set"), partial(_warn, log_level, log_format))
     _add_options(settings, metrics_listen, add_scram)
     on_ready = None
@@ -268,7 +280,10 @@ def _refuse_downgrade(settings: Mapping[str, str], data_dir: str) -> None:
         )
 
 
-def _launcher(workers: int) -> BrokerLauncher:
+def _launcher(ctx: click.Context, workers: int) -> BrokerLauncher:
+    if ctx.params["testing"]:
+        return cast("BrokerLauncher", load("rafka.cli.node.testing").ControlledLauncher(ctx))
+    refuse_idle(ctx, ("testing_listen",), "--testing")
     return (
         load_broker()
         if workers == 1

@@ -29,12 +29,13 @@ def registry_app(
     allows_anonymous: bool = False,
     loads_first: bool = False,
     has_subject_acls: bool = False,
+    client_id: str = "rafka-registry",
 ) -> Starlette:
     """Return a registry. loads_first: read or create the topic at start-up, not at the first request.
 
     has_subject_acls: also serve callers by their rights on subjects, with the login of `access`.
     """
-    pool = CallerPool(access, "rafka-registry", allows_anonymous=allows_anonymous)
+    pool = CallerPool(access, client_id, allows_anonymous=allows_anonymous)
     store = RegistryStore(topic)
     delegate = SubjectDelegate(pool, store, topic) if has_subject_acls else None
 

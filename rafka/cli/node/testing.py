@@ -1,0 +1,59 @@
+"""`rafka run --testing`: checks the options, and runs the broker of `rafka.testing` instead of the usual one."""
+
+from collections.abc import Callable, Mapping
+from contextlib import suppress
+from ipaddress import ip_address
+from typing import Any
+
+import click
+from click.core import ParameterSource
+
+from rafka.cli.options import refuse_idle
+from rafka.cli.web.options import listen_address
+from rafka.core.config.observability import LOGGER_LEVELS
+from rafka.core.effects import Note
+from rafka.io.broker import StartupReporter, remove_ready_file, settings_of
+from rafka.io.log_output import open_log_output
+from rafka.testing.served.broker import ServedBroker
+
+EXCLUDED = ("secure", "secure_dir", "add_scram", "workers", "record", "metrics_listen")
+
+
+class ControlledLauncher:
+    """A `BrokerLauncher`. Raises a usage error."""
+
+    def __init__(self, ctx: click.Context) -> None:
+        refuse_idle(ctx, EXCLUDED, "a broker without --testing")
+        self._address = _loopback_address(ctx.params["testing_listen"])
+        self._has_data_dir = ctx.get_parameter_source("data_dir") is ParameterSource.COMMANDLINE
+
+    def run(
+        self, *, settings: Mapping[str, str], on_ready: Callable[[str], None] | None, **options: Any
+    ) -> int:
+        """Serve until told to stop. The data is temporary, unless --data-dir or a setting names a directory."""
+        data_dir, ready_file = options["data_dir"] if self._has_data_dir else None, options["ready_file"]
+        obeyed = settings_of(
+            settings, *(options[name] for name in ("data_dir", "listen", "advertise", "node_id"))
+        )
+        levels = obeyed.given.get(LOGGER_LEVELS, "")
+        notes = open_log_output(options["log_level"], options["log_format"], loggers=levels)
+        for warning in obeyed.warnings:
+            notes(Note("warning", "setting", {"what": warning}))
+        data_dir = settings.get("log.dirs") or settings.get("log.dir") or data_dir
+        broker = ServedBroker(obeyed, data_dir, options["driver"], notes)
+        remove_ready_file(ready_file)
+        try:
+            broker.serve(self._address, StartupReporter(notes, ready_file, on_ready).tell)
+        finally:
+            remove_ready_file(ready_file)
+        return 0
+
+
+def _loopback_address(text: str) -> tuple[str, int]:
+    host, port = listen_address(text, "--testing-listen")
+    with suppress(ValueError):
+        if host == "localhost" or ip_address(host).is_loopback:
+            return host, port
+    raise click.BadParameter(
+        "the controls ask for no login, so they listen only on loopback", param_hint="--testing-listen"
+    )

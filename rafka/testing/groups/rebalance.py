@@ -1,0 +1,67 @@
+"""Makes a stable group rebalance. Each function runs in the thread of every node, and acts at the coordinator.
+
+A classic group only has to be told. The assignor of a consumer group (KIP-848) would leave every partition where it
+is, so that group first gets an epoch in which no member has any, and then one in which the assignor runs.
+"""
+
+from collections.abc import Iterator
+from functools import partial
+
+from rafka.core.coordinator.group.classic import GroupState
+from rafka.core.coordinator.group.consumer.group import ConsumerGroup
+from rafka.core.coordinator.group.consumer.transition import GroupTransition
+from rafka.core.coordinator.group.modern.store import GroupStore
+from rafka.core.coordinator.group.rebalance import GroupUpdate
+from rafka.core.node.node import Node
+from rafka.core.types import Now
+
+
+def begin_rebalance(name: str, node: Node, now: Now) -> int:
+    """Ask the members to give their partitions up. Return the epoch of a consumer group in which they do, or 0."""
+    for index, shard in node.groups.shards.items():
+        if (group := shard.groups.get(name)) is not None and group.state is GroupState.STABLE:
+            group.is_restored = False
+            shard.rebalancer.begin(
+                group, GroupUpdate(now)
+            )  # no member has joined yet: no records, no replies
+            node.groups.tick(index, now)
+            return 0
+    epoch = max((group.epoch + 1 for _, _, group in _consumer_group(name, node)), default=0)
+    _begin_epoch(name, node, now, revokes=True)
+    return epoch
+
+
+def is_revoking(name: str, epoch: int, node: Node, _now: Now) -> bool:
+    """Whether a member of a consumer group has yet to be told, and no join or leave has ended that epoch."""
+    return any(
+        group.epoch <= epoch and any(one.assigned for one in group.assignments.values())
+        for _, _, group in _consumer_group(name, node)
+    )
+
+
+def assign_again(name: str, node: Node, now: Now) -> None:
+    """Let the assignor of a consumer group run at the next heartbeat."""
+    _begin_epoch(name, node, now, revokes=False)
+
+
+def _begin_epoch(name: str, node: Node, now: Now, *, revokes: bool) -> None:
+    for index, store, _ in list(_consumer_group(name, node)):
+        store.schedule(partial(_write_epoch, store, name, revokes=revokes), 0, GroupUpdate(now))
+        node.groups.tick(index, now)
+
+
+def _write_epoch(store: GroupStore, name: str, update: GroupUpdate, *, revokes: bool) -> None:
+    if isinstance(group := store.find(name), ConsumerGroup):
+        change = GroupTransition(store, group, update)
+        change.refresh(must_bump=True)
+        if revokes:
+            for member_id in group.members:
+                change.write_target(member_id, [])
+            change.write_target_epoch(0)
+
+
+def _consumer_group(name: str, node: Node) -> Iterator[tuple[int, GroupStore, ConsumerGroup]]:
+    """Yield the group with its shard's index and store, if this node has it."""
+    for index, shard in node.groups.shards.items():
+        if shard.modern is not None and isinstance(group := shard.modern.find(name), ConsumerGroup):
+            yield index, shard.modern, group
