@@ -209,9 +209,9 @@ def run(  # noqa: PLR0913 – one parameter for each option
 
         start = SecureStart(settings, secure_dir, _data_dir(settings, data_dir), listen, advertise)
         settings, listen, advertise, on_ready = start.settings, DEFAULT_BOOTSTRAP, None, start.announce
-    else:
+    elif not ctx.params["testing"]:  # its launcher checks both, and seldom uses `data_dir`
         refuse_idle(ctx, ("secure_dir",), "--secure")
-        _refuse_downgrade(settings, _data_dir(settings, data_dir))
+        refuse_downgrade(settings, _data_dir(settings, data_dir))
     given: dict[str, Any] = {**ctx.params, "listen": listen, "advertise": advertise}
     if given["native"] is not None or given["websocket"] is not None:
         settings = load("rafka.cli.node.native").native_settings(settings, given)
@@ -268,7 +268,7 @@ def _data_dir(settings: Mapping[str, str], option: str) -> str:
     return (settings.get("log.dirs") or settings.get("log.dir") or option).strip()
 
 
-def _refuse_downgrade(settings: Mapping[str, str], data_dir: str) -> None:
+def refuse_downgrade(settings: Mapping[str, str], data_dir: str) -> None:
     """Raise RafkaError if a forgotten --secure would open protected data to everyone."""
     from rafka.core.config.security.authorization import AUTHORIZER
     from rafka.io.storage.datadir import secure_dir_of

@@ -8,6 +8,7 @@ from typing import Any
 import click
 from click.core import ParameterSource
 
+from rafka.cli.node.run import refuse_downgrade
 from rafka.cli.options import refuse_idle
 from rafka.cli.web.options import listen_address
 from rafka.core.config.observability import LOGGER_LEVELS
@@ -40,6 +41,8 @@ class ControlledLauncher:
         for warning in obeyed.warnings:
             notes(Note("warning", "setting", {"what": warning}))
         data_dir = settings.get("log.dirs") or settings.get("log.dir") or data_dir
+        if data_dir is not None:
+            refuse_downgrade(settings, data_dir.strip())
         broker = ServedBroker(obeyed, data_dir, options["driver"], notes)
         remove_ready_file(ready_file)
         try:

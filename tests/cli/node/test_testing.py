@@ -13,6 +13,7 @@ from click.testing import CliRunner
 from rafka.cli.main import rafka
 from rafka.client import BrokerError, Consumer, Producer
 from rafka.testing import Broker
+from rafka.testing.served.broker import ServedBroker
 from rafka.testing.served.controls import CONTROLS
 from tests.cli.process import ENVIRONMENT
 
@@ -145,6 +146,20 @@ def test_it_never_runs_secured_or_in_the_open(options, words, tmp_path, monkeypa
     monkeypatch.chdir(tmp_path)
     done = CliRunner().invoke(rafka, f"run --listen 127.0.0.1:0 {options}")
     assert (done.exit_code != 0, words in done.stderr, list(tmp_path.iterdir())) == (True, True, []), (
+        done.stderr
+    )
+
+
+@pytest.mark.parametrize(
+    ("option", "is_refused"), [("", False), ("--data-dir data", True), ("--set log.dirs=data", True)]
+)
+def test_secure_data_is_in_the_way_only_if_it_is_named(option, is_refused, tmp_path, monkeypatch):
+    monkeypatch.chdir(tmp_path)
+    monkeypatch.setattr(ServedBroker, "serve", lambda *_: None)
+    (tmp_path / "data").mkdir(), (tmp_path / "data-secure").mkdir()
+    (tmp_path / "data-secure" / "node.secret").touch()
+    done = CliRunner().invoke(rafka, f"run --testing --listen 127.0.0.1:0 {option}")
+    assert (done.exit_code != 0, "has run with --secure" in done.stderr) == (is_refused, is_refused), (
         done.stderr
     )
 
