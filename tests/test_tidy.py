@@ -9,6 +9,7 @@ from graphlib import CycleError, TopologicalSorter
 
 import click
 import pytest
+import trio
 import uvicorn
 
 from tools.source_tree import ROOT, forget_trees, import_graph, nodes, parse, tree_of
@@ -231,7 +232,9 @@ CALLED_BY_LIBRARIES += ["do_GET", "do_POST", "log_message"]  # http.server's
 CALLED_BY_LIBRARIES += [*dir(asyncio.AbstractEventLoop), *dir(asyncio.Transport)]
 CALLED_BY_LIBRARIES += ["pytest_configure", "pytest_cmdline_main", "pytest_runtest_logreport"]
 CALLED_BY_LIBRARIES += ["pytest_collection_finish", "pytest_collection_modifyitems", "pytest_plugins"]
+CALLED_BY_LIBRARIES += ["pytest_runtest_logstart"]
 CALLED_BY_LIBRARIES += ["emit"]  # logging's
+CALLED_BY_LIBRARIES += dir(trio.abc.Clock)
 
 
 def test_every_public_name_has_a_caller_outside_the_tests(package):
