@@ -25,10 +25,10 @@ SERVICES = [
     ("seaweedfs", "seaweedfs"),
 ]
 STEPS = {
-    "mvn": [partial(jars, kind) for kind in ("server", "tools", "applications")],
+    "mvn": [partial(jars, kind) for kind in ("server", "tools", "applications", "junit")],
     "cargo": [partial(make, ["cargo", "fetch", "--locked"], ROOT / "sdk/rust")],
     "go": [partial(make, ["go", "list", "-mod=readonly", "-deps", "."], HERE / "go")],
-    "npm": [js_program, partial(js_program, "registry/js"), package],
+    "npm": [js_program, partial(js_program, "registry/js"), partial(js_program, "recipes"), package],
     "micromamba": [partial(install, *service) for service in SERVICES],
 }
 """By the program that they need. Each program does one thing at a time, because it has one cache."""

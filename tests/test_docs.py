@@ -8,7 +8,7 @@ The first word after the fence says what a block is:
     python             a program
     output             what the block before it printed, exactly
     toml, json         a file for --config, which must be accepted; any JSON
-    java, c, go, js    a client's example, which tests/matrix/test_client_pages.py runs; csharp is not run
+    java, c, go, js    a client's example, which tests/matrix runs; csharp is not run
     sql, yaml, properties, python flink, python spark
                        a file for another engine, which tests/jvm/engines runs
     transcript         a session of the native protocol, which tests/net/native/test_transcripts.py replays
