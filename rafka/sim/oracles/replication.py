@@ -186,6 +186,9 @@ class ReplicationOracle:
             self._leads(partition, state.leader, state.leader_epoch)
         if known is not None and state.partition_epoch == known.partition_epoch + 1:
             self._check_reassignment(known, state)
+        for node_id in state.replicas:
+            if known is not None and node_id not in known.replicas:
+                partition.replica(node_id).added_in = state.partition_epoch
         partition.state = state
         if (state.is_unclean and state.allows_unclean) or self._hides_loss(partition, state):
             partition.is_excused = True
@@ -376,8 +379,10 @@ class ReplicationOracle:
         self._count("IS7")
         if state is None or partition.is_excused:
             return
-        # Within one turn, the leader may have committed first and then learned that the ISR has shrunk.
-        replicas = map(partition.replica, state.replicas)
+        # Within one turn, the leader may have committed first and then learned of a change. It cannot wait for a new
+        # replica of which it has not heard, and need not: that one is in sync only after it has fetched the records.
+        assigned = map(partition.replica, state.replicas)
+        replicas = (one for one in assigned if one.added_in <= former.partition_epoch)
         is_everywhere = all(one.has_lost or one.end >= view.high_watermark for one in replicas)
         if view.role == LEADER and max(len(view.isr), len(former.isr)) < state.min_isr and not is_everywhere:
             raise Violation(

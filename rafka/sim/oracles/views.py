@@ -91,6 +91,8 @@ class TrackedReplica:
     has_new_disk: bool = False
     """Whether its directory id has changed since it last joined the ISR."""
     is_corrupt: bool = False
+    added_in: int = -1
+    """The partition epoch in which a reassignment last added it."""
     member_in: int = -1
     """The last partition epoch in which it was in sync."""
     spared_in: int = -1

@@ -233,6 +233,16 @@ def test_is7_too_few_are_in_sync_to_commit() -> None:
         )
 
 
+def test_is7_a_leader_waits_for_an_added_replica_only_once_it_knows_of_it() -> None:
+    alone = {"isr": frozenset({1}), "partition_epoch": 1}
+    scenario = Scenario(replicas=(1, 2), isr=(1,), partition_epoch=1).lead(4, 0, **alone).follow(2, 4)
+    scenario.commit(state(isr=(1,), partition_epoch=2, adding=(3,), is_moving=True)).lead(4, 2, **alone)
+    alone["partition_epoch"] = 2
+    scenario.lead(4, 2, **alone)
+    with breaks("IS7", "with only"):
+        scenario.lead(4, 4, **alone)
+
+
 def test_is8_a_consumed_record_changes() -> None:
     scenario = Scenario().all_have(4, 4)
     scenario.oracle.consumed(KEY, 3, "a")
