@@ -11,6 +11,8 @@ SEEDS = [
     pytest.param("native", 15802489, 2000, id="a leader that an eligible replica has replaced is read"),
     pytest.param("operator", 98006043, 2500, id="brokers swap their addresses"),
     pytest.param("native", 2236979, 2000, id="a broker with old metadata lacks the key of a head"),
+    pytest.param("encryption", 99009183, 2500, id="an eligible replica with a corrupt log is opened again"),
+    pytest.param("operator", 99006122, 2500, id="a leader commits before it hears of an added replica"),
 ]
 
 

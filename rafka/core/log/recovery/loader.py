@@ -100,14 +100,15 @@ class _Untrusted(Exception):
     """A file does not match the link that names it, so all batches must be read."""
 
 
-def recover(log: LogState, known: Container[Uuid | None] | None = None) -> Script[None]:
+def recover(log: LogState, known: Container[Uuid | None] | None = None, synced: int = 0) -> Script[None]:
     """Open the log: check the batches after the recovery point, truncate a torn tail, and sync the rest.
 
     The directory may belong to another topic of the same name. It is then deleted if that topic's id is in `known` or
     `known` is None, and otherwise kept as a stray. A log that cannot be opened goes offline with an error message.
+    synced: an offset below which no write was torn, because this process has seen the log reach it.
     """
     try:
-        yield from _LogLoader(log).load(known)
+        yield from _LogLoader(log, synced).load(known)
     except (CorruptRecord, StorageError) as error:
         log.go_offline()
         log.is_damaged = True
@@ -122,10 +123,19 @@ def _is_needless(log: LogState, name: str) -> bool:
 class _LogLoader:
     """One recovery in progress."""
 
-    __slots__ = ("_known_offset", "_linked_offset", "_modified_ms", "_proof", "_transactions", "log")
+    __slots__ = (
+        "_known_offset",
+        "_linked_offset",
+        "_modified_ms",
+        "_proof",
+        "_synced",
+        "_transactions",
+        "log",
+    )
 
-    def __init__(self, log: LogState) -> None:
+    def __init__(self, log: LogState, synced: int) -> None:
         self.log = log
+        self._synced = synced
         self._known_offset = 0
         """The offset from which batches are applied to the producer state of the snapshot."""
         self._linked_offset = 0
@@ -335,7 +345,7 @@ class _LogLoader:
         log = self.log
         next_offset = max(segment.base_offset, log.log_end_offset)
         broken = yield from scan(segment, size_bytes, next_offset, self._take, again=is_last)
-        if broken is not None and not is_last:
+        if broken is not None and (not is_last or log.log_end_offset < self._synced):
             raise CorruptRecord(broken.position, f"{segment.file}: {broken.reason}")
         if broken is not None:
             fields = {"file": segment.file, "position": broken.position, "reason": broken.reason}

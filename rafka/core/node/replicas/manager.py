@@ -84,6 +84,8 @@ class ReplicaManager:
     """Reopened replicas, and the earliest time of their next reopening."""
     _renewing: dict[tuple[Uuid, int], Log | None] = field(factory=dict)
     """Replicas whose old log may still write to its files, with that log unless its files are being deleted."""
+    _synced: dict[tuple[Uuid, int], int] = field(factory=dict)
+    """The durable offsets of failed logs, until they are open again. Corruption below one is not a torn tail."""
     _leads: list[dict[str, object]] = field(factory=list)
     """The partitions that this node began to lead in this turn, for the log output."""
     _isr_check: Sweep[Partition] = field(init=False)
@@ -209,12 +211,14 @@ class ReplicaManager:
 
     def _renew(self, partition: Partition, now: Now, *, is_copied: bool) -> list[LeadershipChange]:
         """Reopen a failed log as at start-up. is_copied: delete it first, and replicate it from the leader."""
-        self._renewed[partition.topic_id, partition.index] = MonoNs(now.mono + RENEW_NS)
-        log = partition.log
+        key, log = (partition.topic_id, partition.index), partition.log
+        self._renewed[key] = MonoNs(now.mono + RENEW_NS)
+        if log.config.flush_fsync or log.is_damaged:  # with flush=os, a failed sync may tear any tail
+            self._synced.setdefault(key, log.durable_offset)
         self.out.note(
             "warning", "replica begun anew" if is_copied else "replica opened again", log=log.directory
         )
-        self._renewing[partition.topic_id, partition.index] = None if is_copied else log
+        self._renewing[key] = None if is_copied else log
         script = log.destroy(keeps_copies=True) if is_copied else log.release()
         return self._leave(partition, script, bind(self._open_again, partition))
 
@@ -289,7 +293,8 @@ class ReplicaManager:
         partition = self.partitions.create(topic.name, topic.topic_id, index, config)
         partition.start_replicated(0)
         self.partitions.open(partition)
-        self._opening[partition] = run(partition.log.recover(), self.out, bind(self._opened, partition))
+        recovery = partition.log.recover(synced=self._synced.get((topic.topic_id, index), 0))
+        self._opening[partition] = run(recovery, self.out, bind(self._opened, partition))
 
     def _remove(self, partition: Partition) -> list[LeadershipChange]:
         """Delete a replica that was reassigned to other brokers."""
@@ -443,6 +448,8 @@ class ReplicaManager:
 
     def _opened(self, partition: Partition, _result: None, now: Now) -> None:
         self._opening.pop(partition, None)
+        if not partition.log.is_offline:
+            self._synced.pop((partition.topic_id, partition.index), None)
         self.on_leadership(self._apply_deferred(partition, now), now)
 
     def _truncated(self, truncation: Truncation, error: object, now: Now) -> None:

@@ -6,10 +6,11 @@ import pytest
 
 from rafka.core.errors import CorruptRecord, ErrorCode
 from rafka.core.log.log import Log
+from rafka.core.node.replicas.manager import RENEW_NS
 from rafka.core.record.builder import Record, build_batch
 from rafka.core.replication.follower import whole_batches
 from rafka.sim.world.disk import Inode
-from tests.core.node.brokers import Cluster
+from tests.core.node.brokers import MS, Cluster
 from tests.core.node.replicas.test_manager import Producer, fetched
 from tests.core.node.replicas.test_offline_replicas import Sick
 
@@ -126,3 +127,30 @@ def test_a_follower_takes_what_is_sound_before_the_damage():
     assert [bytes(batch) for batch, _ in whole_batches(memoryview(whole + damaged + whole))] == [whole]
     with pytest.raises(CorruptRecord):
         whole_batches(memoryview(damaged + whole))
+
+
+@pytest.mark.pure
+def test_a_log_that_is_opened_again_does_not_take_damage_for_a_torn_tail():
+    cluster = Cluster()
+    topic = cluster.topic("t", [1, 2], min_insync_replicas="2")
+    for value in (b"a", b"b", b"c"):
+        assert Producer(cluster, 1).ask(topic, value * 50)[0] == ErrorCode.NONE
+    Sick(cluster, 2)
+    broker, log = cluster[2], cluster[2].partition().log
+    name, size = log.segments[0].file, log.segments[0].size_bytes
+    flip(broker, at=size // 2)
+    cluster.cuts.add((2, 1))
+    cluster.wait(1_000)  # until no fetch is parked there
+    cluster.stop(1)
+    cluster.cuts.clear()
+    log.go_offline()
+    log.out.moved.append(log)
+    cluster.wait(2 * RENEW_NS // MS + 1_000)
+    assert broker.notes.count(("warning", "replica opened again")) > 1
+    assert len(broker.disk.files[name].data) == size
+    assert cluster.image().leader == -1, "it lacks acknowledged records"
+    cluster.start(1)
+    cluster.wait(2 * RENEW_NS // MS)
+    assert sorted(cluster.image().isr) == [1, 2]
+    assert cluster[1].values() == cluster[2].values()
+    assert cluster[2].ends()[2] == 3
