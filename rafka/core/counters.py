@@ -17,7 +17,11 @@ class Histogram:
 
     def add(self, number: int, times: int = 1) -> None:
         """Count a non-negative number `times` times."""
-        self._count(number.bit_length(), times)
+        bucket = number.bit_length()
+        if bucket < len(self._buckets):
+            self._buckets[bucket] += times
+        else:
+            self._count(bucket, times)
         self.total += number * times
 
     def merge(self, other: "Histogram") -> None:

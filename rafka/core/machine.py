@@ -180,6 +180,8 @@ class Outbox:
     moved: list[object] = field(factory=list)
     """The logs that changed and the scripts that finished; the root empties the list in `tick`."""
     last_token: int = 0
+    cuts: int = 0
+    """How often a log's start has risen or its end has fallen, which `moved` need not report."""
 
     def token(self, owner: Owner) -> Token:
         """Return a new token whose completion goes to `owner`."""

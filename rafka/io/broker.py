@@ -16,8 +16,10 @@ from importlib.util import find_spec
 from typing import TYPE_CHECKING
 
 from rafka import core, net
+from rafka.compiled import FINDER
 from rafka.core.config.advertised import with_advertised_hosts
 from rafka.core.config.cordoned import ALL, CORDONED, wrong_with_cordon
+from rafka.core.config.log import VALIDATION_BUILD
 from rafka.core.config.loggers import NOTE_LEVELS, ROOT
 from rafka.core.config.observability import LOGGER_LEVELS, TRACING_ENDPOINT
 from rafka.core.config.quorum import BROKER, CLUSTER_ID, EVERYWHERE
@@ -388,6 +390,8 @@ def settings_of(
             raise ConfigError(name, given[name], "contradicts an option of the command", hint)
         given[name] = text
     given.setdefault("listeners", _listener(listen))
+    if FINDER.modules:  # a setting, so that a replay on the pure build decides the same
+        given.setdefault(VALIDATION_BUILD, FINDER.build)
     if CORDONED in given:
         # Paths may be relative to the working directory, but are later compared in absolute form.
         paths = (one if one == ALL else os.path.abspath(one) for one in entries(given[CORDONED]))

@@ -8,9 +8,9 @@ import time
 from collections.abc import Iterable, Iterator
 from typing import TypeVar
 
-from rafka.core.record.compression import LZ4
+from rafka.core.record.compression import LZ4, ZSTD
 from rafka.core.types import Buffer
-from rafka.net.compression import SMALL_LZ4_BYTES, Compression, SmallLz4Frames
+from rafka.net.compression import SMALL_LZ4_BYTES, Compression, SmallLz4Frames, SmallZstdFrames
 from rafka.observe.tally import CodecCounters
 from rafka.observe.topic_labels import OTHER
 
@@ -27,6 +27,7 @@ class MeasuredCodecs(Compression):
         self._topics_max = topics_max
         self._topics: set[str] = {""}
         self._lz4: SmallLz4Frames | None = None
+        self._zstd: SmallZstdFrames | None = None
 
     def __reduce__(self) -> tuple[type[Compression], tuple[int, int]]:
         """Pickle as plain `Compression`: a replay does not measure."""
@@ -70,7 +71,20 @@ class MeasuredCodecs(Compression):
             yield part
 
     def decompress_pieces(self, codec: int, data: Buffer, limit: int, topic: str = "") -> Iterator[bytes]:
-        """Decompress in pieces. The compressed size is counted with the first piece."""
+        """Decompress in pieces, as `Compression` does."""
+        if codec == ZSTD:
+            began = time.thread_time_ns()
+            self._zstd = self._zstd or SmallZstdFrames()
+            if (piece := self._zstd.decompress(data)) is not None:
+                self.decompressed += 1
+                self._account(topic, codec, DECOMPRESS).add(
+                    time.thread_time_ns() - began, len(piece), len(data)
+                )
+                return iter((piece,))
+        return self._measured_pieces(codec, data, limit, topic)
+
+    def _measured_pieces(self, codec: int, data: Buffer, limit: int, topic: str) -> Iterator[bytes]:
+        """The compressed size is counted with the first piece."""
         packed_bytes = len(data)
         for piece, cpu_ns in _timed(super().decompress_pieces(codec, data, limit, topic)):
             self._account(topic, codec, DECOMPRESS).add(cpu_ns, len(piece), packed_bytes)

@@ -51,8 +51,17 @@ ZSTD_MAGIC = b"\x28\xb5\x2f\xfd"
 ZSTD_SKIPPABLE = 0x184D2A5
 """The magic number of a skippable frame, without its lowest four bits."""
 ZSTD_RLE = 1
+ZSTD_HEADER_BYTES_MAX = 18
+ZSTD_KEPT_WINDOW_BYTES = 8 << 20
+"""A decompressor keeps the memory of its last frame's window."""
+_ZSTD_HEADER_BYTES = bytes(
+    5 + (0, 1, 2, 4)[flags & 3] + ((1, 2, 4, 8) if flags & 0x20 else (1, 3, 5, 9))[flags >> 6]
+    for flags in range(256)
+)
+"""By a frame's fifth byte: its magic and that byte, the dictionary id, and the sizes of window and content."""
 
 _int32 = Struct(">i")
+_zstd_start = Struct("4sB").unpack_from
 
 
 class _Stream(Protocol):
@@ -160,6 +169,35 @@ class SmallLz4Frames:
         """Return the frame of some data."""
         self._stream.compress(bytes(data))
         return b"".join((self._head, self._stream.flush(), LZ4_END_MARK))
+
+
+class SmallZstdFrames:
+    """Gives the piece of `Compression.decompress_pieces` for a frame of one block, as nearly every small batch is.
+
+    Setting up a decompressor costs more than such a frame. Only one thread may use an instance.
+    """
+
+    __slots__ = ("_context", "_error")
+
+    def __init__(self) -> None:
+        import zstandard
+
+        self._context = zstandard.ZstdDecompressor(max_window_size=ZSTD_KEPT_WINDOW_BYTES)
+        self._error = zstandard.ZstdError
+
+    def decompress(self, data: Buffer) -> bytes | None:
+        """Return the content of a frame; None if `data` is anything else, or is damaged."""
+        if len(data) < ZSTD_HEADER_BYTES_MAX + 3:
+            return None
+        magic, flags = _zstd_start(data)
+        if magic != ZSTD_MAGIC or not data[_ZSTD_HEADER_BYTES[flags]] & 1:  # the first block is not the last
+            return None
+        frame = self._context.decompressobj()
+        try:
+            piece = frame.decompress(data)
+        except self._error:
+            return None
+        return piece if frame.eof and not frame.unused_data else None
 
 
 def _compressor(codec: int, size: int, level: int | None) -> _Compressor:

@@ -21,7 +21,7 @@ MODULES = {
     "core/node/validation": "acceptance backlog division sampler validator",
     "core/receipts": "batches merkle tree",
     "core/record": "batch hashing marker reader stream validate values varint",
-    "core/replication": "fetch_session follower idle_partitions isr leader partition throttle",
+    "core/replication": "fetch_session follower isr leader partition throttle",
     "net": "frame memory_pool peers server",
     "net/kafka": "codes fetch meter plain_produce produce replica_fetch request_order session",
     "net/native": (

@@ -1,4 +1,4 @@
-/* Twins of the functions in rafka/net/native/primitives.py, which need no objects in between. */
+/* Twins of the Python functions that twins.py lists. They need no objects in between. */
 
 #include <Python.h>
 #include <CPy.h>
@@ -62,4 +62,77 @@ PyObject *rafka_sha256_digits(PyObject *data) {
         digits[2 * index + 1] = "0123456789abcdef"[digest[index] & 15];
     }
     return result;
+}
+
+#define UNUSUAL (-1)
+#define NULL_FIELD 1
+#define VARINT_BITS_MAX 35
+
+/* A position may lie beyond the end; the next read then fails. */
+typedef struct {
+    const unsigned char *data;
+    int64_t at, size;
+} Cursor;
+
+/* Read a varint without undoing its zigzag. Return 0 if it is cut off or too long. */
+static inline int read_raw(Cursor *cursor, int64_t *raw) {
+    *raw = 0;
+    for (int shift = 0; shift < VARINT_BITS_MAX && cursor->at < cursor->size; shift += 7) {
+        int64_t byte = cursor->data[cursor->at++];
+        *raw |= (byte & 0x7F) << shift;
+        if (byte < 0x80)
+            return 1;
+    }
+    return 0;
+}
+
+static inline int skip_field(Cursor *cursor, int may_be_null) {
+    int64_t raw;
+    if (!read_raw(cursor, &raw))
+        return 0;
+    cursor->at += raw >> 1;
+    return !(raw & 1) || (may_be_null && raw == NULL_FIELD);
+}
+
+static int64_t count_items(Cursor *cursor, int64_t count, int64_t latest, int64_t items_max, int needs_keys) {
+    int64_t items = count;
+    int has_latest = 0;
+    if (count > items_max)
+        return UNUSUAL;
+    for (int64_t index = 0; index < count; index++) {
+        int64_t size, time, delta, headers;
+        if (!read_raw(cursor, &size) || (size & 1))
+            return UNUSUAL;
+        int64_t end = cursor->at + (size >> 1);
+        cursor->at++; /* the attributes */
+        if (!read_raw(cursor, &time) || !read_raw(cursor, &delta) || !skip_field(cursor, !needs_keys) ||
+            !skip_field(cursor, 1) || !read_raw(cursor, &headers))
+            return UNUSUAL;
+        time = (time >> 1) ^ -(time & 1);
+        has_latest |= time == latest;
+        items += headers >> 1;
+        if (time > latest || delta != 2 * index || (headers & 1) || items > items_max)
+            return UNUSUAL;
+        for (; headers; headers -= 2)
+            if (!skip_field(cursor, 0) || !skip_field(cursor, 1))
+                return UNUSUAL;
+        if (cursor->at != end)
+            return UNUSUAL;
+    }
+    return has_latest && cursor->at == cursor->size ? items : UNUSUAL;
+}
+
+/* Of the numbers, only `latest` may be too large for a word, and no record has such a delta. */
+CPyTagged rafka_count_items(PyObject *data, CPyTagged start, CPyTagged count, CPyTagged latest, CPyTagged items_max,
+                            char needs_keys) {
+    Py_buffer buffer;
+    int64_t items = UNUSUAL;
+    if (PyObject_GetBuffer(data, &buffer, PyBUF_SIMPLE) < 0)
+        return CPY_INT_TAG;
+    Cursor cursor = {buffer.buf, CPyTagged_ShortAsSsize_t(start), buffer.len};
+    if (CPyTagged_CheckShort(start | count | latest | items_max) && cursor.at >= 0)
+        items = count_items(&cursor, CPyTagged_ShortAsSsize_t(count), CPyTagged_ShortAsSsize_t(latest),
+                            CPyTagged_ShortAsSsize_t(items_max), needs_keys);
+    PyBuffer_Release(&buffer);
+    return (CPyTagged)items << 1;
 }

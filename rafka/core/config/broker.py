@@ -10,7 +10,7 @@ Sources: `SocketServerConfigs`, `ServerLogConfigs`, `CleanerConfig` and `GroupCo
 from rafka.core.config.coordinators import COORDINATOR_ROWS
 from rafka.core.config.cordoned import CORDONED
 from rafka.core.config.group_protocols import GROUP_PROTOCOL_SETTINGS
-from rafka.core.config.log import UNPACK_BYTES, UNPACK_BYTES_HIGH, UNPACK_LIMIT
+from rafka.core.config.log import UNPACK_BYTES, UNPACK_BYTES_HIGH, UNPACK_LIMIT, VALIDATION_BUILD
 from rafka.core.config.observability import OBSERVABILITY_ROWS
 from rafka.core.config.quorum import ROWS, address_of
 from rafka.core.config.security.audit import AUDIT_ROWS
@@ -164,6 +164,14 @@ BROKER_SETTINGS: dict[str, Setting] = table(
         "of the start, up to its maximum. Rafka's own.",
         low=1 << 20,
         high=UNPACK_BYTES_HIGH,
+    ),
+    Setting(
+        VALIDATION_BUILD,
+        ConfigType.STRING,
+        "pure",
+        "The build whose speed the broker assumes when it reads produced records. With compiled, "
+        "record.validation=auto reads all of them. A compiled broker sets it by itself. Rafka's own.",
+        choices=("pure", "compiled"),
     ),
     Setting(
         "queued.max.request.bytes",

@@ -14,15 +14,14 @@ UNPACK_BYTES = 64 << 20
 UNPACK_RATIO = 32
 UNPACK_BYTES_HIGH = 256 << 20
 INDEX_BYTES = 10 << 20
+VALIDATION_BUILD = "record.validation.build"
 
 SHORTCUTS: dict[str, dict[str, tuple[object, ...]]] = {
     "allows_plain": {},
-    "stores_unread": {
-        "cleanup_compact": (False,),
+    "stores_unchanged": {
         "compression_type": ("producer",),
         "message_timestamp_before_max_ms": (INT64_MAX,),
         "message_timestamp_type": ("CreateTime",),
-        "record_validation": ("auto", "header"),
     },
     "shares_batches": {
         "key_schema_validation": (False,),
@@ -34,8 +33,9 @@ SHORTCUTS: dict[str, dict[str, tuple[object, ...]]] = {
 }
 """For each shortcut, which is a flag of `LogConfig`: the values that it needs of some settings."""
 _OBEYED = """
-    index_interval_bytes max_compaction_lag_ms max_decompressed_message_bytes max_message_bytes
-    message_timestamp_after_max_ms segment_bytes segment_index_bytes segment_jitter_ms segment_ms
+    cleanup_compact index_interval_bytes is_reading_cheap max_compaction_lag_ms max_decompressed_message_bytes
+    max_message_bytes message_timestamp_after_max_ms record_validation segment_bytes segment_index_bytes
+    segment_jitter_ms segment_ms
 """
 """The shortcuts compare a batch with these themselves."""
 _APPLIED_ELSEWHERE = """
@@ -114,11 +114,15 @@ class LogConfig:
     receipts: bool = False
     unpack_bytes_max: int = UNPACK_BYTES
     """The broker's UNPACK_LIMIT. No client can change it, so bounds on memory follow it and no topic setting."""
+    is_reading_cheap: bool = False
+    """Whether the broker's VALIDATION_BUILD is the compiled one."""
 
+    reads_all: bool = field(init=False, repr=False)
+    """The records of every produced batch are read, whatever its header says."""
     allows_plain: bool = field(init=False, repr=False)
     """A produce may take the fast path at all."""
-    stores_unread: bool = field(init=False, repr=False)
-    """The fast path may store a batch as it came, without reading its records."""
+    stores_unchanged: bool = field(init=False, repr=False)
+    """The fast path may store a faultless batch as it came."""
     shares_batches: bool = field(init=False, repr=False)
     """A connection's native APPENDs may share a batch, because the session can tell which of them would be refused."""
     has_roll_limits: bool = field(init=False, repr=False)
@@ -130,6 +134,8 @@ class LogConfig:
         return (RECEIPTS_HOLD,) if self.receipts else ()
 
     def __attrs_post_init__(self) -> None:
+        modes = ("full", "auto") if self.is_reading_cheap else ("full",)
+        object.__setattr__(self, "reads_all", self.cleanup_compact or self.record_validation in modes)
         is_classified = CLASSIFIED.issuperset(self.__match_args__)
         for shortcut, needs in SHORTCUTS.items():
             is_allowed = is_classified and all(

@@ -18,6 +18,7 @@ from rafka.core.config.log import (
     UNPACK_BYTES_HIGH,
     UNPACK_LIMIT,
     UNPACK_RATIO,
+    VALIDATION_BUILD,
     LogConfig,
 )
 from rafka.core.config.security.encryption import KEY_IDS
@@ -187,6 +188,7 @@ def log_config(own: Mapping[str, str], layers: Layers) -> LogConfig:
         encryption_key_ids=entries(values[KEY_IDS]),
         receipts=values[RECEIPTS] == "on",
         unpack_bytes_max=_unpack_bytes_max(layers.static),
+        is_reading_cheap=layers.static.get(VALIDATION_BUILD) == "compiled",
         compression_type=values["compression.type"],
         compression_gzip_level=number("compression.gzip.level"),
         compression_lz4_level=number("compression.lz4.level"),

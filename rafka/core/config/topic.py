@@ -268,8 +268,9 @@ TOPIC_SETTINGS: dict[str, Setting] = table(
         "record.validation",
         ConfigType.STRING,
         "auto",
-        "The produced batches whose records the broker reads: all (full), as many as 3 % of a core allows (auto), "
-        "or only those that another setting or a doubtful header requires (header). Rafka's own.",
+        "The produced batches whose records the broker reads: all (full), all in the compiled build and as many as "
+        "3 % of a core allows in the pure one (auto), or only those that another setting or a doubtful header "
+        "requires (header). Rafka's own.",
         choices=("auto", "full", "header"),
         synonyms=("record.validation",),
     ),

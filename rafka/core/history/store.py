@@ -88,7 +88,8 @@ class HistoryStore:
         self, log: Log, epoch: int, offset: int, conn: ConnId, client_id: str | None, acks: int, now: Now
     ) -> None:
         """Note that a client has written the records from an offset on."""
-        self._catch_up(log)
+        if self._followed:
+            self._catch_up(log)
         if self.bytes_max:
             number = self._numbers.get((conn, client_id)) or self._producer(conn, client_id)
             self._add(log, _pack(_APPENDED, acks, epoch, offset, number, now.mono, now.wall))

@@ -132,6 +132,7 @@ def _raise_start(log: LogState, offset: int) -> Script[None]:
     yield from _save_start(log, offset)
     if offset > log.log_start_offset:
         log.log_start_offset = offset
+        log.out.cuts += 1
         log.epochs.advance(offset)
 
 

@@ -67,12 +67,12 @@ class Producers:
             return ErrorCode.INVALID_PRODUCER_EPOCH
         if header.producer_epoch > epoch:
             return None if first == 0 else ErrorCode.OUT_OF_ORDER_SEQUENCE_NUMBER
+        if first == ((batches[-1][1] + 1) % SEQUENCES if batches else 0):  # none: a marker began the epoch
+            return None
         last = (first + header.last_offset_delta) % SEQUENCES
         for seen in batches:
             if seen[0] == first and seen[1] == last:
                 return Duplicate(seen[2])
-        if first == ((batches[-1][1] + 1) % SEQUENCES if batches else 0):  # none: a marker began the epoch
-            return None
         return ErrorCode.OUT_OF_ORDER_SEQUENCE_NUMBER
 
     def refused(self, header: Header, wall_ms: int) -> None:
@@ -104,7 +104,7 @@ class Producers:
         if not header.attributes & 0x20:
             first = header.base_sequence
             seen = (first, (first + header.last_offset_delta) % SEQUENCES, base_offset)
-            batches = (*batches[1 - BATCHES_KEPT :], seen)
+            batches = batches[1 - BATCHES_KEPT :] + (seen,)  # noqa: RUF005  # a star makes a list first
         self._states[producer] = (header.producer_epoch, batches, wall_ms)
         self.is_changed = True
         if self._awaited:

@@ -542,6 +542,7 @@ class LogState:
     def rewind(self, end: int) -> None:
         """Lower the offsets, the tail, the leader epochs and the transactions to `end`, which is written."""
         self.invalidate_lookups()
+        self.out.cuts += 1
         self.log_end_offset = self.written_offset = end
         self.durable_offset = min(self.durable_offset, end)
         # A Sync may complete before a Write that it was to cover fails.
@@ -567,6 +568,7 @@ class LogState:
         self.producers.load(states)
         self.producers.is_changed = True
         self.epochs.truncate(0)
+        self.out.cuts += 1
         self.log_start_offset = self.log_end_offset = self.altered_offset = offset
 
     def mark_synced(self, offset: int) -> None:

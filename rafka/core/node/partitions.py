@@ -114,7 +114,7 @@ class Partitions:
             self._traffic.pop(partition.topic_id, None)
             del self._by_log[partition.log]
             self.history.forget(partition.log)
-            partition.version += 1
+            partition.changed()
         return closed
 
     def remove(self, partition: Partition) -> None:
@@ -122,7 +122,7 @@ class Partitions:
         indexes = self._by_name[partition.topic]
         del indexes[partition.index], self._by_log[partition.log]
         self.history.forget(partition.log)
-        partition.version += 1
+        partition.changed()
         if not indexes:
             del self._by_name[partition.topic]
             self._by_id.pop(partition.topic_id, None)

@@ -3,6 +3,7 @@
     one_batch        framing, magic and CRC
     check_header     the rules that the header alone decides
     needs_records    whether a setting or a doubtful header requires the next step
+    check_usual      whether the next step would return a batch as it is: the usual case, at a fraction of the cost
     check_records    the rules for each record; it corrects max_timestamp and recompresses
                      (`check_records_at_once` is its form for a small batch, without steps and without reasons)
 
@@ -33,9 +34,15 @@ from rafka.core.record.batch import (
     size_at,
     stamp,
 )
-from rafka.core.record.compression import CODEC_NAMES, GZIP, LZ4, NONE, ZSTD, Codecs, TooLarge
+from rafka.core.record.compression import CODEC_NAMES, GZIP, LZ4, NONE, PIECE_BYTES, ZSTD, Codecs, TooLarge
 from rafka.core.record.lz4 import first_frame
+from rafka.core.record.scan import count_items
 from rafka.core.record.stream import (
+    DECOMPRESSED_BYTE_NS,
+    HEADERS_MAX,
+    ITEM_NS,
+    PIECE_NS,
+    RUN_ITEMS,
     Bounds,
     CpuSteps,
     RecordLayout,
@@ -46,7 +53,7 @@ from rafka.core.record.stream import (
 )
 from rafka.core.record.varint import read_varint
 from rafka.core.shape import value
-from rafka.core.types import WallMs
+from rafka.core.types import Buffer, WallMs
 
 BATCH_TO_RECORD = 4
 """A batch is read in pieces, so it may decompress to this multiple of the largest record."""
@@ -57,6 +64,10 @@ LZ4_FAST_LEVEL = 9
 MAGIC_AT = 16
 ENTRY_BYTES_MIN = 26
 """The smallest entry of a log in any format: an empty message of magic 0."""
+USUAL_PACKED_BYTES = 64 << 10
+"""`check_usual` unpacks no larger batch: it would probably exceed PIECE_BYTES, and be unpacked again."""
+TWIN_BATCH_NS, TWIN_ITEM_NS = 500, 10
+"""The estimated cost of `check_usual` in the compiled build."""
 
 _length = Struct(">i")
 _attributes = Struct(">h")
@@ -121,8 +132,7 @@ def needs_records(header: Header, config: LogConfig, now: WallMs) -> bool:
     """Return whether the batch may be stored only after `check_records`."""
     codec, first, largest = header.attributes & CODEC_MASK, header.base_timestamp, header.max_timestamp
     if (
-        config.cleanup_compact
-        or config.record_validation == "full"
+        config.reads_all
         or config.compression_type not in ("producer", CODEC_NAMES[codec])
         or (codec != NONE and config.max_decompressed_message_bytes < DECOMPRESSED_BYTES_MAX)
     ):
@@ -144,6 +154,56 @@ def bounds_of(config: LogConfig) -> Bounds:
 def changes_codec(header: Header, config: LogConfig) -> bool:
     """Return whether the topic's compression.type makes `check_records` build another batch."""
     return _stored_codec(header, config) != header.codec
+
+
+def check_usual(batch: Batch, config: LogConfig, codecs: Codecs, now: WallMs, topic: str = "") -> int:
+    """Read every record of a batch that passed `check_header`, without steps, and return the estimated cost.
+
+    0: only `check_records` can tell whether the batch may be stored as it is.
+    """
+    view, header = batch
+    attributes, first, largest = header.attributes, header.base_timestamp, header.max_timestamp
+    if (
+        not config.stores_unchanged
+        or attributes & LOG_APPEND_TIME
+        or first < 0
+        or not first <= largest <= now + config.message_timestamp_after_max_ms
+    ):
+        return 0
+    data: Buffer | None = view
+    start, cost = HEADER_BYTES, 0
+    is_cheap, codec = config.is_reading_cheap, attributes & CODEC_MASK
+    items_max = HEADERS_MAX if is_cheap else RUN_ITEMS - 1
+    if codec != NONE:
+        data = _unpacked(view[start:], codec, config, codecs, topic) if header.count <= items_max else None
+        start = 0
+    if data is None:
+        return 0
+    items = count_items(data, start, header.count, largest - first, items_max, config.cleanup_compact)
+    if items < 0:
+        return 0
+    if codec != NONE:
+        cost = len(data) * DECOMPRESSED_BYTE_NS
+    elif not is_cheap:
+        cost = len(data) - start >> 3
+    return cost + (TWIN_BATCH_NS + items * TWIN_ITEM_NS if is_cheap else PIECE_NS + items * ITEM_NS)
+
+
+def _unpacked(body: memoryview, codec: int, config: LogConfig, codecs: Codecs, topic: str) -> bytes | None:
+    """Return the records of a small batch; None if they are damaged, or so large that some limit may apply."""
+    if len(body) > USUAL_PACKED_BYTES:
+        return None
+    data, limit = b"", min(PIECE_BYTES, config.max_decompressed_message_bytes)
+    try:
+        if codec == LZ4:
+            _check_lz4(body)
+        for piece in codecs.decompress_pieces(codec, body, PIECE_BYTES, topic):
+            data += piece
+            if not piece or len(data) > limit:  # an empty piece takes time too
+                return None
+    except CorruptRecord:
+        return None
+    return data
 
 
 def check_records(

@@ -12,6 +12,9 @@ Epoch n is followed by n + 1, and the largest int32 by 1. The broker rejects a w
 client starts again with a full fetch. Partitions that returned records move to the end of the session, so that full
 responses do not starve the other partitions.
 
+A session may have thousands of partitions, and a record in any of them completes its fetch. So a fetch reads only the
+entries that are awake. One whose client knows everything is idle until the request names it or its partition changes.
+
 Sessions cost memory, so the cache holds at most `slots_max`. A full cache evicts the least recently used session if
 it has been idle for `eviction_ms`, or else one of the party that has most: the parties are the followers, each tenant,
 and the other consumers. Failing that, the new client gets no session (id 0), which every client handles. Nor does a
@@ -20,13 +23,16 @@ Source: KIP-227; Kafka's FetchSession, FetchManager (without the eviction of sma
 """
 
 from collections import Counter
+from collections.abc import Iterable
+from operator import attrgetter
 
 from rafka.core.api.fetch_request import FetchPartition, FetchRequest
 from rafka.core.errors import ErrorCode
 from rafka.core.machine import Entropy
-from rafka.core.replication.idle_partitions import IdlePartition
+from rafka.core.replication.leader import RemoteReplica
+from rafka.core.replication.partition import Partition
 from rafka.core.shape import field, mutable
-from rafka.core.types import ZERO_UUID, MonoNs, Now
+from rafka.core.types import ZERO_UUID, MonoNs, Now, Ticket
 
 MS = 1_000_000
 INT32_MAX = (1 << 31) - 1
@@ -37,66 +43,202 @@ UNKNOWN_PARTITIONS_MAX = 100
 """How many more partitions than the broker a session may have."""
 _TOPIC_LENGTH_MAX = 249
 _FOLLOWERS = "followers"
+_RANK = attrgetter("rank")
 
 SessionKey = tuple[str | bytes, int]
 """The topic name (or id, if the request version uses ids) and the partition index."""
 
 
-@mutable
-class _Cached:
-    """One partition of a session: its fetch parameters, and the offsets last sent to the client (-1: none yet)."""
+@mutable(repr=False)
+class SessionEntry:
+    """One partition of a fetch: its parameters, and the offsets last sent to the client (-1: none yet)."""
 
+    key: SessionKey
     wanted: FetchPartition
     high_watermark: int = -1
     log_start_offset: int = -1
+    rank: int = 0
+    """Entries are read in the order of their ranks."""
+    session: "_Session | None" = None
+    """None if the entry belongs to one fetch alone."""
+    idle_in: Partition | None = None
+    """The partition that it watches while it is idle. The remaining fields count only then."""
+    copy: RemoteReplica | None = None
+    """The leader's state of the follower, if one fetches."""
+    version: int = 0
+    log_end_offset: int = 0
+
+    def is_caught_up(self, partition: Partition) -> bool:
+        """Return whether reading a sole replica would tell a consumer's session nothing."""
+        log, wanted = partition.log, self.wanted
+        return (
+            partition.role is None
+            and wanted.fetch_offset == self.high_watermark == log.durable_offset
+            and self.log_start_offset == log.log_start_offset
+            and self.session is not None
+            and wanted.last_fetched_epoch < 0
+            and not log.is_offline
+            and partition.epoch_refusal(wanted.current_leader_epoch) is None
+        )
+
+    def rest(self, partition: Partition, copy: RemoteReplica | None) -> None:
+        """Become idle."""
+        assert self.session is not None
+        del self.session.awake[self]
+        self.idle_in, self.copy = partition, copy
+        self.version, self.log_end_offset = partition.version, partition.log.log_end_offset
+        partition.watch(self)
+
+    def wake(self) -> None:
+        """Cease to be idle. A parked fetch of the session now waits in the partition, as if it had read it."""
+        partition, session = self.idle_in, self.session
+        if partition is not None and session is not None:
+            partition.unwatch(self)
+            self.idle_in = None
+            session.awake[self] = None
+            if session.current is not None and session.current.ticket:
+                session.current.wait_in(partition, None)
+
+    def poll(self, broker_epoch: int, now: Now | None) -> None:
+        """Wake after a change that was not reported. broker_epoch: the follower's. now: given to count its fetch."""
+        partition, copy = self.idle_in, self.copy
+        if partition is None:
+            return
+        log = partition.log
+        if (
+            partition.version != self.version
+            or log.log_end_offset != self.log_end_offset
+            or log.log_start_offset != self.log_start_offset
+            or (copy is not None and copy.broker_epoch != broker_epoch)
+        ):
+            self.wake()
+        elif copy is not None and now is not None:
+            copy.fetched_again(now)
 
 
-@mutable
+@mutable(repr=False)
 class _Session:
     session_id: int
     uses_topic_ids: bool
-    partitions: dict[SessionKey, _Cached]
+    partitions: dict[SessionKey, SessionEntry]
     used: MonoNs
     epoch: int = 1
     """The epoch that the next request must carry."""
-    idle: dict[SessionKey, IdlePartition] = field(factory=dict)
-    """Partitions that fetches skip until they change."""
     tenant: str = ""
     party: str = ""
+    awake: dict[SessionEntry, None] = field(factory=dict)
+    current: "FetchContext | None" = None
+    """The fetch that has no response yet."""
+    last_rank: int = 0
+    cuts: int = 0
+    """`Outbox.cuts` when the idle entries were last polled."""
+
+    def add(self, entry: SessionEntry) -> None:
+        self.last_rank += 1
+        entry.rank, entry.session = self.last_rank, self
+        self.partitions[entry.key] = entry
+        self.awake[entry] = None
+
+    def remove(self, key: SessionKey) -> None:
+        entry = self.partitions.pop(key, None)
+        if entry is not None:
+            entry.wake()
+            del self.awake[entry]
+
+    def release(self) -> list[SessionEntry]:
+        """Let go of all entries, and return them in order. A fetch without a response keeps them."""
+        entries = sorted(self.partitions.values(), key=_RANK)
+        for entry in entries:
+            entry.wake()
+            entry.session = None
+        self.awake.clear()
+        if self.current is not None:
+            self.current.own = entries
+            self.current = None
+        return entries
+
+    def overtake(self) -> None:
+        """Continue with copies of the entries, because a pipelined fetch must not change those of the one before."""
+        for old in self.release():
+            self.add(SessionEntry(old.key, old.wanted, old.high_watermark, old.log_start_offset))
 
 
-@mutable
+@mutable(repr=False)
 class FetchContext:
-    """One fetch: the partitions to read, in order, and the filter for the response."""
+    """One fetch: the partitions to read, those in which it waits, and the filter for the response."""
 
-    partitions: dict[SessionKey, FetchPartition]
+    own: list[SessionEntry]
+    """Its entries, unless it is the current fetch of a session."""
     session_id: int
     """For the response; 0: no session."""
     _session: _Session | None = None
     _is_incremental: bool = False
+    ticket: Ticket = Ticket(0)
+    """Non-zero while it waits."""
+    is_follower: bool = False
+    _waits_in: list[Partition] = field(factory=list)
 
-    @property
-    def idle(self) -> dict[SessionKey, IdlePartition]:
-        """The session's idle partitions. The caller removes those that have changed."""
-        return {} if self._session is None else self._session.idle
+    def _shared(self) -> _Session | None:
+        session = self._session
+        return session if session is not None and session.current is self else None
 
-    def remembers(self, key: SessionKey) -> bool:
-        """Whether the session still has a partition with this fetch's parameters.
+    def __len__(self) -> int:
+        session = self._shared()
+        return len(self.own) if session is None else len(session.partitions)
 
-        A later fetch, pipelined before the response to this one, may have removed the partition or changed its
-        offset.
-        """
-        cached = None if self._session is None else self._session.partitions.get(key)
-        return cached is not None and cached.wanted is self.partitions[key]
+    def entries(self) -> Iterable[SessionEntry]:
+        """Return all entries, in no particular order."""
+        session = self._shared()
+        return self.own if session is None else session.partitions.values()
 
-    def is_told(self, key: SessionKey, high_watermark: int) -> bool:
+    def awake(self) -> list[SessionEntry]:
+        """Return the entries to read, in order."""
+        session = self._shared()
+        if session is None:
+            return self.own
+        return sorted(session.awake, key=_RANK) if len(session.awake) > 1 else list(session.awake)
+
+    def poll(self, cuts: int, broker_epoch: int, now: Now | None) -> None:
+        """Poll the idle entries if a log has been cut. A follower's are always polled, since its fetches count."""
+        session = self._shared()
+        if session is not None and (self.is_follower or session.cuts != cuts):
+            session.cuts = cuts
+            if len(session.awake) < len(session.partitions):
+                for entry in session.partitions.values():
+                    entry.poll(broker_epoch, now)
+
+    def wait_in(self, partition: Partition, seen: tuple[int, ...] | None) -> None:
+        """Enter the ticket in a partition. seen: its visible offsets; None wakes the fetch at any change."""
+        self._waits_in.append(partition)
+        (partition.copiers if self.is_follower else partition.readers)[self.ticket] = seen
+
+    def stop_waiting(self) -> None:
+        """Take the ticket out of every partition."""
+        for partition in self._waits_in:
+            (partition.copiers if self.is_follower else partition.readers).pop(self.ticket, None)
+        self._waits_in.clear()
+        self.ticket = Ticket(0)
+
+    def end(self) -> None:
+        """Leave the session to the next fetch: this one is answered or abandoned."""
+        session = self._shared()
+        if session is not None:
+            session.current = None
+
+    def _cached(self, entry: SessionEntry) -> SessionEntry | None:
+        """Return the session's entry for the same partition. A later, pipelined fetch may have removed it."""
+        if entry.session is not None:
+            return entry
+        return None if self._session is None else self._session.partitions.get(entry.key)
+
+    def is_told(self, entry: SessionEntry, high_watermark: int) -> bool:
         """Whether the session has sent this high watermark to the client. True if there is no session."""
-        cached = None if self._session is None else self._session.partitions.get(key)
+        cached = self._cached(entry)
         return cached is None or cached.high_watermark == high_watermark
 
     def is_answered(
         self,
-        key: SessionKey,
+        entry: SessionEntry,
         *,
         error_code: int,
         records_size: int,
@@ -106,25 +248,26 @@ class FetchContext:
     ) -> bool:
         """Return whether a partition's result belongs in the response, and record it as sent.
 
-        Call it once for each partition of the fetch. A full fetch includes every result. An incremental fetch
+        Call it once for each entry that was read. A full fetch includes every result. An incremental fetch
         includes results with records, an error, a diverging epoch, or a changed high watermark or log start offset.
         """
-        if self._session is None:
+        session, cached = self._session, self._cached(entry)
+        if session is None or cached is None:
             return True
-        cached = self._session.partitions.get(key)
-        if cached is None:
-            return True  # a later, pipelined fetch has removed the partition
-        is_new = error_code != 0 or records_size > 0 or has_parted
-        is_new = is_new or (cached.high_watermark, cached.log_start_offset) != (
-            high_watermark,
-            log_start_offset,
+        if cached is not entry:
+            cached.wake()  # the client may hear something else than the later fetch has told it
+        is_new = (
+            records_size > 0
+            or error_code != 0
+            or has_parted
+            or cached.high_watermark != high_watermark
+            or cached.log_start_offset != log_start_offset
         )
         # An error resets the cached offsets, so the next successful result is always sent.
-        failed = error_code != 0
-        cached.high_watermark = -1 if failed else high_watermark
-        cached.log_start_offset = -1 if failed else log_start_offset
+        cached.high_watermark = -1 if error_code else high_watermark
+        cached.log_start_offset = -1 if error_code else log_start_offset
         if records_size > 0:
-            self._session.partitions[key] = self._session.partitions.pop(key)
+            cached.rank = session.last_rank = session.last_rank + 1
         return is_new or not self._is_incremental
 
 
@@ -161,7 +304,7 @@ class FetchSessions:
         if request.session_epoch in (INITIAL_EPOCH, FINAL_EPOCH):
             if session is not None:
                 self._close(session)
-            wanted = _wanted(request, uses_topic_ids=uses_topic_ids)
+            wanted = _entries(request, uses_topic_ids=uses_topic_ids)
             if (
                 request.session_epoch == FINAL_EPOCH
                 or not wanted
@@ -189,10 +332,11 @@ class FetchSessions:
             assert session_id == session.session_id != NO_SESSION
             assert 1 <= session.epoch <= INT32_MAX
             assert session.partitions, "an empty session is no session"
+            assert session.awake.keys() == {one for one in session.partitions.values() if one.idle_in is None}
 
     def _create(
         self,
-        wanted: dict[SessionKey, FetchPartition],
+        wanted: list[SessionEntry],
         tenant: str,
         party: str,
         now: Now,
@@ -204,11 +348,13 @@ class FetchSessions:
         session_id = NO_SESSION
         while session_id == NO_SESSION or session_id in self._sessions:
             session_id = 1 + self.entropy.below(INT32_MAX)
-        cached = {key: _Cached(partition) for key, partition in wanted.items()}
-        session = _Session(session_id, uses_topic_ids, cached, now.mono, tenant=tenant, party=party)
+        session = _Session(session_id, uses_topic_ids, {}, now.mono, tenant=tenant, party=party)
+        for entry in wanted:
+            session.add(entry)
         self._sessions[session_id] = session
         self._parties[party] += 1
-        return FetchContext(wanted, session_id, session)
+        context = session.current = FetchContext([], session_id, session)
+        return context
 
     def _has_room(self, party: str, now: Now) -> bool:
         if len(self._sessions) < self.slots_max:
@@ -225,6 +371,7 @@ class FetchSessions:
         return True
 
     def _close(self, session: _Session) -> None:
+        session.release()
         del self._sessions[session.session_id]
         self._parties[session.party] -= 1
         if not self._parties[session.party]:
@@ -233,19 +380,24 @@ class FetchSessions:
     def _update(
         self, session: _Session, request: FetchRequest, hosted: int, now: Now
     ) -> FetchContext | ErrorCode:
-        for key, partition in _wanted(request, uses_topic_ids=session.uses_topic_ids).items():
-            cached = session.partitions.get(key)
-            if cached is None:
-                session.partitions[key] = _Cached(partition)
-            else:
-                cached.wanted = partition
-                session.idle.pop(key, None)
-        for key in _forgotten(request, uses_topic_ids=session.uses_topic_ids):
-            session.partitions.pop(key, None)
-            session.idle.pop(key, None)
+        if session.current is not None:
+            session.overtake()
+        for topic in request.topics:
+            name: str | bytes = topic.topic_id if session.uses_topic_ids else topic.topic
+            for wanted in topic.partitions:
+                entry = session.partitions.get((name, wanted.partition))
+                if entry is None:
+                    session.add(SessionEntry((name, wanted.partition), wanted))
+                else:
+                    entry.wanted = wanted
+                    if entry.idle_in is not None:
+                        entry.wake()
+        if request.forgotten_topics_data:
+            for key in _forgotten(request, uses_topic_ids=session.uses_topic_ids):
+                session.remove(key)
         if not session.partitions:
             self._close(session)
-            return FetchContext({}, NO_SESSION)
+            return FetchContext([], NO_SESSION)
         if _is_too_large(request, len(session.partitions) - hosted):
             self._close(session)
             return ErrorCode.FETCH_SESSION_ID_NOT_FOUND
@@ -253,24 +405,27 @@ class FetchSessions:
         session.epoch = session.epoch + 1 if session.epoch < INT32_MAX else 1
         session.used = now.mono
         self._sessions[session.session_id] = session  # at the end: the most recently used
-        wanted = {key: cached.wanted for key, cached in session.partitions.items()}
-        return FetchContext(wanted, session.session_id, session, _is_incremental=True)
+        context = session.current = FetchContext([], session.session_id, session, _is_incremental=True)
+        return context
 
 
 def _is_too_large(request: FetchRequest, unknown: int) -> bool:
-    return unknown > UNKNOWN_PARTITIONS_MAX or any(
-        len(topic.topic) > _TOPIC_LENGTH_MAX for topic in request.topics
-    )
+    for topic in request.topics:
+        if len(topic.topic) > _TOPIC_LENGTH_MAX:
+            return True
+    return unknown > UNKNOWN_PARTITIONS_MAX
 
 
-def _wanted(request: FetchRequest, *, uses_topic_ids: bool) -> dict[SessionKey, FetchPartition]:
-    wanted: dict[SessionKey, FetchPartition] = {}
+def _entries(request: FetchRequest, *, uses_topic_ids: bool) -> list[SessionEntry]:
+    """Return an entry for each partition of a full fetch. Of one that is named twice, the last parameters count."""
+    entries: dict[SessionKey, SessionEntry] = {}
     for topic in request.topics:
         assert uses_topic_ids or topic.topic_id == ZERO_UUID
         name: str | bytes = topic.topic_id if uses_topic_ids else topic.topic
-        for partition in topic.partitions:
-            wanted[name, partition.partition] = partition
-    return wanted
+        for wanted in topic.partitions:
+            key = name, wanted.partition
+            entries[key] = SessionEntry(key, wanted)
+    return list(entries.values())
 
 
 def _forgotten(request: FetchRequest, *, uses_topic_ids: bool) -> list[SessionKey]:

@@ -12,11 +12,13 @@ Sources: KIP-101, KIP-320; Kafka's `Partition`.
 """
 
 from collections.abc import Sequence
+from typing import Protocol
 
 from rafka.core.errors import ErrorCode
 from rafka.core.log.log import Log
 from rafka.core.machine import CommitWaiter, OffsetWaiters
 from rafka.core.record.batch import Batch
+from rafka.core.record.compression import ZSTD
 from rafka.core.replication.follower import FollowerState
 from rafka.core.replication.isr import Isr
 from rafka.core.replication.leader import LeaderState, LiveBrokers
@@ -41,6 +43,13 @@ class LostRecords:
         return (start, self.end) if start < self.end else (0, 0)
 
 
+class PartitionWatcher(Protocol):
+    """An idle entry of a fetch session."""
+
+    def wake(self) -> None:
+        """Cease to watch: the partition has changed."""
+
+
 class Partition:
     """A partition of which this node has a replica.
 
@@ -51,6 +60,7 @@ class Partition:
         lines     these two queues, indexed by the acks of a Produce
         readers   tickets of fetches that wait for records
         copiers   the same for fetches by followers
+        watchers  fetch sessions that skip the partition until it changes
         purges    DeleteRecords requests that wait for the low watermark
     """
 
@@ -76,6 +86,7 @@ class Partition:
         "topic",
         "topic_id",
         "version",
+        "watchers",
     )
 
     def __init__(self, topic: str, topic_id: Uuid, index: int, log: Log) -> None:
@@ -94,6 +105,7 @@ class Partition:
         self.readers: dict[Ticket, tuple[int, ...] | None] = {}
         """Parked fetches of consumers, each with the `visible_offsets` that it saw; `copiers` has the followers'."""
         self.copiers: dict[Ticket, tuple[int, ...] | None] = {}
+        self.watchers: dict[PartitionWatcher, None] | None = None
         self.purges: tuple[object, ...] = ()
         self.doubts: OffsetWaiters[CommitWaiter] = OffsetWaiters()
         """Rejections that wait for proof that this node still led at a time (ns): a newer leader might accept."""
@@ -189,7 +201,7 @@ class Partition:
         return waiters
 
     def _set_role(self, role: LeaderState | FollowerState | None) -> None:
-        self.version += 1
+        self.changed()
         self.role = role
         self.leading = role if isinstance(role, LeaderState) else None
         self.following = role if isinstance(role, FollowerState) else None
@@ -201,9 +213,33 @@ class Partition:
     def isr_changed(self) -> None:
         """Handle a possible change of the ISR."""
         assert self.leading is not None
-        self.version += 1
+        self.changed()
         self.replicas = len(self.leading.isr.members)
         self.leading.isr_changed()
+
+    # ---- watchers ----------------------------------------------------------------------------------
+
+    def watch(self, watcher: PartitionWatcher) -> None:
+        """Wake a watcher at the next change."""
+        if self.watchers is None:
+            self.watchers = {}
+        self.watchers[watcher] = None
+
+    def unwatch(self, watcher: PartitionWatcher) -> None:
+        """Forget a watcher."""
+        assert self.watchers is not None
+        del self.watchers[watcher]
+
+    def changed(self) -> None:
+        """Note that a fetch may get another response now."""
+        self.version += 1
+        if self.watchers:
+            self.wake_watchers()
+
+    def wake_watchers(self) -> None:
+        """Wake all watchers."""
+        for watcher in list(self.watchers or ()):
+            watcher.wake()
 
     # ---- fencing -----------------------------------------------------------------------------------
 
@@ -265,7 +301,17 @@ class Partition:
     def append(self, batches: Sequence[Batch], now: Now) -> int:
         """Append checked batches in this leader's epoch; return the offset of the first record."""
         assert self.following is None, "a follower appends only fetched batches"
-        return self.log.append(batches, self.leader_epoch, now)
+        if self.watchers:
+            self.wake_watchers()
+        log, (view, header) = self.log, batches[0]
+        if len(batches) == 1 and 0 <= header.attributes <= ZSTD and header.max_timestamp >= 0:
+            offset = log.append_plain(
+                view, header.last_offset_delta, header.max_timestamp, self.leader_epoch, now
+            )
+            if offset >= 0:
+                log.producers.update(header, offset, now.wall)
+                return offset
+        return log.append(batches, self.leader_epoch, now)
 
     def awaits_only_disk(self, acks: int) -> bool:
         """Return whether a produce waits for the local disk and for no other replica."""
@@ -275,7 +321,7 @@ class Partition:
 
     def advance(self) -> list[CommitWaiter]:
         """Advance the high watermark, and return the waiters whose offsets have been reached."""
-        self.version += 1
+        self.changed()
         role = self.role
         if role is not None:
             role.advance()

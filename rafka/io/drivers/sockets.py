@@ -17,7 +17,7 @@ from collections.abc import Sequence
 from typing import TYPE_CHECKING
 
 from rafka.core.types import Buffer, ConnId, FileSlice, Piece
-from rafka.io.storage.files import OpenFile, OpenFiles, after, read_some
+from rafka.io.storage.files import OpenFile, OpenFiles, after
 from rafka.observe.tally import Tally
 
 if TYPE_CHECKING:
@@ -96,7 +96,7 @@ def _has_views(memory: bytearray) -> bool:
 def _read(opened: OpenFile, count: int, position: int) -> bytes:
     """Read a part of a slice. Raises SliceError."""
     try:
-        data = read_some(opened.fd, count, position)
+        data = opened.read_slice(count, position)
     except OSError as error:
         raise SliceError(f"unreadable: {error.strerror}") from error
     if len(data) < count:

@@ -44,7 +44,7 @@ from rafka.core.errors import DISK_FULL
 from rafka.core.events import DiskEvent, Done, Event, Failed, Listed, Loaded, Measured, Synced, Written
 from rafka.core.log.directory import DELETED
 from rafka.core.types import NO_ANSWER, File, Token
-from rafka.io.storage.files import OpenFile, OpenFiles, write_all
+from rafka.io.storage.files import OpenFile, OpenFiles
 from rafka.io.storage.headroom import Headroom
 from rafka.io.storage.metadata_reserve import first_room_at, reserve
 from rafka.io.storage.positional_io import read_cached
@@ -155,7 +155,7 @@ class Disk:
             opened.is_dirty = True
             if effect.position >= opened.room_at:
                 opened.room_at = reserve(opened.fd, effect.position)
-            write_all(opened.fd, effect.position, effect.buffers)
+            self.files.write(opened, effect.position, effect.buffers)
         except OSError as error:
             is_written = error.errno in DISK_FULL and self._write_from_reserve(effect)
             if not is_written:
@@ -170,7 +170,7 @@ class Disk:
         headroom = self._headroom
         while headroom.release(effect) or headroom.release_inode(effect.file):
             try:
-                write_all((opened or self.files.created(effect.file)).fd, effect.position, effect.buffers)
+                self.files.write(opened or self.files.created(effect.file), effect.position, effect.buffers)
             except OSError as error:
                 if error.errno not in DISK_FULL:
                     break
@@ -247,6 +247,7 @@ class Disk:
         self.files.release(opened)
 
     def _truncate(self, opened: OpenFile, effect: Truncate) -> None:
+        opened.tail = b""
         try:
             os.ftruncate(opened.fd, effect.length)
             opened.room_at = first_room_at(opened.name)  # truncation frees the preallocated blocks
@@ -258,7 +259,7 @@ class Disk:
     def _write_late(self, opened: OpenFile, effect: Write) -> None:
         opened.is_dirty = True
         try:
-            write_all(opened.fd, effect.position, effect.buffers)
+            self.files.write(opened, effect.position, effect.buffers)
         except OSError as error:
             if not (error.errno in DISK_FULL and self._write_from_reserve(effect, opened)):
                 self.fail(effect.file, effect.token, "write", error)

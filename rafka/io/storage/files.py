@@ -9,6 +9,9 @@ operation reaches the bytes it was meant for.
 A segment with unsynced bytes is synced in the background before the cache closes it: Linux forgets a failed write-back
 when the inode of a closed file leaves memory, and a later sync would succeed. If that sync fails the file stays open,
 and its next Sync reports the error. Indexes and snapshots need none of this, because their checksums are verified.
+
+A consumer at the end of a log asks for the bytes that have just been written. So after a slice of a file has been sent,
+its next small writes stay in memory, and their slices need no read.
 """
 
 import errno
@@ -27,6 +30,10 @@ from rafka.io.storage.positional_io import pread, pwrite
 
 IOV_MAX = 1024
 """Buffers that one pwritev takes (POSIX: at least 16; Linux, macOS and the BSDs: 1024)."""
+TAIL_BYTES_MAX = 8 << 10
+"""Beyond this, the copy costs a good part of the read that it may save."""
+TAILS_BYTES_MAX = 2 << 20
+"""After this many bytes have been kept, all tails are dropped."""
 HAS_PWRITEV = hasattr(os, "pwritev")
 RENAMES_OPEN_FILES = os.name != "nt"
 """Windows neither renames nor removes a file that is open."""
@@ -47,11 +54,14 @@ class OpenFile:
         "holds",
         "is_cached",
         "is_dirty",
+        "is_followed",
         "name",
         "reads",
         "room_at",
         "sync_error",
         "syncing",
+        "tail",
+        "tail_at",
         "waiting",
     )
 
@@ -67,7 +77,20 @@ class OpenFile:
         self.reads = 0
         self.room_at = first_room_at(name)
         self.syncing = False
+        self.is_followed = False
+        """Whether a slice was taken since the last write."""
+        self.tail = b""
+        """A copy of the bytes at `tail_at`. Whoever changes the file must drop it."""
+        self.tail_at = 0
         self.waiting: deque[DiskEffect] = deque()
+
+    def read_slice(self, length: int, position: int) -> bytes:
+        """Like `read_some`, for bytes that are to be sent."""
+        self.is_followed = True
+        start = position - self.tail_at
+        if start >= 0 and start + length <= len(self.tail):
+            return self.tail[start : start + length]
+        return read_some(self.fd, length, position)
 
 
 class OpenFiles:
@@ -83,6 +106,8 @@ class OpenFiles:
         self.sync_before_close: Callable[[OpenFile], None] | None = None
         """Holds and syncs a segment that is to leave the cache, then calls `synced_for_close`."""
         self._closing = 0
+        self._with_tails: list[OpenFile] = []
+        self._tails_bytes = 0
 
     def path(self, file: str) -> str:
         """Return the real path of a relative name; "" is the data directory.
@@ -147,6 +172,27 @@ class OpenFiles:
         self._closing -= 1
         if opened.is_cached and opened.holds == 1 and not (opened.is_dirty or opened.sync_error):
             self._drop(opened)
+
+    def write(self, opened: OpenFile, position: int, buffers: Sequence[Buffer]) -> None:
+        """Write to a file, and keep what its follower has not taken yet."""
+        tail, opened.tail = opened.tail, b""
+        size = write_all(opened.fd, position, buffers)
+        if opened.is_followed:
+            opened.is_followed, opened.tail_at, tail = False, position, b""
+        elif not tail or opened.tail_at + len(tail) != position:
+            return
+        if len(tail) + size <= TAIL_BYTES_MAX:
+            self._tails_bytes += size
+            if self._tails_bytes > TAILS_BYTES_MAX:
+                self._drop_tails()
+            opened.tail = tail + b"".join(buffers)
+            self._with_tails.append(opened)
+
+    def _drop_tails(self) -> None:
+        for opened in self._with_tails:
+            opened.tail = b""
+        self._with_tails.clear()
+        self._tails_bytes = 0
 
     def hold(self, opened: OpenFile) -> None:
         """Keep a file open until `release`."""
@@ -276,20 +322,21 @@ def _open_descriptor(path: str, flags: int) -> int:
     return fd
 
 
-def write_all(fd: int, position: int, buffers: Sequence[Buffer]) -> None:
-    """Write the buffers one after the other, however many calls that takes. Raises OSError."""
+def write_all(fd: int, position: int, buffers: Sequence[Buffer]) -> int:
+    """Write the buffers one after the other, however many calls that takes; return their size. Raises OSError."""
     if len(buffers) == 1:
         first = buffers[0]
         written = pwrite(fd, first, position)
         if written == len(first):
-            return
+            return written
     else:
         written = _write_some(fd, position, buffers)
     rest = after(buffers, written)
     while rest:
-        position += written
-        written = _write_some(fd, position, rest)
-        rest = after(rest, written)
+        more = _write_some(fd, position + written, rest)
+        rest = after(rest, more)
+        written += more
+    return written
 
 
 def _write_some(fd: int, position: int, buffers: Sequence[Buffer]) -> int:

@@ -50,6 +50,7 @@ _INT16 = Struct(">h")
 
 NO_TAGS = b"\0"
 _BYTE = Struct(">B")
+_TWO_BYTES = Struct(">BB")
 _INT32 = Struct(">i")
 RESPONSE_HEAD = Struct(">ihi")
 _PARTITION = Struct(">ihqqq")
@@ -379,6 +380,8 @@ def length_bytes(count: int, *, flexible: bool) -> bytes:
 def _uvarint(number: int) -> bytes:
     if number < 0x80:
         return _BYTE.pack(number)
+    if number < 0x4000:
+        return _TWO_BYTES.pack(number & 0x7F | 0x80, number >> 7)
     out = bytearray()
     put_uvarint(out, number)
     return bytes(out)

@@ -16,6 +16,7 @@ from rafka.core.log.segment import base_offset_of
 from rafka.core.node.node import Node
 from rafka.core.node.requests.delayed_fetch import DelayedFetch
 from rafka.core.record.batch import HEADER_BYTES, Header
+from rafka.core.replication.fetch_session import SessionEntry
 from rafka.core.replication.partition import Partition
 from rafka.sim.oracles.ledger import Ledger, Violation
 
@@ -133,7 +134,10 @@ def check_stable_offset(partition: Partition) -> None:
 
 
 def check_readers(node: Node, partition: Partition) -> None:
-    """Assert that no fetch stays parked once its data is available."""
+    """Assert that no fetch stays parked once its data is available, and that no session skips such data."""
+    for idle in partition.watchers or ():
+        assert isinstance(idle, SessionEntry)
+        assert idle.wanted.fetch_offset >= partition.high_watermark, "an idle entry has data available"
     if partition.log.config.cleanup_compact and partition.last_stable_offset < partition.high_watermark:
         return  # compaction may have removed all records before the open transaction
     for ticket in partition.readers:
@@ -142,11 +146,11 @@ def check_readers(node: Node, partition: Partition) -> None:
             continue
         if node.fetches.is_marked(ticket):
             continue  # a turn retries only so many
-        for key, wanted in fetch.context.partitions.items():
-            if key[1] == partition.index and key[0] in (partition.topic, partition.topic_id):
+        for entry in fetch.context.entries():
+            if entry.key in ((partition.topic, partition.index), (partition.topic_id, partition.index)):
                 end = (
                     partition.last_stable_offset
                     if fetch.request.isolation_level == 1
                     else partition.high_watermark
                 )
-                assert wanted.fetch_offset >= end, "a parked fetch has data available"
+                assert entry.wanted.fetch_offset >= end, "a parked fetch has data available"

@@ -69,6 +69,7 @@ from rafka.net.native.shared_batches import SharedBatches
 from rafka.net.native.topic_journal import TopicJournal
 from rafka.sim.random_streams import RandomStream
 from rafka.sim.snapshots.converter import RENAMES, AddedFields, Converter
+from rafka.sim.snapshots.fetches import renew_fetches
 from rafka.sim.snapshots.stand_ins import StandIn, read_stand_ins
 
 RELEASED_SOURCE = "00630aa9a074c476b4e1f18a5e69093c"
@@ -154,6 +155,7 @@ def _converted(server: StandIn, converter: Converter, quorum_config: str) -> tup
         _renew_containers(new)
         if isinstance(new, LogConfig):
             new.__attrs_post_init__()  # finds its shortcuts
+    renew_fetches(converter, node.fetches)
     context = node.context
     context.entropy, context.served, context.is_stopping = node.entropy, node.served, node.shutdown.has_begun
     node.services.has_begun = node.startup.stage is Stage.SERVING

@@ -81,9 +81,10 @@ def _answers_twice(plant: Plant) -> None:
 def _session_forgets(plant: Plant) -> None:
     def go_on(original: Any, sessions: Any, *update: Any) -> Any:
         context = original(sessions, *update)
-        if not isinstance(context, ErrorCode) and len(context.partitions) > 1:
+        if not isinstance(context, ErrorCode) and len(context) > 1:
             plant.hit()
-            context.partitions.pop(next(iter(context.partitions)))
+            context._session.overtake()
+            del context.own[0]
         return context
 
     plant.patch(FetchSessions, "_update", go_on)

@@ -62,6 +62,12 @@ class Twin(World):
         self.heard = []
         super().__init__(transaction_state_log_num_partitions="1", **settings)
 
+    def turn(self):
+        if not self.has_plain:  # nor do its logs have a shortcut
+            for partition in self.node.partitions:
+                partition.log.config.has_roll_limits = False
+        return super().turn()
+
     def perform(self, effect):
         is_append = (
             isinstance(effect, Write)

@@ -169,6 +169,22 @@ def test_waiting_consumers_add_nothing_to_a_produce_elsewhere():
     assert totals[0] == totals[1]
 
 
+def test_idle_partitions_add_nothing_to_the_fetches_of_a_session():
+    def cost_with(partitions):
+        topic = Topic(partitions, record_validation="header")
+        session = topic.fetch(*((index, 0) for index in range(partitions)), session_epoch=0).session_id
+        for offset in range(3):
+            topic.reader.send(
+                topic.want((0, offset), session_id=session, session_epoch=offset + 1, max_wait_ms=500)
+            )
+            with counted() as costs:
+                topic.write(b"v")
+            assert [values(row) for one in topic.reader.answers().values() for row in rows(one)] == [[b"v"]]
+        return costs.total
+
+    assert cost_with(2) == cost_with(300)
+
+
 def test_the_general_path_of_produce_costs_at_most_twice_the_fast_one():
     topic = Topic(8, record_validation="header", flush="os")
     produce_to(topic, 8)

@@ -57,19 +57,19 @@ def opened(sessions: FetchSessions, request: FetchRequest, ms: int = 0) -> Fetch
 
 
 def offsets_of(context: FetchContext) -> dict[int, int]:
-    return {partition: wanted.fetch_offset for (_, partition), wanted in context.partitions.items()}
+    return {entry.key[1]: entry.wanted.fetch_offset for entry in context.awake()}
 
 
 def answered(
     context: FetchContext, *, records: Sequence[int] = (), hw: int = 0, errors: Sequence[int] = ()
 ) -> list[int]:
     return [
-        key[1]
-        for key in list(context.partitions)
+        entry.key[1]
+        for entry in context.awake()
         if context.is_answered(
-            key,
-            error_code=3 if key[1] in errors else 0,
-            records_size=100 if key[1] in records else 0,
+            entry,
+            error_code=3 if entry.key[1] in errors else 0,
+            records_size=100 if entry.key[1] in records else 0,
             high_watermark=hw,
             log_start_offset=0,
         )
@@ -237,11 +237,16 @@ class SessionsAgainstAModel(RuleBasedStateMachine):
 
     def _answer(self, context: FetchContext) -> list[int]:
         told = []
-        for key in list(context.partitions):
-            hw = self.watermarks[key[1]]
-            if context.is_answered(key, error_code=0, records_size=0, high_watermark=hw, log_start_offset=0):
-                told.append(key[1])
-                self.told[key[1]] = hw
+        for entry in context.awake():
+            index = entry.key[1]
+            hw = self.watermarks[index]
+            if context.is_answered(
+                entry, error_code=0, records_size=0, high_watermark=hw, log_start_offset=0
+            ):
+                told.append(index)
+                self.told[index] = hw
+        if self.epoch % 3:  # otherwise the next fetch is pipelined
+            context.end()
         return told
 
 

@@ -102,6 +102,8 @@ def aborted_in(log: LogState, offset: int, piece: FileSlice, end_offset: int) ->
 
 def _end_position(log: LogState, location: BatchLocation, end_offset: int) -> int:
     """Return where `end_offset` lies in location's file, or the file's end if that comes first."""
+    if end_offset == log.written_offset and location.base_offset >= log.segments[-1].base_offset:
+        return log.written_position
     segment = log.segment_of(location.base_offset)
     if segment is not log.segment_before(end_offset):
         return segment.size_bytes

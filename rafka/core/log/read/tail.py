@@ -25,6 +25,9 @@ class Tail:
 
     def find(self, offset: int) -> int:
         """Return the index of the batch that holds `offset`, or -1 when it is older than all."""
+        last = len(self.offsets) - 1
+        if last >= 0 and offset >= self.offsets[last]:  # a bisection would visit memory that is in no cache
+            return last
         return bisect_right(self.offsets, offset) - 1
 
     def position_of(self, base_offset: int) -> int | None:

@@ -4,17 +4,21 @@ An attempt over many partitions takes several turns. A result from an earlier tu
 said, so it may be sent if its slices are still in their files. It is no reason to wait or to skip a partition.
 """
 
+from typing import TYPE_CHECKING
+
 from rafka.core.api.fetch_request import FetchRequest
 from rafka.core.errors import ErrorCode
 from rafka.core.events import Requested
 from rafka.core.log.segment import BatchLocation
 from rafka.core.node.requests.fetch_results import PartitionRead
 from rafka.core.node.requests.loaded_replies import SliceLoad
-from rafka.core.replication.fetch_session import FetchContext, SessionKey
-from rafka.core.replication.partition import Partition
+from rafka.core.replication.fetch_session import FetchContext, SessionEntry, SessionKey
 from rafka.core.script import StartedScript
 from rafka.core.shape import field, mutable
 from rafka.core.types import ConnId, Now, Ticket
+
+if TYPE_CHECKING:
+    from rafka.core.node.security.authorization.records import RecordAccess
 
 IDS_FROM = 13
 REPLICA_STATE_FROM = 15
@@ -37,7 +41,6 @@ class DelayedFetch:
         "until_ns",
         "uses_ids",
         "version",
-        "waits_in",
     )
 
     def __init__(self, event: Requested, request: FetchRequest, context: FetchContext, until_ns: int) -> None:
@@ -51,6 +54,7 @@ class DelayedFetch:
         self.replica_id = state.replica_id if self.version >= REPLICA_STATE_FROM else request.replica_id
         """The follower's id; negative for a consumer."""
         self.context = context
+        context.is_follower = self.replica_id >= 0
         self.places: dict[SessionKey, BatchLocation | ErrorCode] = {}
         self.lookups: dict[SessionKey, StartedScript[BatchLocation | ErrorCode]] = {}
         self.until_ns = until_ns
@@ -58,7 +62,21 @@ class DelayedFetch:
         """The partitions that were missing or denied on arrival; None before the first attempt."""
         self.ticket = Ticket(0)
         """Non-zero while the fetch is parked."""
-        self.waits_in: list[Partition] = []
+
+    def poll(self, cuts: int, now: Now | None) -> None:
+        """Wake the idle entries that have changed unreported. now: given if a follower's fetch is to be counted."""
+        self.context.poll(cuts, self.request.replica_state.replica_epoch, now)
+
+    def denied_topics(self, access: "RecordAccess", now: Now) -> dict[str | bytes, ErrorCode]:
+        """Return the topics that the client may not read, and wake their entries."""
+        context = self.context
+        keys = [entry.key for entry in context.entries()]
+        denied = access.fetch_refusals(self.conn, keys, now, is_follower=context.is_follower)
+        if denied:
+            for entry in context.entries():
+                if entry.key[0] in denied:
+                    entry.wake()
+        return denied
 
 
 @mutable
@@ -69,8 +87,9 @@ class FetchAttempt:
     is_first: bool
     denied: dict[str | bytes, ErrorCode] | None
     """The topics that the client may not read."""
+    entries: list[SessionEntry]
     position: int = 0
-    """The number of partitions that have been read or skipped."""
+    """The number of entries that have been read or skipped."""
     is_divided: bool = False
     rows: list[PartitionRead] = field(factory=list)
     size_bytes: int = 0
@@ -82,19 +101,14 @@ class FetchAttempt:
 
     def is_outdated(self, fetch: DelayedFetch) -> bool:
         """Return whether a partition has changed since it was read or skipped."""
-        epoch, keys = fetch.request.replica_state.replica_epoch, fetch.context.partitions
-        # The session may have more partitions than this fetch, from a later one.
-        skipped = (idle for key, idle in fetch.context.idle.items() if key in keys)
-        return any(row.has_changed for row in self.rows) or not all(
-            idle.is_unchanged(epoch, None) for idle in skipped
-        )
+        return any(row.has_changed for row in self.rows) or len(fetch.context.awake()) > len(self.rows)
 
     def drop_stale_slices(self) -> None:
         """Withdraw the records whose files were truncated, replaced or deleted. The client asks for them again."""
         for row in self.rows:
             if row.size_bytes and row.partition is not None:
                 log = row.partition.log
-                if log.generation != row.generation or log.log_start_offset > row.offset:
+                if log.generation != row.generation or log.log_start_offset > row.entry.wanted.fetch_offset:
                     row.data.records, row.size_bytes = b"", 0
         if self.loads is not None:
             self.loads = [load for load in self.loads if load.data.records]

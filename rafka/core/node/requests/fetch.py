@@ -59,8 +59,7 @@ from rafka.core.node.requests.fetch_results import (
 )
 from rafka.core.node.requests.leader_hints import HINTED, LeaderHints
 from rafka.core.node.requests.loaded_replies import LOADED_BYTES_MAX, LoadedReplies, SliceLoad
-from rafka.core.replication.fetch_session import FetchSessions, SessionKey
-from rafka.core.replication.idle_partitions import IdlePartition
+from rafka.core.replication.fetch_session import FetchSessions, SessionEntry, SessionKey
 from rafka.core.replication.partition import NO_NODE, Partition
 from rafka.core.replication.throttle import Throttle
 from rafka.core.script import run
@@ -140,12 +139,16 @@ class FetchHandler:
         for waiting in (partition.readers, partition.copiers):
             if waiting:
                 visible = partition.visible_offsets(to_follower=waiting is partition.copiers)
-                self._marked.update({ticket: None for ticket, seen in waiting.items() if seen != visible})
+                for ticket in sorted(waiting):
+                    if waiting[ticket] != visible:
+                        self._marked[ticket] = None
 
     def wake(self, partition: Partition) -> None:
-        """Mark all fetches that wait in a partition."""
+        """Mark all fetches that wait in a partition, oldest first."""
+        if partition.watchers:
+            partition.wake_watchers()
         for waiting in (partition.readers, partition.copiers):
-            for ticket in waiting:
+            for ticket in sorted(waiting) if len(waiting) > 1 else waiting:
                 self._marked[ticket] = None
 
     def leadership_changed(self, partition: Partition, now: Now) -> None:
@@ -190,8 +193,7 @@ class FetchHandler:
 
     def _timed_out(self, fetch: DelayedFetch, now: Now) -> None:
         """Respond with the available records."""
-        self._leave_readers(fetch)
-        fetch.ticket = Ticket(0)
+        self._unpark(fetch)
         self._try_complete(fetch, now)
 
     def disconnected(self, conn: ConnId) -> None:
@@ -203,6 +205,7 @@ class FetchHandler:
                 lookup.cancel()
             if fetch.ticket:
                 self._unpark(fetch)
+            fetch.context.end()
 
     def answer_all(self, now: Now) -> None:
         """Answer every fetch that waits: the node stops."""
@@ -226,13 +229,12 @@ class FetchHandler:
 
     def _try_complete(self, fetch: DelayedFetch, now: Now) -> None:
         """Begin an attempt to read the partitions."""
-        access, keys, is_follower = self.access, fetch.context.partitions, fetch.replica_id >= 0
-        denied = (
-            None if access is None else access.fetch_refusals(fetch.conn, keys, now, is_follower=is_follower)
-        )
-        taken = FetchAttempt(now, fetch.missing is None, denied)
+        denied = None if self.access is None else fetch.denied_topics(self.access, now)
+        is_first = fetch.missing is None
+        fetch.poll(self.out.cuts, now if is_first else None)
+        taken = FetchAttempt(now, is_first, denied, fetch.context.awake())
         self._take(fetch, taken)
-        if taken.position == len(keys):
+        if taken.position == len(taken.entries):
             self._conclude(fetch, taken, now)
             return
         taken.is_divided = True
@@ -253,16 +255,17 @@ class FetchHandler:
         """Continue a divided attempt. Building the response takes a turn of its own."""
         taken = self._divided.pop(fetch)
         taken.at = now
-        if taken.position < len(fetch.context.partitions):
+        if taken.position < len(taken.entries):
             self._take(fetch, taken)
             self._divided[fetch] = taken
         else:
+            fetch.poll(self.out.cuts, None)
             taken.drop_stale_slices()
             self._conclude(fetch, taken, now)
 
     def _conclude(self, fetch: DelayedFetch, taken: FetchAttempt, now: Now) -> None:
         """Respond, park the fetch, or wait for its lookups."""
-        is_hopeless = fetch.missing is not None and len(fetch.missing) == len(fetch.context.partitions)
+        is_hopeless = fetch.missing is not None and len(fetch.missing) == len(fetch.context)
         is_enough = taken.is_urgent or taken.size_bytes >= fetch.request.min_bytes
         if fetch.lookups:
             self._of_conn.setdefault(fetch.conn, {})[fetch] = None
@@ -271,26 +274,19 @@ class FetchHandler:
         elif not taken.is_complete or (taken.is_divided and taken.is_outdated(fetch)):
             self._try_complete(fetch, now)
         else:
-            self._wait(fetch, now, is_divided=taken.is_divided)
+            self._wait(fetch, taken, now)
 
     def _take(self, fetch: DelayedFetch, taken: FetchAttempt) -> None:
         """Read as many further partitions as a turn allows."""
         missing: dict[SessionKey, None] = fetch.missing or {}
         fetch.missing = missing
         room = min(max(fetch.request.max_bytes, 0), self.bytes_max)
-        idle, broker_epoch = fetch.context.idle, fetch.request.replica_state.replica_epoch
         denied, counted = taken.denied, taken.at if taken.is_first else None
-        rows_max = len(taken.rows) + PARTITIONS_A_TURN
-        for key, wanted in islice(fetch.context.partitions.items(), taken.position, None):
-            if len(taken.rows) == rows_max:
-                break
-            taken.position += 1
+        entries = taken.entries[taken.position : taken.position + PARTITIONS_A_TURN]
+        taken.position += len(entries)
+        for entry in entries:
+            key, wanted = entry.key, entry.wanted
             denial = denied.get(key[0]) if denied else None
-            rest = idle.get(key) if idle else None
-            if rest is not None:
-                if denial is None and rest.is_unchanged(broker_epoch, counted):
-                    continue
-                del idle[key]
             found = self._partition(key) if denial is None else denial
             partition = found if isinstance(found, Partition) else None
             if missing and partition is not None:
@@ -301,14 +297,17 @@ class FetchHandler:
                 if taken.is_first and found is not ErrorCode.NOT_LEADER_OR_FOLLOWER:
                     missing[key] = None
             elif fetch.replica_id >= 0:
-                data = self._copy(fetch, key, partition, wanted, room - taken.size_bytes, taken, counted)
+                data = self._copy(fetch, entry, partition, wanted, room - taken.size_bytes, taken, counted)
+            elif entry.is_caught_up(partition) and self.nearest is None:
+                entry.rest(partition, None)
+                continue
             elif fetch.is_native or partition.log.needs_load(wanted.fetch_offset):
-                data = self._read_into_memory(fetch, key, partition, min(room, LOADED_BYTES_MAX), taken)
+                data = self._read_into_memory(fetch, entry, partition, min(room, LOADED_BYTES_MAX), taken)
             else:
                 data = self._read(fetch, key, partition, wanted, room - taken.size_bytes, taken)
             has_news = data.error_code != 0 or data.diverging_epoch.epoch != -1
             taken.is_urgent = taken.is_urgent or (has_news and key not in missing)
-            row = PartitionRead(key, partition, wanted.fetch_offset, data)
+            row = PartitionRead(entry, partition, data)
             taken.rows.append(row)
             taken.size_bytes += row.size_bytes
         if taken.size_bytes and taken.size_bytes >= room:
@@ -380,10 +379,9 @@ class FetchHandler:
         return data
 
     def _read_into_memory(
-        self, fetch: DelayedFetch, key: SessionKey, partition: Partition, limit: int, taken: FetchAttempt
+        self, fetch: DelayedFetch, entry: SessionEntry, partition: Partition, limit: int, taken: FetchAttempt
     ) -> PartitionData:
-        wanted = fetch.context.partitions[key]
-        data = self._read(fetch, key, partition, wanted, limit - taken.size_bytes, taken)
+        data = self._read(fetch, entry.key, partition, entry.wanted, limit - taken.size_bytes, taken)
         if size_bytes := records_size(data):
             taken.loads = taken.loads or []
             taken.loads.append(SliceLoad(partition, data))
@@ -393,7 +391,7 @@ class FetchHandler:
     def _copy(
         self,
         fetch: DelayedFetch,
-        key: SessionKey,
+        entry: SessionEntry,
         partition: Partition,
         wanted: FetchPartition,
         room: int,
@@ -438,8 +436,8 @@ class FetchHandler:
             fetch.replica_id
         ):
             return empty_partition(partition, wanted)
-        data = self._read(fetch, key, partition, wanted, room, taken, partition.log.written_offset)
-        if self.nearest is not None and not fetch.context.is_told(key, data.high_watermark):
+        data = self._read(fetch, entry.key, partition, wanted, room, taken, partition.log.written_offset)
+        if self.nearest is not None and not fetch.context.is_told(entry, data.high_watermark):
             taken.is_urgent = True  # its consumers wait for that
         return data
 
@@ -463,18 +461,18 @@ class FetchHandler:
         topics: list[FetchableTopicResponse] = []
         hinted: dict[int, NodeEndpoint] = {}
         for row in taken.rows:
-            key, data, size_bytes = row.key, row.data, row.size_bytes
+            entry, data, size_bytes = row.entry, row.data, row.size_bytes
             if data.error_code:
                 if data.error_code == ErrorCode.KAFKA_STORAGE_ERROR and fetch.version < STORAGE_ERROR_FROM:
                     data.error_code = ErrorCode.NOT_LEADER_OR_FOLLOWER
                 self.errors[data.error_code] += 1
                 if data.error_code in HINTED and fetch.version >= HINTS_FROM:
-                    self._hint(key, data, hinted)
+                    self._hint(entry.key, data, hinted)
             has_parted = data.diverging_epoch.epoch != -1
             if size_bytes:
                 self._given(fetch, row, taken.at)
             told = context.is_answered(
-                key,
+                entry,
                 error_code=data.error_code,
                 records_size=size_bytes,
                 high_watermark=data.high_watermark,
@@ -482,10 +480,11 @@ class FetchHandler:
                 has_parted=has_parted,
             )
             if told or data.preferred_read_replica != NO_NODE:
-                topic_entry(topics, key).partitions.append(data)
-            if not (size_bytes or data.error_code or has_parted) and context.remembers(key):
+                topic_entry(topics, entry.key).partitions.append(data)
+            if not (size_bytes or data.error_code or has_parted) and entry.session is not None:
                 self._mark_idle(fetch, row)
         self._forget(fetch)
+        context.end()
         response = fetch_response(context.session_id, topics, list(hinted.values()) if hinted else [])
         if taken.loads is None:
             self.out.effects.append(Reply(fetch.conn, fetch.correlation, response))
@@ -495,15 +494,15 @@ class FetchHandler:
 
     def _mark_idle(self, fetch: DelayedFetch, row: PartitionRead) -> None:
         """Skip a partition until it changes, if the reader is caught up and knows the high watermark."""
-        key, partition = row.key, row.partition
+        entry, partition = row.entry, row.partition
         if partition is None or partition.purges or partition.doubts or row.has_changed:
             return
         if fetch.replica_id >= 0:
             leading = partition.leading
             if leading is not None and leading.is_settled(fetch.replica_id):
-                fetch.context.idle[key] = IdlePartition(partition, leading.copies[fetch.replica_id])
-        elif self.nearest is None and row.offset == partition.high_watermark:
-            fetch.context.idle[key] = IdlePartition(partition, None)
+                entry.rest(partition, leading.copies[fetch.replica_id])
+        elif self.nearest is None and entry.wanted.fetch_offset == partition.high_watermark:
+            entry.rest(partition, None)
 
     def _given(self, fetch: DelayedFetch, row: PartitionRead, now: Now) -> None:
         """Count the records served. A repeated fetch may mean corrupt data, so the log verifies that range."""
@@ -514,9 +513,10 @@ class FetchHandler:
         given = self._last_given.get(reader)
         if given is None:
             given = self._last_given[reader] = {}
-        if given.get(row.key) == row.offset:
-            log.verify(row.offset, row.size_bytes, now)
-        given[row.key] = row.offset
+        key, offset = row.entry.key, row.entry.wanted.fetch_offset
+        if given.get(key) == offset:
+            log.verify(offset, row.size_bytes, now)
+        given[key] = offset
         if fetch.replica_id < 0:
             log.traffic.fetched_bytes += row.size_bytes
         else:
@@ -531,34 +531,26 @@ class FetchHandler:
             node_id, host, port, rack = place
             hinted[node_id] = NodeEndpoint(node_id=node_id, host=host, port=port, rack=rack)
 
-    def _wait(self, fetch: DelayedFetch, now: Now, *, is_divided: bool) -> None:
+    def _wait(self, fetch: DelayedFetch, taken: FetchAttempt, now: Now) -> None:
         if now.mono < self._awaited.get(fetch.replica_id, 0):
             fetch.until_ns = min(fetch.until_ns, now.mono + SOON_NS)
         left_ms = -(-(fetch.until_ns - now.mono) // 1_000_000)
-        ticket = self.purgatory.park(fetch, self._timed_out, now, left_ms)
+        context = fetch.context
+        context.ticket = self.purgatory.park(fetch, self._timed_out, now, left_ms)
         self._of_conn.setdefault(fetch.conn, {})[fetch] = None
-        idle = fetch.context.idle
-        for key in fetch.context.partitions:
-            if fetch.missing and key in fetch.missing:
-                continue
-            rest = idle.get(key)
-            partition = self._partition(key) if rest is None else rest.partition
-            if isinstance(partition, Partition):
-                fetch.waits_in.append(partition)
-                # A partition that was skipped, or read in an earlier turn, wakes the fetch at any change.
-                is_unseen = is_divided or rest is not None
-                seen = None if is_unseen else partition.visible_offsets(to_follower=fetch.replica_id >= 0)
-                (partition.readers if fetch.replica_id < 0 else partition.copiers)[ticket] = seen
+        for row in taken.rows:
+            partition = row.partition
+            if partition is not None:
+                # A partition that was read in an earlier turn wakes the fetch at any change.
+                seen = (
+                    None if taken.is_divided else partition.visible_offsets(to_follower=context.is_follower)
+                )
+                context.wait_in(partition, seen)
 
     def _unpark(self, fetch: DelayedFetch) -> None:
         self.purgatory.finish(fetch.ticket)
-        self._leave_readers(fetch)
+        fetch.context.stop_waiting()
         fetch.ticket = Ticket(0)
-
-    def _leave_readers(self, fetch: DelayedFetch) -> None:
-        for partition in fetch.waits_in:
-            (partition.readers if fetch.replica_id < 0 else partition.copiers).pop(fetch.ticket, None)
-        fetch.waits_in.clear()
 
     def _forget(self, fetch: DelayedFetch) -> None:
         fetches = self._of_conn.get(fetch.conn)

@@ -13,7 +13,7 @@ from rafka.core.api.fetch_response import (
 )
 from rafka.core.errors import ErrorCode
 from rafka.core.log.log import Log
-from rafka.core.replication.fetch_session import SessionKey
+from rafka.core.replication.fetch_session import SessionEntry, SessionKey
 from rafka.core.replication.partition import Partition
 from rafka.core.types import ZERO_UUID, FileSlice, Uuid
 
@@ -23,16 +23,13 @@ NO_SNAPSHOT_ID = SnapshotId()
 
 
 class PartitionRead:
-    """The result of one attempt to read a partition at `offset`. partition: None if it is missing or denied."""
+    """The result of one attempt to read a partition. partition: None if it is missing or denied."""
 
-    __slots__ = ("data", "generation", "key", "offset", "partition", "size_bytes", "version")
+    __slots__ = ("data", "entry", "generation", "partition", "size_bytes", "version")
 
-    def __init__(
-        self, key: SessionKey, partition: Partition | None, offset: int, data: PartitionData
-    ) -> None:
-        self.key = key
+    def __init__(self, entry: SessionEntry, partition: Partition | None, data: PartitionData) -> None:
+        self.entry = entry
         self.partition = partition
-        self.offset = offset
         self.data = data
         self.size_bytes = records_size(data)
         self.version = 0 if partition is None else partition.version

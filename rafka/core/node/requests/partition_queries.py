@@ -262,7 +262,7 @@ class PartitionQueries:
             request = deletion.partial.event.body
             assert isinstance(request, DeleteRecordsRequest)
             deletion.partition.purges += (deletion,)
-            deletion.partition.version += 1
+            deletion.partition.changed()
             self.purgatory.park(deletion, self._timed_out, now, max(request.timeout_ms, 0))
         else:
             self._deleted_everywhere(deletion)

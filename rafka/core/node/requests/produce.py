@@ -377,7 +377,7 @@ class ProduceHandler:
         part.verdict = verdict
         part.request.expect(part)
         partition.doubts.wait(now.mono + 1, part)
-        partition.version += 1
+        partition.changed()
 
     def _answer_nothing(self, event: Requested, response: ProduceResponse) -> None:
         if not self.backlog.divided.ended(event.conn, event.correlation):

@@ -1,7 +1,7 @@
 """The fast path of Produce, which serves a `PlainProduce` with the same result as the general path (`produce.py`).
 
 It refuses no batch. It makes one combined comparison, and leaves the request to the general path if that fails. A small
-batch in an open transaction, or for a topic that stamps or reads it, gets the general path's checks without its
+batch in an open transaction, or for a topic that stamps or recompresses it, gets the general path's checks without its
 messages and steps. Plain produces with the same turn, partition and timeout wait together as a `Cohort`.
 """
 
@@ -115,7 +115,7 @@ class ProduceFastPath:
         ):
             return None
         config = partition.log.config
-        if head.transactional_id is None and config.stores_unread:
+        if head.transactional_id is None and config.stores_unchanged:
             return self._take(partition, one, now)
         if config.allows_plain and len(one.records) <= SMALL_BYTES:
             return self._take_checked(partition, one, now)
@@ -155,12 +155,13 @@ class ProduceFastPath:
                 return None
             if log.transactions is not None and producer in log.transactions.open:
                 return None
-        if (
+        if config.reads_all or (
             config.record_validation == "auto"
             and now.mono >= self.backlog.validator.sampler.paused_until.get(one.conn, 0)
-            and self.backlog.validate_plain(one.conn, partition, (view, Header(view)), now) is None
         ):
-            return None
+            validated = self.backlog.validate_plain(one.conn, partition, (view, header or Header(view)), now)
+            if validated is None or validated[0] is not view:
+                return None
         offset = log.append_plain(view, delta, latest, partition.leader_epoch, now)
         is_plain = offset >= 0
         if not is_plain:
@@ -172,6 +173,8 @@ class ProduceFastPath:
                 log.producers.update(header, offset, now.wall)
             if not partition.is_dirty:
                 self.partitions.mark(partition)
+            if partition.watchers:
+                partition.wake_watchers()
         one.base_offset = offset
         one.log_start_offset = log.log_start_offset
         one.log_append_time_ms = -1

@@ -23,6 +23,7 @@ from rafka.core.record.validate import (
     check_header,
     check_records,
     check_records_at_once,
+    check_usual,
     needs_records,
     one_batch,
 )
@@ -83,9 +84,12 @@ class Validator:
                     elif grown_bytes >= config.unpack_bytes_max and changes_codec(header, config):
                         batch = BatchRejection(ErrorCode.REQUEST_TIMED_OUT, _OUTGROWN)
                     elif needs_records(header, config, now.wall):
-                        batch = yield from self._read(event.conn, partition, batch, now)
-                        if not isinstance(batch, BatchRejection):
-                            grown_bytes += max(0, len(batch[0]) - len(records))
+                        if cost := self._check_usual(partition, batch, now):
+                            yield cost
+                        else:
+                            batch = yield from self._read(event.conn, partition, batch, now)
+                            if not isinstance(batch, BatchRejection):
+                                grown_bytes += max(0, len(batch[0]) - len(records))
                     elif may_sample and self._is_sample(event.conn, partition, header.count, now):
                         batch = yield from self._sample(event.conn, partition, batch, now)
                 results.append((partition, header, batch))
@@ -102,16 +106,27 @@ class Validator:
         is_needed = needs_records(header, config, now.wall)
         if not is_needed and not self._is_sample(conn, partition, header.count, now):
             return batch, 0
-        if len(view) > SMALL_BYTES or header.codec != NONE or _checks_schemas(config):
-            return None, 0
-        result, cost = check_records_at_once(batch, config, self.codecs, now.wall, spare_ns, partition.topic)
-        if result is None or not (is_needed or _is_unchanged(result, batch)):
+        result: Batch | None = batch
+        cost, topic = self._check_usual(partition, batch, now), partition.topic
+        if not cost:
+            if len(view) > SMALL_BYTES or header.codec != NONE or _checks_schemas(config):
+                return None, 0
+            result, cost = check_records_at_once(batch, config, self.codecs, now.wall, spare_ns, topic)
+        if result is None or cost > spare_ns or not (is_needed or _is_unchanged(result, batch)):
             return None, 0
         if not is_needed:
             self.sampler.charge(conn, cost, now.mono)
         elif result[1].max_timestamp != header.max_timestamp:
             self.sampler.suspect(conn)
         return result, cost
+
+    def _check_usual(self, partition: Partition, batch: Batch, now: Now) -> int:
+        config = partition.log.config
+        return (
+            0
+            if _checks_schemas(config)
+            else check_usual(batch, config, self.codecs, now.wall, partition.topic)
+        )
 
     def _is_sample(self, conn: ConnId, partition: Partition, count: int, now: Now) -> bool:
         is_eligible = partition.log.config.record_validation == "auto" and count <= SAMPLE_RECORDS_MAX
@@ -148,6 +163,10 @@ class Validator:
     def _sample(
         self, conn: ConnId, partition: Partition, batch: Batch, now: Now
     ) -> CpuSteps[Batch | BatchRejection]:
+        if cost := self._check_usual(partition, batch, now):
+            self.sampler.charge(conn, cost, now.mono)
+            yield cost
+            return batch
         steps = check_records(
             batch, partition.log.config, self.codecs, now.wall, SAMPLE_BOUNDS, partition.topic
         )

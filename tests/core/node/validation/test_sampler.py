@@ -10,7 +10,7 @@ from rafka.net.compression import Compression
 from tests.core.node.requests.test_fetch import Topic, rows
 from tests.core.node.requests.test_partition_queries import MAX_TIMESTAMP, listed, place
 from tests.core.node.requests.test_produce import send
-from tests.core.node.world import WALL_MS
+from tests.core.node.world import WALL_MS, World
 from tests.core.record.test_validate import batch_of, timed, with_body, with_max
 
 GARBAGE = bytes(with_body(b"\5" * 9))
@@ -40,6 +40,16 @@ def test_a_busy_producer_is_sampled_and_does_not_hide_a_quiet_one(version):
     assert send(topic.reader, "t", GARBAGE, version).error_code == ErrorCode.INVALID_RECORD
     topic.world.wait(1000)
     assert send(topic.writer, "t", GARBAGE, version).error_code == ErrorCode.INVALID_RECORD
+
+
+@pytest.mark.parametrize("version", [6, 8])
+@pytest.mark.parametrize(("mode", "is_read"), [("auto", True), ("header", False)])
+def test_the_compiled_build_reads_every_batch_under_load(version, mode, is_read):
+    world = World(record_validation_build="compiled")
+    topic_id, client = world.create("t", record_validation=mode), world.connect()
+    for _ in range(10):
+        assert send(client, topic_id, LOAD).error_code == 0
+    assert send(client, "t", GARBAGE, version).error_code == (ErrorCode.INVALID_RECORD if is_read else 0)
 
 
 def test_full_validation_does_not_depend_on_load():

@@ -1,0 +1,84 @@
+"""One pass over a batch's records that only says whether they are faultless; `stream.py` finds out what is wrong.
+
+Compiled modules call the twin of `count_items` in `tools/native/twins.c` instead. `builder.py` has the layout.
+"""
+
+from rafka.core.types import Buffer
+
+UNUSUAL = -1
+NULL = 1
+"""The varint of -1, the length of a null field."""
+
+
+def count_items(data: Buffer, start: int, count: int, latest: int, items_max: int, needs_keys: bool) -> int:
+    """Return the number of records and record headers from `start` to the end of `data`.
+
+    UNUSUAL, unless there are `count` readable records, their offset deltas count up from 0, their largest timestamp
+    delta is `latest`, no varint has more than five bytes, and the result is at most `items_max`.
+    """
+    if not 0 < count <= items_max:
+        return UNUSUAL
+    at, items, has_latest = start, count, False
+    try:
+        for offset in range(0, 2 * count, 2):  # as a varint has it
+            # Most varints have one or two bytes. Reading those inline halves the cost.
+            if (size := data[at]) < 0x80:
+                at += 1
+            elif (more := data[at + 1]) < 0x80:
+                size, at = size - 0x80 + (more << 7), at + 2
+            else:
+                size, at = _raw(data, at)
+            end = at + (size >> 1)
+            time, at = (raw, at + 2) if (raw := data[at + 1]) < 0x80 else _raw(data, at + 1)
+            delta, at = (raw, at + 1) if (raw := data[at]) < 0x80 else _raw(data, at)
+            key, at = (raw, at + 1) if (raw := data[at]) < 0x80 else _raw(data, at)
+            at += key >> 1
+            if (value := data[at]) < 0x80:
+                at += 1 + (value >> 1)
+            elif (more := data[at + 1]) < 0x80:
+                value += (more << 7) - 0x80
+                at += 2 + (value >> 1)
+            else:
+                value, at = _raw(data, at)
+                at += value >> 1
+            if (time := time >> 1 ^ -(time & 1)) == latest:
+                has_latest = True
+            if time > latest or delta != offset or size & 1 or (value & 1 and value != NULL):
+                return UNUSUAL
+            if key & 1 and (needs_keys or key != NULL):
+                return UNUSUAL
+            if data[at]:
+                headers, at = _skip_headers(data, at, items_max - items)
+                items += headers
+            else:
+                at += 1
+            if at != end:
+                return UNUSUAL
+    except (IndexError, ValueError):
+        return UNUSUAL
+    return items if has_latest and at == len(data) else UNUSUAL
+
+
+def _skip_headers(data: Buffer, at: int, count_max: int) -> tuple[int, int]:
+    """Return the number of a record's headers, and their end."""
+    raw, at = _raw(data, at)
+    if raw & 1 or raw >> 1 > count_max:
+        raise ValueError("the number of headers")
+    for _ in range(raw >> 1):
+        key, at = _raw(data, at)
+        value, at = _raw(data, at + (key >> 1))
+        if key & 1 or (value & 1 and value != NULL):
+            raise ValueError("a negative length")
+        at += value >> 1
+    return raw >> 1, at
+
+
+def _raw(data: Buffer, at: int) -> tuple[int, int]:
+    """Read a varint without undoing its zigzag: the lowest bit is the sign."""
+    raw = 0
+    for shift in (0, 7, 14, 21, 28):
+        byte = data[at]
+        raw, at = raw | (byte & 0x7F) << shift, at + 1
+        if byte < 0x80:
+            return raw, at
+    raise ValueError("a long varint")
