@@ -95,7 +95,7 @@ def run(  # noqa: PLR0913 – one keyword for each option of the command
         on_tls(tls)
     _check_cordon(obeyed, os.path.abspath(obeyed.log_dirs or data_dir))
     _check_not_running(obeyed, obeyed.log_dirs or data_dir)
-    _check_ready_file(ready_file)
+    check_ready_file(ready_file)
     _check_record(record, obeyed.log_dirs or data_dir, obeyed)
     directory = _open(obeyed.log_dirs or data_dir, obeyed, notes)
     try:
@@ -497,7 +497,7 @@ def _is_free(host: str, port: int, way: str, until: float) -> bool:
     return True
 
 
-def _check_ready_file(path: str | None) -> None:
+def check_ready_file(path: str | None) -> None:
     """Raise RafkaError if the ready file cannot be written: a script would wait for it forever."""
     if path is None:
         return

@@ -13,7 +13,7 @@ from rafka.cli.options import refuse_idle
 from rafka.cli.web.options import listen_address
 from rafka.core.config.observability import LOGGER_LEVELS
 from rafka.core.effects import Note
-from rafka.io.broker import StartupReporter, remove_ready_file, settings_of
+from rafka.io.broker import StartupReporter, check_ready_file, remove_ready_file, settings_of
 from rafka.io.log_output import open_log_output
 from rafka.testing.served.broker import ServedBroker
 
@@ -43,6 +43,7 @@ class ControlledLauncher:
         data_dir = settings.get("log.dirs") or settings.get("log.dir") or data_dir
         if data_dir is not None:
             refuse_downgrade(settings, data_dir.strip())
+        check_ready_file(ready_file)
         broker = ServedBroker(obeyed, data_dir, options["driver"], notes)
         remove_ready_file(ready_file)
         try:

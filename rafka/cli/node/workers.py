@@ -38,7 +38,13 @@ from rafka.core.errors import ConfigError, RafkaError
 from rafka.hosting.ports import steady_port
 from rafka.hosting.python_process import start_python
 from rafka.hosting.supervisor import QUICK_TURN_S, TURN_S, SupervisedChild, Supervisor
-from rafka.io.broker import DEFAULT_DATA_DIR, StartupReporter, remove_ready_file, settings_of
+from rafka.io.broker import (
+    DEFAULT_DATA_DIR,
+    StartupReporter,
+    check_ready_file,
+    remove_ready_file,
+    settings_of,
+)
 from rafka.io.log_output import keep_recent, open_log_output
 from rafka.io.signals import handled_signals
 from rafka.io.storage.auto_format import format_node, is_only_controller
@@ -126,6 +132,7 @@ class Workers:
             for number, one in enumerate(plan(base, self.count), 1)
         ]
         check_root(root, self.count)
+        check_ready_file(ready_file)
         if not base.membership.is_clustered or is_only_controller(base):
             prepare(workers)
         supervisor = Supervisor(workers)

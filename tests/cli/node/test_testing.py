@@ -164,6 +164,14 @@ def test_secure_data_is_in_the_way_only_if_it_is_named(option, is_refused, tmp_p
     )
 
 
+@pytest.mark.parametrize("option", ["--testing", "--workers 2"])
+def test_a_ready_file_that_cannot_be_written_prevents_the_start(option, tmp_path, monkeypatch):
+    monkeypatch.chdir(tmp_path)
+    done = CliRunner().invoke(rafka, f"run --listen 127.0.0.1:0 --ready-file missing/ready {option}")
+    assert "cannot write the ready file missing/ready" in done.stderr
+    assert (done.exit_code != 0, list(tmp_path.iterdir())) == (True, [])
+
+
 @pytest.mark.parametrize("name", CONTROLS)
 def test_each_control_is_a_method_that_takes_its_fields(name):
     own = (
