@@ -53,7 +53,7 @@ class ProcessFaults:
         return 0.0 if source is None else source.strikes(1 / (1 + source.count / HALVING))
 
 
-class SimulatedApplication:
+class ApplicationUnderTest:
     """What `SimulatedCluster.start` returns. starts: how often its function has been called."""
 
     def __init__(
@@ -81,7 +81,7 @@ class SimulatedApplication:
         self._tick()
 
     def __repr__(self) -> str:
-        return f"<SimulatedApplication {self.name}>"
+        return f"<ApplicationUnderTest {self.name}>"
 
     def start(self) -> None:
         """Start it again after `kill` or `stop`."""

@@ -13,7 +13,7 @@ from rafka.core.errors import ConfigError, RafkaError
 from rafka.core.node.node import Node
 from rafka.sim.world.cluster import PORT
 from rafka.testing.arguments import Data, HeaderValues, encoded, header_pairs, need_count
-from rafka.testing.simulation.application import ApplicationOwner, Restartable, SimulatedApplication
+from rafka.testing.simulation.application import ApplicationOwner, ApplicationUnderTest, Restartable
 from rafka.testing.waits import WaitTimeout
 
 T = TypeVar("T")
@@ -66,7 +66,7 @@ class SimulatedCluster:
         *args: object,
         name: str | None = None,
         restart_on: Restartable = (),
-    ) -> SimulatedApplication:
+    ) -> ApplicationUnderTest:
         """Run `main(*args)` as an application, which faults kill, stop, pause and start again.
 
         restart_on: the exceptions after which it is started again, as by a supervisor. Any other fails the test.
@@ -81,7 +81,7 @@ class SimulatedCluster:
         if name in self._names or not name.replace("-", "_").isidentifier():
             raise ConfigError("name", name, "impossible", "a new name of letters, digits, - and _")
         self._names.add(name)
-        return SimulatedApplication(self._run, name, partial(main, *args), restart_on)
+        return ApplicationUnderTest(self._run, name, partial(main, *args), restart_on)
 
     def heal(self) -> None:
         """End the faults now. Nodes and applications that are down start again."""

@@ -26,13 +26,23 @@ def hashes(test, *args, **options):
     return [outcome.trace_hash for outcome in simulate(test, *args, **options)]
 
 
-@pytest.mark.parametrize("mistake", MISTAKES)
-def test_a_mistake_is_found_and_its_correction_survives_the_same_faults(mistake):
+@pytest.mark.parametrize(
+    ("mistake", "kind"),
+    [
+        (COMMIT, "app.kill-at-ack"),
+        (RETRY, "ack.lost"),
+        (STATE, "app.stop"),
+        *(long(one, None) for one in MISTAKES),
+    ],
+)
+def test_a_mistake_is_found_and_its_correction_survives_the_same_faults(mistake, kind):
+    """kind: the only kind of fault, which makes the search short; None for the usual faults."""
+    options = {"topics": mistakes.TOPICS, "faults": {"*": "off", kind: "heavy"} if kind else {}}
     with pytest.raises(SeedFailed, match=SYMPTOMS[mistake]) as failed:
-        simulate(mistake, False, topics=mistakes.TOPICS, seeds=50)
+        simulate(mistake, False, seeds=50, **options)
     assert "faults that struck" in str(failed.value)
     assert "does not repeat" not in str(failed.value)
-    (outcome,) = simulate(mistake, True, topics=mistakes.TOPICS, seeds=[failed.value.outcomes[-1].seed])
+    (outcome,) = simulate(mistake, True, seeds=[failed.value.outcomes[-1].seed], **options)
     assert outcome.decisions
 
 
