@@ -3,7 +3,7 @@
 The lock file holds two lines that no copying tool can keep true. The directory is a copy if neither is:
 
     the status-change time of meta.properties     a change of owner or mode alters it too
-    the inode and birth time of `.started`        that empty file is created anew with each stamp, so a backup that
+    the inode and birth time of `.started`        that empty file is created anew at each start, so a backup that
                                                   is written over the old files names an earlier one
 
 Without birth times, as on some network file systems, the first line decides. A rolled-back snapshot of the file system
@@ -27,27 +27,23 @@ _STATX = Struct("=I28xQ40xqI164x")
 
 def mark_if_copied(path: str, meta: str, lock: int) -> None:
     """Create the marker if the directory is a copy. meta: path of meta.properties; lock: the open lock file."""
+    started = f"{path}/{STARTED}"
     with contextlib.suppress(OSError):  # on a full disk the old stamp stays for the next start
         os.lseek(lock, 0, os.SEEK_SET)
         found = os.read(lock, STAMP_BYTES)
-        if (
-            found
-            and found[:LINE_BYTES] != _change_of(meta)
-            and found[LINE_BYTES:] != _birth_of(f"{path}/{STARTED}")
-        ):
+        if found and found[:LINE_BYTES] != _change_of(meta) and found[LINE_BYTES:] != _birth_of(started):
             with open(f"{path}/{RESTORED}", "wb") as marker:
                 os.fsync(marker.fileno())
+        with contextlib.suppress(OSError):
+            os.close(os.open(f"{started}.tmp", os.O_RDONLY | os.O_CREAT, 0o666))
+            os.replace(f"{started}.tmp", started)
         stamp(path, meta, lock)
 
 
 def stamp(path: str, meta: str, lock: int) -> None:
     """Record that the directory as it is now is no copy. Raises OSError."""
-    started = f"{path}/{STARTED}"
-    with contextlib.suppress(OSError):
-        os.close(os.open(f"{started}.tmp", os.O_RDONLY | os.O_CREAT, 0o666))
-        os.replace(f"{started}.tmp", started)
     os.lseek(lock, 0, os.SEEK_SET)
-    os.write(lock, _change_of(meta) + (_birth_of(started) or b""))
+    os.write(lock, _change_of(meta) + (_birth_of(f"{path}/{STARTED}") or b""))
 
 
 def _change_of(path: str) -> bytes:

@@ -97,13 +97,17 @@ class DataDir:
             return
         from rafka.io.storage.backup import stamp
 
-        self.mark_if_copied()  # the write changes a time by which a copy is told
+        # The write makes one line of the stamp untrue. Unless the other is durable, a crash would leave a "copy".
+        self.mark_if_copied()
+        os.fsync(self._lock)
+        _sync_names(self.path)
         with open(meta, "r+b", buffering=0) as file:
             file.seek(found[-1].start(1))
             file.write(b"%d" % version)
             os.fsync(file.fileno())
         with contextlib.suppress(OSError):
             stamp(self.path, meta, self._lock)
+            os.fsync(self._lock)
 
     def close(self) -> None:
         """Take back `allow_journal` unless a journal is left, and release the lock.
@@ -156,6 +160,7 @@ def open_data_dir(
         lock = _lock(path)
         try:
             found = _inspect(path, node_id)
+            _need_own_journal(path)
             whole = _completed(found, node_id, cluster_id)
             if whole != found:
                 _write(path, whole)
@@ -264,8 +269,7 @@ def _inspect(
                 "choose an empty or a new one",
             )
         return None
-    with open(f"{path}/{META}", encoding="utf-8", errors="replace") as file:
-        found = _identity(path, properties(file.read(1 << 16)))
+    found = _identity(path, _meta(path))
     if node_id not in (None, found.node_id):
         raise DataDirError(
             path,
@@ -273,6 +277,11 @@ def _inspect(
             "give that node id, or choose another directory",
         )
     return found
+
+
+def _meta(path: str) -> dict[str, str]:
+    with open(f"{path}/{META}", encoding="utf-8", errors="replace") as file:
+        return properties(file.read(1 << 16))
 
 
 def _is_begun(path: str, name: str, begun: Mapping[str, bytes]) -> bool:
@@ -341,6 +350,19 @@ def _make_dirs(path: str) -> None:
     with contextlib.suppress(FileExistsError):
         os.mkdir(path)
     _sync_names(parent)
+
+
+def _need_own_journal(path: str) -> None:
+    """Refuse a journal that meta.properties does not announce: its replay could overwrite other records."""
+    journal = f"{path}/{JOURNAL}"
+    names = os.listdir(journal) if os.path.isdir(journal) else []
+    has_entries = any(os.path.getsize(f"{journal}/{name}") for name in names)
+    if has_entries and _number(path, _meta(path), "version") != JOURNAL_VERSION:
+        raise DataDirError(
+            path,
+            f"has a journal, but its {META} was replaced or edited: if the logs were restored or used since "
+            f"the crash, move {JOURNAL}/ away; otherwise set version={JOURNAL_VERSION} again",
+        )
 
 
 def _remove_unused(journal: str) -> None:

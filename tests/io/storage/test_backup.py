@@ -2,13 +2,14 @@
 
 import os
 import shutil
+from contextlib import closing
 
 import pytest
 from confluent_kafka import Consumer, TopicPartition
 
 from rafka.core.node.quorum.restored_copy import RESTORED
 from rafka.io.storage import backup as stamps
-from rafka.io.storage.datadir import LOCK, META, open_data_dir
+from rafka.io.storage.datadir import LOCK, META, DataDirError, open_data_dir
 from tests.cli.command import in_process
 from tests.cli.process import running, until
 from tests.io.brokers import Sender
@@ -91,3 +92,38 @@ def test_a_copy_is_recognised_by_its_lock_file(tmp_path, monkeypatch, how, has_b
         (backup / LOCK).unlink()
     shutil.copytree(backup, data, dirs_exist_ok=True)
     assert is_taken_for_a_copy(data) == (how != "without the lock file")
+
+
+def test_a_power_loss_after_a_start_with_a_journal_makes_no_copy(tmp_path, monkeypatch):
+    data = tmp_path / "data"
+    assert not is_taken_for_a_copy(data)
+    synced, fsync = [(data / LOCK).read_bytes()], os.fsync
+
+    def remember(fd):
+        if os.path.samestat(os.fstat(fd), (data / LOCK).stat()):
+            synced.append(os.pread(fd, stamps.STAMP_BYTES, 0))
+        fsync(fd)
+
+    monkeypatch.setattr(os, "fsync", remember)
+    with closing(open_data_dir(str(data), None)) as directory:
+        directory.allow_journal()
+        (data / "journal").mkdir()
+        (data / "journal" / "frames").write_bytes(b"keep the version")
+        (data / LOCK).write_bytes(synced[-1])
+    assert not is_taken_for_a_copy(data)
+
+
+def test_the_journal_of_a_crash_is_not_replayed_into_a_backup_that_was_copied_over_it(tmp_path):
+    data, backup = tmp_path / "data", tmp_path / "backup"
+    assert not is_taken_for_a_copy(data)
+    shutil.copytree(data, backup)
+    with closing(open_data_dir(str(data), None)) as directory:
+        directory.allow_journal()
+        (data / "journal").mkdir()
+        (data / "journal" / ("0" * 16)).write_bytes(b"frames")
+    open_data_dir(str(data), None).close()
+    shutil.copytree(backup, data, dirs_exist_ok=True)
+    with pytest.raises(DataDirError, match="move journal/ away"):
+        open_data_dir(str(data), None)
+    (data / "journal").rename(tmp_path / "journal")
+    open_data_dir(str(data), None).close()
