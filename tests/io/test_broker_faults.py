@@ -57,8 +57,8 @@ def test_a_partition_whose_disk_fails_refuses_writes_for_good_and_the_others_go_
         for topic in ("unwritable", "unsynced", "sound"):
             assert sender.send(topic, 20) == [""] * 20
         broker.break_disk("write 5 /unwritable-0/", "sync 5 /unsynced-0/")
-        for topic in ("unwritable", "unsynced"):
-            assert sender.send(topic) == ["KAFKA_STORAGE_ERROR"]
+        assert sender.send("unwritable") == ["KAFKA_STORAGE_ERROR"]
+        assert sender.send("unsynced", 1, 100 * KIB) == ["KAFKA_STORAGE_ERROR"]  # too large for the journal
         broker.mend_disk()
         for topic in ("unwritable", "unsynced"):
             assert sender.send(topic) == ["KAFKA_STORAGE_ERROR"]  # nothing is known about the file any more
@@ -71,6 +71,23 @@ def test_a_partition_whose_disk_fails_refuses_writes_for_good_and_the_others_go_
         for topic in ("unwritable", "unsynced", "sound"):
             held(broker, sender, topic)
             assert again.send(topic, 5) == [""] * 5
+
+
+@pytest.mark.parametrize("op", ["write", "sync"])
+def test_logs_sync_themselves_while_the_journal_fails(driver, tmp_path, op):
+    with Broker(tmp_path, driver) as broker:
+        sender = Sender(broker.address)
+        assert sender.send("orders", 20) == [""] * 20
+        broker.break_disk(f"{op} 5 /journal/")
+
+        def has_failed():
+            assert sender.send("orders") == [""]
+            return "journal failed" in broker.log_output
+
+        until(has_failed, "the journal is used")
+        assert sender.send("orders", 20) == [""] * 20
+        held(broker, sender, "orders")
+        assert "log failed" not in broker.log_output
 
 
 def test_an_unreadable_partition_affects_only_its_readers(driver, tmp_path):

@@ -3,6 +3,7 @@
 Full are the bytes, or the inodes, in which case files that are there may grow and no file can be made.
 """
 
+import contextlib
 import re
 from dataclasses import dataclass, field
 
@@ -40,6 +41,8 @@ from tests.io.support import KIB, REAL
 
 MANY = 2000
 """More than fits into the rest of a block."""
+NO_JOURNAL = {"log.journal.bytes": "0"}
+"""For tests that count on the last block or inode: a journal gives its own back when a write finds none."""
 
 
 @pytest.fixture(params=[*(pytest.param(one, marks=pytest.mark.long) for one in REAL[:-1]), REAL[-1]])
@@ -139,7 +142,8 @@ def test_records_offsets_and_metadata_are_refused_while_it_is_full_and_taken_aga
     ballast = Ballast(tmp_path / "small")
     print("the full disk is", ballast.how)
     try:
-        with Broker(tmp_path, driver, data=ballast.directory / "data", prefix=ballast.prefix) as broker:
+        data = ballast.directory / "data"
+        with Broker(tmp_path, driver, data=data, prefix=ballast.prefix, settings=NO_JOURNAL) as broker:
             sender, client = Sender(broker.address), Client(broker.port)
             client.begin()
             assert {client.create(name) for name in ("empty", *(f"doomed{n}" for n in range(2, 9)))} == {
@@ -187,7 +191,8 @@ def real(tmp_path, **sizes):
 def test_where_no_file_can_be_made_a_log_begins_its_next_segment_once_one_can(driver, tmp_path):
     ballast = real(tmp_path, mebibytes=8, inodes=200)
     try:
-        with Broker(tmp_path, driver, data=ballast.directory / "data", prefix=ballast.prefix) as broker:
+        data = ballast.directory / "data"
+        with Broker(tmp_path, driver, data=data, prefix=ballast.prefix, settings=NO_JOURNAL) as broker:
             sender, client = Sender(broker.address), Client(broker.port)
             client.begin()
             assert client.create("empty") == "NONE"
@@ -298,3 +303,37 @@ def test_a_broker_starts_on_a_full_disk_serves_reads_and_makes_room(tmp_path, le
             assert (data / ".reserve").stat().st_size == 128 * KIB
     finally:
         ballast.close()
+
+
+@pytest.mark.parametrize("is_killed", [False, True])
+def test_the_journal_gives_its_space_to_the_logs_on_a_full_disk(tmp_path, is_killed):
+    ballast = real(tmp_path, mebibytes=8)
+    data = ballast.directory / "data"
+    try:
+        if not ballast.is_mounted:
+            pytest.skip("the file system would not outlive the first broker")
+        with Broker(tmp_path, REAL[0], data=data) as broker:
+            sender, client = Sender(broker.address), Client(broker.port)
+            client.begin()
+            until(
+                lambda: sender.send("orders", 1, 40 * KIB) and journal_bytes(data) > 400 * KIB, "it has grown"
+            )
+            ballast.fill(broker)
+            if is_killed:
+                broker.process.kill()
+                broker.process.wait()
+                (tmp_path / "ready").unlink()
+            else:
+                until(lambda: sender.send("orders", 1, 40 * KIB) == [""], "there is room")
+        with Broker(tmp_path, REAL[0], data=data) as broker:
+            client.port = broker.port
+            held(broker, sender, client)
+            assert ("journal replayed" in broker.log_output) == is_killed
+    finally:
+        ballast.close()
+
+
+def journal_bytes(data):
+    with contextlib.suppress(FileNotFoundError):  # a checkpoint may remove a file
+        return sum(file.stat().st_size for file in data.glob("journal/*"))
+    return 0

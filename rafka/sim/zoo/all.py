@@ -57,12 +57,12 @@ ABSENT: dict[str, str] = {
     **raft.ABSENT,
 }
 OPEN: dict[str, str] = {
-    "J03": "8 seeds miss it: a full disk seldom strikes a frame before a segment.",
-    "J07": "8 seeds miss it: a power loss seldom tears a frame.",
-    "J08": "8 seeds miss it: the power seldom fails during a replay.",
-    "J09": "8 seeds miss it: the power seldom fails between a replay and the logs' own recovery.",
-    "J10": "8 seeds miss it: a follower seldom crashes soon after a truncation.",
-    "J11": "8 seeds miss it: a broker seldom crashes while the new topic's segment exists.",
+    "J03": "a direct test finds it, but no seed yet: a full disk seldom strikes a frame before a segment.",
+    "J07": "a direct test finds it, but no seed yet: a power loss seldom tears a frame.",
+    "J08": "a direct test finds it, but no seed yet: the power seldom fails during a replay.",
+    "J09": "a direct test finds it, but no seed yet: the power seldom fails right after a replay.",
+    "J10": "a direct test finds it, but no seed yet: a follower seldom crashes soon after a truncation.",
+    "J11": "a direct test finds it, but no seed yet: a broker seldom crashes while the new topic's segment exists.",
     "L23": "a run that corrupts an index also corrupts its log, which excuses any loss in that partition. "
     "Heavy corruption, dense indexes and small segments do not expose it.",
     "I03": "every fetch compares the logs, which catches nearly all that fencing prevents. 200 seeds miss it, "

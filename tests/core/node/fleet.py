@@ -62,7 +62,9 @@ class Machine(Host):
             "controller.quorum.bootstrap.servers": self.cluster.bootstrap,
         }
         settings = Settings.from_pairs(pairs | self.told)
-        identity = NodeIdentity(self.id, "cluster", self.directory_id, "/data")
+        identity = NodeIdentity(
+            self.id, "cluster", self.directory_id, "/data", "log.journal.bytes" in self.told
+        )
         self.closed = {}
         self.begin(settings, identity, quorum_config_of(settings, "cluster", self.id, self.directory_id))
 

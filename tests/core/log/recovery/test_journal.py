@@ -1,5 +1,8 @@
 """The write-ahead journal of a whole node, over a disk in memory that loses what was not synced."""
 
+from contextlib import suppress
+from errno import EIO, ENOSPC
+from functools import partial
 from itertools import count
 from random import Random
 
@@ -7,10 +10,17 @@ import pytest
 
 from rafka.core.api.delete_topics_request import DeleteTopicsRequest, DeleteTopicState
 from rafka.core.api.produce_request import PartitionProduceData, ProduceRequest, TopicProduceData
-from rafka.core.effects import Sync
+from rafka.core.effects import Sync, Write
 from rafka.core.events import Terminated
+from rafka.core.log.journal.queue import WRITE_BYTES_MAX
 from rafka.core.record.builder import build_batch
+from rafka.sim.zoo.all import BUGS
+from rafka.sim.zoo.registry import planted
+from tests.core.node.replicas.test_manager import produced
+from tests.core.node.replicas.test_power_cuts import Site
 from tests.core.node.world import World
+
+SEGMENT = f"t-0/{0:020d}.log"
 
 
 class PowerLoss(Exception):
@@ -18,9 +28,10 @@ class PowerLoss(Exception):
 
 
 class Watched(World):
-    """left: the effects until the power fails; negative: it does not."""
+    """left: the effects until the power fails; negative: it does not. fault: a kind, a path's start and an errno."""
 
     left = -1
+    fault = None
 
     def __init__(self):
         self.synced = []
@@ -32,7 +43,11 @@ class Watched(World):
             raise PowerLoss
         if isinstance(effect, Sync):
             self.synced.append(effect.file)
-        super().perform(effect)
+        if self.fault and isinstance(effect, self.fault[0]) and effect.file.startswith(self.fault[1]):
+            error, self.fault = self.fault[2], None
+            self.server.handle(self.disk.fail_now(effect, error, 0.5), self.now)
+        else:
+            super().perform(effect)
 
     def produce(self, value, partitions=1):
         batch = build_batch([value], timestamp=self.now.wall)
@@ -43,6 +58,11 @@ class Watched(World):
 
     def ends(self):
         return [one.log.log_end_offset for one in self.node.partitions.by_name("t").values()]
+
+
+class JournalledSite(Site):
+    def add(self, node_id, **options):
+        return super().add(node_id, log_journal_bytes="1000000", **options)
 
 
 def journalled(partitions):
@@ -102,3 +122,78 @@ def test_a_new_topic_gets_nothing_of_a_deleted_one_of_its_name():
     world.produce(b"FIRST")
     world.restart(Random(0))
     assert world.ends() == [1]
+
+
+@pytest.mark.parametrize(("kind", "error"), [(Write, ENOSPC), (Write, EIO), (Sync, EIO)])
+def test_the_writes_of_a_failed_frame_are_synced_in_their_segments(kind, error):
+    world = journalled(2)
+    world.fault = kind, "journal/", error
+    world.produce(b"third", 2)
+    assert world.fault is None
+    world.disk.crash(Random(0), "everything")
+    world.boot()
+    assert world.ends() == [3, 3]
+
+
+def test_a_checkpoint_restores_the_segment_whose_sync_failed():
+    world = journalled(2)
+    (name,) = world.synced
+    world.fault = Sync, SEGMENT, EIO
+    world.wait(31_000)
+    assert world.fault is None
+    assert name not in world.disk.files
+    world.disk.crash(Random(0), "everything")
+    world.boot()
+    assert world.ends() == [2, 2]
+
+
+@pytest.mark.parametrize("fault", [None, (Sync, SEGMENT, EIO)])
+def test_the_power_may_fail_at_any_step_of_a_checkpoint(fault):
+    for step in count(1):
+        world = journalled(2)
+        world.left, world.fault = step, fault
+        world.node.partitions.journal.queue.is_checkpoint_due = True
+        with suppress(PowerLoss):
+            world.run()
+        is_complete, world.left, world.fault = world.left > 0, -1, None
+        world.disk.crash(Random(step), "everything")
+        world.boot()
+        assert world.ends() == [2, 2], step
+        if is_complete:
+            break
+
+
+def test_a_follower_does_not_get_back_what_it_has_truncated():
+    site = JournalledSite()
+    site.write(2)
+    former = site.hosts[1]
+    site.apart.add(1)
+    former.answer(produced(former.image.topic("t"), b"never copied", acks=1))
+    site.until(lambda: site.state.leader != 1)
+    leader = site.hosts[site.state.leader]
+    leader.answer(produced(leader.image.topic("t"), bytes(WRITE_BYTES_MAX)))  # no entry covers the old one
+    assert "t-0" in former.node.partitions.journal.queue.held
+    site.apart.clear()
+    site.until(lambda: 1 in site.state.isr)
+    site.write()
+    site.cut_power(1)
+    site.start(1)
+    assert site.files(1)[SEGMENT] == site.files(2)[SEGMENT]
+
+
+@pytest.mark.pure
+@pytest.mark.parametrize(
+    ("name", "test"),
+    [
+        ("J03", partial(test_the_writes_of_a_failed_frame_are_synced_in_their_segments, Write, ENOSPC)),
+        ("J07", partial(test_a_torn_frame_is_not_replayed, 0)),
+        ("J08", test_the_power_may_fail_at_any_step_of_a_replay),
+        ("J09", test_the_power_may_fail_at_any_step_of_a_replay),
+        ("J10", test_a_follower_does_not_get_back_what_it_has_truncated),
+        ("J11", test_a_new_topic_gets_nothing_of_a_deleted_one_of_its_name),
+    ],
+)
+def test_these_tests_find_the_planted_bugs_that_seeds_miss(name, test):
+    with planted(BUGS[name]) as plant, pytest.raises(AssertionError, match=r"^(\d+\n)?assert"):
+        test()
+    assert plant.hits
