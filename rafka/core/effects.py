@@ -149,6 +149,8 @@ class Listen:
     token: Token
     listener: str = ""
     """The name that every Connected of this socket carries."""
+    allows_half_close: bool = False
+    """Whether the end of a client's input is an empty Received, after which the machine answers and closes."""
 
 
 @value

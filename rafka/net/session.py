@@ -73,7 +73,10 @@ class Session(Protocol):
         """The number of requests whose response has not left."""
 
     def receive(self, data: memoryview, requests_max: int) -> Sequence[ClientRequest]:
-        """Take bytes and return the completed requests. Raises RemoteProtocolError."""
+        """Take bytes and return the completed requests. Raises RemoteProtocolError.
+
+        No bytes are the end of the input, on a listener that allows half-closed connections.
+        """
 
     def filled(self) -> Sequence[ClientRequest]:
         """Take back the lent buffer, now full; otherwise like `receive`."""

@@ -25,6 +25,7 @@ from typing import TYPE_CHECKING
 
 from rafka.core.config.cordoned import CORDONED
 from rafka.core.config.security.encryption import ALLOW_MISSING, KEY_FILE
+from rafka.core.config.security.native import native_listeners
 from rafka.core.config.settings import Settings
 from rafka.core.effects import List, Listen, Stop, SyncDir, Unlink
 from rafka.core.errors import RafkaError, StorageError
@@ -357,8 +358,10 @@ class Startup:
         return ",".join(f"{one.name}://{host}:{port}" for one, host, port in named)
 
     def _listen(self) -> None:
+        native = native_listeners(self.settings.given)
         for one in self.settings.listeners:
-            self.out.effects.append(Listen(one.host, one.port, self.out.token(self), one.name))
+            token = self.out.token(self)
+            self.out.effects.append(Listen(one.host, one.port, token, one.name, one.name in native))
 
     def completed(self, event: object, now: Now) -> None:
         """Take the failure of a Listen."""

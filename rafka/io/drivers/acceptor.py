@@ -42,7 +42,7 @@ class Acceptor:
         self._log_output = log_output
         self._tally = tally
         self._has_room, self._count, self._take = has_room, count, take
-        self._listeners: dict[socket.socket, str] = {}
+        self._listeners: dict[socket.socket, Listen] = {}
         """The listening sockets and their names."""
         self.acceptable: list[socket.socket] = []
         self.paused_until = 0
@@ -60,7 +60,7 @@ class Acceptor:
             text = error.strerror or os.strerror(number)
             self._events.append(Failed(address, effect.token, "listen", number, text))
             return
-        self._listeners[listener] = effect.listener
+        self._listeners[listener] = effect
         self._poller.listen(listener)
         self._events.append(Listening(effect.token, effect.host, listener.getsockname()[1]))
 
@@ -89,7 +89,7 @@ class Acceptor:
                     return
                 self._accepted(sock, f"{unmapped(peer[0])}:{peer[1]}", self._listeners[listener])
 
-    def _accepted(self, sock: socket.socket, peer: str, listener: str) -> None:
+    def _accepted(self, sock: socket.socket, peer: str, listen: Listen) -> None:
         try:
             prepare(sock)
             local = sock.getsockname()
@@ -98,7 +98,8 @@ class Acceptor:
             return
         self._last_conn += 1
         conn = SocketConnection(ConnId(self._last_conn), sock)
-        self._take(conn, Connected(conn.id, peer, unmapped(local[0]), local[1], listener))
+        conn.may_half_close = listen.allows_half_close
+        self._take(conn, Connected(conn.id, peer, unmapped(local[0]), local[1], listen.listener))
 
     def _turn_away(self) -> None:
         """Accept and close one client with the reserve descriptor, so that it is not left hanging."""

@@ -272,10 +272,12 @@ class Engine:
                     share -= self._receive_fill(conn, conn.fill)
                     continue
                 data = slab.receive(conn.stream)
-                if not data:
+                if data or conn.may_half_close:
+                    events.append(Received(conn.id, data))
+                else:
                     self._end(conn, "closed by the peer")
+                if not data:
                     continue
-                events.append(Received(conn.id, data))
                 poller.rearm(conn, is_drained=not (slab.is_full if conn.tls is None else conn.tls.has_more))
                 share -= len(data)
             except BlockingIOError:

@@ -134,12 +134,13 @@ class SocketConnection:
     fill, filled: the buffer of a Fill, and the bytes received into it. closing: the reason of the core's Close.
     is_queued: waits for a flush. is_blocked: waits for the socket to become writable.
     is_dialling: not established yet. stream: the socket, its TLS, or UCX in its place.
+    may_half_close: see `Listen.allows_half_close`.
     """
 
     __slots__ = (
         "closing", "fd", "fill", "filled", "has_ended", "id", "is_blocked", "is_choked", "is_dialling",
-        "is_handshaking", "is_paused", "is_queued", "is_readable", "outgoing", "poll", "sock", "stream",
-        "tls", "ucx", "unread", "unsent",
+        "is_handshaking", "is_paused", "is_queued", "is_readable", "may_half_close",
+        "outgoing", "poll", "sock", "stream", "tls", "ucx", "unread", "unsent",
     )  # fmt: skip
 
     def __init__(self, conn: ConnId, sock: socket.socket) -> None:
@@ -160,6 +161,7 @@ class SocketConnection:
         self.is_choked = False
         self.is_dialling = False
         self.is_readable = False
+        self.may_half_close = False
         self.is_queued = False
         self.is_blocked = False
         self.has_ended = False

@@ -178,6 +178,12 @@ class NativeConnection:
             self._timers.discard(timer)
             self.node.out.alarms.clear(bind(self._ring, timer))
 
+    def log_out(self, reason: str) -> None:
+        """Complete the standing commands, and end."""
+        for command in list(self.standing.values()):
+            command.stop()
+        self.end(reason)
+
     def end(self, reason: str) -> None:
         """Say BYE, and close the connection in the next turn."""
         if not self.has_ended:

@@ -52,6 +52,8 @@ class Feed:
     def __init__(self, connection: NativeConnection) -> None:
         self._connection = connection
         self._credit = 0
+        self.hint = b' "records come only with credit, as in: c1 CREDIT 100"'
+        """The end of a READY line, until the client has given any credit."""
         self._loaded: dict[FeedSubscriber, None] = {}
         self._hungry: dict[FeedSubscriber, None] = {}
         self._fetches = 0
@@ -61,6 +63,8 @@ class Feed:
     def grant(self, credit: int) -> None:
         """Add credit. Pushing begins in the next turn, so that one receive cannot spend it again and again."""
         was_spent = self._credit <= 0
+        if credit:
+            self.hint = b""
         self._credit = min(self._credit + credit, CREDIT_MAX)
         if was_spent:
             self._rest()

@@ -47,6 +47,7 @@ class NativeSession:
         self._appender = PlainAppender(connection, shared)
         self._next: ParsedCommand | None = None
         self._has_given_back = False
+        self._has_input_ended = False
         greeting = (
             f"* OK [CAPABILITY {context.capabilities}] broker {connection.node.image.node_id} is ready\r\n"
         )
@@ -73,6 +74,7 @@ class NativeSession:
         """See `Session`. A violation gets its BYE, so nothing is raised."""
         connection, reader = self._connection, self.frames
         connection.heard_ns, reader.work = self.now, 0
+        self._has_input_ended |= not data
         if self._context.gate is not None:
             self._context.gate.shut_if_expired()
         try:
@@ -81,8 +83,9 @@ class NativeSession:
             connection.end(str(error))
         self._has_given_back = reader.rest is not None
         reader.is_mid_frame = reader.has_part and not (self._has_given_back or connection.has_ended)
+        requests = self._requests()
         self.has_answers = bool(connection.output) or self._has_given_back or self._transport.has_layers
-        return self._requests()
+        return requests
 
     def filled(self) -> Sequence[ClientRequest]:
         """See `Session`."""
@@ -105,7 +108,7 @@ class NativeSession:
         if run is None or self._connection.has_ended:
             return self.answer(produce.correlation, produce)
         self._appender.acknowledge(run, produce.base_offset, produce.log_append_time_ms)
-        return ()
+        return self._requests() if self._has_input_ended else ()
 
     def error_for(self, _correlation: int) -> None:
         """See `Session`. No response is encoded, so none fails."""
@@ -127,6 +130,11 @@ class NativeSession:
         return self._requests()
 
     def _requests(self) -> Sequence[ClientRequest]:
+        if self._has_input_ended and not (self._connection.has_ended or self.unanswered):
+            is_cut = self.frames.has_part
+            self._connection.log_out(
+                "the last command has no line end, and was not run" if is_cut else "logged out"
+            )
         requests = self._connection.requests
         if not requests:
             return ()

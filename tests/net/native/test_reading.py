@@ -134,7 +134,7 @@ def test_search_by_key_and_time(world):
 def test_pushes_follow_the_credit(world):
     world.produce("t", [b"a", b"b" * 2100, b"c", b"d"])
     client = world.dial()
-    assert client.say("i IDLE t/0 0") == ["* i READY 0"]
+    assert client.say("i IDLE t/0 0") == ['* i READY 0 "records come only with credit, as in: c1 CREDIT 100"']
     assert [records(client.say(f"c CREDIT {credit}")) for credit in (2, 2, 1, 9)] == [[0, 1], [], [2], [3]]
     world.produce("t", [b"e"])
     assert records(client.say()) == [4]

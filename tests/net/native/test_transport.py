@@ -71,7 +71,7 @@ def test_a_mistake_gets_one_answer_that_helps(world, line, answer):
 
 
 def test_the_tag_of_a_standing_command_is_not_used_again(world):
-    found = world.dial().say("a IDLE t/0 *", "a APPEND t/0 {1+}\r\nx", "DONE")
+    found = world.dial().say("a IDLE t/0 * CREDIT 1", "a APPEND t/0 {1+}\r\nx", "DONE")
     assert [line[:16] for line in found] == ["* a READY 0", "* BAD a standing", "a OK"]
 
 

@@ -48,7 +48,7 @@ class IdleCommand(NativeCommand):
         assert self.partition is not None
         start = self._start or HashedPosition(end)
         self.stand()
-        self.data(b"READY %d" % start.offset)
+        self.data(b"READY %d%b" % (start.offset, self.context.feed.hint))
         self._log = _LogSubscription(LogReader(self, self.partition, start))
         self.context.feed.regroup()
         self.context.feed.add(self._log)

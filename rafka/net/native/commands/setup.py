@@ -43,9 +43,7 @@ class LogoutCommand(NativeCommand):
 
     def start(self, arguments: Arguments) -> None:
         arguments.end()
-        for command in list(self.connection.standing.values()):
-            command.stop()
-        self.connection.end("logged out")
+        self.connection.log_out("logged out")
         self.complete()
 
 

@@ -163,7 +163,7 @@ class ShareSubscription:
                 self._cursor.load(data.records, None)
         if is_first:
             command.stand()
-            command.data(b"READY NIL")
+            command.data(b"READY NIL" + command.context.feed.hint)
         command.context.feed.add(self)
 
     def _step(self, _: None) -> None:
