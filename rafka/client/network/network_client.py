@@ -443,7 +443,15 @@ class NetworkClient:
         for call in [call for call in self._anywhere if call.due <= now.mono]:
             self._anywhere.remove(call)
             self._fail(call, Unanswered("no broker could be reached in time"))
+            self._rebootstrap(now)
         self._serve_anywhere(now)
+
+    def _rebootstrap(self, now: Now) -> None:
+        """Dial the bootstrap servers again, since all brokers may have moved (KIP-899)."""
+        known = self.topology.addresses.values()
+        for node, address in self._bootstrap.items():
+            if known and address not in known and (node, GENERAL) not in self._by_node:
+                self._new_link(node, GENERAL, now)
 
     # ---- metadata ----------------------------------------------------------------------------------
 

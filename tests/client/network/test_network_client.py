@@ -180,6 +180,16 @@ def test_a_link_is_dialled_again_when_its_broker_has_another_address():
     assert net.dialled == [1, 2]
 
 
+def test_the_bootstrap_server_is_asked_again_when_all_brokers_have_moved():
+    machine, net, owner = client(Cluster({"t": 1}), request_timeout_ms=1_000)
+    machine.cluster.topology.addresses[1] = "node7", 9092
+    net.silent.add(7)
+    ask(net, owner, node=1)
+    machine.cluster.track(["t"])
+    net.run(3_000)
+    assert machine.cluster.topology.addresses[1] == ("node1", 9092)
+
+
 def test_metadata_that_led_astray_is_asked_for_at_most_once_a_pause():
     cluster = Cluster({"t": 1})
     machine, net, _owner = client(cluster, backoff_ms=100)
