@@ -99,7 +99,9 @@ class Prober:
         while not self._shared.is_over:
             api, version = self._chance.one_of(*self._cases)
             request = self._request(api, version, self._chance.one_of(*INVALID_SHARES))
-            yield from self._send(api, version, request)
+            # It would be obeyed, and count as an older node, beside which logs are not compared (docs/guarantees.md).
+            if api.name != "ControllerRegistration":
+                yield from self._send(api, version, request)
             yield Wait(PAUSE_MS)
 
     def _sweep(self) -> WorkloadScript:

@@ -180,10 +180,17 @@ class StreamsRun:
             instance.retire()
         yield self._when(lambda: all(one.client is None or one.client.is_done for one in self.instances))
         self._phase = "reading the output"
+        if not self._brokers_agree():  # a leader that was cut off would report old end offsets
+            yield self._when(self._brokers_agree)
         sinks = [name for part in scenario.plan.subtopologies for name in part.sink_topics]
         changelogs = [store.changelog_topic for store in scenario.plan.stores.values()]
         yield (reading := self._run(self._auditor.read(dict.fromkeys([JOURNAL_TOPIC, *sinks, *changelogs]))))
         self._contents = reading.result()
+
+    def _brokers_agree(self) -> bool:
+        """Return whether all brokers that run have applied the same metadata."""
+        cores = [getattr(host.process.machine, "core", None) for host in self.world.hosts if host.process]
+        return len({core.image.offset for core in cores if core is not None}) <= 1
 
     def _seems_idle(self) -> bool:
         """Return whether it is worth asking the brokers."""
