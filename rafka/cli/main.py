@@ -9,6 +9,7 @@ import errno
 import gc
 import io
 import os
+import stat
 import sys
 from typing import Any
 
@@ -20,6 +21,7 @@ from rafka.core.errors import RafkaError
 
 VERSION = "0.2.0"
 
+SIGNALLED = 128
 INTERRUPTED = 130
 NO_READER = 141
 
@@ -229,5 +231,9 @@ def main() -> None:
     except click.ClickException as error:
         error.show()
         code = error.exit_code
+    except SystemExit as error:
+        code = error.code
+    if isinstance(code, int) and code > SIGNALLED and stat.S_ISFIFO(os.fstat(sys.stdout.fileno()).st_mode):
+        forget_output()  # the rest of an interrupted write would wait for the pipe's reader
     gc.freeze()  # skip the garbage collection at exit
     sys.exit(code)

@@ -1,5 +1,7 @@
 """`consume` in a group: what it commits, and its membership and locks while its output blocks."""
 
+import os
+import select
 import signal
 
 import pytest
@@ -10,7 +12,7 @@ from rafka.cli.records import member, share
 from rafka.cli.records.output import WRITE_RECORDS, RecordPrinter
 from rafka.client import ShareConsumer
 from rafka.core.api.heartbeat_request import HeartbeatRequest
-from tests.cli.process import until
+from tests.cli.process import Background, until
 from tests.cli.records.test_session import between_polls
 
 VALUES = [str(number) for number in range(3 * WRITE_RECORDS)]
@@ -171,3 +173,24 @@ def test_lost_last_acknowledgements_are_an_error(broker, run, monkeypatch):
     run("group", "config", "g", "--set", "share.auto.offset.reset=earliest")
     while_blocked(monkeypatch, lambda: broker.fail("ShareAcknowledge", "INVALID_RECORD_STATE"))
     assert "the records may come again" in run("consume", "t", "--share", "g", "-n", 1, code=1).stderr
+
+
+@pytest.mark.parametrize("number", [signal.SIGINT, signal.SIGTERM, signal.SIGHUP], ids=lambda one: one.name)
+def test_a_signal_ends_a_member_whose_pipe_is_full(broker, run, number):
+    def handle_signal():
+        signal.signal(number, signal.SIG_DFL)  # the tests may run with it ignored
+
+    run("produce", "t", stdin="".join(f"{count:09}\n" for count in range(200_000)))
+    reader, writer = os.pipe()
+    words = "consume", "t", "-g", "g", "--from-beginning"
+    with (
+        os.fdopen(reader, "rb") as pipe,
+        Background(broker, *words, stdout=writer, preexec_fn=handle_signal) as process,
+    ):
+        with os.fdopen(writer, "wb") as end:
+            until(lambda: not select.select([], [end], [], 0)[1], "the pipe is full")
+        process.send_signal(number)
+        assert (process.wait(60), process.stderr.read()) == (128 + number, "")
+        printed = pipe.read().count(b"\n")
+    assert printed - WRITE_RECORDS <= broker.committed("g")["t", 0] <= printed
+    assert "Empty" in run("group", "list").stdout
