@@ -16,7 +16,7 @@ from rafka.core.record.builder import Record
 from rafka.core.record.reader import Headers, RecordRow
 from rafka.formats.documents import Document, bytes_of
 from rafka.formats.stream import InputError, InputRecord, excerpt
-from rafka.formats.strict_json import is_json, without_space
+from rafka.formats.strict_json import is_container, without_space
 from rafka.formats.timestamps import ms_of
 
 VALUES = frozenset({"value", "value_base64", "payload"})
@@ -73,7 +73,10 @@ def _contents(
             if headers
             else ""
         )
-        return f'"key": {write(key, errors)}, "value": {write(value, errors)}, "headers": [{pairs}]'
+        shown = write(key, errors)
+        if key is not None and shown[0] != '"' and shown.encode() != key:
+            shown = _text(key, errors)  # without its white space it would be another key
+        return f'"key": {shown}, "value": {write(value, errors)}, "headers": [{pairs}]'
     except UnicodeDecodeError:
         parts = {"key": [key], "value": [value], "headers": [data for _, data in headers]}
         exact = _base64_fields(key, value, headers)
@@ -102,7 +105,7 @@ def _text(data: bytes | None, errors: str) -> str:
 
 
 def _nested(data: bytes | None, errors: str) -> str:
-    if data is not None and data.lstrip().startswith((b"{", b"[")) and is_json(data):
+    if data is not None and is_container(data):
         return without_space(data.decode())
     return _text(data, errors)
 

@@ -57,6 +57,11 @@ def is_json(data: bytes) -> bool:
     return True
 
 
+def is_container(data: bytes) -> bool:
+    """Whether bytes are a JSON object or array."""
+    return data.lstrip().startswith((b"{", b"[")) and is_json(data)
+
+
 def without_space(text: str) -> str:
     """Remove the white space between the tokens of valid JSON."""
     return _STRING_OR_SPACE.sub(r"\1", text)

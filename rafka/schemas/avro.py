@@ -2,8 +2,11 @@
 
 import json
 import warnings
+from collections.abc import Iterator
+from contextlib import suppress
 from functools import cached_property
 from io import BytesIO
+from itertools import count
 from typing import Any, Self
 
 import fastavro
@@ -15,12 +18,16 @@ from rafka.formats.strict_json import load_json
 from rafka.schemas.avro_json import datum_of, json_of_datum
 from rafka.schemas.source import SchemaSource, compact_json
 
+NAMED = ("record", "error", "enum", "fixed")
+CONTENTS = {"array": "items", "map": "values"}
+
 
 class AvroSchema:
     """See `ParsedSchema`."""
 
     def __init__(self, source: SchemaSource) -> None:
         self._text = source.text
+        self._variants: dict[tuple[bool, bool], Any] = {}
         names = Names()
         with warnings.catch_warnings(action="ignore"):  # the specification allows unknown logical types
             for text in dict.fromkeys(text for _, text in source.dependencies):
@@ -54,16 +61,88 @@ class AvroSchema:
     def encode(self, value: Any, message: str | None) -> bytes:  # noqa: ARG002 – for Protobuf
         out = BytesIO()
         fastavro.schemaless_writer(out, self.codec, datum_of(value, self.root, "$"))
-        return out.getvalue()
+        data = out.getvalue()
+        if (
+            self.root.type == "bytes"
+            and (content := _counted(data)) is not None
+            and _counted(content) is None
+        ):
+            return content
+        return data
 
-    def decode(self, data: bytes) -> Any:
-        return json_of_datum(fastavro.schemaless_reader(BytesIO(data), self.codec, None))
+    def decode(self, data: bytes, *, names_branches: bool = False) -> Any:
+        """names_branches: wrap the value of a union that has several types besides null, as `encode` takes it."""
+        try:
+            datum = self.read(data, self._variant(names_branches, has_times=True))
+        except (OverflowError, ValueError):  # Python's years end at 9999
+            datum = self.read(data, self._variant(names_branches, has_times=False))
+        return json_of_datum(datum)
+
+    def read(self, data: bytes, codec: Any, resolved: Any = None) -> Any:
+        """Return fastavro's data. resolved: the reader's schema.
+
+        Under the schema "bytes", Confluent's serializers leave out Avro's length. Data with it is stored too.
+        """
+        if self.root.type == "bytes" and _counted(data) is None:
+            out = BytesIO()
+            fastavro.schemaless_writer(out, "bytes", data)
+            data = out.getvalue()
+        return fastavro.schemaless_reader(BytesIO(data), codec, resolved)
+
+    def _variant(self, names_branches: bool, *, has_times: bool) -> Any:
+        if (key := (names_branches, has_times)) not in self._variants:
+            plain = _expanded(self.root, set(), has_defaults=False)
+            self._variants[key] = fastavro.parse_schema(
+                _varied(plain, count() if names_branches else None, has_times)
+            )
+        return self._variants[key]
 
     @cached_property
     def codec(self) -> Any:
         """The schema as fastavro takes it."""
         # fastavro refuses some defaults that registries accept, and `datum_of` fills them in.
         return fastavro.parse_schema(_expanded(self.root, set(), has_defaults=False))
+
+
+def _counted(data: bytes) -> bytes | None:
+    """Return the bytes after a length, if that is exactly their number."""
+    with suppress(EOFError, IndexError):
+        stream = BytesIO(data)
+        if fastavro.schemaless_reader(stream, "long", None) == len(data) - stream.tell():
+            return stream.read()
+    return None
+
+
+def _varied(schema: Any, wrappers: Iterator[int] | None, has_times: bool) -> Any:
+    """Return an expanded schema that reads the same bytes in another form.
+
+    With wrappers, which numbers them, each branch of a union of several types becomes a record of one field.
+    Without times, dates and times are Avro's numbers.
+    """
+    if isinstance(schema, list):
+        branches = [_varied(one, wrappers, has_times) for one in schema]
+        if wrappers is None or len(branches) - branches.count("null") <= 1:
+            return branches
+        return [one if one == "null" else _wrapped(one, next(wrappers)) for one in branches]
+    if isinstance(schema, str):
+        return schema
+    if not has_times and schema["type"] in ("int", "long"):
+        return schema["type"]
+    result = dict(schema)
+    if key := CONTENTS.get(schema["type"]):
+        result[key] = _varied(schema[key], wrappers, has_times)
+    if schema["type"] in ("record", "error"):
+        result["fields"] = [
+            one | {"type": _varied(one["type"], wrappers, has_times)} for one in schema["fields"]
+        ]
+    return result
+
+
+def _wrapped(branch: Any, number: int) -> dict[str, Any]:
+    name = branch
+    if isinstance(branch, dict):
+        name = branch["name" if branch["type"] in NAMED else "type"]
+    return {"type": "record", "name": f"branch-{number}", "fields": [{"name": name, "type": branch}]}
 
 
 def _expanded(schema: Any, defined: set[str], *, has_defaults: bool) -> Any:
@@ -75,7 +154,7 @@ def _expanded(schema: Any, defined: set[str], *, has_defaults: bool) -> Any:
     if schema.type == "union":
         return [inner(branch) for branch in schema.schemas]
     result = dict(schema.props)
-    if schema.type in ("record", "error", "enum", "fixed"):
+    if schema.type in NAMED:
         if schema.fullname in defined:
             return schema.fullname
         defined.add(schema.fullname)
@@ -85,7 +164,7 @@ def _expanded(schema: Any, defined: set[str], *, has_defaults: bool) -> Any:
             (field.props if has_defaults else {}) | {"name": field.name, "type": inner(field.type)}
             for field in schema.fields
         ]
-    elif key := {"array": "items", "map": "values"}.get(schema.type):
+    elif key := CONTENTS.get(schema.type):
         result[key] = inner(result[key])
     return result if len(result) > 1 else schema.type
 

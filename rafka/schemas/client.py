@@ -7,6 +7,7 @@ from contextlib import suppress
 from copy import copy
 from typing import Any, NamedTuple, Self
 from urllib.parse import quote
+from uuid import UUID
 
 import attrs
 import httpx2
@@ -123,7 +124,13 @@ class RegistryClient:
 
     async def source(self, schema_id: int) -> SchemaSource:
         """Return a schema with all that it references."""
+        return await self._source_at(f"/schemas/ids/{schema_id}")
 
+    async def source_of_guid(self, guid: UUID) -> SchemaSource:
+        """Like `source`, for a schema's GUID."""
+        return await self._source_at(f"/schemas/guids/{guid}")
+
+    async def _source_at(self, location: str) -> SchemaSource:
         async def content(path: str) -> SchemaContent:
             answer = await self.request("GET", path, keep_s=SCHEMA_S)
             return SchemaContent.from_json(json_object(answer, "The registry's answer"))
@@ -133,7 +140,7 @@ class RegistryClient:
                 f"{subject_path(reference.subject)}/versions/{reference.version}?deleted=true"
             )
 
-        return await resolve(await content(f"/schemas/ids/{schema_id}"), fetch)
+        return await resolve(await content(location), fetch)
 
     async def decode(self, data: bytes) -> DecodedRecord | None:
         """Decode a key or value; None if it does not start with a schema id."""

@@ -1,11 +1,14 @@
 """JSON Schema, drafts 4 to 2020-12. A `$ref` reaches the schema, its registered references and the metaschemas."""
 
+from collections.abc import Iterator
+from fractions import Fraction
+from functools import cache
 from typing import Any, Self
 from urllib.parse import urljoin
 
 from jsonschema import Draft3Validator, Draft4Validator, Draft7Validator
-from jsonschema.exceptions import best_match
-from jsonschema.validators import validator_for
+from jsonschema.exceptions import ValidationError, best_match
+from jsonschema.validators import extend, validator_for
 from jsonschema_specifications import REGISTRY as METASCHEMAS
 from referencing.exceptions import Unresolvable
 
@@ -35,7 +38,8 @@ class JsonSchema:
             for name, one in named.items()
         )
         registry = registry.with_resource(root.id() or "", root).crawl()
-        self.root = JsonNode(document, registry.resolver(root.id() or ""), draft(document, registry=registry))
+        validator = _with_decimal_multiples(draft)(document, registry=registry)
+        self.root = JsonNode(document, registry.resolver(root.id() or ""), validator)
         _check_references(self.root)
 
     def text(self, *, normalize: bool) -> str:
@@ -69,6 +73,17 @@ def _checked_draft(document: Any) -> Any:
         if errors[-1] is None:
             return draft
     raise ValueError(f"{errors[0].json_path}: {errors[0].message}")
+
+
+@cache
+def _with_decimal_multiples(draft: Any) -> Any:
+    """Return a validator class for which 19.99 is a multiple of 0.01. The library divides binary fractions."""
+
+    def multiple_of(validator: Any, divisor: float, value: Any, _schema: Any) -> Iterator[ValidationError]:
+        if validator.is_type(value, "number") and Fraction(repr(value)) % Fraction(repr(divisor)):
+            yield ValidationError(f"{value!r} is not a multiple of {divisor}")
+
+    return extend(draft, {"multipleOf": multiple_of})
 
 
 def _check_references(root: JsonNode) -> None:

@@ -54,6 +54,26 @@ def decode(source: SchemaSource, data: bytes) -> Any:
         return _parse(source).decode(data)
 
 
+def decode_with_branches(source: SchemaSource, data: bytes) -> Any:
+    """Like `decode` for Avro, but a union of several types names its branch, so that `encode` gives the same data."""
+    from rafka.schemas.avro import AvroSchema
+
+    schema = _parse(source)
+    assert isinstance(schema, AvroSchema)
+    with _refusing(RegistryCode.INVALID_DATA, "The data does not match its schema"):
+        return schema.decode(data, names_branches=True)
+
+
+def check_message(source: SchemaSource, message: str) -> None:
+    """Check that a name means one message of a Protobuf schema."""
+    from rafka.schemas.protobuf import ProtobufSchema
+
+    schema = _parse(source)
+    assert isinstance(schema, ProtobufSchema)
+    with _refusing(RegistryCode.INVALID_DATA, "Invalid message"):
+        schema.indexes_of(message)
+
+
 def serialized(source: SchemaSource) -> str:
     """Return a Protobuf schema as a FileDescriptorProto in base64."""
     from rafka.schemas.protobuf import ProtobufSchema

@@ -61,7 +61,7 @@ class ProtobufSchema:
         return list(file_problems(writer.file, self.file))
 
     def encode(self, value: Any, message: str | None) -> bytes:
-        indexes = self._indexes_of(message)
+        indexes = self.indexes_of(message)
         found = self._messages[indexes]
         if not isinstance(value, dict):
             raise TypeError(f"a {found.full_name} is a JSON object")
@@ -90,7 +90,7 @@ class ProtobufSchema:
             raise ValueError(f"the schema has no message at {indexes}")
         return GetMessageClass(found).FromString(data[at:])
 
-    def _indexes_of(self, name: str | None) -> tuple[int, ...]:
+    def indexes_of(self, name: str | None) -> tuple[int, ...]:
         """Find a message by its full name, with or without the package, or else by a short name that only it has."""
         for indexes, one in self._messages.items():
             if name is None or one.full_name in (name, f"{self.file.package}.{name}"):

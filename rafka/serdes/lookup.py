@@ -6,6 +6,7 @@ import time
 from collections.abc import Awaitable, Callable
 from concurrent.futures import ThreadPoolExecutor
 from typing import TypeVar
+from uuid import UUID
 
 from rafka.core.errors import RafkaError
 from rafka.schemas.client import RegistryClient, subject_path
@@ -25,19 +26,27 @@ class SchemaLookup:
         self, url: str, token: str, tls: ssl.SSLContext | None, patience_s: float, unknown_s: float
     ) -> None:
         self._url, self._token, self._tls, self._patience_s = url, token, tls, patience_s
-        self._sources: dict[int, SchemaSource] = {}
+        self._sources: dict[int | UUID, SchemaSource] = {}
         self._unknown_s = unknown_s
-        self._unknown_until: dict[int, float] = {}
+        self._unknown_until: dict[int | UUID, float] = {}
 
-    def source(self, schema_id: int) -> SchemaSource:
-        """Return a schema. Raises Unreadable if there is none of that id."""
+    def source(self, schema_id: int | UUID) -> SchemaSource:
+        """Return a schema. Raises Unreadable if there is none of that id or GUID."""
         if self._unknown_until.get(schema_id, 0) > time.monotonic():
             raise Unreadable(f"the registry has no schema {schema_id}")
         if schema_id not in self._sources:
             try:
-                self._sources[schema_id] = self._ask(lambda client: client.source(schema_id))
+                self._sources[schema_id] = self._ask(
+                    lambda client: (
+                        client.source_of_guid(schema_id)
+                        if isinstance(schema_id, UUID)
+                        else client.source(schema_id)
+                    )
+                )
             except RegistryError as error:
-                if error.code == RegistryCode.SCHEMA_NOT_FOUND or schema_id >> 31:
+                if error.code == RegistryCode.SCHEMA_NOT_FOUND or (
+                    isinstance(schema_id, int) and schema_id >> 31
+                ):
                     if len(self._unknown_until) >= UNKNOWN_MAX:
                         self._unknown_until.clear()
                     self._unknown_until[schema_id] = time.monotonic() + self._unknown_s

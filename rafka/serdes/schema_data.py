@@ -4,7 +4,6 @@ import json
 from collections.abc import Callable
 from datetime import UTC, date, datetime, time
 from decimal import Decimal
-from io import BytesIO
 from typing import Any
 from uuid import UUID
 
@@ -25,10 +24,10 @@ NATIVE_TYPES = (bytes, datetime, date, time, Decimal, UUID)
 def reader_of(source: SchemaSource, wanted: SchemaSource | None) -> Callable[[bytes], Any]:
     """Return the reader of a schema's data. wanted: an Avro schema into which the data is resolved."""
     if source.kind == AVRO:
-        written, resolved = AvroSchema(source).codec, None
+        written, resolved = AvroSchema(source), None
         if wanted is not None and wanted.kind == AVRO:
             resolved = fastavro.parse_schema(json.loads(AvroSchema(wanted).canonical()))
-        return lambda data: fastavro.schemaless_reader(BytesIO(data), written, resolved)
+        return lambda data: written.read(data, written.codec, resolved)
     if source.kind == PROTOBUF:
         schema = ProtobufSchema(source)
         return lambda data: _of_message(schema.message_of(data))

@@ -38,6 +38,8 @@ def source(**fields):
         (TIME, "2026-01-01T01:00+01:00", "2026-01-01T00:00:00+00:00"),
         ({"type": "int", "logicalType": "date"}, "2026-01-02", "2026-01-02"),
         ({"type": "int", "logicalType": "unknown"}, 1, 1),
+        (["null", TIME], 2**63 - 1, 2**63 - 1),
+        ({"type": "array", "items": {"type": "int", "logicalType": "date"}}, [-(2**31)], [-(2**31)]),
     ],
 )
 def test_data_that_was_read_can_be_written_again(kind, given, read):
@@ -61,6 +63,20 @@ def test_data_that_was_read_can_be_written_again(kind, given, read):
 def test_data_is_never_altered_to_fit(kind, given, problem):
     with pytest.raises(RegistryError, match=problem):
         operations.encode(source(a=kind), {"a": given})
+
+
+@pytest.mark.parametrize(
+    ("kind", "value", "written", "with_length"),
+    [
+        ("bytes", "ab", b"ab", b"\x04ab"),
+        (MONEY, "12.30", b"\x04\xce", b"\x04\x04\xce"),
+        ("bytes", "\x02a", b"\x04\x02a", b"\x04\x02a"),
+    ],
+)
+def test_plain_bytes_have_a_length_only_if_they_seem_to_start_with_one(kind, value, written, with_length):
+    schema = SchemaSource("AVRO", json.dumps(kind))
+    assert operations.encode(schema, value) == written
+    assert operations.decode(schema, written) == operations.decode(schema, with_length) == value
 
 
 def test_problems_name_their_fields():

@@ -124,3 +124,10 @@ def test_a_schema_reads_no_url_and_no_file(tmp_path):
                 operations.prepare(source({"items": {"$ref": target}}), False)
         assert operations.encode(source({"$schema": url, "$id": url}), 1) == b"1"
         assert select.select([server], [], [], 0)[0] == []
+
+
+def test_multiples_are_decimal():
+    cents = source({"items": {"multipleOf": 0.01}})
+    assert operations.encode(cents, [19.99, 0.07, 3, "text"]) == b'[19.99,0.07,3,"text"]'
+    with pytest.raises(RegistryError, match="not a multiple"):
+        operations.encode(cents, [19.991])

@@ -13,7 +13,9 @@ from rafka.core.errors import RafkaError
 from rafka.core.record.builder import Record
 from rafka.core.record.reader import RecordRow
 from rafka.formats.stream import InputError, text_of
-from rafka.formats.strict_json import dump_json, load_json
+from rafka.formats.strict_json import dump_json, is_container, load_json
+from rafka.schemas import operations
+from rafka.schemas.errors import RegistryError
 from rafka.schemas.source import AVRO, JSON, PROTOBUF, SchemaSource
 from rafka.serdes.errors import RegistryUnavailable, Unreadable, Unwritable
 from rafka.serdes.json_text import json_text_of, json_text_writer
@@ -23,6 +25,7 @@ PATIENCE_S = 5.0
 UNKNOWN_S = 10.0
 WARNINGS_MAX = 10
 KINDS = {".avsc": AVRO, ".proto": PROTOBUF, ".json": JSON}
+ID_HEADERS = {"key": "__key_schema_id", "value": "__value_schema_id"}
 NAMED_TYPES = ("record", "enum", "fixed")
 """Types that tell an Avro schema in a .json file from a JSON Schema."""
 
@@ -44,28 +47,34 @@ class Transcoder:
         """Return what serializes the record of a line, and raises InputError. Null stays null."""
         write_key = self._writer(topic, "key", *key)
         write_value = self._writer(topic, "value", *value)
+        # Readers prefer an id in a header, as in a copied record, to the one that is written here.
+        stale = {ID_HEADERS[part] for part, (schema, _) in (("key", key), ("value", value)) if schema}
         return lambda record, line: Record(
-            write_key(record.key, line), write_value(record.value, line), record.headers, record.timestamp
+            write_key(record.key, line),
+            write_value(record.value, line),
+            tuple(header for header in record.headers if header[0] not in stale),
+            record.timestamp,
         )
 
     def decoder(self, *, keys: bool, values: bool) -> Callable[[PartitionKey, RecordRow], RecordRow]:
         """Return what turns a record into JSON. What it cannot read stays as it is, with a warning."""
         return lambda place, row: (
-            self._decoded(row[0], "key", place, row[4]) if keys else row[0],
-            self._decoded(row[1], "value", place, row[4]) if values else row[1],
+            self._decoded(row[0], "key", place, row) if keys else row[0],
+            self._decoded(row[1], "value", place, row) if values else row[1],
             *row[2:],
         )
 
-    def _decoded(self, data: bytes | None, part: str, place: PartitionKey, offset: int) -> bytes | None:
+    def _decoded(self, data: bytes | None, part: str, place: PartitionKey, row: RecordRow) -> bytes | None:
+        header = dict(row[2]).get(ID_HEADERS[part])
         try:
-            return None if data is None else json_text_of(self._lookup, data)
+            return None if data is None else json_text_of(self._lookup, data, header)
         except RegistryUnavailable as error:
             raise RafkaError(str(error)) from error
         except Unreadable as error:
             cause = place[0], part, str(error)
             if cause not in self._warned and len(self._warned) < WARNINGS_MAX:
                 self._warned.add(cause)
-                where = f"the {part} at {place[0]}-{place[1]} offset {offset}"
+                where = f"the {part} at {place[0]}-{place[1]} offset {row[4]}"
                 click.echo(f"warning: {where}, and any like it, is printed as it is: {error}", err=True)
             return data
 
@@ -84,7 +93,7 @@ class Transcoder:
             except RegistryUnavailable as error:
                 raise RafkaError(str(error)) from error
             except Unwritable as error:
-                if part == "key" and data is not None and not data.lstrip().startswith((b"{", b"[")):
+                if part == "key" and data is not None and not is_container(data):
                     with suppress(Unwritable, UnicodeDecodeError):  # -k and --key-column give no quotes
                         return write(dump_json(data.decode()))
                 raise InputError(line, f"the {part} is refused by schema {schema_id}: {error}") from error
@@ -102,6 +111,11 @@ class Transcoder:
             raise click.UsageError(
                 f"a message goes with a Protobuf schema, but that of {subject} is {source.kind}"
             )
+        if message is not None:
+            try:
+                operations.check_message(source, message)
+            except RegistryError as error:
+                raise click.UsageError(str(error)) from error
         return self._lookup.id_in(subject, source) if schema_id is None else schema_id
 
 

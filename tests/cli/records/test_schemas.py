@@ -1,12 +1,15 @@
 """Avro, Protobuf and JSON Schema in `produce` and `consume`."""
 
+import base64
 import json
 from decimal import Decimal
 
 import pytest
-from confluent_kafka.schema_registry import SchemaRegistryClient
+from confluent_kafka.schema_registry import SchemaRegistryClient, header_schema_id_serializer
 from confluent_kafka.schema_registry.avro import AvroDeserializer, AvroSerializer
+from confluent_kafka.schema_registry.protobuf import ProtobufSerializer
 from confluent_kafka.serialization import SerializationContext
+from google.protobuf.wrappers_pb2 import Int64Value
 
 from rafka.web.clients import ClusterAccess
 from rafka.web.registry.app import registry_app
@@ -75,9 +78,9 @@ def test_avro_agrees_with_confluents_serializers(run, url, schema, name):
 
 def test_keys_tombstones_and_envelopes_survive_a_copy(run, url, schema, name):
     schemas = [*schema("o.avsc", AVRO), *schema("k.avsc", '"string"', "--key-schema")]
-    run("produce", name, *schemas, "-K", "|", "--null", "-", stdin=f"12|{ORDER}\nbob|-\n")
+    run("produce", name, *schemas, "-K", "|", "--null", "-", stdin=f"12|{ORDER}\n{{b0b}}|-\n")
     decoding = ["--registry", url, "--decode", "--decode-keys"]
-    assert run("consume", name, "-e", "-k", *decoding).stdout == f'"12"\t{DECODED}\n"bob"\t\n'
+    assert run("consume", name, "-e", "-k", *decoding).stdout == f'"12"\t{DECODED}\n"{{b0b}}"\t\n'
     envelopes = run("consume", name, "-e", "--json", *decoding).stdout
     assert [json.loads(line)["value"] for line in envelopes.splitlines()] == [json.loads(DECODED), None]
     run("produce", f"{name}-copy", "--json-lines", *schemas, stdin=envelopes)
@@ -126,6 +129,8 @@ def test_a_schema_that_cannot_be_had_creates_no_topic(run, url, schema, name):
         (schema("a.avsc", "{"), 2, "is not a schema"),
         (schema("b.avsc", '{"type": "nothing"}'), 1, "Invalid AVRO schema"),
         ([*schema("c.avsc", AVRO), "--message", "Order"], 2, "goes with a Protobuf schema"),
+        ([*schema("d.proto", PROTO), "--message", "Oder"], 2, "has no message Oder"),
+        (["--registry", url], 1, "give --schema FILE"),  # none of these was registered
     ]:
         assert cause in run("produce", name, *words, "{}", code=code).stderr
     assert run("topic", "list", "-q", name).stdout == ""
@@ -152,3 +157,64 @@ def test_the_variable_alone_changes_nothing(run, url, name, monkeypatch):
     run("produce", name, "plain")
     assert run("consume", name, "-e").stderr == ""
     assert "printed as it is" in run("consume", name, "-e", "--decode").stderr
+
+
+@pytest.mark.parametrize("content", [b"", b"abc", b"\0\xff", b"\x02abc", b"\x80" * 200])
+def test_plain_bytes_agree_with_confluents_serializer(run, url, name, content):
+    with SchemaRegistryClient({"url": url}) as client:
+        data = AvroSerializer(client, '"bytes"')(content, SerializationContext(name, "value"))
+    run("produce", name, "--whole", stdin=data)
+    printed = run("consume", name, "-e", "--registry", url).stdout
+    assert json.loads(printed).encode("latin-1") == content
+    run("produce", name, "--registry", url, stdin=printed)
+    assert run("consume", name, "-e", "-f", "%s").stdout_bytes == data * 2
+
+
+def test_a_copy_keeps_the_branch_of_each_union(run, url, schema, name):
+    paid, sent = ({"type": "record", "name": one, "fields": FIELDS[:1]} for one in ("shop.Paid", "shop.Sent"))
+    maybe = {"type": "array", "items": ["null", "string"]}
+    union = ["null", "float", "double", "string", "bytes", paid, sent, maybe]
+    values = ['{"double":0.1}', '{"string":"NaN"}', '{"bytes":"a"}', '{"shop.Sent":{"id":1}}', "null"]
+    values.append('{"array":["a",null]}')
+    run("produce", name, *schema("u.avsc", json.dumps(union)), *values)
+    assert run("consume", name, "-e", "--registry", url).stdout.split() == values
+
+
+@pytest.mark.parametrize(
+    ("serializer", "value", "printed"),
+    [
+        (
+            lambda client, conf: AvroSerializer(client, '{"type": "array", "items": "int"}', conf=conf),
+            [0] * 3,
+            "[0,0,0]",
+        ),
+        (
+            lambda client, conf: ProtobufSerializer(Int64Value, client, conf),
+            Int64Value(value=7),
+            '{"value":"7"}',
+        ),
+    ],
+)
+def test_a_schema_may_be_named_in_a_header(run, url, name, serializer, value, printed):
+    headers = []
+    with SchemaRegistryClient({"url": url}) as client:
+        write = serializer(client, {"schema.id.serializer": header_schema_id_serializer})
+        data = write(value, SerializationContext(name, "value", headers))
+    pairs = [[header, base64.b64encode(content).decode()] for header, content in headers]
+    envelope = {"value": base64.b64encode(data).decode(), "headers": pairs, "encoding": "base64"}
+    run("produce", name, "--json-lines", stdin=json.dumps(envelope))
+    assert run("consume", name, "-e", "--registry", url).stdout == f"{printed}\n"
+
+
+def test_a_copy_drops_the_header_that_names_the_old_schema(run, schema, name):
+    run(
+        "produce",
+        name,
+        *schema("o.avsc", AVRO),
+        "-H",
+        "__value_schema_id=x",
+        "-H",
+        "__key_schema_id=y",
+        ORDER,
+    )
+    assert run("consume", name, "-e", "-f", "%h").stdout == "__key_schema_id=y"

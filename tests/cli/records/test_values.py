@@ -100,3 +100,9 @@ def test_enough_records_succeed_and_an_impossible_minimum_is_refused(run, name):
     run("consume", name, "-e", "-n", 5)
     run("consume", name, "-n", 1, "--min", 2, code=2)
     assert "error" in json.loads(run("consume", name, "-e", "--min", 3, "--json", code=3).stderr)
+
+
+def test_a_copy_with_json_values_keeps_the_bytes_of_each_key(run, topic):
+    run("produce", topic, "-p", 0, "-k", '{"id": 1}', "a")
+    run("produce", f"{topic}-copy", "--json-lines", stdin=run("consume", topic, "-e", "--json-values").stdout)
+    assert run("consume", f"{topic}-copy", "-e", "-f", "%k").stdout == '{"id": 1}'
