@@ -143,7 +143,17 @@ OPTIONS = {
     "log dump": {"--files": "the files are arguments", "--print-data-log": "use --records"},
 }
 """Hints by the end of a command's name, and by options of other tools."""
-ACTIONS = ("--create", "--list", "--describe", "--alter", "--delete", "--reset-offsets", "-L", "-Q")
+ACTIONS = (
+    "--create",
+    "--list",
+    "--describe",
+    "--alter",
+    "--delete",
+    "--reset-offsets",
+    "--delete-offsets",
+    "-L",
+    "-Q",
+)
 """The options by which other tools choose what to do."""
 BOOTSTRAP_NAMES = ("--bootstrap-server", "--bootstrap-servers", "--broker-list", "--brokers")
 CONFIG_NAMES = (
