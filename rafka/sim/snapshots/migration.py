@@ -84,7 +84,7 @@ ADDED: AddedFields = {
     BrokerRegistrationRequest: lambda: {"earlier_incarnations": []},
     BrokerRegistrationResponse: lambda: {"is_directory_outdated": False},
     ClientSession: lambda: {"_login": None, "_renew_at": None},
-    DelayedFetch: lambda: {"lookups": {}, "is_native": False},  # a snapshot has no running script
+    DelayedFetch: lambda: {"lookups": {}, "is_native": False, "doubted_ns": None},  # no script is running
     DelayedProduce: lambda: {"acks": -1},
     KafkaSession: lambda: {"authenticator": None},
     Log: lambda: {

@@ -6,13 +6,21 @@ said, so it may be sent if its slices are still in their files. It is no reason 
 
 from typing import TYPE_CHECKING
 
-from rafka.core.api.fetch_request import FetchRequest
+from rafka.core.api.fetch_request import FetchPartition, FetchRequest
+from rafka.core.api.fetch_response import PartitionData
 from rafka.core.errors import ErrorCode
 from rafka.core.events import Requested
 from rafka.core.log.segment import BatchLocation
-from rafka.core.node.requests.fetch_results import PartitionRead
+from rafka.core.node.requests.fetch_results import (
+    PartitionRead,
+    empty_partition,
+    refused_partition,
+    with_diverging_epoch,
+)
 from rafka.core.node.requests.loaded_replies import SliceLoad
 from rafka.core.replication.fetch_session import FetchContext, SessionEntry, SessionKey
+from rafka.core.replication.leader import SILENCE_NS
+from rafka.core.replication.partition import Partition
 from rafka.core.script import StartedScript
 from rafka.core.shape import field, mutable
 from rafka.core.types import ConnId, Now, Ticket
@@ -31,6 +39,7 @@ class DelayedFetch:
         "conn",
         "context",
         "correlation",
+        "doubted_ns",
         "is_native",
         "lookups",
         "missing",
@@ -58,6 +67,8 @@ class DelayedFetch:
         self.places: dict[SessionKey, BatchLocation | ErrorCode] = {}
         self.lookups: dict[SessionKey, StartedScript[BatchLocation | ErrorCode]] = {}
         self.until_ns = until_ns
+        self.doubted_ns: int | None = None
+        """When a partition's log was first found to end before the fetch offset."""
         self.missing: dict[SessionKey, None] | None = None
         """The partitions that were missing or denied on arrival; None before the first attempt."""
         self.ticket = Ticket(0)
@@ -78,6 +89,27 @@ class DelayedFetch:
                     entry.wake()
         return denied
 
+    def beyond_end(
+        self, partition: Partition, wanted: FetchPartition, taken: "FetchAttempt"
+    ) -> PartitionData:
+        """Answer a consumer that is ahead of the leader's log.
+
+        It may have read from a successor that this leader has not heard of, and must then keep its position. So the
+        fetch waits until the followers prove that there was none, or fall silent.
+        """
+        leading, now = partition.leading, taken.at
+        if leading is not None:
+            if self.doubted_ns is None:
+                self.doubted_ns, self.until_ns = now.mono, max(self.until_ns, now.mono + SILENCE_NS)
+            if leading.proven_ns <= self.doubted_ns:
+                taken.is_doubtful = taken.is_doubtful or not leading.may_have_successor(now)
+                return refused_partition(wanted.partition, ErrorCode.NOT_LEADER_OR_FOLLOWER)
+        epoch = wanted.last_fetched_epoch
+        found = partition.diverging_epoch(epoch, wanted.fetch_offset) if epoch >= 0 else None
+        return with_diverging_epoch(
+            empty_partition(partition, wanted), found or ErrorCode.OFFSET_OUT_OF_RANGE
+        )
+
 
 @mutable
 class FetchAttempt:
@@ -97,6 +129,8 @@ class FetchAttempt:
     """Whether the response must leave at once, as for an error or a diverging epoch."""
     is_complete: bool = True
     """False if a partition needed a lookup."""
+    is_doubtful: bool = False
+    """Whether a partition awaits proof that this node still leads it. The fetch is then retried soon."""
     loads: list[SliceLoad] | None = None
 
     def is_outdated(self, fetch: DelayedFetch) -> bool:

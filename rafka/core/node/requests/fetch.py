@@ -154,6 +154,9 @@ class FetchHandler:
     def leadership_changed(self, partition: Partition, now: Now) -> None:
         """Wake a partition's fetches and, on a new leader, all parked fetches of its followers."""
         self.wake(partition)
+        self._await_followers(partition, now)
+
+    def _await_followers(self, partition: Partition, now: Now) -> None:
         until = now.mono + AWAITED_NS
         new = {} if partition.leading is None else dict.fromkeys(partition.leading.copies, until)
         if all(self._awaited.get(node) == until for node in new):
@@ -269,6 +272,8 @@ class FetchHandler:
         is_enough = taken.is_urgent or taken.size_bytes >= fetch.request.min_bytes
         if fetch.lookups:
             self._of_conn.setdefault(fetch.conn, {})[fetch] = None
+        elif taken.is_doubtful and now.mono < fetch.until_ns:
+            self._wait(fetch, taken, now)
         elif taken.is_complete and (is_enough or now.mono >= fetch.until_ns or is_hopeless):
             self._answer(fetch, taken)
         elif not taken.is_complete or (taken.is_divided and taken.is_outdated(fetch)):
@@ -338,7 +343,10 @@ class FetchHandler:
             refusal = ErrorCode.NOT_LEADER_OR_FOLLOWER
         if refusal is not None:
             if refusal is ErrorCode.OFFSET_OUT_OF_RANGE and wanted.fetch_offset > log.log_end_offset:
-                return _beyond_end(partition, wanted, taken.at)
+                data = fetch.beyond_end(partition, wanted, taken)
+                if taken.is_doubtful:
+                    self._await_followers(partition, taken.at)
+                return data
             return refused_partition(wanted.partition, refusal)
         data = empty_partition(partition, wanted)
         if fetch.request.isolation_level == READ_COMMITTED:
@@ -534,7 +542,7 @@ class FetchHandler:
     def _wait(self, fetch: DelayedFetch, taken: FetchAttempt, now: Now) -> None:
         if now.mono < self._awaited.get(fetch.replica_id, 0):
             fetch.until_ns = min(fetch.until_ns, now.mono + SOON_NS)
-        left_ms = -(-(fetch.until_ns - now.mono) // 1_000_000)
+        left_ms = -(-(SOON_NS if taken.is_doubtful else fetch.until_ns - now.mono) // 1_000_000)
         context = fetch.context
         context.ticket = self.purgatory.park(fetch, self._timed_out, now, left_ms)
         self._of_conn.setdefault(fetch.conn, {})[fetch] = None
@@ -571,15 +579,6 @@ def _refusal(partition: Partition, wanted: FetchPartition) -> ErrorCode | None:
         return None
     # Only the leader knows the valid range. OFFSET_OUT_OF_RANGE would make a consumer reset its position.
     return ErrorCode.OFFSET_OUT_OF_RANGE if partition.following is None else ErrorCode.NOT_LEADER_OR_FOLLOWER
-
-
-def _beyond_end(partition: Partition, wanted: FetchPartition, now: Now) -> PartitionData:
-    """Answer a consumer that is ahead of the leader's log, which a successor that it has not heard of may explain."""
-    if partition.leading is not None and partition.leading.may_have_successor(now):
-        return refused_partition(wanted.partition, ErrorCode.NOT_LEADER_OR_FOLLOWER)
-    epoch = wanted.last_fetched_epoch
-    found = partition.diverging_epoch(epoch, wanted.fetch_offset) if epoch >= 0 else None
-    return with_diverging_epoch(empty_partition(partition, wanted), found or ErrorCode.OFFSET_OUT_OF_RANGE)
 
 
 def _may_read(fetch: DelayedFetch, partition: Partition) -> bool:

@@ -59,14 +59,15 @@ def fetch(host, offset):
     return data.error_code, bool(data.records)
 
 
-def test_a_replaced_leader_does_not_reset_a_consumer_that_has_read_from_its_successor() -> None:
+@pytest.mark.parametrize("apart_ms", [100, 2_000])
+def test_a_replaced_leader_does_not_reset_a_consumer_that_has_read_from_its_successor(apart_ms) -> None:
     fleet = three()
     alone = fleet.hosts[partition(fleet).leader]
     assert produce(alone, b"kept")() == NONE
     fleet.wait(5_000)
     assert fetch(alone, 7) == (ErrorCode.OFFSET_OUT_OF_RANGE, False)
     fleet.apart = {alone.id}
-    fleet.wait(2_000)
+    fleet.wait(apart_ms)
     assert fetch(alone, 7) == (ErrorCode.NOT_LEADER_OR_FOLLOWER, False)
     assert fetch(alone, 0) == (NONE, True)
 
@@ -81,7 +82,10 @@ def test_a_leader_with_too_few_in_sync_knows_that_an_eligible_replica_may_have_r
     assert answer.responses[0].partitions[0].error_code == ErrorCode.NOT_LEADER_OR_FOLLOWER
     cluster.start(2)
     cluster.wait(4_000)
-    answer = cluster[1].connect().ask(fetched(topic, 7))
+    consumer = cluster[1].connect()
+    consumer.send(fetched(topic, 7))
+    cluster.wait(200, step=10)  # less than a follower's fetch waits
+    (answer,) = consumer.answers().values()
     assert answer.responses[0].partitions[0].error_code == ErrorCode.OFFSET_OUT_OF_RANGE
 
 
