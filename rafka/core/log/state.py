@@ -334,8 +334,11 @@ class LogState:
         return offset >= self.tiered_offset
 
     def needs_load(self, offset: int) -> bool:
-        """Return whether slices from `offset` on cannot be sent from a file, so that `load` must give their bytes."""
-        return offset < self.tiered_offset or bool(self.config.encryption_key_ids)
+        """Return whether slices from `offset` on cannot be sent from a file, so that `load` must give their bytes.
+
+        A slice that the disk fails to read ends the connection, with the responses for all its other partitions.
+        """
+        return offset < self.tiered_offset or self.is_damaged or bool(self.config.encryption_key_ids)
 
     @property
     def size_bytes(self) -> int:

@@ -27,22 +27,25 @@ HashedBatch = tuple[Header, bytes, memoryview | None]
 
 
 def load(
-    log: LogState, generation: int, slices: Sequence[FileSlice], into: bytearray
+    log: LogState, generation: int, slices: Sequence[FileSlice], into: bytearray, *, decrypts: bool = True
 ) -> Script[bool | ErrorCode]:
     """Append the whole batches in slices of a generation of the log. False: their segments have changed since.
 
-    After a failure `into` has the batches before it.
+    After a failure `into` has the batches before it. Unless it `decrypts`, it appends the slices unchecked.
     """
     first = _segment_with(log, slices[0]) if slices else None
     offset = log.local_start_offset if first is None else first.base_offset
-    return (yield from search.with_retries(log, offset, partial(_read, log, generation, slices, into)))
+    attempt = partial(_read, log, generation, slices, into, decrypts=decrypts)
+    return (yield from search.with_retries(log, offset, attempt))
 
 
 def _segment_with(log: LogState, piece: FileSlice) -> Segment | None:
     return next((one for one in reversed(log.segments) if one.file == piece.file), None)
 
 
-def _read(log: LogState, generation: int, slices: Sequence[FileSlice], into: bytearray) -> Script[bool]:
+def _read(
+    log: LogState, generation: int, slices: Sequence[FileSlice], into: bytearray, *, decrypts: bool
+) -> Script[bool]:
     into.clear()
     for piece in slices:
         segment = _segment_with(log, piece)
@@ -53,7 +56,10 @@ def _read(log: LogState, generation: int, slices: Sequence[FileSlice], into: byt
             return False
         if len(data) < piece.length:
             raise CorruptRecord(piece.position, "the file is shorter than it was")
-        yield from CpuBudget().run(_decrypt(log, memoryview(data), into), partial(pause, log))
+        if decrypts:
+            yield from CpuBudget().run(_decrypt(log, memoryview(data), into), partial(pause, log))
+        else:
+            into += data
     return True
 
 

@@ -133,6 +133,11 @@ class FetchAttempt:
     """Whether a partition awaits proof that this node still leads it. The fetch is then retried soon."""
     loads: list[SliceLoad] | None = None
 
+    def load(self, partition: Partition, data: PartitionData) -> None:
+        """Have a partition's slices read into memory before the response leaves."""
+        self.loads = self.loads or []
+        self.loads.append(SliceLoad(partition, data))
+
     def is_outdated(self, fetch: DelayedFetch) -> bool:
         """Return whether a partition has changed since it was read or skipped."""
         return any(row.has_changed for row in self.rows) or len(fetch.context.awake()) > len(self.rows)

@@ -58,7 +58,7 @@ from rafka.core.node.requests.fetch_results import (
     with_diverging_epoch,
 )
 from rafka.core.node.requests.leader_hints import HINTED, LeaderHints
-from rafka.core.node.requests.loaded_replies import LOADED_BYTES_MAX, LoadedReplies, SliceLoad
+from rafka.core.node.requests.loaded_replies import LOADED_BYTES_MAX, LoadedReplies
 from rafka.core.replication.fetch_session import FetchSessions, SessionEntry, SessionKey
 from rafka.core.replication.partition import NO_NODE, Partition
 from rafka.core.replication.throttle import Throttle
@@ -391,8 +391,7 @@ class FetchHandler:
     ) -> PartitionData:
         data = self._read(fetch, entry.key, partition, entry.wanted, limit - taken.size_bytes, taken)
         if size_bytes := records_size(data):
-            taken.loads = taken.loads or []
-            taken.loads.append(SliceLoad(partition, data))
+            taken.load(partition, data)
             taken.is_urgent = taken.is_urgent or taken.size_bytes + size_bytes >= limit
         return data
 
@@ -445,6 +444,8 @@ class FetchHandler:
         ):
             return empty_partition(partition, wanted)
         data = self._read(fetch, entry.key, partition, wanted, room, taken, partition.log.written_offset)
+        if partition.log.is_damaged and data.records:
+            taken.load(partition, data)
         if self.nearest is not None and not fetch.context.is_told(entry, data.high_watermark):
             taken.is_urgent = True  # its consumers wait for that
         return data
@@ -498,7 +499,7 @@ class FetchHandler:
             self.out.effects.append(Reply(fetch.conn, fetch.correlation, response))
         else:
             reply = Reply(fetch.conn, fetch.correlation, response)
-            self._loaded.send(reply, taken.loads, is_native=fetch.is_native)
+            self._loaded.send(reply, taken.loads, is_native=fetch.is_native, decrypts=fetch.replica_id < 0)
 
     def _mark_idle(self, fetch: DelayedFetch, row: PartitionRead) -> None:
         """Skip a partition until it changes, if the reader is caught up and knows the high watermark."""

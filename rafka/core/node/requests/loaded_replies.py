@@ -1,7 +1,8 @@
 """Holds a response to Fetch or ShareFetch back until its slices of files are replaced by plain batches in memory.
 
-That is needed where the log says so (`needs_load`: encrypted or in a tier), and for a native session, which turns
-batches into lines. A session that follows a log's end gets the last write from memory, in the turn of its commit.
+That is needed where the log says so (`needs_load`: encrypted, in a tier or damaged), and for a native session, which
+turns batches into lines. A session that follows a log's end gets the last write from memory, in the turn of its commit.
+A follower gets the batches of a damaged log as they are stored.
 """
 
 from collections import Counter
@@ -61,12 +62,12 @@ class LoadedReplies:
     out: Outbox
     _pending: Counter[ConnId] = field(factory=Counter)
 
-    def send(self, reply: Reply, reads: list[SliceLoad], *, is_native: bool) -> None:
+    def send(self, reply: Reply, reads: list[SliceLoad], *, is_native: bool, decrypts: bool = True) -> None:
         """Send a response once its reads are complete. A native session limits its own requests."""
         reads = [read for read in reads if not (is_native and read.recall())]
         if reads and (is_native or self._pending[reply.conn] < PIPELINED_MAX):
             self._pending[reply.conn] += 1
-            run(_read_all(reads), self.out, bind(self._finished, reply))
+            run(_read_all(reads, decrypts=decrypts), self.out, bind(self._finished, reply))
             return
         for read in reads:
             read.complete(bytearray(), result=False)
@@ -79,7 +80,8 @@ class LoadedReplies:
         self.out.effects.append(reply)
 
 
-def _read_all(reads: list[SliceLoad]) -> Script[None]:
+def _read_all(reads: list[SliceLoad], *, decrypts: bool) -> Script[None]:
     for read in reads:
         plain, slices = bytearray(), cast("list[FileSlice]", read.data.records)
-        read.complete(plain, (yield from read.partition.log.load(read.generation, slices, plain)))
+        result = yield from read.partition.log.load(read.generation, slices, plain, decrypts=decrypts)
+        read.complete(plain, result)
