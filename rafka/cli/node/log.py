@@ -142,7 +142,7 @@ def verify(
 
 
 @log.command(
-    short_help="Recover a partition directory, or replay the journal.",
+    short_help="Recover a partition directory or a data directory.",
     examples=[
         "rafka log repair ./data",
         "rafka log repair ./data/orders-0",
