@@ -27,12 +27,14 @@ from rafka.core.events import Entry
 from rafka.core.log import file_deletion
 from rafka.core.log.compaction.swap import finish
 from rafka.core.log.directory import (
+    IDENTITY,
     RECEIPTS_PREFIX,
     belongs_to,
     content,
     data_of,
     discard,
     entries_of,
+    identity_text,
     owner_of,
     put_aside,
 )
@@ -55,6 +57,7 @@ from rafka.core.log.formats.checkpoint import (
     TEMPORARY,
     epochs_in,
     log_start_in,
+    replace,
 )
 from rafka.core.log.formats.producer_snapshot import (
     SNAPSHOT,
@@ -73,7 +76,7 @@ from rafka.core.log.state import NEVER, LogState
 from rafka.core.record.batch import Header
 from rafka.core.script import Script
 from rafka.core.shape import field, mutable
-from rafka.core.types import File, Uuid
+from rafka.core.types import ZERO_UUID, File, Uuid
 
 ENDED_MAX = 1_000
 """The transactions whose markers a scan takes for uncommitted. It does not know the high watermark."""
@@ -187,6 +190,18 @@ class _LogLoader:
         log.epochs.advance(log.log_start_offset)
         yield from log.removals.truncate(log.directory, log.log_end_offset, log.attempt)
         log.mark_altered(NEVER if log.needs_originals else 0)
+        if IDENTITY not in sizes and log.identity[0] != ZERO_UUID:
+            yield from self._restore_identity()
+
+    def _restore_identity(self) -> Script[None]:
+        """Write `partition.metadata` again: a power failure can keep the first segment's name and lose this one."""
+        log = self.log
+        try:
+            yield from replace(
+                File(f"{log.directory}/{IDENTITY}"), identity_text(log.identity[0]), log.attempt()
+            )
+        except StorageError as error:
+            log.out.note("warning", "topic id not written", log=log.directory, reason=str(error))
 
     def _free_name(self, entries: Sequence[Entry], known: Container[Uuid | None] | None) -> Script[None]:
         """Free the directory's name, which another topic had."""

@@ -250,6 +250,10 @@ class ReplicaManager:
         is_due = is_copied or (partition.log.is_offline and image.leader != me)
         if is_due and self._may_renew(partition, now):
             return self._renew(partition, now, is_copied=is_copied)
+        if partition.log.is_damaged and me in image.last_known_elr and image.leader != NO_NODE:
+            self.out.moved.append(
+                partition.log
+            )  # once reported offline it is no candidate, and can be copied
         was_leader = partition.following is None
         epoch = max(image.leader_epoch, partition.leader_epoch)
         if image.replicas == (me,):

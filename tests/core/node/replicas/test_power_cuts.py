@@ -14,6 +14,7 @@ from rafka.core.api.create_topics_request import (
 from rafka.core.api.describe_log_dirs_request import DescribeLogDirsRequest
 from rafka.core.api.elect_leaders_request import ElectLeadersRequest
 from rafka.core.events import Terminated
+from rafka.core.log.directory import IDENTITY
 from rafka.core.metadata.image import RECOVERED
 from rafka.core.node.quorum.config import DIRECTORY
 from rafka.core.node.restart.high_watermarks import HIGH_WATERMARKS
@@ -26,6 +27,7 @@ from tests.core.node.replicas.test_manager import produced
 from tests.core.node.test_quorum_nodes import CONTROLLERS
 
 PROMISED_MS = 15_000
+SEGMENT = "t-0/00000000000000000000.log"
 
 
 class Site(Fleet):
@@ -299,6 +301,42 @@ def test_a_corrupt_replica_is_copied_anew_although_its_loss_leaves_too_few_in_sy
     site.until(lambda: site.notes(first, "replica begun anew") and len(site.state.isr) == 2)
     site.write()
     site.until(lambda: site.serves(4))
+
+
+def test_a_replica_that_cannot_be_opened_after_a_power_cut_is_copied_anew():
+    site = Site(replicas=(1, 2), min_insync_replicas="2")
+    site.write(3)
+    site.cut_power()
+    site.hosts[2].disk.files[SEGMENT].bad.add(0)
+    site.start(1, 2, 3)
+    site.until(lambda: site.notes(2, "replica begun anew") and len(site.state.isr) == 2)
+    assert site.notes(2, "log offline")
+    site.write()
+    site.until(lambda: site.serves(4))
+
+
+def test_a_candidate_takes_over_when_the_only_replica_in_sync_is_corrupt_and_stops():
+    site = Site(replicas=(1, 2), min_insync_replicas="2")
+    site.write(3)
+    site.cut_power(2)
+    site.until(lambda: site.state.isr == (1,))
+    site.hosts[1].disk.files[SEGMENT].bad.add(0)
+    site.cut_power(1)
+    site.start(2)
+    site.until(lambda: site.state.leader == 2)
+    site.start(1)
+    site.until(lambda: site.serves(3) and len(site.state.isr) == 2)
+
+
+def test_a_topic_id_that_a_power_cut_has_lost_is_written_again():
+    site = Site(replicas=(1, 2))
+    site.write()
+    site.cut_power(2)
+    files = site.files(2)
+    identity = files.pop(f"t-0/{IDENTITY}")
+    site.put_back(2, files)
+    site.start(2)
+    site.until(lambda: site.files(2).get(f"t-0/{IDENTITY}") == identity)
 
 
 def remove_partition(site, node_id):
