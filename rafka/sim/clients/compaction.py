@@ -31,7 +31,8 @@ from rafka.sim.world.world import World
 KEYS = 5
 PARTITIONS = 2
 POLLS_MAX = 300
-"""The number of polls after which a consumer abandons a partition that is damaged or has lost records."""
+SCAN_MS_MAX = 40_000
+"""The polls or the time after which a consumer abandons a partition that is damaged or has lost records."""
 CLOCKS = ("clock.step", "clock.offset", "clock.drift")
 
 
@@ -258,7 +259,8 @@ class KeyedReader:
         polls = 0
         while True:
             polls += 1
-            if polls > POLLS_MAX and self.shared.ledger.may_lose(str(place)):
+            is_late = self.shared.clock.time_ns - begun_ns > SCAN_MS_MAX * MS
+            if (polls > POLLS_MAX or is_late) and self.shared.ledger.may_lose(str(place)):
                 return
             try:
                 records = machine.poll(client.now)

@@ -358,7 +358,8 @@ class LibraryReader:
 
     def _is_at_end(self, place: TopicPartition) -> bool:
         ledger, key = self.shared.ledger, str(place)
-        return ledger.may_lose(key) or self.positions[place] >= ledger.book(key).acked_end
+        is_excused = ledger.may_lose(key) or ledger.is_unreadable(key)
+        return is_excused or self.positions[place] >= ledger.book(key).acked_end
 
 
 def consumer_settings(
@@ -399,7 +400,7 @@ class GroupDeliveries:
     def is_through(self, shared: SharedState) -> bool:
         """Return whether the group has received all required records."""
         keys = [topic.key(n) for topic in shared.topics.values() for n in range(topic.partitions)]
-        return not any(self.missing(shared, key, 1 << 62) for key in keys)
+        return all(shared.ledger.is_unreadable(key) or not self.missing(shared, key, 1 << 62) for key in keys)
 
 
 class LibraryMember(LibraryReader):

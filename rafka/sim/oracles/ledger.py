@@ -258,6 +258,10 @@ class Ledger:
         """Return whether a consumer may receive corrupt bytes from a partition."""
         return self.is_damaged(key)
 
+    def is_unreadable(self, key: str) -> bool:
+        """Return whether consumers can only be served from corrupt files, and so may never get to the end."""
+        return self.is_damaged(key)
+
     def corrupt(self, key: str, reason: str) -> None:
         """Check that a corrupting fault explains a CRC failure at a client."""
         if not self.may_be_corrupt(key):

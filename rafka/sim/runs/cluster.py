@@ -54,6 +54,9 @@ OPERATOR_TIMEOUT_MS = 2_000
 """The operator's request timeout, after which it tries another node."""
 REST_MS = 300
 """The producers' extra pause during the core phase, which lets followers catch up."""
+LONG_REST_MS = 5 * REST_MS
+CATCH_UP_MS = 15_000
+"""Producers take the long rest if a follower is still behind after this time: they may be faster than it."""
 BATCHWISE_BYTES = 1000
 SLOW_NS = 5 * MS
 """A follower gets extra time if its fetches are below BATCHWISE_BYTES, or its segments are and a disk is this slow."""
@@ -95,6 +98,15 @@ class ClusterLedger(Ledger):
     def may_be_corrupt(self, key: str) -> bool:
         """Return whether a replica of a partition is corrupt. A client that retries gets the data from another."""
         return any(_has_damaged(host, key) for host in self.hosts)
+
+    def is_unreadable(self, key: str) -> bool:
+        """Return whether the only replica in sync has a corrupt segment. It stays the leader (docs/guarantees.md)."""
+        partition = self.replication.partition(key)
+        state = partition.state
+        if state is None or state.isr != (state.leader,):
+            return False
+        view = partition.replica(state.leader).view
+        return view is not None and not view.is_intact
 
     def acknowledged(self, key: str, values: list[str], base_offset: int, producer: str) -> None:
         """Check an acknowledgement."""
@@ -399,7 +411,8 @@ class ReplicatedRun(MultiHostRun):
 
     def _check_core_liveness(self) -> None:
         usual = self.shared.rest_ms
-        self.shared.rest_ms = REST_MS * (5 if self._copies_slowly() else 1)
+        self.shared.rest_ms = LONG_REST_MS if self._copies_slowly() else REST_MS
+        self._catch_up_ns = self.world.time_ns + CATCH_UP_MS * MS
         super()._check_core_liveness()
         self.shared.rest_ms = usual
 
@@ -426,6 +439,9 @@ class ReplicatedRun(MultiHostRun):
         numbers = frozenset(host.number for host in core)
         states = [one for one in self._states(newest) if not self._is_only_damaged(one)]
         wrong = unmet(numbers, states, views, fenced, leaders, self._ends, self.monitor.replication.can_lead)
+        is_behind = self._phase == "core" and any(one.startswith("LV3") for one in wrong)
+        if is_behind and self.world.time_ns > self._catch_up_ns:
+            self.shared.rest_ms = LONG_REST_MS
         return wrong or (self._wrong_clocks() if len(core) == len(self.world.hosts) else [])
 
     def _wrong_clocks(self) -> list[str]:
