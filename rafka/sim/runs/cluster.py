@@ -541,8 +541,11 @@ class ReplicatedRun(MultiHostRun):
             return
         first, *others = sound
         content = self._content(first.disk, state.key, start)
+        is_stuck = self._is_only_damaged(state)  # the followers end wherever they were when that happened
         for host in others:
-            if self._content(host.disk, state.key, start) != content:
+            own = self._content(host.disk, state.key, start)
+            offsets = own.keys() & content.keys() if is_stuck else own.keys() | content.keys()
+            if any(own.get(offset) != content.get(offset) for offset in offsets):
                 raise Violation("IS6", f"{state.key}: the logs of {host.name} and {first.name} differ")
         if len(others) == len(hosts) - 1:
             self.ledger.ended(state.key, start, start + len(content), content)

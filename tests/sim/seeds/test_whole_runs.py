@@ -13,6 +13,8 @@ SEEDS = [
     pytest.param("native", 2236979, 2000, id="a broker with old metadata lacks the key of a head"),
     pytest.param("encryption", 99009183, 2500, id="an eligible replica with a corrupt log is opened again"),
     pytest.param("operator", 99006122, 2500, id="a leader commits before it hears of an added replica"),
+    pytest.param("native", 99016156, 2500, id="a leader that was replaced a moment ago is read"),
+    pytest.param("receipts", 99020191, 2500, id="the only replica in sync has an unreadable sector"),
     pytest.param("operator", 99006131, 2500, id="a producer has links to the old addresses of all brokers"),
     pytest.param("topologies", 99024054, 2500, id="the output is read while a former leader is cut off"),
 ]

@@ -4,8 +4,10 @@ from random import Random
 
 import pytest
 
+from rafka.core.api.fetch_request import FetchPartition, ReplicaState
 from rafka.core.errors import CorruptRecord, ErrorCode
 from rafka.core.log.log import Log
+from rafka.core.log.read.search import UNREADABLE
 from rafka.core.node.replicas.manager import RENEW_NS
 from rafka.core.record.builder import Record, build_batch
 from rafka.core.replication.follower import whole_batches
@@ -118,6 +120,33 @@ def test_the_only_replica_is_kept_though_it_is_damaged():
     cluster.wait(5_000)
     assert cluster.image().leader == 2, "another replica is complete again"
     assert cluster[1].values() == cluster[2].values()
+
+
+@pytest.mark.pure
+@pytest.mark.parametrize("replica_id", [-1, 2])
+def test_an_unreadable_sector_fails_only_its_own_partition(replica_id):
+    cluster = Cluster()
+    topic = cluster.topic("t", [1, 2], [1, 2])
+    cluster.stop(2)
+    cluster.controlled.fence(2)
+    cluster.run()
+    for index in (0, 1):
+        Producer(cluster, 1).send(topic, b"a" * 50, index=index)
+    cluster.run()
+    log = cluster[1].partition().log
+    cluster[1].disk.files[log.segments[0].file].bad.add(0)
+    request = fetched(topic, 0)
+    request.replica_state = ReplicaState(replica_id=replica_id, replica_epoch=cluster[2].epoch)
+    wanted = request.topics[0].partitions
+    wanted.append(FetchPartition(partition=1, fetch_offset=0, partition_max_bytes=1_000))
+    reader = cluster[1].connect()
+    for _ in range(1 + UNREADABLE):
+        reader.send(request)
+        cluster.wait(1_000)
+    assert log.is_damaged
+    unreadable, sound = cluster[1].connect().ask(request).responses[0].partitions
+    assert (unreadable.error_code, bool(unreadable.records)) == (ErrorCode.KAFKA_STORAGE_ERROR, False)
+    assert (sound.error_code, bool(sound.records)) == (ErrorCode.NONE, True)
 
 
 def test_a_follower_takes_what_is_sound_before_the_damage():
