@@ -179,8 +179,7 @@ class Deployment(FaultTarget, ABC):
     def _serving(self) -> list[Runner]:
         runners = [runner for runner in self._runners() if runner.port]
         if not runners:
-            name = type(self).__name__.lower()
-            raise RafkaError(f"the test {name} is not running: use it within its `with`, or start it")
+            raise RafkaError("the test broker is not running: start it, or use it within its `with`")
         return runners
 
     def _wrap(self, node: Node, *own: list[Fault], internal_ports: Sequence[int] = ()) -> FaultyNode:
@@ -433,7 +432,7 @@ class Deployment(FaultTarget, ABC):
             raise RafkaError(
                 f"{group} is a share group: its members own no partitions that they could give up"
             )
-        if epoch := max(self._at_nodes(partial(begin_rebalance, group))):
+        if epoch := max(self._at_watches(partial(begin_rebalance, group))):
             try:
                 is_waiting = partial(is_revoking, group, epoch)
                 if all(any(self._at_nodes(is_waiting)) for _ in _polling(poll, deadline - monotonic_s())):
@@ -447,7 +446,10 @@ class Deployment(FaultTarget, ABC):
     def _sightings(self) -> list[NodeSighting]:
         from rafka.testing.groups.assignment import sight
 
-        return self._at_nodes(lambda node, now: sight(self._watches[node.identity.node_id], node, now))
+        return self._at_watches(sight)
+
+    def _at_watches(self, function: Callable[[ConsumerWatch, Node, Now], T]) -> list[T]:
+        return self._at_nodes(lambda node, now: function(self._watches[node.identity.node_id], node, now))
 
     def _at_nodes(self, function: Callable[[Node, Now], T]) -> list[T]:
         return [runner.call(function) for runner in self._serving()]

@@ -24,8 +24,10 @@ class Member:
     """A consumer that starts at the latest offset, with its callbacks and values in `seen`."""
 
     def __init__(self, kafka, group, topic, protocol="classic"):
-        settings = {"bootstrap.servers": kafka.bootstrap, "group.id": group, "group.protocol": protocol}
-        own = {"heartbeat.interval.ms": 200} if protocol == "classic" else {}
+        settings = {"bootstrap.servers": kafka.bootstrap, "group.id": group}
+        own = {"group.protocol": protocol} if protocol == "consumer" else {"heartbeat.interval.ms": 200}
+        if protocol == "cooperative":
+            own["partition.assignment.strategy"] = "cooperative-sticky"
         self.consumer = Consumer(settings | own | {"fetch.wait.max.ms": 50, "enable.auto.commit": False})
         self.close, self.seen = self.consumer.close, []
         callbacks = {
@@ -77,7 +79,23 @@ def test_the_fetches_of_another_group_with_the_same_client_id_do_not_count(kafka
         kafka.rebalance("too", timeout_s=0)
 
 
-@PROTOCOLS
+def test_a_cooperative_group_is_not_assigned_while_a_partition_moves(kafka):
+    kafka.create_topic("moves", 2)
+    with closing(Member(kafka, "moves", "moves", "cooperative")) as one:
+        kafka.wait_for_assignment("moves", poll=one.poll, timeout_s=60)
+        with closing(Member(kafka, "moves", "moves", "cooperative")) as two:
+            for _ in attempts(60):  # the first member is not polled, so it cannot give a partition up
+                two.poll()
+                with pytest.raises(rafka.testing.WaitTimeout) as waited:
+                    kafka.wait_for_assignment("moves", 2, timeout_s=0)
+                if "Reconciling" in str(waited.value):
+                    break
+            waited.match("its state is Reconciling")
+            found = kafka.wait_for_assignment("moves", 2, poll=lambda: (one.poll(), two.poll()), timeout_s=60)
+            assert sorted(found.values()) == [[("moves", 0)], [("moves", 1)]]
+
+
+@pytest.mark.parametrize("protocol", ["classic", "cooperative", "consumer"])
 def test_a_rebalance_revokes_and_assigns_at_each_member(kafka, protocol):
     name = f"again-{protocol}"
     kafka.create_topic(name, 2)

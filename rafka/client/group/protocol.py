@@ -31,8 +31,12 @@ def subscription_of(topics: Sequence[str]) -> bytes:
 
 def read_subscription(data: Buffer) -> list[str]:
     """Return the topics of a subscription. Raises RemoteProtocolError."""
-    version, view = _version(data, ConsumerProtocolSubscription.VERSIONS)
-    return codec(ConsumerProtocolSubscription, version).decode(view, 2)[0].topics
+    return _subscription(data).topics
+
+
+def read_owned(data: Buffer) -> MemberAssignment:
+    """Return the partitions that a subscription says its member still has. Raises RemoteProtocolError."""
+    return {one.topic: list(one.partitions) for one in _subscription(data).owned_partitions}
 
 
 def assignment_of(partitions: Mapping[str, Sequence[int]]) -> bytes:
@@ -68,6 +72,11 @@ def assign_by_range(
                 shares[member][topic] = list(range(start, end))
             start = end
     return shares
+
+
+def _subscription(data: Buffer) -> ConsumerProtocolSubscription:
+    version, view = _version(data, ConsumerProtocolSubscription.VERSIONS)
+    return codec(ConsumerProtocolSubscription, version).decode(view, 2)[0]
 
 
 def _version(data: Buffer, known: range) -> tuple[int, memoryview]:

@@ -9,14 +9,14 @@ from contextlib import suppress
 
 import attrs
 
-from rafka.client.group.protocol import read_assignment
-from rafka.core.coordinator.group.classic import CONSUMER_PROTOCOL, Group
+from rafka.client.group.protocol import read_assignment, read_owned
+from rafka.core.coordinator.group.classic import CONSUMER_PROTOCOL, Group, GroupState
 from rafka.core.coordinator.group.consumer.group import ConsumerGroup
 from rafka.core.coordinator.group.share.group import ShareGroup, partition_pairs
 from rafka.core.errors import RafkaError, RemoteProtocolError
 from rafka.core.node.node import Node
 from rafka.core.types import MonoNs, Now, TopicIdPartition
-from rafka.testing.groups.watch import ConnectionFetches, ConsumerWatch, TopicAndIndex
+from rafka.testing.groups.watch import COOPERATIVE, ConnectionFetches, ConsumerWatch, TopicAndIndex
 
 
 @attrs.frozen
@@ -43,7 +43,7 @@ def sight(watch: ConsumerWatch, node: Node, _now: Now) -> NodeSighting:
     attended = set().union(*watch.attending.values())
     groups = {
         one.group_id: GroupSighting(
-            one.state.value if isinstance(one, Group) else one.state,
+            _classic_state(one) if isinstance(one, Group) else one.state,
             _members(one, node),
             isinstance(one, ShareGroup),
             one.group_id in attended,
@@ -63,7 +63,8 @@ def assignment_of(
     groups = {key: one for node in nodes for key, one in node.groups.items()}
     group = groups.get(name)
     if group is None:
-        return {}, f"there is no such group (groups: {', '.join(sorted(groups)) or 'none':.300})"
+        known = f"{', '.join(sorted(groups)) or 'none':.300}"
+        return {}, f"there is no such group (groups: {known}); a consumer may join only once its topics exist"
     if group.members is None:
         raise RafkaError(f"group {name} is neither a consumer group nor a share group")
     assignment = {member: partitions for member, (_, partitions) in group.members.items()}
@@ -91,6 +92,17 @@ def _unread(
             readers = sum(one.get(partition, -1) >= group.assigned_at for one in times)
             if readers <= sum(other == client_id and partition in theirs for other, theirs in rivals):
                 yield partition
+
+
+def _classic_state(group: Group) -> str:
+    """A cooperative group is also stable between the two rebalances that move a partition, which nobody has then."""
+    if group.protocol == COOPERATIVE and group.state is GroupState.STABLE:
+        with suppress(RemoteProtocolError):
+            for member in group.members.values():
+                owned, assigned = read_owned(member.metadata(COOPERATIVE)), _decoded(member.assignment)
+                if {(topic, index) for topic, some in owned.items() for index in some}.difference(assigned):
+                    return "Reconciling"
+    return group.state.value
 
 
 def _members(group: object, node: Node) -> dict[str, tuple[str, list[TopicAndIndex]]] | None:

@@ -1,26 +1,35 @@
 """Makes a stable group rebalance. Each function runs in the thread of every node, and acts at the coordinator.
 
 A classic group only has to be told. The assignor of a consumer group (KIP-848) would leave every partition where it
-is, so that group first gets an epoch in which no member has any, and then one in which the assignor runs.
+is, so that group first gets an epoch in which no member has any, and then one in which the assignor runs. For the
+same reason a cooperative classic group first gets a generation without partitions.
 """
 
 from collections.abc import Iterator
 from functools import partial
 
+from rafka.client.group.protocol import assignment_of
+from rafka.core.api.sync_group_request import SyncGroupRequest
 from rafka.core.coordinator.group.classic import GroupState
 from rafka.core.coordinator.group.consumer.group import ConsumerGroup
 from rafka.core.coordinator.group.consumer.transition import GroupTransition
 from rafka.core.coordinator.group.modern.store import GroupStore
 from rafka.core.coordinator.group.rebalance import GroupUpdate
+from rafka.core.events import Requested
+from rafka.core.message.base import replaced
 from rafka.core.node.node import Node
+from rafka.core.shape import evolve
 from rafka.core.types import Now
+from rafka.testing.groups.watch import COOPERATIVE, ConsumerWatch
 
 
-def begin_rebalance(name: str, node: Node, now: Now) -> int:
+def begin_rebalance(name: str, watch: ConsumerWatch, node: Node, now: Now) -> int:
     """Ask the members to give their partitions up. Return the epoch of a consumer group in which they do, or 0."""
     for index, shard in node.groups.shards.items():
         if (group := shard.groups.get(name)) is not None and group.state is GroupState.STABLE:
             group.is_restored = False
+            if group.protocol == COOPERATIVE:
+                watch.to_revoke.add(name)
             shard.rebalancer.begin(
                 group, GroupUpdate(now)
             )  # no member has joined yet: no records, no replies
@@ -29,6 +38,16 @@ def begin_rebalance(name: str, node: Node, now: Now) -> int:
     epoch = max((group.epoch + 1 for _, _, group in _consumer_group(name, node)), default=0)
     _begin_epoch(name, node, now, revokes=True)
     return epoch
+
+
+def with_revocation(event: Requested, watch: ConsumerWatch) -> Requested:
+    """Return a request; if it brings the assignment of a group in `to_revoke`, without the partitions."""
+    body = event.body
+    if not (isinstance(body, SyncGroupRequest) and body.assignments and body.group_id in watch.to_revoke):
+        return event
+    watch.to_revoke.remove(body.group_id)
+    empty = [replaced(one, assignment=assignment_of({})) for one in body.assignments]
+    return evolve(event, body=replaced(body, assignments=empty))
 
 
 def is_revoking(name: str, epoch: int, node: Node, _now: Now) -> bool:

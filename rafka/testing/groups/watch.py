@@ -21,6 +21,8 @@ from rafka.core.metadata.image import Image
 from rafka.core.types import ConnId, MonoNs
 
 TopicAndIndex = tuple[str, int]
+COOPERATIVE = "cooperative-sticky"
+"""The assignor whose members keep their partitions in a rebalance, and join again if they had to give any up."""
 
 
 @attrs.define
@@ -38,11 +40,13 @@ class ConsumerWatch:
     """Only its node's thread uses it.
 
     attending: the groups whose members a connection serves. assigned_at: when a member last got an assignment.
+    to_revoke: the cooperative groups whose next generation gets no partitions.
     """
 
     fetches: dict[ConnId, ConnectionFetches] = attrs.Factory(dict)
     attending: dict[ConnId, set[str]] = attrs.Factory(dict)
     assigned_at: dict[str, MonoNs] = attrs.Factory(dict)
+    to_revoke: set[str] = attrs.Factory(set)
 
     def requested(self, event: Requested, image: Image, now: MonoNs) -> None:
         """Take note of a client's request."""
