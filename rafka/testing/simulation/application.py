@@ -2,9 +2,11 @@
 
 import asyncio
 import signal
+import sys
 from collections.abc import Awaitable, Callable
 from typing import Any, NoReturn, Protocol
 
+from rafka.core.errors import ConfigError
 from rafka.sim.chaos.nemesis import NEMESIS_MS
 from rafka.sim.world.process import MS
 from rafka.sim.world.world import World
@@ -21,6 +23,16 @@ RESTART_NS = 500 * MS
 HALVING = 50
 """A fault at acknowledgements has half its rate after so many, so that a busy client still makes progress."""
 Restartable = type[BaseException] | tuple[type[BaseException], ...]
+
+
+def is_failed_check(error: BaseException) -> bool:
+    """Whether an error comes from `assert`, or from `pytest.fail` or `pytest.raises`."""
+    if isinstance(error, BaseExceptionGroup):
+        return any(map(is_failed_check, error.exceptions))
+    pytest = sys.modules.get("pytest")
+    return isinstance(error, AssertionError) or (
+        pytest is not None and isinstance(error, pytest.fail.Exception)
+    )
 
 
 class ApplicationOwner(Protocol):
@@ -67,7 +79,11 @@ class ApplicationUnderTest:
         self.starts = 0
         self._run = run
         self._main = main
-        self._restart_on = restart_on
+        self._restart_on = restart_on if isinstance(restart_on, tuple) else (restart_on,)
+        if not all(BaseException in getattr(one, "__mro__", ()) for one in self._restart_on):
+            raise ConfigError("restart_on", repr(restart_on), "not an exception's class or a tuple of them")
+        self._exit: SystemExit | None = None
+        """What has called `sys.exit` in this life."""
         self._faults = ProcessFaults(run.world, name)
         self._life: tuple[UserProcess, asyncio.Task[object]] | None = None
         self._is_wanted = False
@@ -119,28 +135,46 @@ class ApplicationUnderTest:
             return await self._main()
 
         self.starts += 1
-        self._is_stopping, self._down_ns = False, RESTART_NS
+        self._is_stopping, self._down_ns, self._exit = False, RESTART_NS, None
         self._run.tell(self.name, "starts")
         process = self._run.loop.new_process(self.name)
-        process.takes_ack = self._takes_ack
+        process.takes_ack, process.exits = self._takes_ack, self._exits
         task = self._run.loop.create_task(live(), context=process.context.copy(), name=self.name)
         task.add_done_callback(self._finished, context=process.context)
         self._life = process, task
 
+    def _exits(self, error: SystemExit) -> None:
+        """Cancel its function, as `asyncio.run` does."""
+        if self._life is not None:
+            self._exit = error
+            self._life[1].cancel()
+
     def _finished(self, task: asyncio.Task[object]) -> None:
+        result, error = None, None
         try:
             result = task.result()
-        except BaseException as error:  # noqa: BLE001 – whatever ends the application
-            if self._is_stopping and isinstance(error, asyncio.CancelledError):
-                self._end("has stopped")
-            elif isinstance(error, self._restart_on):
-                self._end(f"ends with {error!r}")
-            else:
-                self._run.raised(self.name, error)
+        except BaseException as raised:  # noqa: BLE001 – whatever ends the application
+            error = raised
+        if self._exit and isinstance(error, asyncio.CancelledError | SystemExit | None):
+            error = self._exit if self._exit.code else None
+        if self._is_stopping and isinstance(error, asyncio.CancelledError | SystemExit | None):
+            self._end("has stopped")
+        elif error is None:
+            self._result, self._is_wanted = result, False
+            self._end("returns")
+        elif self._restarts_after(error):
+            self._end(f"ends with {error!r}")
         else:
-            if not self._is_stopping:
-                self._result, self._is_wanted = result, False
-            self._end("has stopped" if self._is_stopping else "returns")
+            self._run.raised(self.name, error)
+
+    def _restarts_after(self, error: BaseException) -> bool:
+        """Whether an error is named, or all errors of a group are. A wide class must not hide a failed assertion."""
+        wide = (
+            (Exception, BaseException, ExceptionGroup, BaseExceptionGroup) if is_failed_check(error) else ()
+        )
+        if any(isinstance(error, one) for one in self._restart_on if one not in wide):
+            return True
+        return isinstance(error, BaseExceptionGroup) and all(map(self._restarts_after, error.exceptions))
 
     def _end(self, how: str) -> None:
         world = self._run.world

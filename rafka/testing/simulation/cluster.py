@@ -1,6 +1,7 @@
 """What a simulated test is given: the cluster's address, its applications, and helpers that outlast the faults."""
 
 import asyncio
+import inspect
 from collections.abc import AsyncIterator, Awaitable, Callable, Coroutine
 from contextlib import asynccontextmanager
 from functools import partial
@@ -88,10 +89,15 @@ class SimulatedCluster:
         self._run.heal()
 
     async def until(self, condition: Callable[[], object], *, timeout_s: float = WAIT_S) -> None:
-        """Wait until a function returns something true. Raises: WaitTimeout."""
+        """Wait until a function, which may be async, returns something true. Raises: WaitTimeout."""
+        if not callable(condition):
+            raise ConfigError("condition", repr(condition), "not a function", "write until(lambda: ...)")
         async with _limited(timeout_s, lambda: "a condition"):
-            while not condition():  # noqa: ASYNC110 – nothing tells when it changes
-                await asyncio.sleep(POLL_S)
+            while True:
+                answer = condition()
+                if await answer if inspect.isawaitable(answer) else answer:
+                    return
+                await asyncio.sleep(ASK_S if inspect.isawaitable(answer) else POLL_S)
 
     # ---- records and offsets -------------------------------------------------------------------------
 

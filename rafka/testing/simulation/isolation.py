@@ -10,6 +10,7 @@ import datetime as dt
 import gc
 import os
 import random
+import signal
 import sys
 import threading
 import time
@@ -19,6 +20,8 @@ from importlib import import_module
 from typing import Any, NoReturn
 
 CLOCKS = ("time", "monotonic", "perf_counter")
+CALENDAR = ("gmtime", "localtime", "ctime", "asctime", "strftime")
+"""Without their last argument, they read the system's clock."""
 ESCAPES = {
     **dict.fromkeys(
         ("socket.connect", "socket.bind", "socket.sendto", "socket.sendmsg"), "uses a real socket"
@@ -49,7 +52,8 @@ _forwarders: dict[str, _Forwarder] = {}
 
 def forward() -> None:
     """Put forwarders in the place of the system's clocks and randomness. They lead there until `enter`."""
-    for module, names in ((time, (*CLOCKS, *(f"{name}_ns" for name in CLOCKS), "sleep")), (os, ("urandom",))):
+    of_time = (*CLOCKS, *(f"{name}_ns" for name in CLOCKS), *CALENDAR, "sleep")
+    for module, names in ((time, of_time), (os, ("urandom",))):
         for name in names:
             _forwarders[name] = _Forwarder(getattr(module, name))
             setattr(module, name, _forwarders[name])
@@ -78,6 +82,16 @@ def enter(
         _forwarders[name].target = lambda: (origin_ns + now_ns()) / 1e9
         _forwarders[f"{name}_ns"].target = lambda: origin_ns + now_ns()
 
+    def calendar(name: str, position: int, now: Callable[[], object]) -> None:
+        real = _forwarders[name].target
+        _forwarders[name].target = lambda *args: (
+            real(*args[:position], now()) if args[position:] in ((), (None,)) else real(*args)
+        )
+
+    for name in ("gmtime", "localtime", "ctime"):
+        calendar(name, 0, time.time)
+    calendar("asctime", 0, time.localtime)
+    calendar("strftime", 1, time.localtime)
     for name in CLOCKS:
         clock(name, wall_ns if name == "time" else 0)
     _forwarders["sleep"].target = sleep
@@ -95,6 +109,20 @@ def enter(
         now=classmethod(lambda cls, tz=None: cls.fromtimestamp(time.time(), tz)),
         utcnow=classmethod(lambda cls: cls.now(dt.UTC).replace(tzinfo=None)),
     )
+
+
+def divert_sigterm(take: Callable[[Callable[..., object] | None], None]) -> None:
+    """Call `take` with each handler that `signal.signal` gets for SIGTERM, instead of installing it."""
+    native = vars(import_module("_signal"))
+    install = native["signal"]
+
+    def diverted(number: int, handler: object) -> object:
+        if number != signal.SIGTERM:
+            return install(number, handler)
+        take(handler if callable(handler) else None)
+        return signal.SIG_DFL
+
+    native["signal"] = diverted
 
 
 def guard(escaped: Callable[[str], NoReturn]) -> None:

@@ -8,7 +8,8 @@ import asyncio
 import errno
 import math
 import socket
-from collections.abc import Callable
+import weakref
+from collections.abc import Callable, Iterator
 from contextvars import Context, ContextVar, copy_context
 from typing import Any, NoReturn, Protocol
 
@@ -57,6 +58,8 @@ class UserProcess:
         self.signals: dict[int, tuple[Callable[..., object], tuple[object, ...]]] = {}
         self.takes_ack: Callable[[], bool] = lambda: True
         """Decides whether an acknowledgement arrives."""
+        self.exits: Callable[[SystemExit], None] | None = None
+        """Takes a call of `sys.exit`, which otherwise ends the run."""
         self.context = Context()
         self.context.run(CURRENT.set, self)
 
@@ -92,6 +95,8 @@ class SimulatedLoop:
         self._busy_turns = 0
         self._addresses: dict[socket.socket, tuple[str, int]] = {}
         """Where each socket of `sock_connect` was meant to lead."""
+        self._failed: list[tuple[UserProcess, weakref.ref[asyncio.Task[Any]]]] = []
+        """Tasks whose exception nobody had taken when they ended. asyncio reports one only when it is destroyed."""
         self._task_factory: Callable[..., asyncio.Task[Any]] | None = None
         self._exception_handler: Callable[[Any, dict[str, Any]], object] | None = None
 
@@ -175,7 +180,12 @@ class SimulatedLoop:
             if process.held or not process.is_alive or process.paused_until > began_ns:
                 process.held.append(handle)
             elif not handle.cancelled():
-                handle._run()  # noqa: SLF001 – as every event loop does
+                try:
+                    handle._run()  # noqa: SLF001 – as every event loop does
+                except SystemExit as error:
+                    if process.exits is None:
+                        raise
+                    process.exits(error)
         self._owner.turned()
         self._is_due = False
         self._busy_turns = self._busy_turns + 1 if self._ready else 0
@@ -198,8 +208,19 @@ class SimulatedLoop:
         else:
             task = self._task_factory(self, coro, context=context, **options)
         process.tasks[task] = None
-        task.add_done_callback(process.tasks.pop, context=process.context)
+        task.add_done_callback(self._task_ended, context=process.context)
         return task
+
+    def _task_ended(self, task: asyncio.Task[Any]) -> None:
+        del self.current.tasks[task]
+        if _has_untaken_error(task):
+            self._failed.append((self.current, weakref.ref(task)))
+
+    def untaken_errors(self) -> Iterator[tuple[UserProcess, BaseException]]:
+        """Take the exceptions of the tasks that are still referred to, but were never awaited."""
+        for process, reference in self._failed:
+            if (task := reference()) and _has_untaken_error(task) and (error := task.exception()):
+                yield process, error
 
     def get_task_factory(self) -> Callable[..., asyncio.Task[Any]] | None:
         return self._task_factory
@@ -306,6 +327,10 @@ class SimulatedLoop:
 
     def set_debug(self, enabled: bool) -> None:
         """Ignore the debug mode."""
+
+
+def _has_untaken_error(task: asyncio.Task[Any]) -> bool:
+    return bool(task._log_traceback)  # noqa: SLF001 – every public way to ask takes the exception
 
 
 def loop_of(owner: LoopOwner, chance: RandomStream) -> SimulatedLoop:

@@ -2,6 +2,7 @@
 
 import re
 import shlex
+from itertools import groupby
 from pathlib import Path
 
 from rafka.sim.outcome import Outcome
@@ -19,6 +20,7 @@ REQUESTS = (*WRITES, "JoinGroup", "LeaveGroup")
 BEFORE, AFTER = 4, 8
 """The lines that it shows around each fault. It also shows the last ones."""
 FAULTS_SHOWN = 6
+FOLD_FROM = 4
 WIDTH = 150
 UNSTEADY = """\
 The run does not repeat exactly: its trace hash was {} and then {}.
@@ -56,6 +58,7 @@ def _excerpt(ended: RunEnd, log: RunLog) -> list[str]:
     """Return the lines around the faults and at the end."""
     struck = [(one.time_ns, "FAULT", one.key) for one in ended.outcome.decisions]
     lines = sorted([*struck, *_requests(log), *ended.story, *_crashes(log)], key=lambda line: line[0])
+    lines = _folded(lines)
     centres = [*(lines.index(one) for one in struck[-FAULTS_SHOWN:]), len(lines) - AFTER]
     width = max(len(who) for _, who, _ in lines)
     shown: list[str] = []
@@ -65,6 +68,16 @@ def _excerpt(ended: RunEnd, log: RunLog) -> list[str]:
         elif shown[-1:] != ["      ..."]:
             shown.append("      ...")
     return shown
+
+
+def _folded(lines: list[StoryLine]) -> list[StoryLine]:
+    """Make one line of many equal ones, so that an idle client's commits do not fill the excerpt."""
+    folded: list[StoryLine] = []
+    for (who, text), equal in groupby(lines, key=lambda line: line[1:]):
+        run = list(equal)
+        summary = f"{text} ({len(run)} times, until {run[-1][0] / 1e9:.3f} s)"
+        folded += run if len(run) < FOLD_FROM else [(run[0][0], who, summary)]
+    return folded
 
 
 def _requests(log: RunLog) -> list[StoryLine]:

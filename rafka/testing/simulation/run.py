@@ -8,6 +8,7 @@ import asyncio
 import gc
 import io
 import logging
+import re
 import signal
 import sys
 import time
@@ -27,7 +28,7 @@ from rafka.sim.world.cluster import cluster
 from rafka.sim.world.process import MS, WALL_MS, Boot, HostLatencies
 from rafka.sim.world.world import Stuck, World
 from rafka.testing.simulation import isolation, places
-from rafka.testing.simulation.application import ProcessFaults
+from rafka.testing.simulation.application import ProcessFaults, is_failed_check
 from rafka.testing.simulation.cluster import HELPERS, TEST, SimulatedCluster, attach
 from rafka.testing.simulation.loop import loop_of
 from rafka.testing.simulation.plan import FAULTS, SimulationPlan
@@ -40,6 +41,7 @@ THREADS_EVENTS = 100
 """Threads are counted after so many events."""
 BLOCKED_S = 60
 """The real time after which a callback that has not returned fails the test."""
+COLOUR = re.compile(r"\x1b\[[\d;]*m")
 WAY_OUT = "Replace it with a fake, or test it against the real broker of `rafka_broker`."
 StoryLine = tuple[int, str, str]
 """A time in ns, a process, and what it did or printed."""
@@ -147,13 +149,21 @@ class SeedRun:
         chance = self._chance.fork("user").random
         isolation.enter(lambda: self.world.time_ns, WALL_MS * MS, loop.block, chance)
         isolation.guard(self.escaped)
+        isolation.divert_sigterm(self._handle_sigterm)
         asyncio._set_running_loop(loop)  # noqa: SLF001 – the way for other event loops
         vars(asyncio)["all_tasks"] = lambda *_, **__: {one for one in loop.current.tasks if not one.done()}
         sys.set_asyncgen_hooks(None, lambda generator: loop.create_task(generator.aclose()))
-        sys.stdout = sys.stderr = _Output(lambda line: self.tell(loop.current.name, line))
+        output: Any = _Output(lambda line: self.tell(loop.current.name, line))
+        sys.stdout = sys.stderr = io.TextIOWrapper(output, "utf-8", "backslashreplace", write_through=True)
         logging.root.handlers = [logging.StreamHandler()]
         signal.signal(signal.SIGALRM, self._alarm)
         signal.setitimer(signal.ITIMER_REAL, BLOCKED_S / 2, BLOCKED_S / 2)
+
+    def _handle_sigterm(self, handler: Callable[..., object] | None) -> None:
+        if handler is None:
+            self.loop.remove_signal_handler(signal.SIGTERM)
+        else:
+            self.loop.add_signal_handler(signal.SIGTERM, handler, signal.SIGTERM, None)
 
     def nodes(self) -> list[Node]:
         """Return the nodes that serve."""
@@ -189,14 +199,14 @@ class SeedRun:
 
     def unhandled(self, message: str, error: BaseException | None) -> None:
         """Note an error that no task has caught. A failed assertion fails the test."""
-        if isinstance(error, AssertionError):
+        if error is not None and is_failed_check(error):
             self.raised(self.loop.current.name, error)
         self.tell(self.loop.current.name, message if error is None else f"{message}: {error!r}")
 
     def raised(self, who: str, error: BaseException) -> NoReturn:
         """Fail the test with an exception."""
         place, details = places.of_exception(error)
-        if who != TEST and not isinstance(error, AssertionError):
+        if who != TEST and not is_failed_check(error):
             details += f"It has ended {who}. If a supervisor would start it again, name it in `restart_on`.\n"
         summary = str(error).partition("\n")[0]
         self._finish(f"{type(error).__name__} at {place}: {summary}".removesuffix(": "), details)
@@ -216,6 +226,10 @@ class SeedRun:
     def _finish(self, violation: str, details: str) -> NoReturn:
         signal.setitimer(signal.ITIMER_REAL, 0)
         world = self.world
+        for process, error in self.loop.untaken_errors():
+            if not violation and is_failed_check(error):
+                self.raised(process.name, error)
+            self.tell(process.name, f"has never awaited a task that ended with {error!r}")
         self.tell(TEST, "fails" if violation else "passes")
         outcome = Outcome(
             seed=self.seed,
@@ -240,15 +254,18 @@ class SeedRun:
         self._end(RunEnd(outcome, details, self._story if violation else []))
 
 
-class _Output(io.TextIOBase):
+class _Output(io.RawIOBase):
     """Standard output, as lines for a function."""
 
     def __init__(self, take: Callable[[str], None]) -> None:
         self._take = take
-        self._begun = ""
+        self._begun = b""
 
-    def write(self, text: str) -> int:
-        *lines, self._begun = (self._begun + text).split("\n")
+    def writable(self) -> bool:
+        return True
+
+    def write(self, data: Any) -> int:
+        *lines, self._begun = (self._begun + data).split(b"\n")
         for line in lines:
-            self._take(line)
-        return len(text)
+            self._take(COLOUR.sub("", line.decode(errors="replace")))
+        return len(data)

@@ -6,12 +6,14 @@ import os
 import random
 import secrets
 import signal
+import sys
 import time
 import uuid
 from time import monotonic
 
 from rafka.client.aio import Consumer, Producer
 from rafka.client.errors import ClientError
+from rafka.core.errors import ConfigError
 
 TOPICS = {"in": 2, "out": 1}
 VALUES = [b"%d" % number for number in range(8)]
@@ -60,7 +62,10 @@ async def publishes_all_that_varies(kafka):
 
 async def lives_in_virtual_time(kafka):
     began, today = monotonic(), dt.datetime.now(dt.UTC)
-    assert today.year == 2023
+    assert today.year == time.gmtime().tm_year == time.localtime(None).tm_year == 2023
+    assert time.strftime("%Y") == time.ctime()[-4:] == time.asctime()[-4:] == "2023"
+    assert time.strftime("%Y", time.gmtime(0)) == "1970"
+    assert sys.stdout.buffer.write(b"bytes\n") == 6
     await asyncio.sleep(5)
     time.sleep(2)  # noqa: ASYNC251
     await asyncio.to_thread(time.sleep, 1)
@@ -70,6 +75,9 @@ async def lives_in_virtual_time(kafka):
     assert await kafka.produce("in", "a", "b", headers={"h": "v"}) == [(0, 0), (1, 0)]
     assert [one.headers for one in await kafka.records("in", details=True)] == [(("h", b"v"),)] * 2
     assert await kafka.committed("nobody") == {}
+    late = asyncio.create_task(asyncio.sleep(1))
+    await kafka.until(lambda: asyncio.sleep(0, late.done()))
+    assert late.done()
     await kafka.produce("new", "c")
     assert await kafka.wait_for("new") == [(None, b"c")]
 
@@ -127,3 +135,36 @@ async def controls_an_application(kafka):
 
     app = kafka.start(flaky, 3, restart_on=KeyError)
     assert (await app.wait(), app.starts) == ("done", 3)
+
+
+async def ends_like_a_process(kafka):
+    seen = []
+
+    async def handles_sigterm():
+        signal.signal(signal.SIGTERM, lambda *_: (seen.append("handler"), sys.exit(0)))
+        try:
+            await asyncio.Event().wait()
+        finally:
+            seen.append("finally")
+
+    app = kafka.start(handles_sigterm)
+    await asyncio.sleep(0.1)
+    await app.stop()
+    assert seen == ["handler", "finally"]
+
+    async def fails():
+        raise KeyError
+
+    async def exits(codes):
+        if (code := codes.pop()) is not None:
+            sys.exit(code)
+        async with asyncio.TaskGroup() as tasks:
+            tasks.create_task(fails())
+
+    app = kafka.start(exits, [0, None, 1], restart_on=(SystemExit, KeyError))
+    assert (await app.wait(), app.starts) == (None, 3)
+    try:
+        kafka.start(fails, restart_on=[KeyError])
+    except ConfigError as error:
+        seen.append(str(error))
+    assert "restart_on" in seen[-1]

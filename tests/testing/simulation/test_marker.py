@@ -32,8 +32,9 @@ async def test_fixtures(rafka_simulation, address, value):
 async def test_doubles(rafka_simulation):
     async with Producer(rafka_simulation.bootstrap, enable_idempotence=False) as producer:
         for number in range(10):
-            print("sending", number)
+            print("\\x1b[32msending\\x1b[0m", number)
             await producer.send("t", b"x")
+    print("idle\\n" * 20, end="")
     assert len(await rafka_simulation.records("t")) == 10
 
 def test_plain(): ...
@@ -74,6 +75,23 @@ async def raises():
 async def hangs():
     await asyncio.Event().wait()
 
+async def kept_task():
+    async def check():
+        assert not "seen"
+
+    kept_task.task = asyncio.create_task(check())
+    await asyncio.sleep(1)
+
+async def dropped_task():
+    async def check():
+        pytest.fail("dropped")
+
+    asyncio.create_task(check())
+    await asyncio.sleep(1)
+
+async def supervised():
+    assert not "restarted"
+
 async def c_thread():
     libc = ctypes.CDLL(None)
     libc.pthread_create(ctypes.byref(ctypes.c_void_p()), None, libc.pause, None)
@@ -89,7 +107,8 @@ from rafka.testing.simulation.run import SimulatedTest
 from rafka.testing.simulation.search import run_seed
 
 async def test(kafka, main):
-    await (main() if main is trouble.hangs else kafka.start(main).wait())
+    restart_on = Exception if main is trouble.supervised else ()
+    await (main() if main is trouble.hangs else kafka.start(main, restart_on=restart_on).wait())
 
 plan = plan_of(nodes=1, faults={"*": "off"}, limit_s=5)
 for name, main in vars(trouble).items():
@@ -118,9 +137,10 @@ def test_a_failure_is_shrunk_shown_and_repeated_by_its_command(tmp_path):
     assert "2 failed, 1 passed" in printed
     assert "needs a test that is an `async def`" in printed
     assert (tmp_path / "set-ups").read_text() == "once"
-    assert re.search(r"Seed \d+: AssertionError at test_suite.py line 27: assert 11 == 10", printed)
+    assert re.search(r"Seed \d+: AssertionError at test_suite.py line 28: assert 11 == 10", printed)
     assert re.search(r"It needs 1 of the \d+ faults that struck:\n.* s  ack.lost at test: ", printed)
     assert re.search(r"test +sending \d\n.*-> broker: Produce.*\n.* FAULT +ack.lost/test/\d+\n", printed)
+    assert "idle (20 times, until " in printed
     (page,) = (tmp_path / ".rafka-sim").iterdir()
     assert f".rafka-sim/{page.name}" in printed
     assert "sending 9" in page.read_text("utf-8")
@@ -152,6 +172,9 @@ def violations(tmp_path_factory):
         ("confluent", "Producer({", "Escape at {}: confluent-1 creates a client of confluent-kafka"),
         ("raises", "raise KeyError", "KeyError at {}: 'k'"),
         ("hangs", "Event()", "Waiting at {}: the test has not ended after 5 s"),
+        ("kept_task", 'not "seen"', "AssertionError at {}"),
+        ("dropped_task", "pytest.fail", "Failed at {}: dropped"),
+        ("supervised", 'not "restarted"', "AssertionError at {}"),
         ("c_thread", "pthread_create", "Escape in an extension module: it starts a thread"),
     ],
 )

@@ -49,6 +49,10 @@ def test_an_application_is_paused_killed_stopped_and_restarted():
     assert simulate(programs.controls_an_application, nodes=1, **CALM)[0].is_ok
 
 
+def test_signal_handlers_exits_and_exception_groups_end_an_application():
+    assert simulate(programs.ends_like_a_process, nodes=1, **CALM)[0].is_ok
+
+
 @pytest.mark.parametrize(
     ("options", "message"),
     [
