@@ -1,6 +1,7 @@
 """When segments end and when they go, claim by claim. The names are those of the settings."""
 
 import errno
+from array import array
 
 import pytest
 
@@ -72,8 +73,8 @@ def test_a_segment_ends_when_a_batch_does_not_fit():
 @pytest.mark.parametrize(("entries", "times", "full"), [(9, 5, False), (10, 0, True), (0, 6, True)])
 def test_a_full_index_ends_a_segment(entries, times, full):
     one = segment()
-    one.offsets.extend(range(entries))
-    one.times.extend(range(times))
+    one.offsets = array("I", range(entries))
+    one.times = array("q", range(times))
     config = small(segment_index_bytes=87)  # 10 entries of 8 bytes, 7 of 12, of which one is kept for the end
     assert must_roll(one, batch(), config, WALL) is full
 
