@@ -25,7 +25,6 @@ from rafka.core.types import ConnId, MonoNs, Now
 from rafka.testing.aims import ResponseEdit, failed_fetch, names_group, names_topic, paths_to, without_topic
 from rafka.testing.arguments import need_count
 from rafka.testing.clock import Clock, is_members_heartbeat, with_rejoin
-from rafka.testing.groups.rebalance import with_revocation
 from rafka.testing.groups.watch import ConsumerWatch
 from rafka.testing.refusals import refusal
 
@@ -164,7 +163,11 @@ class FaultyNode:
             if event.client_id != HELPER_CLIENT_ID and event.conn not in self._internal:
                 if (passed := self._passed(event)) is None:
                     return
-                event = with_revocation(passed, self.watch)
+                event = passed
+                if self.watch.to_revoke:
+                    from rafka.testing.groups.rebalance import with_revocation
+
+                    event = with_revocation(event, self.watch, self.node)
         elif isinstance(event, Connected) and event.local_port in self.internal_ports:
             self._internal.add(event.conn)
         elif isinstance(event, Disconnected):

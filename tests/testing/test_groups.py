@@ -109,6 +109,8 @@ def test_a_rebalance_revokes_and_assigns_at_each_member(kafka, protocol):
 
         kafka.wait_for_assignment(name, 2, poll=poll, timeout_s=60)
         one.seen, two.seen = [], []
+        if protocol == "cooperative":  # a member misses a generation
+            kafka.fail("SyncGroup", "REBALANCE_IN_PROGRESS", group=name, times=1)
         assignment = kafka.rebalance(name, poll=poll, timeout_s=60)
         assert sorted(assignment.values()) == [[(name, 0)], [(name, 1)]]
         assert one.seen == two.seen == ["revoke", "assign"]

@@ -10,7 +10,7 @@ from contextlib import suppress
 import attrs
 
 from rafka.client.group.protocol import read_assignment, read_owned
-from rafka.core.coordinator.group.classic import CONSUMER_PROTOCOL, Group, GroupState
+from rafka.core.coordinator.group.classic import CONSUMER_PROTOCOL, Group, GroupState, Member
 from rafka.core.coordinator.group.consumer.group import ConsumerGroup
 from rafka.core.coordinator.group.share.group import ShareGroup, partition_pairs
 from rafka.core.errors import RafkaError, RemoteProtocolError
@@ -94,14 +94,20 @@ def _unread(
                 yield partition
 
 
+def owned_by(member: Member) -> set[TopicAndIndex]:
+    """Return the partitions that a cooperative member still had when it last joined."""
+    with suppress(RemoteProtocolError):
+        owned = read_owned(member.metadata(COOPERATIVE))
+        return {(topic, index) for topic, indexes in owned.items() for index in indexes}
+    return set()
+
+
 def _classic_state(group: Group) -> str:
     """A cooperative group is also stable between the two rebalances that move a partition, which nobody has then."""
     if group.protocol == COOPERATIVE and group.state is GroupState.STABLE:
         with suppress(RemoteProtocolError):
-            for member in group.members.values():
-                owned, assigned = read_owned(member.metadata(COOPERATIVE)), _decoded(member.assignment)
-                if {(topic, index) for topic, some in owned.items() for index in some}.difference(assigned):
-                    return "Reconciling"
+            if any(owned_by(one).difference(_decoded(one.assignment)) for one in group.members.values()):
+                return "Reconciling"
     return group.state.value
 
 

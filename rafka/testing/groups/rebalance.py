@@ -20,6 +20,7 @@ from rafka.core.message.base import replaced
 from rafka.core.node.node import Node
 from rafka.core.shape import evolve
 from rafka.core.types import Now
+from rafka.testing.groups.assignment import owned_by
 from rafka.testing.groups.watch import COOPERATIVE, ConsumerWatch
 
 
@@ -40,12 +41,18 @@ def begin_rebalance(name: str, watch: ConsumerWatch, node: Node, now: Now) -> in
     return epoch
 
 
-def with_revocation(event: Requested, watch: ConsumerWatch) -> Requested:
-    """Return a request; if it brings the assignment of a group in `to_revoke`, without the partitions."""
+def with_revocation(event: Requested, watch: ConsumerWatch, node: Node) -> Requested:
+    """Return a request; if it brings the assignment of a group in `to_revoke`, without the partitions.
+
+    One generation may not do: a slow member misses it if another has already joined again.
+    """
     body = event.body
     if not (isinstance(body, SyncGroupRequest) and body.assignments and body.group_id in watch.to_revoke):
         return event
-    watch.to_revoke.remove(body.group_id)
+    groups = filter(None, (shard.groups.get(body.group_id) for shard in node.groups.shards.values()))
+    if not any(owned_by(member) for group in groups for member in group.members.values()):
+        watch.to_revoke.remove(body.group_id)
+        return event
     empty = [replaced(one, assignment=assignment_of({})) for one in body.assignments]
     return evolve(event, body=replaced(body, assignments=empty))
 

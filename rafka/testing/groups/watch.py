@@ -40,7 +40,7 @@ class ConsumerWatch:
     """Only its node's thread uses it.
 
     attending: the groups whose members a connection serves. assigned_at: when a member last got an assignment.
-    to_revoke: the cooperative groups whose next generation gets no partitions.
+    to_revoke: the cooperative groups that get no partitions until every member has given its own up.
     """
 
     fetches: dict[ConnId, ConnectionFetches] = attrs.Factory(dict)
