@@ -14,7 +14,7 @@ Sources: KIP-631, KIP-858 (directories), KIP-966 (eligible leader replicas); Kaf
 
 from collections.abc import Callable, Collection, Mapping
 from functools import lru_cache
-from typing import Any, Final, TypeVar
+from typing import Any, Final
 
 from rafka.core.config.broker import BROKER_SETTINGS
 from rafka.core.config.cordoned import ALL, CORDONED, is_cordoned, names_of
@@ -66,7 +66,6 @@ UNCHANGED_LEADER: Final = -2
 RECOVERED: Final = 0
 RECOVERING: Final = 1
 """LeaderRecoveryState: an uncleanly elected leader is RECOVERING until it reports otherwise (KIP-704)."""
-V = TypeVar("V")
 _UNCHANGED_RECOVERY: Final = -1
 FENCE: Final = 1
 UNFENCE: Final = -1
@@ -546,26 +545,25 @@ def changed_partition(partition: PartitionImage, record: PartitionChangeRecord) 
     """Return the partition after a change. Every change raises the partition epoch by one."""
     is_led_anew = record.leader != UNCHANGED_LEADER
     recovery = record.leader_recovery_state
+    replicas, isr, directories = record.replicas, record.isr, record.directories
+    removing, adding = record.removing_replicas, record.adding_replicas
+    elr, known = record.eligible_leader_replicas, record.last_known_elr
     return PartitionImage(
         index=partition.index,
-        replicas=_given(record.replicas, partition.replicas),
-        isr=_given(record.isr, partition.isr),
-        removing_replicas=_given(record.removing_replicas, partition.removing_replicas),
-        adding_replicas=_given(record.adding_replicas, partition.adding_replicas),
+        replicas=partition.replicas if replicas is None else _shared(tuple(replicas)),
+        isr=partition.isr if isr is None else _shared(tuple(isr)),
+        removing_replicas=partition.removing_replicas if removing is None else tuple(removing),
+        adding_replicas=partition.adding_replicas if adding is None else tuple(adding),
         leader=record.leader if is_led_anew else partition.leader,
         leader_epoch=partition.leader_epoch + is_led_anew,
         partition_epoch=partition.partition_epoch + 1,
-        directories=_given(record.directories, partition.directories),
+        directories=partition.directories if directories is None else _shared(tuple(directories)),
         leader_recovery_state=partition.leader_recovery_state
         if recovery == _UNCHANGED_RECOVERY
         else recovery,
-        elr=_given(record.eligible_leader_replicas, partition.elr),
-        last_known_elr=_given(record.last_known_elr, partition.last_known_elr),
+        elr=partition.elr if elr is None else _shared(tuple(elr)),
+        last_known_elr=partition.last_known_elr if known is None else _shared(tuple(known)),
     )
-
-
-def _given(given: list[V] | None, before: tuple[V, ...]) -> tuple[V, ...]:
-    return before if given is None else _shared(tuple(given))
 
 
 def changed_broker(broker: BrokerImage, record: BrokerRegistrationChangeRecord) -> BrokerImage:

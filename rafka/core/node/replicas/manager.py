@@ -243,7 +243,7 @@ class ReplicaManager:
     def _apply_role(self, partition: Partition, image: PartitionImage, now: Now) -> list[LeadershipChange]:
         """Give a partition the role that the image assigns."""
         me = self.image.node_id
-        if _is_outdated(partition) and me not in image.isr and image.leader_epoch == partition.leader_epoch:
+        if me not in image.isr and _is_outdated(partition) and image.leader_epoch == partition.leader_epoch:
             self.out.note("warning", "tombstones or markers missed", log=partition.log.directory)
             return self._renew(partition, now, is_copied=True)
         is_copied = self._can_discard(partition, image)
@@ -251,9 +251,8 @@ class ReplicaManager:
         if is_due and self._may_renew(partition, now):
             return self._renew(partition, now, is_copied=is_copied)
         if partition.log.is_damaged and me in image.last_known_elr and image.leader != NO_NODE:
-            self.out.moved.append(
-                partition.log
-            )  # once reported offline it is no candidate, and can be copied
+            # Once it is reported offline it is no candidate, and can be copied.
+            self.out.moved.append(partition.log)
         was_leader = partition.following is None
         epoch = max(image.leader_epoch, partition.leader_epoch)
         if image.replicas == (me,):
