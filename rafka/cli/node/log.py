@@ -162,8 +162,8 @@ def repair(path: Path, *, cut: bool, keep_in: Path | None, as_json: bool) -> Non
 
     Damage in acknowledged records is removed only by --cut, which loses every record from there on.
 
-    The journal that a crash has left is replayed first. If PATH is a data directory, that is all: Apache Kafka and
-    older versions can then open it.
+    After a crash, acknowledged records that their segments lack are written there first. If PATH is a data directory,
+    that is all: Apache Kafka and older versions can then open it.
     """
     from rafka.io.storage.datadir import META
 
