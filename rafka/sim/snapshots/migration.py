@@ -64,7 +64,9 @@ from rafka.net.kafka.request_order import WRITES
 from rafka.net.kafka.session import KafkaSession, _PlainSlot
 from rafka.net.native.commands.command import NativeCommand
 from rafka.net.native.connection import NativeConnection
+from rafka.net.native.feed import Feed
 from rafka.net.native.protocol import NativeProtocol
+from rafka.net.native.session import NativeSession
 from rafka.net.native.shared_batches import SharedBatches
 from rafka.net.native.topic_journal import TopicJournal
 from rafka.sim.random_streams import RandomStream
@@ -79,6 +81,8 @@ SECOND_SOURCE = "f02781eae3d8c40f0a4a6db1bae6705b"
 
 ADDED: AddedFields = {
     ApiVersionsRequest: lambda: {"transport": ""},
+    NativeSession: lambda: {"_has_input_ended": False},
+    Feed: lambda: {"hint": b""},
     ApiVersionsResponse: lambda: {"transport": ""},
     BrokerHeartbeatRequest: lambda: {"log_ends": []},
     BrokerRegistrationRequest: lambda: {"earlier_incarnations": []},

@@ -153,7 +153,7 @@ def test_a_producer_that_reports_success_early_is_caught(monkeypatch: pytest.Mon
 
 def test_a_consumer_that_commits_unprocessed_records_is_caught(monkeypatch: pytest.MonkeyPatch) -> None:
     def ahead(self):
-        if not self._commits_automatically():
+        if not self._auto_commit.is_enabled:
             return {}
         return {place: r.at(r.next_fetch) for place, r in self._assigned.items() if r.has_position}
 
