@@ -10,6 +10,7 @@ import org.apache.kafka.clients.consumer.KafkaConsumer;
 import org.apache.kafka.clients.consumer.SubscriptionPattern;
 import org.apache.kafka.clients.producer.ProducerRecord;
 import org.apache.kafka.common.TopicPartition;
+import org.apache.kafka.common.errors.RebalanceInProgressException;
 
 /** The Java consumer with group.protocol=consumer: rolling migrations, static members and patterns. */
 final class ConsumerProtocol {
@@ -44,6 +45,21 @@ final class ConsumerProtocol {
             consumer.commitSync();
         }
 
+        /** A member that is closed while it joins has lost its partitions, and may not commit. */
+        @Override public void onPartitionsLost(Collection<TopicPartition> partitions) {
+            partitions.forEach(owners::remove);
+        }
+
+        /** Commits, unless the member is joining. */
+        boolean commit() {
+            try {
+                consumer.commitSync();
+                return true;
+            } catch (RebalanceInProgressException joining) {
+                return false;
+            }
+        }
+
         @Override public void close() {
             members.remove(this);
             consumer.close();
@@ -64,7 +80,8 @@ final class ConsumerProtocol {
                 member.consumer.poll(Duration.ofMillis(50)).forEach(one -> read.add(one.partition() + "@" + one.offset()));
             }
             return read.size() >= records && owners.size() == 4
-                && members.stream().allMatch(one -> one.consumer.assignment().size() == 4 / members.size());
+                && members.stream().allMatch(one -> one.consumer.assignment().size() == 4 / members.size())
+                && members.stream().allMatch(Member::commit);
         });
     }
 
