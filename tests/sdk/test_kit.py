@@ -53,7 +53,7 @@ BUGS = {
         "connecting: a server that fails scram is left", "a wrong signature",
     ),
     "any key will do": (
-        "proofs", "[...keys].includes(head.key)", "true",
+        "proofs", "keyList(keys).includes(head.key)", "true",
         "vectors: tampered heads and receipts", "a head of a stranger",
     ),
     "a fork goes unnoticed": (

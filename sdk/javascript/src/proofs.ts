@@ -107,7 +107,10 @@ export function keyList(keys: TrustedKeys): string[] {
 /** Returns the head if one of the keys has signed it. Otherwise it throws `INTEGRITY`. */
 export async function verifyHead(document: unknown, keys: TrustedKeys): Promise<Head> {
   const head = shaped<Head>(document, "head", HEAD);
-  demand(keyList(keys).includes(head.key), `the head is signed with the key ${head.key}, which is not trusted`);
+  demand(
+    keyList(keys).includes(head.key),
+    `the head is signed with the key ${head.key}, which is not trusted`,
+  );
   const lines = ["rafka head 1", ...treeOf(head), head.end, head.size, head.root];
   demand(await isSigned(lines, head.signature, head.key), "the head's signature does not match its fields");
   demand(BigInt(head.start) + BigInt(head.size) <= head.end, "the head has more batches than offsets");
