@@ -11,8 +11,13 @@ ORDERS = [b"%d" % number for number in range(20)]
 
 
 def consumer_of(bootstrap):
+    # aiokafka asks a former leader for its first offset until the metadata expires, by default after five minutes.
     return AIOKafkaConsumer(
-        bootstrap_servers=bootstrap, group_id="shop", enable_auto_commit=False, auto_offset_reset="earliest"
+        bootstrap_servers=bootstrap,
+        group_id="shop",
+        metadata_max_age_ms=10_000,
+        enable_auto_commit=False,
+        auto_offset_reset="earliest",
     )
 
 
