@@ -33,6 +33,7 @@ class HostEnvironment(ProcessEnvironment, Protocol):
 
     book: FaultSchedule
     conns: int
+    hosts: list["Host"]
     on_crash: Callable[["Host", str], None]
     on_replace: Callable[["Host"], None]
 
@@ -122,7 +123,8 @@ class Host:
         self.slices_missed += process.network.slices_missed
         if power:
             self._lose_power()
-        world.on_crash(self, self.crashes[-1])
+        if self in world.hosts:
+            world.on_crash(self, self.crashes[-1])
 
     def replace_disk(self) -> None:
         """Install an empty disk while the broker is down."""
@@ -131,7 +133,8 @@ class Host:
         self.disk.wipe()
         self.disk_faults.heal()
         self.damaged.clear()
-        self.world.on_replace(self)
+        if self in self.world.hosts:
+            self.world.on_replace(self)
 
     def stop(self) -> int:
         """Shut the broker down, wait for it, and return its exit code."""

@@ -18,6 +18,7 @@ from rafka.sim.world.host import Host
 from rafka.sim.world.host_link import HostConnection
 from rafka.sim.world.network import Direction, Quality
 from rafka.sim.world.process import MS, ProcessEnvironment, SimProcess
+from rafka.sim.world.sites import Sites
 from rafka.sim.world.trace import CONNECTED
 
 LinkPath = tuple[str, str]
@@ -51,7 +52,8 @@ class _DialAttempt:
 class LinkEnvironment(ProcessEnvironment, Protocol):
     """The part of the world that links use."""
 
-    hosts: list[Host]
+    all_hosts: list[Host]
+    sites: Sites
     conns: int
 
     def host_at(self, address: Address) -> Host | None:
@@ -130,7 +132,7 @@ class Links:
             parked, direction.parked = direction.parked, []
             for action, wire in parked:
                 self._later(self._chance.below(RESEND_NS), action, wire)
-        for host in self._world.hosts:
+        for host in self._world.all_hosts:
             self.apply(host)
 
     # ---- dialling ------------------------------------------------------------------------------------
@@ -142,11 +144,13 @@ class Links:
         name = host.name if host is not None else "nowhere"
         quality = self._world.lines.dialled(f"{process.host.name}>{name}")
         near, far = (quality or Quality({})).ends()
+        sites, own = self._world.sites, process.host.name
+        near.down.route, far.down.route = sites.route(own, name), sites.route(name, own)
         wire = HostConnection(conn, process.network, near, process.host, name)
         wire.port = address[1]
         process.network.admit(wire)
         attempt = _DialAttempt(process, wire, far, host, address[1])
-        self._later(self._delay_ns(process), self._on_syn if quality is not None else _refuse, attempt)
+        self._later(self._delay_ns(process, name), self._on_syn if quality is not None else _refuse, attempt)
 
     def _on_syn(self, one: _DialAttempt) -> None:
         """Handle the arrival of the SYN at the other host."""
@@ -170,7 +174,7 @@ class Links:
         caller = one.process.host
         far = HostConnection(ConnId(world.conns), process.network, one.far, host, caller.name)
         process.admit(far, f"{caller.address}:{50_000 - one.wire.conn % 10_000}", one.port)
-        self._later(self._delay_ns(process), self._on_syn_ack, (one, far))
+        self._later(self._delay_ns(process, caller.name), self._on_syn_ack, (one, far))
 
     def _on_syn_ack(self, ends: tuple[_DialAttempt, HostConnection]) -> None:
         """Handle the arrival of the SYN-ACK at the dialling host."""
@@ -185,11 +189,12 @@ class Links:
             one.process.dial_finished(Dialled(near.conn))
             far.establish(near)
             near.establish(far)
-            for host in self._world.hosts:
+            for host in self._world.all_hosts:
                 self.apply(host)
 
-    def _delay_ns(self, process: SimProcess) -> int:
-        return self._chance.around(process.host.latencies.net_ns)
+    def _delay_ns(self, process: SimProcess, to: str) -> int:
+        host = process.host
+        return self._chance.around(host.latencies.net_ns) + self._world.sites.delay_ns(host.name, to)
 
     def _later(self, delay_ns: int, action: object, subject: object) -> None:
         self._world.at(self._world.time_ns + 1 + delay_ns, action, subject)  # type: ignore[arg-type]

@@ -11,7 +11,7 @@ are in host_link.py and links.py.
 
 from collections import deque
 from collections.abc import Callable, Sequence
-from typing import Protocol
+from typing import Any, Protocol
 
 from rafka.core.events import Filled, NetEvent, Received
 from rafka.core.types import Buffer, ConnId, FileSlice, Piece
@@ -37,6 +37,8 @@ WHOLE = 0.9
 BLACKHOLE_NS = 3_600_000 * MS
 PACE_NS = 10 * MS
 """The pause between two transfers on a slow connection."""
+BURST_NS = 10 * MS
+"""The longest time for which one transfer occupies a route of limited bandwidth."""
 
 
 class Peer(Protocol):
@@ -131,11 +133,17 @@ class SimConnection:
 
     def send(self, data: bytes) -> None:
         """Send bytes to the broker."""
+        self._network.carry(self.quality.up, self._arrived, data, len(data))
+
+    def _arrived(self, data: bytes) -> None:
         self._up += data
         self._deliver_soon()
 
     def hang_up(self) -> None:
         """Close the client's end once everything sent is received."""
+        self._network.carry(self.quality.up, SimConnection._close_arrived, self)
+
+    def _close_arrived(self) -> None:
         self._hung_up = True
         self._deliver_soon()
 
@@ -193,7 +201,7 @@ class SimConnection:
             self.is_open = False
             self._network.ended(self, reason)
             if not self.is_cut:
-                self.peer.lost(self)
+                self.notify_peer()
 
     def end_cut(self, _: "SimConnection") -> None:
         """End a connection whose client has vanished."""
@@ -221,8 +229,13 @@ class SimConnection:
             self._network.later(SimConnection.notify_peer, self, 1 + self._network.below(within_ns))
 
     def notify_peer(self) -> None:
-        """Notify the other end that the connection is lost."""
-        self.peer.lost(self)
+        """Notify the other end that the connection is lost, behind the data that is on its way."""
+        self._network.carry(self.quality.down, self.peer.lost, self)
+
+    def pass_on(self, data: bytes) -> None:
+        """Hand bytes that have reached the other end to the peer, unless it has gone meanwhile."""
+        if not self.is_cut:
+            self.peer.received(self, data)
 
     # ---- scheduled transfers -----------------------------------------------------------------------
 
@@ -308,10 +321,40 @@ class SimConnection:
         self._deliver_soon()
 
 
+class Route:
+    """One direction of the way between two sites. All its connections share the bandwidth; 0: no limit."""
+
+    __slots__ = ("bytes_per_s", "carried", "delay_ns", "free_at")
+
+    def __init__(self) -> None:
+        self.delay_ns = self.bytes_per_s = 0
+        self.free_at = 0
+        """The time at which the last byte so far has left."""
+        self.carried = 0
+        """The number of bytes so far."""
+
+    def take(self, count: int, now_ns: int) -> int:
+        """Queue bytes, and return the time at which they have left."""
+        self.carried += count
+        busy_ns = count * 1000 * MS // self.bytes_per_s if self.bytes_per_s else 0
+        self.free_at = max(self.free_at, now_ns) + busy_ns
+        return self.free_at
+
+
 class Direction:
     """One direction of a connection. late_ns: added to every delay; pace: bytes per transfer, 0 for no limit."""
 
-    __slots__ = ("hazards", "is_held", "late_ns", "pace", "parked", "partial_left", "until")
+    __slots__ = (
+        "arrives",
+        "hazards",
+        "is_held",
+        "late_ns",
+        "pace",
+        "parked",
+        "partial_left",
+        "route",
+        "until",
+    )
 
     def __init__(self) -> None:
         self.hazards: list[Source] = []
@@ -326,6 +369,9 @@ class Direction:
         """Whether a cut blocks the direction."""
         self.parked: list[tuple[Callable[[SimConnection], None], SimConnection]] = []
         """The transmissions that wait for the cut to heal."""
+        self.route: Route | None = None
+        self.arrives = 0
+        """The time at which the last bytes on the route arrive."""
 
     def remove_limits(self) -> None:
         """Remove the extra latency and the bandwidth limits."""
@@ -457,10 +503,25 @@ class Network:
         else:
             self._clock.at(max(at, direction.until), action, wire)
 
+    def carry(
+        self, direction: Direction, arrive: Callable[[Any], None], subject: Any, count: int = 0
+    ) -> None:
+        """Call `arrive` once `count` bytes, and all before them, have crossed the route; at once if there is none."""
+        route = direction.route
+        if route is None:
+            arrive(subject)
+            return
+        left_ns = route.take(count, self._clock.time_ns)
+        direction.until = max(direction.until, left_ns)
+        direction.arrives = max(direction.arrives, left_ns + route.delay_ns)
+        self._clock.at(direction.arrives, arrive, subject)
+
     def some(self, available: int, direction: Direction) -> int:
         """Draw how many of the available bytes go at once: often all, else any number."""
         draw = self._chance.draw
         all_of_it, part = draw() < WHOLE, draw()
+        if direction.route is not None and direction.route.bytes_per_s:
+            available = min(available, 1 + direction.route.bytes_per_s * BURST_NS // (1000 * MS))
         if available < 2:
             return available
         if direction.partial_left > 0:
@@ -479,7 +540,7 @@ class Network:
     def sent(self, wire: SimConnection, data: bytes) -> None:
         """Pass the process's bytes to the client."""
         self._trace.note(self._clock.time_ns, SENT, wire.mark, data)
-        wire.peer.received(wire, data)
+        self.carry(wire.quality.down, wire.pass_on, data, len(data))
 
     def opened(self, piece: Piece) -> _Part | None:
         """Prepare a piece for sending; None if its file does not exist."""

@@ -3,6 +3,7 @@
     world = World(seed, boot)                  # boot creates the machine: a Server around a node
     world = World(seed, [boot, boot, boot])    # three hosts, which can dial one another
     world = World(seed, {"east": boots, "west": others, "store": [boot]})    # hosts east-1, …, store-1
+    world.add_cluster("copy", boots)           # more hosts at any time, which a run's oracles leave alone
     world.add_script("producer", script)       # see clients/scripted_client.py
     world.run()                                # until every script is done
     world.trace.digest                         # the same for the same seed, on every machine
@@ -27,6 +28,7 @@ from rafka.sim.world.host import Host
 from rafka.sim.world.links import Links
 from rafka.sim.world.network import ConnectionFaults, Peer, SimConnection
 from rafka.sim.world.process import MS, Boot, HostLatencies, SimProcess
+from rafka.sim.world.sites import Sites
 from rafka.sim.world.trace import STRUCK, Trace
 
 EVENTS_MAX = 20_000_000
@@ -59,9 +61,9 @@ class World:
         self.popped = 0
         """Entries taken from the heap."""
         self.on_crash: Callable[[Host, str], None] = lambda *_: None
-        """Called after each crash, once the disk reflects it."""
+        """Called after each crash of one of `hosts`, once the disk reflects it."""
         self.on_replace: Callable[[Host], None] = lambda _: None
-        """Called after a host's disk has been replaced."""
+        """Called after the disk of one of `hosts` has been replaced."""
         self.wrap_script: Callable[[str, WorkloadScript], WorkloadScript] = lambda _, script: script
         """Called with each client's name and script. It can return a wrapper that logs the script's steps."""
         self.on_bytes: Callable[[SimConnection, bytes, bool], None] = lambda *_: None
@@ -90,9 +92,31 @@ class World:
         }
         """The hosts of each cluster or other service. Hosts that were given without a name are under the empty one."""
         self.hosts = [host for hosts in self.clusters.values() for host in hosts]
+        """The hosts that the world began with."""
+        self.all_hosts = list(self.hosts)
+        """Also those of `add_cluster`."""
+        self.sites = Sites()
         self.links = Links(self, self._chance.fork("links"))
-        self._places = {place: host for host in self.hosts for place in (host.name, host.address)}
+        self._map_places()
         self.start()
+
+    def add_cluster(self, name: str, boots: Sequence[Boot], *, starts: bool = True) -> list[Host]:
+        """Add the hosts `name-1`, `name-2` and so on. They are not among `hosts`: the caller looks after them.
+
+        starts: False leaves them off, so that their disks can be filled first.
+        """
+        assert name not in self.clusters
+        net, first = len(self.clusters), len(self.all_hosts) + 1
+        self._identities += [(f"{name}-{at}", f"10.{net}.0.{at}") for at in range(1, len(boots) + 1)]
+        hosts = self.clusters[name] = [self._host(at, one, None) for at, one in enumerate(boots, first)]
+        self.all_hosts += hosts
+        self._map_places()
+        for host in hosts if starts else ():
+            host.start()
+        return hosts
+
+    def _map_places(self) -> None:
+        self._places = {place: host for host in self.all_hosts for place in (host.name, host.address)}
 
     def _host(self, number: int, boot: Boot, latencies: HostLatencies | None) -> Host:
         """Create a host. The first host uses the world's stream, so that adding hosts does not shift its draws."""
@@ -189,6 +213,8 @@ class World:
         self.conns += 1
         wire = host.process.accept(ConnId(self.conns), client, 0 if address is None else address[1])
         if wire is not None:
+            wire.quality.up.route = self.sites.route(client.entity, host.name)
+            wire.quality.down.route = self.sites.route(host.name, client.entity)
             self.links.apply(host)
         return wire
 
@@ -197,9 +223,9 @@ class World:
         self.links.dial(process, conn, (host, port))
 
     def host_at(self, address: Address | None) -> Host | None:
-        """Return the host that has an address, if any. A world's only host has every address."""
+        """Return the host that has an address, if any. A world's lone host has all that no added host has."""
         if self._is_single:
-            return self.hosts[0]
+            return self.hosts[0] if address is None else self._places.get(address[0], self.hosts[0])
         if address is None:
             self._dials += 1
             first = next(iter(self.clusters.values()))
@@ -209,7 +235,7 @@ class World:
     # ---- hosts ---------------------------------------------------------------------------------------
 
     def start(self, _: object = None) -> None:
-        """Start the broker's process on every host that has none."""
+        """Start the broker's process on each of `hosts` that has none."""
         for host in self.hosts:
             if host.process is None or not host.process.is_alive:
                 host.start()
@@ -218,7 +244,7 @@ class World:
         """Give each host another address. Their names stay."""
         for host, address in zip(self.hosts, addresses, strict=True):
             host.address = address
-        self._places = {place: host for host in self.hosts for place in (host.name, host.address)}
+        self._map_places()
 
     def crash(self, *, power: bool) -> None:
         """Crash the first host."""
