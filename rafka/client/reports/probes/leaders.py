@@ -4,7 +4,6 @@ from collections.abc import Iterable
 
 from rafka.client.errors import known
 from rafka.client.network.discovery import fetch_metadata
-from rafka.client.network.topology import Topology
 from rafka.client.offsets import LATEST, TopicPartition, offsets_request
 from rafka.client.reports.probes.prober import BrokerProber
 from rafka.client.script import Steps
@@ -53,13 +52,6 @@ def log_ends(
                 else:
                     ends[place] = one.offset
     return ends, refused
-
-
-def unserved_partitions(topology: Topology) -> Steps[UnservedByPartition]:
-    """Return the partitions that their leaders refuse at this moment."""
-    metadata = yield from fetch_metadata(None, topology)
-    _, refused = yield from log_ends(BrokerProber(topology), partitions_of(metadata.topics))
-    return refused
 
 
 def still_unserved(prober: BrokerProber, earlier: UnservedByPartition) -> Steps[UnservedByPartition]:
