@@ -15,8 +15,15 @@ The driver (rafka.io) and the simulator (rafka.sim) perform them; `events.py` ho
    A view of received bytes holds a much larger buffer, so a machine copies what it keeps for long.
 7. A driver stops reading from a connection while more than its send limit waits unsent, so a slow reader
    costs bounded memory.
+8. Operations on the object store have no order, and always have a token. Each is tried once, and answered within a
+   bounded time of its start; the core does the retrying. `store/failures.py` sorts their `Failed`s into kinds.
+9. An object appears whole or not at all. Once its put is answered by `Done` it is durable, and all nodes see it.
+10. A put or delete that failed as UNAVAILABLE, or whose process died or stopped, may take effect at any later time.
+11. The store may damage bytes. Whoever reads an object checks them.
 
 Paths are relative to the data directory, with forward slashes; they never begin with "/" or contain "..".
+Names of objects are relative to `remote.storage.url`. Their parts, between slashes, consist of letters, digits and
+`._-=+`, and never begin with a dot. No object has the name of another's folder, and case never tells two apart.
 """
 
 from collections.abc import Sequence
@@ -26,6 +33,8 @@ from rafka.core.plain_produce import Acknowledge
 from rafka.core.shape import value
 from rafka.core.types import NO_ANSWER, Buffer, ConnId, File, Piece, Token
 
+OBJECTS_MAX = 1000
+"""The most names in one `DeleteObjects`, or in the answer to one `ListObjects`."""
 SECRET_FILE = File("receipts.key")
 """A file whose name begins so is created for its owner alone."""
 
@@ -135,6 +144,82 @@ class Measure:
 
     file: File
     token: Token = NO_ANSWER
+
+
+# ---- the object store --------------------------------------------------------------------------
+# The answers are those of files, with the effect's `name` as their `file` and its `op` in a Failed.
+
+
+@value
+class PutObject:
+    """Store the pieces as one object, replacing any of that name. Answered by Done.
+
+    Slices must be written already, and are read at any time until the answer. is_exclusive: fail with EXISTS instead
+    of replacing; such an object must be small enough for one request.
+    """
+
+    name: str
+    pieces: Sequence[Piece]
+    is_exclusive: bool = False
+    token: Token = NO_ANSWER
+
+    @property
+    def op(self) -> str:
+        """The kind of request."""
+        return "put"
+
+
+@value
+class GetObject:
+    """Read `length` (> 0) bytes at `position`. Answered by Loaded: shorter at the object's end, empty past it."""
+
+    name: str
+    position: int
+    length: int
+    token: Token = NO_ANSWER
+
+    @property
+    def op(self) -> str:
+        """The kind of request."""
+        return "get"
+
+
+@value
+class DeleteObjects:
+    """Delete from 1 to OBJECTS_MAX objects. A missing one is no error.
+
+    Answered by Listed with the names that may still be there, or by Failed if any may.
+    """
+
+    names: Sequence[str]
+    token: Token = NO_ANSWER
+
+    @property
+    def name(self) -> str:
+        """The first of the names."""
+        return self.names[0]
+
+    @property
+    def op(self) -> str:
+        """The kind of request."""
+        return "delete"
+
+
+@value
+class ListObjects:
+    """List the objects at any depth of the folder `name` ("" for all) whose full names sort above `after`.
+
+    Answered by Listed, with the first OBJECTS_MAX of them by their full names. Fewer mean that there are no more.
+    """
+
+    name: str
+    after: str = ""
+    token: Token = NO_ANSWER
+
+    @property
+    def op(self) -> str:
+        """The kind of request."""
+        return "list"
 
 
 # ---- connections -------------------------------------------------------------------------------
@@ -306,5 +391,6 @@ class Stop:
 DiskEffect = (
     Write | Sync | Read | HashBatches | Truncate | Rename | Unlink | MakeDir | SyncDir | List | Measure
 )
+StoreEffect = PutObject | GetObject | DeleteObjects | ListObjects
 NetEffect = Listen | Dial | Upgrade | Send | Fill | Pause | Unread | Resume | Close
-Effect = DiskEffect | NetEffect | Reply | Acknowledge | Ask | Limit | Mute | Note | Stop
+Effect = DiskEffect | StoreEffect | NetEffect | Reply | Acknowledge | Ask | Limit | Mute | Note | Stop

@@ -1,6 +1,6 @@
 """Scripts: finite, linear work on files, written as generators and restartable from the start.
 
-A script yields one disk effect (its token is filled in here), is sent the completion, and returns its result.
+A script yields one disk or store effect (its token is filled in here), is sent the completion, and returns its result.
 Recovery, compaction and snapshots are scripts. A finished script is put into `out.moved`, and the root delivers its
 result in the same or the next tick. So the owner is never called from inside `run`. A machine whose next
 step must not wait for the root, such as a log, uses `run_inline`.
@@ -10,14 +10,15 @@ from collections.abc import Callable, Generator
 from operator import attrgetter
 from typing import Any, Final, Generic, TypeAlias, TypeVar, cast
 
-from rafka.core.effects import DiskEffect
+from rafka.core.effects import DiskEffect, StoreEffect
 from rafka.core.events import DiskEvent
 from rafka.core.machine import Outbox
 from rafka.core.shape import mutable
 from rafka.core.types import Now, Token
 
 T = TypeVar("T")
-Script: TypeAlias = Generator[DiskEffect, DiskEvent, T]
+E = TypeVar("E", bound=DiskEffect | StoreEffect)
+Script: TypeAlias = Generator[DiskEffect | StoreEffect, DiskEvent, T]
 _FIELDS_OF: Final[dict[Any, Any]] = {}
 """By class of effect: the function that returns all its fields."""
 
@@ -80,14 +81,14 @@ def until(must_stop: Callable[[], bool], script: Script[T]) -> Script[T | None]:
         script.close()
 
 
-def with_token(effect: DiskEffect, token: Token) -> DiskEffect:
+def with_token(effect: E, token: Token) -> E:
     """Return a copy of an effect with a token. The script's own effect stays unchanged."""
     kind: Any = type(effect)
     fields_of = _FIELDS_OF.get(kind)
     if fields_of is None:
         assert kind.__match_args__[-1] == "token"
         fields_of = _FIELDS_OF[kind] = attrgetter(*kind.__match_args__)
-    copy: DiskEffect = kind(*fields_of(effect)[:-1], token)
+    copy: E = kind(*fields_of(effect)[:-1], token)
     return copy
 
 

@@ -13,6 +13,7 @@ from rafka.core.config.group_protocols import GROUP_PROTOCOL_SETTINGS
 from rafka.core.config.log import UNPACK_BYTES, UNPACK_BYTES_HIGH, UNPACK_LIMIT, VALIDATION_BUILD
 from rafka.core.config.observability import OBSERVABILITY_ROWS
 from rafka.core.config.quorum import ROWS, address_of
+from rafka.core.config.remote.store import STORE_ROWS
 from rafka.core.config.security.audit import AUDIT_ROWS
 from rafka.core.config.security.authorization import AUTHORIZATION_ROWS
 from rafka.core.config.security.encryption import ENCRYPTION_ROWS
@@ -463,6 +464,7 @@ BROKER_SETTINGS: dict[str, Setting] = table(
     *GROUP_PROTOCOL_SETTINGS.values(),
     *COORDINATOR_ROWS,
     *OBSERVABILITY_ROWS,
+    *STORE_ROWS,
     *QUOTA_ROWS,
     *AUDIT_ROWS,
     *ROWS,

@@ -34,7 +34,8 @@ _REFUSED = {
     sasl.oauthbearer.assertion.
     """,
     "this broker has no tiered storage": """
-    remote. follower.fetch.last.tiered.offset.enable=false remote.log.storage.system.enable=false
+    remote.log. remote.fetch. remote.list.
+    follower.fetch.last.tiered.offset.enable=false remote.log.storage.system.enable=false
     """,
     "this broker loads no classes": """
     principal.builder.class=org.apache.kafka.common.security.authenticator.DefaultKafkaPrincipalBuilder

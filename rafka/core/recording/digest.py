@@ -9,7 +9,7 @@ The buffers of a Write are joined first, because one call per buffer costs more 
 
 from collections.abc import Sequence
 
-from rafka.core.effects import Dial, Effect, Fill, Listen, Note, Send, Sync, Unread, Write
+from rafka.core.effects import Dial, Effect, Fill, Listen, Note, PutObject, Send, Sync, Unread, Write
 from rafka.core.record.crc32c import summed
 from rafka.core.types import Buffer, FileSlice, Piece
 
@@ -80,6 +80,11 @@ def effect_text(effect: Effect) -> str:
         return f"Listen(host={effect.host!r}, port={effect.port}, token={effect.token})"
     if isinstance(effect, Dial):  # likewise
         return f"Dial(conn={effect.conn}, host={effect.host!r}, port={effect.port})"
+    if isinstance(effect, PutObject):
+        crc = 0
+        for piece in effect.pieces:
+            crc = _piece(crc, piece)
+        return f"PutObject({effect.name}, sum {crc:08x}, {effect.is_exclusive}, token={effect.token})"
     if isinstance(effect, Note):
         return f"Note({effect.level}, {effect.name}, {effect.fields})"
     return f"{effect!r}"

@@ -6,7 +6,7 @@
 import os
 from typing import TypeVar
 
-from rafka.core.effects import DiskEffect, List, Read
+from rafka.core.effects import DiskEffect, List, Read, StoreEffect
 from rafka.core.events import DiskEvent, Event, Failed, Listed, Loaded
 from rafka.core.script import Script, with_token
 from rafka.core.types import Token
@@ -35,7 +35,7 @@ class ReadOnlyRunner:
             result: T = stop.value
             return result
 
-    def perform(self, effect: DiskEffect) -> DiskEvent:
+    def perform(self, effect: DiskEffect | StoreEffect) -> DiskEvent:
         """Perform one effect and answer it."""
         assert isinstance(effect, Read | List), f"this would change something: {effect!r}"
         try:
@@ -57,7 +57,7 @@ class ReadWriteRunner(ReadOnlyRunner):
         self._answers: list[Event] = []
         self._disk = Disk(self._files, _Synchronous(), self._answers, Tally())
 
-    def perform(self, effect: DiskEffect) -> DiskEvent:
+    def perform(self, effect: DiskEffect | StoreEffect) -> DiskEvent:
         """Perform one effect and answer it."""
         asked = with_token(effect, ASKED)
         self._disk.perform[type(asked)](asked)

@@ -5,7 +5,7 @@ early. Each process has its own monotonic clock origin. The wall clock can drift
 """
 
 from collections.abc import Callable, Sequence
-from typing import Any, Protocol
+from typing import Any, Protocol, get_args
 
 from rafka.core.effects import (
     Close,
@@ -20,6 +20,7 @@ from rafka.core.effects import (
     Resume,
     Send,
     Stop,
+    StoreEffect,
     Unread,
     Upgrade,
 )
@@ -31,6 +32,7 @@ from rafka.sim.random_streams import RandomStream
 from rafka.sim.world.disk import OPS, SimDisk
 from rafka.sim.world.disk_scheduler import DiskFaults, DiskScheduler, VirtualClock
 from rafka.sim.world.network import ConnectionFaults, Network, Peer, SimConnection
+from rafka.sim.world.store import SimStore
 from rafka.sim.world.trace import ANSWERED, CONNECTED, ENDED, NOTED, PERFORMED, TURN, Trace
 
 MS = 1_000_000
@@ -65,6 +67,7 @@ class ProcessEnvironment(VirtualClock, Protocol):
 
     trace: Trace
     lines: ConnectionFaults
+    store: SimStore
     handed: int
     """The number of events delivered to all machines."""
 
@@ -324,6 +327,7 @@ class SimProcess:
     def _table(self) -> dict[type, Callable[[Any], None]]:
         return {
             **dict.fromkeys(OPS, self._on_disk),
+            **dict.fromkeys(get_args(StoreEffect), self._on_store),
             Send: self._send,
             Fill: self._fill,
             Pause: self._pause,
@@ -343,6 +347,13 @@ class SimProcess:
         if self._trace.keeps:
             self._trace.tell("disk", f"{type(effect).__name__} {effect.file}")
         self.storage.submit(effect)
+
+    def _on_store(self, effect: StoreEffect) -> None:
+        self._trace.note(self._world.time_ns, PERFORMED, effect.token)
+        if self._trace.keeps:
+            self._trace.tell("disk", f"{type(effect).__name__} {effect.name}")
+        host = self.host
+        self._world.store.submit(effect, host.name, host.disk, lambda: self.is_alive, self._answered)
 
     def _send(self, effect: Send) -> None:
         wire = self.network.wires.get(effect.conn)

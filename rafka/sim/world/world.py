@@ -29,6 +29,7 @@ from rafka.sim.world.links import Links
 from rafka.sim.world.network import ConnectionFaults, Peer, SimConnection
 from rafka.sim.world.process import MS, Boot, HostLatencies, SimProcess
 from rafka.sim.world.sites import Sites
+from rafka.sim.world.store import SimStore
 from rafka.sim.world.trace import STRUCK, Trace
 
 EVENTS_MAX = 20_000_000
@@ -72,6 +73,8 @@ class World:
         self.book = FaultSchedule(self._chance.fork("faults"), levels or {}, only, lambda: self.time_ns)
         self.book.on_strike = self._struck
         self.lines = ConnectionFaults(self.book)
+        self.store = SimStore(self, self._chance.fork("store"), self.book)
+        """The object store that all hosts share."""
         self._heap: list[tuple[int, int, Callable[[Any], None], Any]] = []
         self._count = 0
         self.conns = 0

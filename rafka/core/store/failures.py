@@ -1,0 +1,30 @@
+"""Why an operation on the object store failed. `Failed` carries the kind as an error number."""
+
+import errno
+from enum import IntEnum
+
+from rafka.core.events import DiskEvent, Failed
+
+
+class StoreFailure(IntEnum):
+    """The kinds of failure, by what the receiver should do."""
+
+    NOT_FOUND = errno.ENOENT
+    """The bucket answers, and has no such object."""
+    EXISTS = errno.EEXIST
+    """An exclusive put met an object or another put. Only a get tells which, and whose."""
+    THROTTLED = errno.EAGAIN
+    """Try again, more slowly."""
+    UNAVAILABLE = errno.ETIMEDOUT
+    """No answer, a cut one, or an error of the server. Try again; a put or delete may yet take effect."""
+    DENIED = errno.EACCES
+    """Wrong keys, rights, region or bucket. A person must act."""
+    FULL = errno.ENOSPC
+    """Space or a quota has run out. Gets and deletes still work."""
+    SOURCE = errno.EIO
+    """A put could not read a slice of a local file. Nothing was stored, and the store is not to blame."""
+
+
+def failure_of(answer: DiskEvent) -> StoreFailure | None:
+    """Return the kind of failure in the answer to a `StoreEffect`; None if it succeeded."""
+    return StoreFailure(answer.errno) if isinstance(answer, Failed) else None
