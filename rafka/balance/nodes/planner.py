@@ -35,7 +35,7 @@ class NodeProcessState(Enum):
 
 
 class NodeAction(Enum):
-    """The caller performs the first three on processes, and `actions.perform_step` the next five on the cluster."""
+    """The caller performs the first three on processes, and the next five on the cluster."""
 
     START = "start"
     RESTART = "restart"
