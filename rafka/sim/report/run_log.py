@@ -23,6 +23,7 @@ from rafka.core.effects import (
     Note,
     Read,
     Rename,
+    Rewrite,
     Send,
     Stop,
     Sync,
@@ -57,7 +58,7 @@ LANES = ("broker", "faults", "disk: writes", "disk: syncs", "disk: names", "disk
 """The lanes of a single broker. In a cluster each node has three: process, disk and syncs."""
 LANE_OF = {
     Write: WRITES, Sync: SYNCS, Read: READS, SyncDir: NAMES, Rename: NAMES, Unlink: NAMES, MakeDir: NAMES,
-    HashBatches: READS,
+    HashBatches: READS, Rewrite: WRITES,
     Truncate: NAMES,
 }  # fmt: skip
 ANSWERS = (Written, Synced, Loaded, Done, Failed)
