@@ -12,6 +12,7 @@ import pytest
 
 from tests.connect.services import install
 from tests.jvm.support import jars
+from tests.kubernetes.control_plane import PACKAGES as KUBERNETES
 from tests.matrix.support import HERE, js_program, make
 from tests.sdk.javascript import package
 from tests.sdk.support import ROOT
@@ -23,6 +24,7 @@ SERVICES = [
     ("redis", "redis-server"),
     ("rabbitmq", "rabbitmq-server"),
     ("seaweedfs", "seaweedfs"),
+    KUBERNETES,
 ]
 STEPS = {
     "mvn": [partial(jars, kind) for kind in ("server", "tools", "applications", "junit", "schemas/schemas")],

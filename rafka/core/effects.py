@@ -26,7 +26,7 @@ Names of objects are relative to `remote.storage.url`. Their parts, between slas
 `._-=+`, and never begin with a dot. No object has the name of another's folder, and case never tells two apart.
 """
 
-from collections.abc import Mapping, Sequence
+from collections.abc import Sequence
 
 from rafka.core.message import Message
 from rafka.core.plain_produce import Acknowledge
@@ -60,18 +60,6 @@ class Sync:
 
     file: File
     token: Token
-
-
-@value
-class Rewrite:
-    """Perform the writes of those files that exist, and sync them, as one operation. Answered by Done.
-
-    It is for a start: the loop waits for it, and none of the files may be in use. `file` is the data directory.
-    """
-
-    file: File
-    writes: Mapping[File, Sequence[Write]]
-    token: Token = NO_ANSWER
 
 
 @value
@@ -401,18 +389,7 @@ class Stop:
 
 
 DiskEffect = (
-    Write
-    | Sync
-    | Rewrite
-    | Read
-    | HashBatches
-    | Truncate
-    | Rename
-    | Unlink
-    | MakeDir
-    | SyncDir
-    | List
-    | Measure
+    Write | Sync | Read | HashBatches | Truncate | Rename | Unlink | MakeDir | SyncDir | List | Measure
 )
 StoreEffect = PutObject | GetObject | DeleteObjects | ListObjects
 NetEffect = Listen | Dial | Upgrade | Send | Fill | Pause | Unread | Resume | Close

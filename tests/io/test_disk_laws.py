@@ -9,19 +9,7 @@ import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from rafka.core.effects import (
-    List,
-    MakeDir,
-    Measure,
-    Read,
-    Rename,
-    Rewrite,
-    Sync,
-    SyncDir,
-    Truncate,
-    Unlink,
-    Write,
-)
+from rafka.core.effects import List, MakeDir, Measure, Read, Rename, Sync, SyncDir, Truncate, Unlink, Write
 from rafka.core.events import Done, Entry, Failed, Loaded, Measured, Synced, Written
 from rafka.core.types import File, Token
 from rafka.io.storage.disk import Disk
@@ -399,36 +387,3 @@ def test_an_effect_without_a_descriptor_waits_and_later_ones_queue_behind_it(tmp
         (Synced, 8),
     ]
     assert disk.pending == 0
-
-
-@pytest.mark.parametrize("many_files", [1_000, 2], ids=["each file", "the volume"])
-def test_a_rewrite_changes_the_files_that_exist_and_creates_none(disk, monkeypatch, many_files):
-    monkeypatch.setattr("rafka.io.storage.rewrite.MANY_FILES", many_files)
-    monkeypatch.setattr("rafka.io.storage.rewrite.FILES_AT_ONCE", 2)
-    files = [File(f"f{number}") for number in range(5)]
-    writes = {file: [Write(file, 1, [b"x", b"y"]), Write(file, 5, [b"z"])] for file in [*files, B]}
-
-    def script(s):
-        yield from s.ask_all(*(Write(file, 0, [b"0123"]) for file in files))
-        answer = yield from s.ask(Rewrite(File(""), writes))
-        assert isinstance(answer, Done), answer
-        for file in files:
-            assert (yield from content(s, file)) == b"0xy3\0z"
-        assert (yield from s.ask(Read(B, 0, 1))).errno == errno.ENOENT
-
-    disk(script)
-
-
-def test_a_rewrite_tells_which_file_could_not_be_synced(tmp_path, monkeypatch):
-    def sync_data(fd):
-        if os.path.samestat(os.fstat(fd), (tmp_path / B).stat()):
-            raise OSError(errno.EIO, "lost")
-
-    monkeypatch.setattr("rafka.io.storage.rewrite.sync_data", sync_data)
-
-    def script(s):
-        yield from s.ask_all(Write(A, 0, [b"0"]), Write(B, 0, [b"0"]))
-        answer = yield from s.ask(Rewrite(File(""), {file: [Write(file, 0, [b"1"])] for file in (B, A)}))
-        assert (type(answer), answer.file, answer.errno) == (Failed, B, errno.EIO)
-
-    play("trio", script, tmp_path, 0)

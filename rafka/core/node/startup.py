@@ -209,7 +209,7 @@ class Startup:
     def _open_journal(self, entries: list[Entry]) -> Script[None]:
         """Replay the journal that a crash has left, whatever the settings are now. Raises StorageError."""
         if any(entry.name == JOURNAL for entry in entries):
-            self._restored = yield from replay_journal(self.out)
+            self._restored = yield from replay_journal(self.out, LOGS_AT_ONCE)
         if self.partitions.journal is not None:
             self.partitions.journal.begin()
 

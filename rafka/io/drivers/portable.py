@@ -25,7 +25,7 @@ from rafka.io.limits import tuned_gc
 from rafka.io.log_output import LogOutput, open_log_output
 from rafka.io.signals import handled_signals
 from rafka.io.storage.disk import DiskOperation, PendingRead
-from rafka.io.storage.positional_io import read_into, sync_data
+from rafka.io.storage.positional_io import read_into
 from rafka.observe.tally import Tally
 
 if TYPE_CHECKING:
@@ -211,7 +211,7 @@ class PortableDriver:
 
     def sync(self, operation: DiskOperation, *, is_dir: bool) -> None:
         """Make a descriptor's bytes durable in a thread."""
-        call = os.fsync if is_dir else sync_data
+        call = os.fsync if is_dir else _sync_data
         self._nursery.start_soon(self._in_thread, operation, lambda: call(operation.fd))
 
     def read(self, operation: PendingRead) -> None:
@@ -338,3 +338,20 @@ class TaskReadiness:
 
     def close(self) -> None:
         """Nothing to do: the nursery ends the tasks."""
+
+
+def _sync_data(fd: int) -> None:
+    """Make bytes and length durable, through the drive's cache too (macOS needs to be asked for that)."""
+    if hasattr(os, "fdatasync"):
+        os.fdatasync(fd)
+        return
+    try:
+        import fcntl
+    except ImportError:  # Windows
+        os.fsync(fd)
+        return
+    full = getattr(fcntl, "F_FULLFSYNC", None)
+    if full is None:
+        os.fsync(fd)
+    else:
+        fcntl.fcntl(fd, full)

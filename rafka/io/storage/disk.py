@@ -34,7 +34,6 @@ from rafka.core.effects import (
     Measure,
     Read,
     Rename,
-    Rewrite,
     Sync,
     SyncDir,
     Truncate,
@@ -96,7 +95,6 @@ class Disk:
         self.perform: dict[type[Effect], Callable[..., None]] = {
             Write: self._write,
             Sync: self._in_order,
-            Rewrite: self._rewrite,
             Read: self._in_order,
             Truncate: self._in_order,
             Rename: self._rename,
@@ -180,18 +178,6 @@ class Disk:
                 return True
         headroom.refill()
         return False
-
-    def _rewrite(self, effect: Rewrite) -> None:
-        from rafka.io.storage.rewrite import Rewriter
-
-        rewriter = Rewriter(self.files, self._headroom.release)
-        try:
-            rewriter.run(effect.writes)
-        except OSError as error:
-            self._headroom.refill()
-            self.fail(rewriter.file, effect.token, "write", error)
-        else:
-            self.answer(Done(effect.file, effect.token))
 
     def _in_order(self, effect: Sync | Read | Truncate) -> None:
         if self._queued:

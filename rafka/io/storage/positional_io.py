@@ -1,4 +1,4 @@
-"""Reads and writes at a position, and syncs, also where the system lacks pread, pwrite, preadv or fdatasync."""
+"""Reads and writes at a position, also where the system lacks pread, pwrite (Windows) or preadv (macOS before 11)."""
 
 import os
 import threading
@@ -48,20 +48,3 @@ def read_cached(fd: int, length: int, position: int) -> bytes | None:
     except (OSError, NotImplementedError):
         return None
     return bytes(buffer) if count == length else None
-
-
-def sync_data(fd: int) -> None:
-    """Make bytes and length durable, through the drive's cache too (macOS needs to be asked for that)."""
-    if hasattr(os, "fdatasync"):
-        os.fdatasync(fd)
-        return
-    try:
-        import fcntl
-    except ImportError:  # Windows
-        os.fsync(fd)
-        return
-    full = getattr(fcntl, "F_FULLFSYNC", None)
-    if full is None:
-        os.fsync(fd)
-    else:
-        fcntl.fcntl(fd, full)

@@ -6,7 +6,7 @@ Each host has its own decisions. A fault that would exceed the budget is skipped
 from collections.abc import Callable
 from functools import lru_cache
 
-from rafka.core.effects import Effect, Listen, Rename, Rewrite, Send, Sync, SyncDir, Truncate, Unlink, Write
+from rafka.core.effects import Effect, Listen, Rename, Send, Sync, SyncDir, Truncate, Unlink, Write
 from rafka.core.node.startup import CANNOT_START
 from rafka.sim.chaos.budget import FaultBudget
 from rafka.sim.faults import Source
@@ -24,7 +24,7 @@ STEP_MS = 3_600_000
 SITES_ACTIVE = 0.25
 KILLS_MAX = 40
 """The limit on crashes of one host per run: a broker that never comes up tests nothing."""
-SITE_KINDS = frozenset((Write, Sync, Rewrite, SyncDir, Rename, Truncate, Unlink, Send))
+SITE_KINDS = frozenset((Write, Sync, SyncDir, Rename, Truncate, Unlink, Send))
 TRIGGER_EFFECTS = (Rename, Truncate, Unlink)
 PERIODIC = ("kill", "power", "pause", "slow-cpu", "shutdown")
 OF_BROKERS = (*PERIODIC, "slow-reboot", "crash-loop", "trigger")

@@ -23,7 +23,6 @@ from rafka.core.effects import (
     Note,
     Read,
     Rename,
-    Rewrite,
     Send,
     Stop,
     Sync,
@@ -58,7 +57,7 @@ LANES = ("broker", "faults", "disk: writes", "disk: syncs", "disk: names", "disk
 """The lanes of a single broker. In a cluster each node has three: process, disk and syncs."""
 LANE_OF = {
     Write: WRITES, Sync: SYNCS, Read: READS, SyncDir: NAMES, Rename: NAMES, Unlink: NAMES, MakeDir: NAMES,
-    HashBatches: READS, Rewrite: WRITES,
+    HashBatches: READS,
     Truncate: NAMES,
 }  # fmt: skip
 ANSWERS = (Written, Synced, Loaded, Done, Failed)

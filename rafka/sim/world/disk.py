@@ -17,7 +17,6 @@ from rafka.core.effects import (
     Measure,
     Read,
     Rename,
-    Rewrite,
     Sync,
     SyncDir,
     Truncate,
@@ -26,7 +25,6 @@ from rafka.core.effects import (
 )
 from rafka.core.events import DiskEvent, Done, Entry, Failed, Listed, Loaded, Measured, Synced, Written
 from rafka.core.record.hashing import hash_batches
-from rafka.core.types import NO_ANSWER
 from rafka.sim.world.volume import Volume, blocks_bytes
 
 SECTOR_BYTES = 512
@@ -38,7 +36,6 @@ VOLUME_BYTES = 1 << 40
 OPS = {
     Write: "write",
     Sync: "sync",
-    Rewrite: "rewrite",
     Read: "read",
     HashBatches: "read",
     Truncate: "truncate",
@@ -108,7 +105,6 @@ class SimDisk:
         self._performers: dict[type, Callable[..., DiskEvent]] = {
             Write: self._write,
             Sync: self._sync,
-            Rewrite: self._rewrite,
             Read: self._read,
             HashBatches: self._hash_batches,
             Truncate: self._truncate,
@@ -142,19 +138,6 @@ class SimDisk:
         except OSError as broken:
             number = broken.errno or errno.EIO
             return Failed(effect.file, effect.token, op, number, str(broken.strerror))
-
-    def steps_of(self, effect: Rewrite) -> list[DiskEffect]:
-        """Return the writes and then the syncs that a Rewrite stands for."""
-        files = [file for file in effect.writes if file in self.files]
-        writes = [write for file in files for write in effect.writes[file]]
-        return [*writes, *(Sync(file, NO_ANSWER) for file in files)]
-
-    def in_steps(self, effect: Rewrite, perform: Callable[[DiskEffect], DiskEvent]) -> DiskEvent:
-        """Perform a Rewrite up to the first step that fails."""
-        for step in self.steps_of(effect):
-            if isinstance(event := perform(step), Failed):
-                return Failed(event.file, effect.token, "write", event.errno, event.text)
-        return Done(effect.file, effect.token)
 
     def fail_now(self, effect: DiskEffect, error: int, share: float) -> Failed:
         """Fail one effect with its side effects: a write is partly applied, and a sync drops its dirty pages."""
@@ -273,9 +256,6 @@ class SimDisk:
             _apply(inode.synced, *change)
         inode.unsynced = []
         return Synced(effect.file, effect.token)
-
-    def _rewrite(self, effect: Rewrite) -> DiskEvent:
-        return self.in_steps(effect, self.perform)
 
     def _read(self, effect: Read) -> DiskEvent:
         inode = self.inode(effect.file)

@@ -11,7 +11,7 @@ import errno
 from collections.abc import Callable
 from typing import Any, Protocol
 
-from rafka.core.effects import DiskEffect, MakeDir, Read, Rename, Rewrite, Sync, Write
+from rafka.core.effects import DiskEffect, MakeDir, Read, Rename, Sync, Write
 from rafka.core.events import DiskEvent, Failed, Loaded, Synced, Written
 from rafka.core.types import NO_ANSWER
 from rafka.sim.faults import FaultSchedule, Source, no_faults
@@ -110,16 +110,8 @@ class DiskScheduler:
             if kept.get(name, True):
                 kept[name] = self._chance.happens(0.5)
                 if kept[name]:
-                    self._perform_last(operation.effect)
+                    self._disk.perform(operation.effect)
         self._unperformed.clear()
-
-    def _perform_last(self, effect: DiskEffect) -> None:
-        steps = [effect]
-        if isinstance(effect, Rewrite):
-            steps = self._disk.steps_of(effect)
-            del steps[self._chance.below(len(steps) + 1) :]
-        for step in steps:
-            self._disk.perform(step)
 
     def _perform(self, operation: _Operation) -> None:
         if not self.is_alive:
@@ -192,8 +184,6 @@ class DiskFaults:
         """Perform an effect, subject to faults."""
         if not self._any:
             return self._disk.perform(effect)
-        if isinstance(effect, Rewrite):
-            return self._disk.in_steps(effect, lambda step: self.perform(step, time_ns))
         kind = type(effect)
         if kind is Write or kind is MakeDir:
             refused = self._is_full(effect, time_ns)

@@ -1,7 +1,7 @@
 """The object store that the hosts of a world share. Random draws decide what the laws of the effects leave open.
 
 A request takes effect at one moment between its issue and its answer, also if its process has died meanwhile. A put
-reads its files at some moment before that.
+reads its files at some moment before that. A workload that wants the faults lists `STORE_FAULTS` as its own.
 """
 
 from bisect import bisect_left, bisect_right, insort
@@ -21,7 +21,7 @@ from rafka.core.effects import (
 from rafka.core.events import DiskEvent, Done, Entry, Failed, Listed, Loaded
 from rafka.core.store.failures import StoreFailure
 from rafka.core.types import File, FileSlice
-from rafka.sim.faults import FaultSchedule, Source
+from rafka.sim.faults import FaultSchedule, Source, kinds_of
 from rafka.sim.random_streams import RandomStream
 from rafka.sim.world.disk import SimDisk
 from rafka.sim.world.disk_scheduler import MS, VirtualClock
@@ -32,6 +32,22 @@ SPELL_NS = 5_000 * MS
 LATE_NS = 20_000 * MS
 """The longest time from the failure of a request to its effect."""
 
+STORE_FAULTS = kinds_of(
+    "store",
+    [
+        ("slow", 0.01, 0.1, "a request to the object store takes up to three seconds"),
+        ("outage", 0.003, 0.02, "the object store is away for up to five seconds"),
+        ("unreachable", 0.003, 0.02, "one host cannot reach the object store for a while"),
+        ("throttle", 0.003, 0.02, "the object store throttles half of the requests for a while"),
+        ("denied", 0.001, 0.005, "the object store refuses the keys for a while"),
+        ("full", 0.003, 0.02, "the object store refuses puts for a while"),
+        ("cut", 0.01, 0.08, "a request or its answer is cut off, before or after it takes effect"),
+        ("late", 0.01, 0.08, "a put or delete times out, and takes effect up to 20 seconds later"),
+        ("conflict", 0.05, 0.3, "an exclusive put is told that its object exists, and nothing is stored"),
+        ("undeleted", 0.05, 0.3, "a bulk delete fails for one of its names"),
+        ("garbled", 0.003, 0.03, "a get returns a flipped bit or too few bytes, and no error"),
+    ],
+)
 _SPELLS = {
     "outage": StoreFailure.UNAVAILABLE,
     "unreachable": StoreFailure.UNAVAILABLE,

@@ -6,15 +6,14 @@ in any order. It only writes to files that exist; any other was deleted, or neve
 
 from collections.abc import Container, Iterable
 from errno import ENOENT
-from operator import itemgetter
 
-from rafka.core.effects import DiskEffect, Read, Rewrite, Sync, SyncDir, Unlink, Write
+from rafka.core.effects import DiskEffect, Read, Sync, SyncDir, Unlink, Write
 from rafka.core.errors import StorageError
 from rafka.core.events import DiskEvent, Failed
 from rafka.core.log.directory import ROOT, data_of, ensure, entries_of
 from rafka.core.log.formats.journal import FRAME, JOURNAL, entries_in, frames_in, id_of, path_of
 from rafka.core.machine import Outbox
-from rafka.core.script import Script
+from rafka.core.script import Script, run
 from rafka.core.types import NO_ANSWER, Buffer, File
 
 SegmentWrites = dict[File, list[tuple[int, memoryview]]]
@@ -24,29 +23,45 @@ DAMAGED = "journal damaged"
 READ_BYTES = 1 << 20
 
 
-def replay_journal(out: Outbox) -> Script[dict[File, range]]:
+def replay_journal(out: Outbox, at_once: int = 1) -> Script[dict[File, range]]:
     """Replay the journal that a crash has left, and remove it. No log may be open. Raises StorageError.
 
-    Returns for each segment the last range of bytes that was written and synced, if the segment exists.
+    at_once: how many segments are restored at a time; more than one needs a caller that performs `out.effects`.
+    Returns for each segment the last range of bytes that was written and synced.
     """
-    entries: SegmentWrites = {}
+    writes: SegmentWrites = {}
     files = yield from journal_files()
     for file_id, size_bytes in files.items():
-        yield from read_writes(out, file_id, size_bytes, entries)
-    counts = {"segments": len(entries), "writes": sum(map(len, entries.values()))}
-    writes = {file: _writes(file, entries.pop(file)) for file in list(entries)}
-    yield from rewrite(writes)
+        yield from read_writes(out, file_id, size_bytes, writes)
+    counts = {"segments": len(writes), "writes": sum(map(len, writes.values()))}
+    restored: dict[File, range] = {}
+    others = [run(_restore_next(writes, restored), out) for _ in range(min(at_once, len(writes)) - 1)]
+    error = yield from _restore_next(writes, restored)
+    for other in others:
+        while not other.finished:
+            yield SyncDir(JOURNAL)  # a script can wait only for an effect of its own
+        error = error or other.result
+    if error is not None:
+        raise error
     yield from remove_files(map(path_of, files))
     yield from remove_directory()
-    if writes:
+    if counts["segments"]:
         out.note("info", REPLAYED, **counts)
-    return {file: _range_of(parts[-1]) for file, parts in writes.items()}
+    return restored
 
 
-def rewrite(writes: dict[File, list[Write]]) -> Script[None]:
-    """Write and sync the entries of all segments that exist, like `restore`. Raises StorageError."""
-    if writes:
-        ensure((yield Rewrite(ROOT, writes)))
+def _restore_next(writes: SegmentWrites, restored: dict[File, range]) -> Script[StorageError | None]:
+    """Take segments out of `writes` and restore them, until none is left or one fails."""
+    while writes:
+        file, entries = writes.popitem()
+        try:
+            if segments := (yield from existing([file])):
+                yield from restore({file: entries}, segments)
+                start, buffers = _runs(entries)[-1]
+                restored[file] = range(start, start + sum(map(len, buffers)))
+        except StorageError as error:
+            return error
+    return None
 
 
 def journal_files() -> Script[dict[bytes, int]]:
@@ -66,9 +81,9 @@ def incomplete_segments(out: Outbox) -> Script[list[File]]:
                 raise
     found: list[File] = []
     for file, entries in writes.items():
-        for write in _writes(file, entries):
-            data = b"".join(write.buffers)
-            loaded = yield Read(file, write.position, len(data))
+        for position, buffers in _runs(entries):
+            data = b"".join(buffers)
+            loaded = yield Read(file, position, len(data))
             if not _is_missing(loaded) and data_of(loaded) != data:
                 found.append(file)
                 break
@@ -105,8 +120,8 @@ def restore(writes: SegmentWrites, segments: Container[File]) -> Script[None]:
     They are written even if the file seems to have them: after a failed sync the page cache is not what the disk has.
     """
     for file in [file for file in writes if file in segments]:
-        effects: list[DiskEffect] = [*_writes(file, writes[file]), Sync(file, NO_ANSWER)]
-        for effect in effects:
+        effects: list[DiskEffect] = [Write(file, at, buffers) for at, buffers in _runs(writes[file])]
+        for effect in (*effects, Sync(file, NO_ANSWER)):
             ensure((yield effect))
 
 
@@ -125,22 +140,16 @@ def remove_directory() -> Script[None]:
     ensure((yield SyncDir(ROOT)))
 
 
-def _writes(file: File, entries: list[tuple[int, memoryview]]) -> list[Write]:
+def _runs(entries: list[tuple[int, memoryview]]) -> list[tuple[int, list[Buffer]]]:
     """Join adjacent entries."""
-    writes: list[Write] = []
-    buffers: list[Buffer] = []
+    runs: list[tuple[int, list[Buffer]]] = []
     end = -1
-    for position, data in sorted(entries, key=itemgetter(0)):
+    for position, data in sorted(entries, key=lambda entry: entry[0]):
         if position != end:
-            buffers = []
-            writes.append(Write(file, position, buffers))
-        buffers.append(data)
+            runs.append((position, []))
+        runs[-1][1].append(data)
         end = position + len(data)
-    return writes
-
-
-def _range_of(write: Write) -> range:
-    return range(write.position, write.position + sum(map(len, write.buffers)))
+    return runs
 
 
 def _is_missing(event: DiskEvent) -> bool:

@@ -2,6 +2,7 @@
 
 from typing import Any
 
+from rafka.core.effects import Sync
 from rafka.core.events import Failed, Synced, Written
 from rafka.core.log import writer
 from rafka.core.log.compaction import swap
@@ -11,7 +12,7 @@ from rafka.core.log.journal.journal import Journal
 from rafka.core.log.log import Log
 from rafka.core.log.state import LogState
 from rafka.core.types import Now
-from rafka.sim.zoo.registry import BUSY, Plant, family
+from rafka.sim.zoo.registry import BUSY, Plant, family, without
 
 BUGS, bug = family(
     "journal",
@@ -159,13 +160,12 @@ def _removes_first(plant: Plant) -> None:
 
 @bug("J09", "here", "replayed segments are not synced", "LO1", faults=(*POWER, "proc.crash-loop"))
 def _replay_not_synced(plant: Plant) -> None:
-    def rewrite(_: Any, writes: Any) -> Any:
-        for segment in sorted((yield from replay.existing(writes))):
+    def restore(original: Any, writes: Any, segments: Any) -> Any:
+        if segments:
             plant.hit()
-            for write in writes[segment]:  # noqa: UP028  # a list cannot be sent the answers
-                yield write
+        return without(original(writes, segments), Sync)
 
-    plant.patch(replay, "rewrite", rewrite)
+    plant.patch(replay, "restore", restore)
 
 
 # ---- files that change under their entries -------------------------------------------------------------

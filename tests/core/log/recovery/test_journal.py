@@ -10,7 +10,7 @@ import pytest
 
 from rafka.core.api.delete_topics_request import DeleteTopicsRequest, DeleteTopicState
 from rafka.core.api.produce_request import PartitionProduceData, ProduceRequest, TopicProduceData
-from rafka.core.effects import Rewrite, Sync, Write
+from rafka.core.effects import Sync, Write
 from rafka.core.events import Terminated
 from rafka.core.log.journal.queue import WRITE_BYTES_MAX
 from rafka.core.record.builder import build_batch
@@ -38,17 +38,6 @@ class Watched(World):
         super().__init__(log_journal_bytes="1000000")
 
     def perform(self, effect):
-        if isinstance(effect, Rewrite):
-            event = self.disk.in_steps(effect, lambda step: self.watch(step) or self.disk.perform(step))
-        else:
-            event = self.watch(effect)
-        if event is None:
-            super().perform(effect)
-        else:
-            self.server.handle(event, self.now)
-
-    def watch(self, effect):
-        """Count an effect, and return its failure if it is the one to fail."""
         self.left -= 1
         if self.left == 0:
             raise PowerLoss
@@ -56,8 +45,9 @@ class Watched(World):
             self.synced.append(effect.file)
         if self.fault and isinstance(effect, self.fault[0]) and effect.file.startswith(self.fault[1]):
             error, self.fault = self.fault[2], None
-            return self.disk.fail_now(effect, error, 0.5)
-        return None
+            self.server.handle(self.disk.fail_now(effect, error, 0.5), self.now)
+        else:
+            super().perform(effect)
 
     def produce(self, value, partitions=1):
         batch = build_batch([value], timestamp=self.now.wall)
