@@ -55,6 +55,15 @@ def pytest_runtest_logreport(report) -> None:
             file.write(f"{report.duration:.3f} {report.fspath}\n")
 
 
+@pytest.fixture(scope="session")
+def s3():
+    """One object store for all tests: a new one takes no data for its first 15 s."""
+    from tests.connect.bridges.servers import seaweedfs
+
+    with seaweedfs() as gateway:
+        yield gateway
+
+
 @pytest.fixture(scope="session", autouse=True)
 def _frozen_for_good():
     """Keep a driver in this process from tuning the collector: at its end it would thaw all of pytest's objects."""

@@ -210,6 +210,7 @@ class ListObjects:
     """List the objects at any depth of the folder `name` ("" for all) whose full names sort above `after`.
 
     Answered by Listed, with the first OBJECTS_MAX of them by their full names. Fewer mean that there are no more.
+    `after` never names a folder, which some stores would skip.
     """
 
     name: str

@@ -23,6 +23,7 @@ from rafka.core.config.log import VALIDATION_BUILD
 from rafka.core.config.loggers import NOTE_LEVELS, ROOT
 from rafka.core.config.observability import LOGGER_LEVELS, TRACING_ENDPOINT
 from rafka.core.config.quorum import BROKER, CLUSTER_ID, EVERYWHERE
+from rafka.core.config.remote.store import STORE_URL
 from rafka.core.config.security.encryption import uses_encryption
 from rafka.core.config.security.sasl import INITIAL_USERS
 from rafka.core.config.setting import entries
@@ -97,6 +98,7 @@ def run(  # noqa: PLR0913 – one keyword for each option of the command
     _check_not_running(obeyed, obeyed.log_dirs or data_dir)
     check_ready_file(ready_file)
     _check_record(record, obeyed.log_dirs or data_dir, obeyed)
+    check_object_store(obeyed, notes)
     directory = _open(obeyed.log_dirs or data_dir, obeyed, notes)
     try:
         remove_ready_file(ready_file)  # a killed broker may have left one with a stale address
@@ -250,7 +252,7 @@ def _drive(
             from rafka.io.span_exporter import traced
 
             server.node = stack.enter_context(traced(node, notes))
-        return driver.run(machine, node.identity.data_dir, tls)
+        return driver.run(with_store(machine, node, driver), node.identity.data_dir, tls)
 
 
 def _with_metrics(
@@ -317,6 +319,23 @@ def with_oauth(machine: Machine, node: Node) -> Machine:
     from rafka.io.oauth import OAuthRefresher
 
     return OAuthRefresher(machine, node.settings, authentication)
+
+
+def check_object_store(settings: Settings, notes: LogOutput) -> None:
+    """Raise RafkaError if a broker's object store refuses it, or is unsafe."""
+    if STORE_URL in settings.given and BROKER in settings.membership.roles:
+        from rafka.io.storage.object_store import check_at_start, store_of
+
+        check_at_start(store_of(settings), notes)
+
+
+def with_store(machine: Machine, node: Node, driver: Driver) -> Machine:
+    """Wrap a broker's machine in the threads of its object store, if it has one."""
+    if STORE_URL not in node.settings.given or BROKER not in node.settings.membership.roles:
+        return machine
+    from rafka.io.storage.object_store import StoreClient, StoreThreads, store_of
+
+    return StoreThreads(machine, StoreClient(store_of(node.settings), node.identity.data_dir), driver)
 
 
 class StartupReporter:

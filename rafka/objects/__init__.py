@@ -1,1 +1,1 @@
-"""Object stores: buckets, their settings and their errors. `bucket.py` needs the extra `s3`."""
+"""Object stores: directories, buckets, settings and errors. `bucket.py` and `cloud.py` need the extra `s3`."""

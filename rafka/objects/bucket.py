@@ -21,7 +21,9 @@ from rafka.core.config.security.secret import Secret
 from rafka.formats.urls import url_problem
 from rafka.objects.errors import BucketSettingError, ObjectStoreRefusal, ObjectStoreUnavailable
 
-REFUSAL = re.compile(r"status code: (?:301|400|401|403|501)\b|InvalidAccessKeyId|SignatureDoesNotMatch")
+REFUSAL = re.compile(
+    r"status code: (?:301|400|401|403|501)\b|InvalidAccessKeyId|SignatureDoesNotMatch|redirect without LOCATION"
+)
 CODE = re.compile(r"<Code>(\w+)</Code>")
 
 
@@ -40,15 +42,9 @@ class BucketSettings:
     """One more authority to trust, in PEM."""
 
     def __attrs_post_init__(self) -> None:
-        if not re.fullmatch(r"[\w.-]{1,255}", self.bucket, re.ASCII):
-            raise BucketSettingError("bucket", "expected the name alone; a folder goes into prefix")
-        parts = self.prefix.strip("/").split("/") if self.prefix.strip("/") else []
-        if not self.prefix.isprintable() or any(part in ("", ".", "..") for part in parts):
-            raise BucketSettingError("prefix", 'expected folders with "/" between them')
+        check_place(self.bucket, self.prefix, self.endpoint)
         if not re.fullmatch(r"[\w-]+", self.region, re.ASCII):
             raise BucketSettingError("region", 'expected a name such as "eu-west-1"')
-        if self.endpoint is not None and (problem := url_problem(self.endpoint)):
-            raise BucketSettingError("endpoint", problem)
         for name, text in self._credentials().items():
             if not re.fullmatch(r"[ -~]+", text):
                 raise BucketSettingError(
@@ -67,10 +63,10 @@ class BucketSettings:
             if one is not None
         }
 
-    def store(self) -> S3Store:
+    def store(self, timeout: timedelta = timedelta(minutes=30), retries: int = 2) -> S3Store:
         """Return a client. It retries only briefly, since its user does the waiting. Raises ObjectStoreRefusal."""
         config: Any = self._credentials() | {"region": self.region}
-        options: Any = {"timeout": timedelta(minutes=30), "read_timeout": timedelta(seconds=60)}
+        options: Any = {"timeout": timeout, "read_timeout": timedelta(seconds=60)}
         if self.endpoint is not None:
             # The second is the variable of the environment that would win over the first.
             config["endpoint"] = config["aws_endpoint_url_s3"] = self.endpoint.rstrip("/")
@@ -83,18 +79,35 @@ class BucketSettings:
                 prefix=self.prefix.strip("/") or None,
                 config=config,
                 client_options=options,
-                retry_config={"max_retries": 2, "retry_timeout": timedelta(seconds=10)},
+                retry_config={"max_retries": retries, "retry_timeout": timedelta(seconds=10)},
             )
         except (OSError, ValueError, BaseError) as error:
-            raise ObjectStoreRefusal(f"cannot make a client for the bucket: {_summary(error)}") from error
+            raise ObjectStoreRefusal(f"cannot make a client for the bucket: {summary(error)}") from error
 
 
-def _summary(error: Exception) -> str:
+def check_place(bucket: str, prefix: str, endpoint: str | None) -> None:
+    """Raise BucketSettingError unless these can name a folder in any cloud."""
+    if not re.fullmatch(r"[\w.-]{1,255}", bucket, re.ASCII):
+        raise BucketSettingError("bucket", "expected the name alone; a folder goes into prefix")
+    parts = prefix.strip("/").split("/") if prefix.strip("/") else []
+    if not prefix.isprintable() or any(part in ("", ".", "..") for part in parts):
+        raise BucketSettingError("prefix", 'expected folders with "/" between them')
+    if endpoint is not None and (problem := url_problem(endpoint)):
+        raise BucketSettingError("endpoint", problem)
+
+
+def summary(error: Exception) -> str:
     """Return the library's message without its dump of causes, and without an answer's echo of the request."""
     text, code = str(error), CODE.search(str(error))
     return " ".join(re.split(r"Debug source:|<\?xml|<Error>", text)[0].split()) + (
         f" {code[1]}" if code else ""
     )
+
+
+def is_refusal(error: Exception) -> bool:
+    """Whether the library's error would come again until a person acts."""
+    by_type = isinstance(error, PermissionDeniedError | UnauthenticatedError | NotSupportedError)
+    return bool(by_type or REFUSAL.search(str(error))) and "RequestTimeout" not in str(error)
 
 
 @contextmanager
@@ -104,15 +117,14 @@ def store_errors() -> Iterator[None]:
         yield
     except InvalidPathError as error:
         raise ObjectStoreRefusal(
-            f"{_summary(error)}: rename that object, or set a prefix without it"
+            f"{summary(error)}: rename that object, or set a prefix without it"
         ) from error
     except (BaseError, FileNotFoundError) as error:
-        is_refusal = isinstance(error, PermissionDeniedError | UnauthenticatedError | NotSupportedError)
-        if (is_refusal or REFUSAL.search(str(error))) and "RequestTimeout" not in str(error):
+        if is_refusal(error):
             raise ObjectStoreRefusal(
-                f"the store refuses; check the keys and the region: {_summary(error)}"
+                f"the store refuses; check the keys and the region: {summary(error)}"
             ) from error
-        raise ObjectStoreUnavailable(f"the store: {_summary(error)}") from error
+        raise ObjectStoreUnavailable(f"the store: {summary(error)}") from error
 
 
 def check_bucket(settings: BucketSettings) -> None:

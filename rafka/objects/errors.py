@@ -1,6 +1,7 @@
 """The errors of an object store, by what their receiver should do."""
 
 from rafka.core.errors import RafkaError
+from rafka.core.store.failures import StoreFailure
 
 
 class BucketSettingError(RafkaError):
@@ -17,3 +18,11 @@ class ObjectStoreRefusal(RafkaError):
 
 class ObjectStoreUnavailable(RafkaError):
     """Another attempt may succeed. A write that fails so may have been stored."""
+
+
+class StoreRequestError(RafkaError):
+    """A request to an `ObjectStore` failed. The message never quotes a key."""
+
+    def __init__(self, failure: StoreFailure, text: str) -> None:
+        super().__init__(text)
+        self.failure = failure

@@ -310,6 +310,19 @@ STALLED_TREES = Metric(
     "Replicas whose hash tree cannot go on, which holds up retention.",
 )
 
+STORE_REQUESTS = Metric(
+    "rafka_store_request_duration_seconds",
+    HISTOGRAM,
+    "Duration of requests to the object store, failed ones included.",
+    ("operation",),
+)
+STORE_FAILURES = Metric(
+    "rafka_store_failures_total", COUNTER, "Failed requests to the object store.", ("operation", "error")
+)
+STORE_BYTES = Metric(
+    "rafka_store_bytes_total", COUNTER, "Bytes put into the object store or read from it.", ("operation",)
+)
+
 CPU = Metric("process_cpu_seconds_total", COUNTER, "User and system CPU time.")
 MEMORY = Metric("process_resident_memory_bytes", GAUGE, "Resident memory.")
 VIRTUAL = Metric("process_virtual_memory_bytes", GAUGE, "Virtual memory.")

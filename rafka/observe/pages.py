@@ -120,6 +120,7 @@ class Pages:
         protections = services_of(self._node.context)["protections"]
         page.one(of.SETTING_DIFFERENCES, len(protections.gaps) if protections else 0)
         put_receipts(page, self._node)
+        self._put_store(page)
         for metric, number in process:
             page.one(metric, number)
         return page
@@ -141,6 +142,20 @@ class Pages:
         page.begin(of.TLS_RELOAD_FAILURES)
         for name, counters in listeners:
             page.sample(counters.failed_reloads, name)
+
+    def _put_store(self, page: Page) -> None:
+        operations = self._tally.store.items()
+        page.begin(of.STORE_REQUESTS)
+        for op, counters in operations:
+            page.histogram(counters.durations.counts, counters.durations.total / NS, TIMES, op)
+        page.begin(of.STORE_FAILURES)
+        for op, counters in operations:
+            for failure, count in counters.failures.items():
+                page.sample(count, op, failure.name.lower())
+        page.begin(of.STORE_BYTES)
+        for op, counters in operations:
+            if op in ("put", "get"):
+                page.sample(counters.moved_bytes, op)
 
     def _put_native(self, page: Page) -> None:
         page.begin(of.NATIVE_COMMANDS)

@@ -1,6 +1,7 @@
 """Counters kept outside the core: the driver's turns, bytes and syncs, and the work of the codecs."""
 
 from rafka.core.counters import Histogram
+from rafka.core.store.failures import StoreFailure
 
 FILE, DIRECTORY = 0, 1
 """Indexes into `Tally.syncs` and `Tally.sync_failures`."""
@@ -43,6 +44,17 @@ class TlsCounters:
         self.lists_due_at: float | None = None
 
 
+class StoreCounters:
+    """Counters of one kind of request to the object store. durations: in ns."""
+
+    __slots__ = ("durations", "failures", "moved_bytes")
+
+    def __init__(self) -> None:
+        self.durations = Histogram()
+        self.failures = dict.fromkeys(StoreFailure, 0)
+        self.moved_bytes = 0
+
+
 class Tally:
     """One driver's counters. turns, longest_turn, syncs: durations in ns."""
 
@@ -50,6 +62,7 @@ class Tally:
         "longest_turn",
         "received_bytes",
         "sent_bytes",
+        "store",
         "sync_failures",
         "syncs",
         "tls",
@@ -68,6 +81,8 @@ class Tally:
         self.sync_failures = [0, 0]
         self.tls: dict[str, TlsCounters] = {}
         """By the name of the listener."""
+        self.store: dict[str, StoreCounters] = {}
+        """By the kind of request; empty without a store."""
 
 
 class CodecCounters:

@@ -11,7 +11,7 @@ import os
 import threading
 from collections import deque
 from collections.abc import Callable
-from typing import TypeVar, cast
+from typing import TypeVar
 
 from rafka.core.config.settings import Settings
 from rafka.core.effects import Effect, Note, Stop
@@ -21,8 +21,7 @@ from rafka.core.machine import Machine
 from rafka.core.node.node import Node, NodeIdentity
 from rafka.core.node.startup import CANNOT_START, SERVING
 from rafka.core.types import MonoNs, Now, WallMs
-from rafka.io.broker import serving, tls_of, with_keys, with_oauth
-from rafka.io.drivers.interfaces import Poller
+from rafka.io.broker import check_object_store, serving, tls_of, with_keys, with_oauth, with_store
 from rafka.io.drivers.selection import choose
 from rafka.io.entropy import SystemEntropy
 from rafka.io.log_output import LogOutput
@@ -108,6 +107,7 @@ class Runner:
         choice = choose(driver)
         settings = with_keys(settings, data_dir)
         self._tls = tls_of(settings)
+        check_object_store(settings, notes)
         self._directory = found = open_data_dir(
             data_dir, settings.node_id if "node.id" in settings.given else None
         )
@@ -119,8 +119,8 @@ class Runner:
             server.protocol.has_plain = False  # faults look into every request
             server.node = wrap(self._node)
             self._harness = Harness(server, clock)
-            self._machine = with_oauth(self._harness, self._node)
             self._driver = choice.driver(self._note)
+            self._machine = with_store(with_oauth(self._harness, self._node), self._node, self._driver)
         except BaseException:
             found.close()
             raise
@@ -148,7 +148,7 @@ class Runner:
 
         self._harness.calls.append(run)
         with contextlib.suppress(RuntimeError):  # the driver has ended
-            cast("Poller", self._driver).soon(lambda: None)
+            self._driver.soon(lambda: None)
         with self._changed:
             self._changed.wait_for(lambda: results or self.has_ended)
         if not results:

@@ -72,7 +72,15 @@ class Service:
     """One server. folder: its working directory; port: a free one; environment: may be added to before `start`."""
 
     def __init__(self, name, *packages):
-        self.prefix = install(name, *(packages or [name]))
+        self.prepare(name, install(name, *(packages or [name])))
+        if os.geteuid() == 0:
+            nobody = pwd.getpwnam("nobody")
+            self._user = {"user": nobody.pw_uid, "group": nobody.pw_gid, "extra_groups": []}
+            os.chown(self.folder, nobody.pw_uid, nobody.pw_gid)
+
+    def prepare(self, name, prefix):
+        """Choose the port and make the folder. prefix: where the server is installed."""
+        self.prefix = prefix
         self.port = steady_port()
         self.folder = Path(tempfile.mkdtemp(prefix=f"rafka-{name}-"))
         self.environment = {
@@ -82,10 +90,6 @@ class Service:
         }
         self._user = {}
         self._process = self._command = None
-        if os.geteuid() == 0:
-            nobody = pwd.getpwnam("nobody")
-            self._user = {"user": nobody.pw_uid, "group": nobody.pw_gid, "extra_groups": []}
-            os.chown(self.folder, nobody.pw_uid, nobody.pw_gid)
 
     def __enter__(self):
         return self

@@ -21,6 +21,9 @@ class Driver(Protocol):
     def run(self, machine: Machine, data_dir: str, tls: "TlsListeners | None" = None) -> int:
         """Run turns until the machine issues Stop; return its exit code. data_dir: exists and is locked."""
 
+    def soon(self, call: Callable[[], None]) -> None:
+        """As `Poller.soon`, during `run`."""
+
     def terminate(self) -> None:
         """Ask the machine to stop, as SIGTERM does. Any thread may call this once, before or during `run`."""
 

@@ -1,0 +1,215 @@
+"""Performs the store effects in threads, for either driver. It is outside the recorder, which records the answers.
+
+Each kind of request has its own threads, so uploads never delay reads. A thread holds a few chunks of an upload.
+The threads end with the process: law 10 lets a stop abandon a request.
+"""
+
+from collections import deque
+from collections.abc import Iterator
+from contextlib import suppress
+from pathlib import Path
+from queue import SimpleQueue
+from threading import Thread
+from time import monotonic_ns
+
+from rafka.core.config.remote.store import STORE_URL
+from rafka.core.config.settings import Settings
+from rafka.core.effects import (
+    OBJECTS_MAX,
+    DeleteObjects,
+    Effect,
+    GetObject,
+    ListObjects,
+    Note,
+    PutObject,
+    Stop,
+    StoreEffect,
+)
+from rafka.core.errors import RafkaError
+from rafka.core.events import DiskEvent, Done, Entry, Event, Failed, Listed, Loaded
+from rafka.core.machine import Machine
+from rafka.core.store.failures import StoreFailure, failure_of
+from rafka.core.types import File, FileSlice, MonoNs, Now
+from rafka.hosting.extras import missing_extra
+from rafka.io.drivers.interfaces import Driver
+from rafka.io.log_output import LogOutput
+from rafka.objects.errors import BucketSettingError, ObjectStoreRefusal, StoreRequestError
+from rafka.objects.store import ObjectStore, check_store, open_store
+from rafka.observe.tally import StoreCounters
+
+THREADS = {"get": 8, "put": 4, "delete": 1, "list": 1}
+CHUNK_BYTES = 1 << 20
+
+
+def store_of(settings: Settings) -> ObjectStore:
+    """Make a node's store, without a request. Raises RafkaError, in one sentence."""
+    try:
+        return open_store(settings.revealed())
+    except ModuleNotFoundError as error:
+        raise RafkaError(f"{STORE_URL}: {missing_extra(error, 's3')}") from error
+    except (ObjectStoreRefusal, BucketSettingError) as error:
+        raise RafkaError(f"{STORE_URL}: {error}") from error
+
+
+def check_at_start(store: ObjectStore, notes: LogOutput, timeout_s: float = 3.0) -> None:
+    """Raise RafkaError if the store refuses or is unsafe. One that is away, slow or full gets only a warning."""
+    outcome: list[Exception | None] = []
+
+    def check() -> None:
+        try:
+            check_store(store)
+        except (StoreRequestError, ObjectStoreRefusal) as error:
+            outcome.append(error)
+        else:
+            outcome.append(None)
+
+    thread = Thread(target=check, name="rafka-store-check", daemon=True)
+    thread.start()
+    thread.join(timeout_s)
+    error = outcome[0] if outcome else TimeoutError(f"no answer within {timeout_s:g} s")
+    if isinstance(error, ObjectStoreRefusal):
+        raise RafkaError(f"{STORE_URL}: {error}")
+    if isinstance(error, StoreRequestError) and error.failure is StoreFailure.DENIED:
+        raise RafkaError(f"{STORE_URL} cannot be used; check the place, the keys and their rights: {error}")
+    if error is not None:
+        notes(Note("warning", "object store not checked", {"why": str(error)}))
+
+
+class StoreClient:
+    """Performs store effects for any number of threads. data_dir: has the files of puts."""
+
+    def __init__(self, store: ObjectStore, data_dir: str) -> None:
+        self._store = store
+        self._data_dir = data_dir
+        self._is_checked = False
+
+    def perform(self, effect: StoreEffect) -> DiskEvent:
+        """Perform one effect, and block until it has its answer."""
+        try:
+            return self._answer(effect)
+        except StoreRequestError as error:
+            failure, text = error.failure, str(error)
+        except ObjectStoreRefusal as error:
+            failure, text = StoreFailure.DENIED, str(error)
+        except Exception as error:  # noqa: BLE001 – of the library; law 1 still demands an answer
+            failure, text = StoreFailure.UNAVAILABLE, type(error).__name__
+        return Failed(File(effect.name), effect.token, effect.op, int(failure), text)
+
+    def _answer(self, effect: StoreEffect) -> DiskEvent:
+        store, name, token = self._store, File(effect.name), effect.token
+        match effect:
+            case PutObject():
+                if effect.is_exclusive and not self._is_checked:  # the store may have been away at the start
+                    check_store(store)
+                    self._is_checked = True
+                _put(store, effect, self._data_dir)
+                return Done(name, token)
+            case GetObject():
+                return Loaded(name, token, store.get(name, effect.position, effect.length))
+            case DeleteObjects():
+                left = sorted(store.delete(effect.names))
+                return Listed(name, token, [Entry(one, 0, is_dir=False, modified_ms=0) for one in left])
+            case ListObjects():
+                return Listed(name, token, store.entries(name, effect.after, OBJECTS_MAX))
+
+
+def _size(effect: PutObject) -> int:
+    return sum(piece.length if isinstance(piece, FileSlice) else len(piece) for piece in effect.pieces)
+
+
+def _put(store: ObjectStore, effect: PutObject, data_dir: str) -> None:
+    unread: list[StoreRequestError] = []  # kept here, because a library wraps what an iterator raises
+
+    def chunks() -> Iterator[bytes]:
+        for piece in effect.pieces:
+            if not isinstance(piece, FileSlice):
+                yield bytes(piece)
+                continue
+            try:
+                yield from _chunks_of(piece, data_dir)
+            except (OSError, EOFError) as error:
+                unread.append(StoreRequestError(StoreFailure.SOURCE, str(error)))
+                raise unread[0] from error
+
+    try:
+        store.put(effect.name, chunks(), _size(effect), is_exclusive=effect.is_exclusive)
+    finally:
+        if unread:
+            raise unread[0]
+
+
+def _chunks_of(piece: FileSlice, data_dir: str) -> Iterator[bytes]:
+    with Path(data_dir, piece.file).open("rb", buffering=0) as file:
+        file.seek(piece.position)
+        left = piece.length
+        while left:
+            chunk = file.read(min(left, CHUNK_BYTES))
+            if not chunk:
+                raise EOFError(f"{piece.file} ends before the slice does")
+            left -= len(chunk)
+            yield chunk
+
+
+class StoreThreads:
+    """A machine around another, whose store effects it performs and counts."""
+
+    def __init__(self, machine: Machine, client: StoreClient, driver: Driver) -> None:
+        self._machine = machine
+        self._client = client
+        self._driver = driver
+        self._counters = driver.tally.store = {op: StoreCounters() for op in THREADS}
+        self._answers: deque[tuple[StoreEffect, DiskEvent, int]] = deque()
+        """Each with its effect, and its duration in ns."""
+        self._queues: dict[str, SimpleQueue[StoreEffect | None]] = {op: SimpleQueue() for op in THREADS}
+        for op, count in THREADS.items():
+            for _ in range(count):
+                Thread(target=self._work, args=(op,), name=f"rafka-store-{op}", daemon=True).start()
+
+    def handle(self, event: Event, now: Now) -> None:
+        """Pass an event on."""
+        self._machine.handle(event, now)
+
+    def tick(self, now: Now) -> None:
+        """Hand over the answers that have come, and tick."""
+        for _ in range(len(self._answers)):
+            effect, answer, duration_ns = self._answers.popleft()
+            self._count(effect, answer, duration_ns)
+            self._machine.handle(answer, now)
+        self._machine.tick(now)
+
+    def drain(self) -> list[Effect]:
+        """Queue the store's effects, and return the others."""
+        others: list[Effect] = []
+        for effect in self._machine.drain():
+            if isinstance(effect, StoreEffect):
+                self._queues[effect.op].put(effect)
+                continue
+            if type(effect) is Stop:
+                for queue in self._queues.values():
+                    queue.put(None)
+            others.append(effect)
+        return others
+
+    def deadline(self) -> MonoNs | None:
+        """Return the machine's deadline, or now if answers wait."""
+        return MonoNs(0) if self._answers else self._machine.deadline()
+
+    def _count(self, effect: StoreEffect, answer: DiskEvent, duration_ns: int) -> None:
+        counters, failure = self._counters[effect.op], failure_of(answer)
+        counters.durations.add(duration_ns)
+        if failure is not None:
+            counters.failures[failure] += 1
+        elif isinstance(effect, PutObject):
+            counters.moved_bytes += _size(effect)
+        elif isinstance(answer, Loaded):
+            counters.moved_bytes += len(answer.data)
+
+    def _work(self, op: str) -> None:
+        queue = self._queues[op]
+        while (effect := queue.get()) is not None:
+            began = monotonic_ns()
+            answer = self._client.perform(effect)
+            self._answers.append((effect, answer, monotonic_ns() - began))
+            with suppress(RuntimeError):  # the driver has ended
+                self._driver.soon(lambda: None)
+        queue.put(None)  # for the next thread

@@ -1,0 +1,68 @@
+"""What a broker needs of an object store, how a URL chooses one, and the check before its use."""
+
+import os
+from collections.abc import Iterator, Mapping, Sequence
+from typing import Protocol
+from urllib.parse import unquote, urlsplit
+
+from rafka.core.config.remote.store import STORE_URL
+from rafka.core.events import Entry
+from rafka.core.store.failures import StoreFailure
+from rafka.objects.errors import ObjectStoreRefusal, StoreRequestError
+
+CLOUDS = ("s3", "az", "gs")
+
+
+class ObjectStore(Protocol):
+    """The store effects as blocking calls, for several threads. Each is tried once. Raises StoreRequestError."""
+
+    def put(self, name: str, chunks: Iterator[bytes], size: int, *, is_exclusive: bool) -> None:
+        """Store an object of `size` bytes. If `chunks` raises, nothing is stored."""
+
+    def get(self, name: str, position: int, length: int) -> bytes:
+        """Read a range, or as much of it as there is."""
+
+    def delete(self, names: Sequence[str]) -> Sequence[str]:
+        """Delete objects; return the names that may still be there."""
+
+    def entries(self, folder: str, after: str, count: int) -> list[Entry]:
+        """Return the first `count` objects below a folder whose names sort above `after`."""
+
+
+def open_store(given: Mapping[str, str]) -> ObjectStore:
+    """Make the store that a broker's settings name, without a request.
+
+    Raises ObjectStoreRefusal, BucketSettingError, and ModuleNotFoundError without the extra `s3`.
+    """
+    url = given[STORE_URL]
+    scheme, is_url, rest = url.partition("://")
+    if not is_url or scheme == "file":
+        from rafka.objects.directory import DirectoryStore
+
+        if is_url and not rest.startswith("/"):
+            raise ObjectStoreRefusal("a directory is file:///full/path, with three slashes")
+        return DirectoryStore(unquote(urlsplit(url).path) if is_url else url)
+    if scheme in CLOUDS:
+        from rafka.objects.cloud import CloudStore
+
+        return CloudStore(scheme, rest, given)
+    raise ObjectStoreRefusal(f"no store has the scheme {scheme}; use s3, az, gs or a directory")
+
+
+def check_store(store: ObjectStore) -> None:
+    """Create a small object twice, read, list and delete it. Raises StoreRequestError and ObjectStoreRefusal."""
+    name = f"probe/{os.urandom(12).hex()}"
+    store.put(name, iter([b"1"]), 1, is_exclusive=True)
+    try:
+        try:
+            store.put(name, iter([b"2"]), 1, is_exclusive=True)
+        except StoreRequestError as error:
+            if error.failure is not StoreFailure.EXISTS:
+                raise
+        if store.get(name, 0, 1) != b"1":
+            raise ObjectStoreRefusal(
+                "the store ignores conditional writes, so two clusters could share objects"
+            )
+        store.entries("probe", "", 1)
+    finally:
+        store.delete([name])
