@@ -5,6 +5,16 @@ The rest is an UnexplainedError.
 """
 
 from rafka.core.errors import RafkaError
+from rafka.formats.settings.errors import SettingError
+
+__all__ = [
+    "ConnectionBroken",
+    "FatalError",
+    "RejectedRecord",
+    "RetriableError",
+    "SettingError",
+    "UnexplainedError",
+]
 
 
 class RetriableError(RafkaError):
@@ -25,17 +35,3 @@ class FatalError(RafkaError):
 
 class RejectedRecord(RafkaError):
     """A transform or a format cannot use one record. It becomes a dead letter, or stops a pipeline that has none."""
-
-
-class SettingError(RafkaError):
-    """A setting is wrong. path: its name, after those of the tables around it; the message continues that name."""
-
-    def __init__(self, path: str | tuple[str | int, ...], problem: str) -> None:
-        self.path = (path,) if isinstance(path, str) else path
-        self.problem = problem
-        name = ".".join(part for part in self.path if isinstance(part, str))
-        super().__init__(f"{name}: {problem}" if name else problem)
-
-    def within(self, *tables: str | int) -> "SettingError":
-        """Return the same error as the tables around the setting see it."""
-        return SettingError((*tables, *self.path), self.problem)

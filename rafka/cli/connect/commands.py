@@ -219,8 +219,8 @@ def test(file: Path, sample: Path | None, expect: Path | None, count: int | None
         outcomes,
         sample_records,
     )
-    from rafka.connect.pipeline.lines import line_of
     from rafka.connect.records import from_json, to_json
+    from rafka.formats.settings.toml import line_of
 
     pipeline, found = _pipelines([file])[0], []
     watched = [WatchedTransform(one) for one in pipeline.tasks[0].transforms]

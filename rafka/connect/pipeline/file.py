@@ -1,7 +1,6 @@
 """A pipeline file, read and checked, as the one or two tasks that carry it out."""
 
 import re
-import tomllib
 from collections.abc import Iterator, Mapping
 from contextlib import contextmanager
 from difflib import get_close_matches
@@ -12,7 +11,6 @@ import attrs
 
 from rafka.connect.catalogue import TOPIC, ConnectorRole, find_connector, settings_class
 from rafka.connect.errors import SettingError
-from rafka.connect.pipeline.lines import line_of
 from rafka.connect.pipeline.topics import (
     NAME_RULE,
     RECORD_BYTES,
@@ -25,14 +23,11 @@ from rafka.connect.settings import UNKNOWN, ByteSize, SettingsReader
 from rafka.connect.worker.task import ConnectTask, RecordTransform
 from rafka.core.errors import RafkaError
 from rafka.formats.encoding import EncodingError, decode
+from rafka.formats.settings.errors import TOO_DEEP, MalformedFile
+from rafka.formats.settings.toml import line_of, read_toml
 
 FILE_BYTES_MAX = 1 << 20
 PIPELINE_NAME = re.compile(r"[A-Za-z0-9][\w.-]{0,99}", re.ASCII)
-SYNTAX_ERROR = re.compile(r"(.*) \(at (?:line (\d+), column \d+|end of document)\)", re.DOTALL)
-SYNTAX_HINTS = {
-    "Invalid value": '; text needs "straight quotes", and true and false are in lower case',
-    "Unescaped '\\' in a string": "; a backslash stays as it is in 'single quotes'",
-}
 
 
 class PipelineError(RafkaError):
@@ -83,18 +78,13 @@ def parse_pipeline(path: Path, text: str) -> ConnectPipeline:
     """Check the text of a file, resolve its secrets and import its connectors. Raises PipelineError."""
     reader = SettingsReader(path.absolute().parent)
     try:
-        top = reader.read(_TopLevel, tomllib.loads(text))
+        top = reader.read(_TopLevel, read_toml(text))
         name = _checked_name(path.stem if top.name is None else top.name)
         return ConnectPipeline(path, text, name, top.memory, _tasks(top, name, reader))
-    except tomllib.TOMLDecodeError as error:
-        found = SYNTAX_ERROR.fullmatch(str(error))
-        problem, line = (found[1], found[2] or len(text.splitlines())) if found else (str(error), 1)
-        hint = SYNTAX_HINTS.get(problem, "")
-        raise PipelineError(
-            f"{path}:{line}: this is not TOML: {problem[:1].lower()}{problem[1:]}{hint}"
-        ) from None
+    except MalformedFile as error:
+        raise PipelineError(error.in_file(path)) from None
     except RecursionError:
-        raise PipelineError(f"{path}: its values are nested too deeply") from None
+        raise PipelineError(f"{path}: {TOO_DEEP}") from None
     except SettingError as error:
         raise PipelineError(f"{path}:{line_of(text, error.path)}: {reader.scrub(str(error))}") from None
 

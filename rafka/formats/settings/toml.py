@@ -1,15 +1,40 @@
-"""The line of each key in a TOML document, which `tomllib` does not tell."""
+"""A TOML document, and the line of each of its keys, which `tomllib` does not tell."""
 
 import re
 import tomllib
 from collections import Counter
 from collections.abc import Iterator
+from functools import lru_cache
 from typing import Any
+
+from rafka.formats.settings.errors import TOO_DEEP, MalformedFile
 
 TOKEN = re.compile(
     r'''"""(?:[^"\\]|\\.|"(?!""))*"{3,5}|'{3}.*?'{3,5}|"(?:[^"\\\n]|\\.)*+"|'[^'\n]*'|#[^\n]*|[][{}\n]''',
     re.DOTALL,
 )
+SYNTAX_ERROR = re.compile(r"(.*) \(at (?:line (\d+), column \d+|end of document)\)", re.DOTALL)
+SYNTAX_HINTS = {
+    "Invalid value": '; text needs "straight quotes", and true and false are in lower case',
+    "Unescaped '\\' in a string": "; a backslash stays as it is in 'single quotes'",
+}
+
+
+def read_toml(text: str) -> dict[str, Any]:
+    """Return a document's top table. Raises MalformedFile."""
+    try:
+        return tomllib.loads(text)
+    except tomllib.TOMLDecodeError as error:
+        found = SYNTAX_ERROR.fullmatch(str(error))
+        problem, line = (found[1], found[2] or len(text.splitlines())) if found else (str(error), 1)
+        hint = SYNTAX_HINTS.get(problem, "")
+        raise MalformedFile(
+            int(line), f"this is not TOML: {problem[:1].lower()}{problem[1:]}{hint}"
+        ) from None
+    except ValueError:
+        raise MalformedFile(None, "a number in it has too many digits") from None
+    except RecursionError:
+        raise MalformedFile(None, TOO_DEEP) from None
 
 
 def _statements(text: str) -> Iterator[tuple[int, str]]:
@@ -31,6 +56,12 @@ def _paths(content: Any) -> Iterator[tuple[str, ...]]:
 
 def line_of(text: str, path: tuple[str | int, ...]) -> int:
     """Return the line of a key in a valid document, or else that of the nearest table around it; else 1."""
+    lines = _lines(text)
+    return next((lines[path[:size]] for size in range(len(path), 0, -1) if path[:size] in lines), 1)
+
+
+@lru_cache(maxsize=1)
+def _lines(text: str) -> dict[tuple[str | int, ...], int]:
     lines: dict[tuple[str | int, ...], int] = {}
     arrays = Counter[str]()
     table: tuple[str | int, ...] = ()
@@ -45,4 +76,4 @@ def line_of(text: str, path: tuple[str | int, ...]) -> int:
         else:
             for one in paths:
                 lines.setdefault((*table, *one), line)
-    return next((lines[path[:size]] for size in range(len(path), 0, -1) if path[:size] in lines), 1)
+    return lines
