@@ -85,7 +85,7 @@ def plan(
     while changed:
         layout = ReplicaLayout(known, after, drained)
         _drain(layout, drained)
-        _fill_up(layout, replicas_min, topics)
+        fill_up(layout, replicas_min, topics)
         _spread(layout)
         _even_replicas(layout)
         _even_bytes(layout, slack_bytes)
@@ -125,7 +125,8 @@ def _drain_hint(layout: ReplicaLayout) -> str:
     return f"add a broker first{fewer}"
 
 
-def _fill_up(layout: ReplicaLayout, replicas_min: int, topics: Collection[str]) -> None:
+def fill_up(layout: ReplicaLayout, replicas_min: int, topics: Collection[str]) -> None:
+    """Add replicas until each partition, of `topics` only if given, has `replicas_min`. Raises RafkaError."""
     for place, replicas in enumerate(layout.replicas):
         if topics and layout.partitions[place].topic not in topics:
             continue

@@ -26,7 +26,7 @@ class TenantDescription:
 
 def tenant_settings(names: Sequence[str] | None) -> Steps[list[Tenant]]:
     """Return some tenants, or all, by name. Raises ClientError."""
-    request = describe_request((yield from _all_names()) if names is None else names)
+    request = describe_request((yield from tenant_names()) if names is None else names)
     tenants = []
     for result in (yield from call(request, DescribeConfigsResponse)).results if request.resources else ():
         if names is None and result.error_code == ErrorCode.RESOURCE_NOT_FOUND:
@@ -59,7 +59,8 @@ def describe_tenants(
     ]
 
 
-def _all_names() -> Steps[list[str]]:
+def tenant_names() -> Steps[list[str]]:
+    """Return the names of all tenants. Raises ClientError."""
     response = yield from call(
         ListConfigResourcesRequest(resource_types=[TENANT]), ListConfigResourcesResponse
     )

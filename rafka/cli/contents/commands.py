@@ -1,0 +1,210 @@
+"""`rafka plan`, `rafka apply` and `rafka export`: a cluster's contents as files."""
+
+from collections.abc import Iterator
+from contextlib import contextmanager
+from pathlib import Path
+from typing import TYPE_CHECKING, TypedDict, Unpack, get_args
+
+import click
+
+from rafka.cli.command import Command
+from rafka.cli.options import with_bootstrap, with_broker
+from rafka.cli.terminal.output import show_json
+from rafka.cli.terminal.text import printable, styled
+from rafka.cli.web.options import CommandFunction, with_registry
+from rafka.formats.units import counted
+
+if TYPE_CHECKING:
+    from rafka.cli.contents.declarations import Declarations
+    from rafka.cli.contents.session import ContentsSession
+    from rafka.contents.actions import ContentsAction, ContentsPlan
+    from rafka.contents.state import ObservedContents
+
+DRIFT = 3
+COLOURS = {"create": "green", "change": "yellow", "remove": "red", "delete": "red"}
+
+
+class ContentsOptions(TypedDict):
+    """The parameters of `plan` and `apply`."""
+
+    paths: tuple[Path, ...]
+    prune: bool
+    prefixes: tuple[str, ...]
+    set_passwords: bool
+    registry_url: str | None
+    registry_ca: str | None
+    bootstrap: str
+    as_json: bool
+
+
+def _read_prefixes(
+    _ctx: click.Context, _param: click.Parameter, prefixes: tuple[str, ...]
+) -> tuple[str, ...]:
+    if "" in prefixes:
+        raise click.BadParameter(
+            'it is empty, as from a variable that is not set; only a file can say prefixes = [""]'
+        )
+    return prefixes
+
+
+def _with_files(command: CommandFunction) -> CommandFunction:
+    path = click.Path(exists=True, allow_dash=True, path_type=Path)
+    options = [
+        click.argument("paths", nargs=-1, required=True, type=path, metavar="PATH..."),
+        click.option("--prune", is_flag=True, help="Also take away what the files do not declare."),
+        click.option(
+            "--prefix",
+            "prefixes",
+            multiple=True,
+            metavar="TEXT",
+            callback=_read_prefixes,
+            help="The files own all names that begin so. Repeatable.",
+        ),
+        click.option("--set-passwords", is_flag=True, help="Also set the passwords of users that exist."),
+    ]
+    command = with_registry(with_broker(command))
+    for option in reversed(options):
+        command = option(command)
+    return command
+
+
+@click.command(
+    cls=Command,
+    short_help="Show how a cluster differs from its files.",
+    examples=["rafka plan .", "rafka plan . --prefix shop. --prune --profile prod"],
+)
+@_with_files
+def plan(**options: Unpack[ContentsOptions]) -> None:
+    """Show what `rafka apply` would do, and change nothing.
+
+    A PATH is a file in TOML, one with Strimzi's KafkaTopic and KafkaUser resources, a directory of these, or - for
+    standard input. The exit code is 0 without a difference, 3 with one, and 1 if something cannot be applied.
+    """
+    from rafka.contents.planner import plan_contents
+
+    with _opened(options) as (declared, session, observed):
+        found = session.checked(plan_contents(session.wanted, observed, prune=session.prune))
+    if not options["as_json"]:
+        for action in found.actions:
+            _show(action)
+    _conclude(found, declared, "to make", options)
+    if found.actions or found.problems:
+        raise click.exceptions.Exit(DRIFT if all(one.is_temporary for one in found.problems) else 1)
+
+
+@click.command(
+    cls=Command,
+    short_help="Make topics, users and more match their files.",
+    examples=["rafka apply .", "rafka apply . --prefix shop. --prune --profile prod"],
+)
+@_with_files
+def apply(**options: Unpack[ContentsOptions]) -> None:
+    """Create and change topics, settings, users, ACLs, quotas, tenants and schemas as files declare them.
+
+    A PATH is as for `rafka plan`. Nothing is taken away without --prune, or after a failure. It is safe to repeat.
+    """
+    with _opened(options) as (declared, session, observed):
+        found = session.apply(observed, (lambda _: None) if options["as_json"] else _show)
+    _conclude(found, declared, "made", options)
+    if found.problems:
+        raise click.exceptions.Exit(1)
+
+
+@click.command(
+    cls=Command,
+    short_help="Print a cluster's contents for `rafka apply`.",
+    examples=["rafka export", "rafka export --prefix shop. --registry http://localhost:8081"],
+)
+@click.option(
+    "--prefix", "prefixes", multiple=True, metavar="TEXT", help="Only the names that begin so. Repeatable."
+)
+@with_registry
+@with_bootstrap
+def export(
+    *, prefixes: tuple[str, ...], registry_url: str | None, registry_ca: str | None, bootstrap: str
+) -> None:
+    """Print topics, settings, users, ACLs, quotas and tenants as TOML, and with --registry the latest schemas.
+
+    Passwords cannot be read. A name that begins with an underscore is left out, unless a --prefix asks for it.
+    """
+    from rafka.cli.contents.export import toml_of
+    from rafka.cli.contents.session import subjects_at
+    from rafka.cli.network.admin import admin_of
+    from rafka.contents.observer import observe_contents
+    from rafka.contents.state import ContentKind, WantedContents
+
+    scope = WantedContents(prefixes=dict.fromkeys(get_args(ContentKind), prefixes or ("",)))
+    subjects = subjects_at(registry_url, registry_ca, scope)
+    with admin_of(bootstrap) as admin:
+        found = admin.perform(
+            lambda cluster: observe_contents(cluster, scope, is_whole=True), "reading the cluster"
+        )
+    click.echo(toml_of(scope, found, subjects.latest() if subjects else {}).encode(), nl=False)
+    denied = [kind for kind in found.unreadable if kind not in found.lacking]
+    for kind in denied:
+        click.echo(printable(f"Error: the export is incomplete: {found.unreadable[kind]}"), err=True)
+    if denied:
+        raise click.exceptions.Exit(1)
+
+
+@contextmanager
+def _opened(
+    options: ContentsOptions,
+) -> Iterator[tuple["Declarations", "ContentsSession", "ObservedContents"]]:
+    """Read all files before the first request."""
+    from rafka.cli.contents.files import read_files
+    from rafka.cli.contents.session import ContentsSession, subjects_at
+    from rafka.cli.network.admin import admin_of
+
+    declared = read_files(options["paths"])
+    wanted = declared.wanted(options["prefixes"])
+    subjects = subjects_at(options["registry_url"], options["registry_ca"], wanted)
+    given = {name for name, one in wanted.users.items() if one.password is not None}
+    renewed = frozenset(given | declared.passwordless if options["set_passwords"] else ())
+    with admin_of(options["bootstrap"]) as admin:
+        session = ContentsSession(admin, subjects, wanted, options["prune"], renewed)
+        observed = session.observe()
+        if unknown := given.intersection(observed.users) - renewed:
+            whose = counted(len(unknown), "user")
+            click.echo(f"note: passwords cannot be compared; --set-passwords sets those of {whose}", err=True)
+        yield declared, session, observed
+
+
+def _line(kind: str, name: str, reason: str) -> str:
+    subject = kind if kind == "acl" or not name else f"{kind} {name}"
+    return printable(f"{subject}: {reason}" if reason else subject)
+
+
+def _show(action: "ContentsAction") -> None:
+    click.echo(
+        f"{styled(action.verb, COLOURS[action.verb])} {_line(action.kind, action.name, action.reason)}"
+    )
+
+
+def _conclude(found: "ContentsPlan", declared: "Declarations", verb: str, options: ContentsOptions) -> None:
+    """Print what a plan leaves, and its sum; or all of it as JSON."""
+    problems = [
+        {"kind": one.kind, "name": one.name, "reason": one.reason}
+        | {"place": declared.place_of(one.kind, one.name, one.reason)}
+        for one in found.problems
+    ]
+    if options["as_json"]:
+        actions, kept = (
+            [{"verb": one.verb, "kind": one.kind, "name": one.name, "reason": one.reason} for one in some]
+            for some in (found.actions, found.kept)
+        )
+        show_json({"actions": actions, "kept": kept, "problems": problems})
+        return
+    for action in found.kept:
+        click.echo(f"keep   {_line(action.kind, action.name, action.reason)}")
+    for one, told in zip(found.problems, problems, strict=True):
+        line = _line(one.kind, one.name, one.reason)
+        click.echo(f"Error: {told['place']}: {line}" if told["place"] else f"Error: {line}", err=True)
+    parts = [f"{counted(len(found.actions), 'change')} {verb}" if found.actions else "no changes"]
+    if found.problems:
+        parts.append(counted(len(found.problems), "problem"))
+    if found.kept:
+        parts.append(
+            f"{len(found.kept):,} kept {'until all else is done' if options['prune'] else 'without --prune'}"
+        )
+    click.echo("; ".join(parts))

@@ -1,0 +1,85 @@
+"""What a set of files declares, and on which of their lines."""
+
+from collections import defaultdict
+from collections.abc import Callable, Hashable, Iterable
+from pathlib import Path
+from typing import Any, NamedTuple
+
+import click
+
+from rafka.cli.terminal.text import printable
+from rafka.contents.checks import SettingPath
+from rafka.contents.state import ContentKind, WantedContents
+from rafka.core.errors import RafkaError
+
+
+class FilePlace(NamedTuple):
+    """A key in a file. Its line is looked up only for a message."""
+
+    file: Path
+    line_of: Callable[[SettingPath], int]
+    path: SettingPath = ()
+
+    def __str__(self) -> str:
+        return f"{self.file}:{self.line_of(self.path)}"
+
+    def within(self, *keys: str | int) -> "FilePlace":
+        """Return the place of a key below this one."""
+        return self._replace(path=(*self.path, *keys))
+
+
+class Declarations:
+    """The sum of the files that have been read. passwordless: users whose password could not be read."""
+
+    def __init__(self) -> None:
+        self.prefixes: list[str] = []
+        self.unmanaged: set[tuple[ContentKind, str]] = set()
+        self.passwordless: set[str] = set()
+        self._items: dict[ContentKind, dict[Any, Any]] = {}
+        self._places: dict[tuple[ContentKind, Hashable], FilePlace] = {}
+        self._parts = defaultdict[tuple[ContentKind, str], dict[str, FilePlace]](dict)
+
+    def mention(self, *kinds: ContentKind) -> None:
+        """Note that the files are about these kinds. No other kind is pruned by prefix."""
+        for kind in kinds:
+            self._items.setdefault(kind, {})
+
+    def add(self, kind: ContentKind, key: Hashable, name: str, item: object, place: FilePlace) -> None:
+        """Declare something. key: as in `WantedContents`; name: as in a plan. Raises RafkaError for a repetition."""
+        self.mention(kind)
+        if key in self._items[kind] and kind != "acl":
+            what = f"{kind} {key if kind == 'cluster' else name}"
+            raise RafkaError(printable(f"{place}: {what} is declared at {self._places[kind, key]} already"))
+        self._items[kind][key] = item
+        self._places[kind, key] = place
+        self._parts[kind, name].setdefault("", place)
+
+    def add_part(self, kind: ContentKind, name: str, word: str, place: FilePlace) -> None:
+        """Note the place of a setting, or of anything else that a message names by a word."""
+        self._parts[kind, name][word.lower()] = place
+
+    def place_of(self, kind: ContentKind, name: str, message: str) -> str | None:
+        """Return the file and the line that a message is about."""
+        parts = self._parts.get((kind, name), {})
+        named = [word for word in parts if word in message.lower()]
+        return str(parts[max(named, key=len)]) if named else None
+
+    def wanted(self, prefixes: Iterable[str]) -> WantedContents:
+        """Return the contents. prefixes: those beside the files' own."""
+        items, everywhere = defaultdict(dict, self._items), (*self.prefixes, *prefixes)
+        return WantedContents(
+            cluster=items["cluster"],
+            tenants=items["tenant"],
+            topics=items["topic"],
+            users=items["user"],
+            acls=frozenset(items["acl"]),
+            quotas=items["quota"],
+            schemas=items["schema"],
+            prefixes=dict.fromkeys(self._items, everywhere) if everywhere else {},
+            unmanaged=frozenset(self.unmanaged),
+        )
+
+
+def warn(place: object, sentence: str) -> None:
+    """Print a warning about a file."""
+    click.echo(printable(f"warning: {place}: {sentence}"), err=True)

@@ -1,0 +1,116 @@
+"""A cluster's contents as the TOML that `toml_file` reads."""
+
+import json
+import re
+from collections import defaultdict
+from collections.abc import Iterator, Mapping
+
+from rafka.cli.acl.arguments import word_of
+from rafka.cli.contents.toml_file import DEFAULT_ENTITY, ENTITY_KEYS, TENANT_KEYS
+from rafka.contents.planner import THROTTLES, is_own_acl, is_own_quota
+from rafka.contents.state import ObservedContents, OwnSettings, SubjectSchema, WantedContents
+from rafka.core.config.security.secret import HIDDEN
+from rafka.core.quota.entity import entity_text
+from rafka.core.security.acl.model import WILDCARD, AclPermission, PatternType, ResourceType
+from rafka.core.tenant.image import principals_in
+
+_BARE_KEY = re.compile(r"[\w-]+", re.ASCII)
+_WHOLE = re.compile(r"0|-?[1-9][0-9]{0,17}")
+
+
+def toml_of(scope: WantedContents, found: ObservedContents, schemas: Mapping[str, SubjectSchema]) -> str:
+    """Return all that is within the prefixes of `scope`."""
+    tables = [*_named(scope, found), *_acls(scope, found), *_quotas(scope, found), *_schemas(schemas)]
+    return "\n".join(tables)
+
+
+def _text(content: object) -> str:
+    match content:
+        case float() if content.is_integer() and abs(content) < 1 << 63:
+            return str(int(content))
+        case list():
+            return f"[{', '.join(map(_text, content))}]"
+        case dict():
+            return f"{{ {', '.join(_pairs(content))} }}"
+        case str() if "\n" in content and "'''" not in content and content.replace("\n", "").isprintable():
+            return f"'''\n{content}'''"
+        case str() if '"' in content and "'" not in content and content.isprintable():
+            return f"'{content}'"
+        case _:
+            return json.dumps(content, ensure_ascii=False).replace("\x7f", "\\u007f")
+
+
+def _key(name: str) -> str:
+    return (
+        name if _BARE_KEY.fullmatch(name) else json.dumps(name, ensure_ascii=False).replace("\x7f", "\\u007f")
+    )
+
+
+def _pairs(fields: Mapping[str, object]) -> list[str]:
+    return [f"{key} = {_text(one)}" for key, one in fields.items() if one is not None]
+
+
+def _table(header: str, fields: Mapping[str, object]) -> str:
+    return "\n".join([header, *_pairs(fields), ""])
+
+
+def _settings(settings: OwnSettings, under: str = "settings.") -> dict[str, object]:
+    return {
+        under + _key(key): int(text) if _WHOLE.fullmatch(text) else text
+        for key, text in sorted(settings.items())
+        if key not in THROTTLES and text != HIDDEN
+    }
+
+
+def _named(scope: WantedContents, found: ObservedContents) -> Iterator[str]:
+    if scope.covers("cluster", "") and (settings := _settings(found.cluster, "")):
+        yield _table("[cluster]", settings)
+    for name, own in sorted(found.tenants.items()):
+        if scope.covers("tenant", name):
+            lists = {key: list(principals_in(own[key])) for key in ("users", "admins") if key in own}
+            settings = _settings({key: text for key, text in own.items() if key in TENANT_KEYS})
+            yield _table(f"[tenants.{_key(name)}]", {**lists, **settings})
+    for name, topic in sorted(found.topics.items()):
+        factor = min(topic.replica_counts) if len(topic.replica_counts) == 1 else None
+        counts = {"partitions": topic.partitions, "replication_factor": factor}
+        yield _table(f"[topics.{_key(name)}]", {**counts, **_settings(topic.settings)})
+    for name, mechanisms in sorted(found.users.items()):
+        if scope.covers("user", name):
+            variable = re.sub(r"\W", "_", f"PASSWORD_{name}", flags=re.ASCII).upper()
+            hint = f'# password = {{ env = "{variable}" }}\n'
+            yield _table(f"[users.{_key(name)}]", {"mechanisms": list(mechanisms)}) + hint
+
+
+def _acls(scope: WantedContents, found: ObservedContents) -> Iterator[str]:
+    operations = defaultdict[tuple[str, bool, bool, str, str], list[str]](list)
+    for acl in sorted(one for one in found.acls if is_own_acl(scope, one)):
+        is_cluster = acl.resource_type is ResourceType.CLUSTER
+        resource = "cluster" if is_cluster else f"{word_of(acl.resource_type)}:{acl.name}"
+        flags = acl.pattern_type is PatternType.PREFIXED, acl.permission is AclPermission.DENY
+        operations[acl.principal, *flags, acl.host, resource].append(word_of(acl.operation))
+    resources = defaultdict[tuple[str, bool, bool, str, tuple[str, ...]], list[str]](list)
+    for (principal, is_prefix, denies, host, resource), words in sorted(operations.items()):
+        resources[principal, is_prefix, denies, host, tuple(words)].append(resource)
+    for (principal, is_prefix, denies, host, actions), names in resources.items():
+        rule = {"user": principal, "operations": list(actions), "resources": names}
+        rare = {
+            "prefix": is_prefix or None,
+            "deny": denies or None,
+            "host": None if host == WILDCARD else host,
+        }
+        yield _table("[[acls]]", {**rule, **rare})
+
+
+def _quotas(scope: WantedContents, found: ObservedContents) -> Iterator[str]:
+    for entity in sorted(found.quotas, key=entity_text):
+        if is_own_quota(scope, entity):
+            names = {kind: DEFAULT_ENTITY if name is None else name for kind, name in entity}
+            whose = {key: names.get(kind) for key, kind in ENTITY_KEYS.items()}
+            yield _table("[[quotas]]", {**whose, **dict(sorted(found.quotas[entity].items()))})
+
+
+def _schemas(schemas: Mapping[str, SubjectSchema]) -> Iterator[str]:
+    for name, one in schemas.items():
+        references = [dict(zip(("name", "subject", "version"), row, strict=True)) for row in one.references]
+        fields = {"format": one.format, "compatibility": one.compatibility, "references": references or None}
+        yield _table(f"[schemas.{_key(name)}]", {**fields, "text": one.text})

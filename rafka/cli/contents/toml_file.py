@@ -1,0 +1,346 @@
+"""A TOML file of contents, as docs/apply.md describes it."""
+
+import inspect
+from collections.abc import Iterator, Mapping
+from contextlib import contextmanager
+from functools import partial
+from pathlib import Path
+from typing import Any, Literal, TypeVar
+
+import attrs
+import click
+
+from rafka.cli.acl import arguments
+from rafka.cli.contents.declarations import Declarations, FilePlace, warn
+from rafka.cli.terminal.text import printable
+from rafka.contents.checks import SettingPath, check_count, check_quota, check_topic_name, setting_text
+from rafka.contents.state import ContentKind, SubjectSchema, WantedTopic, WantedUser
+from rafka.core.client_identity import ANONYMOUS
+from rafka.core.config.security.secret import Secret
+from rafka.core.config.security.tenants import wrong_with_tenant
+from rafka.core.config.setting import nearest
+from rafka.core.config.settings import setting_of
+from rafka.core.errors import RafkaError
+from rafka.core.metadata.tenants.settings import TENANT_SETTINGS
+from rafka.core.quota import entity
+from rafka.core.security.acl.model import WILDCARD, Acl, AclPermission, PatternType
+from rafka.core.security.acl.names import principal_of
+from rafka.core.tenant.image import principals_text
+from rafka.formats.settings.errors import TOO_DEEP, MalformedFile, SettingError
+from rafka.formats.settings.reader import UNKNOWN, SettingsReader, suggestion
+from rafka.formats.settings.toml import line_of, read_toml
+from rafka.formats.timestamps import duration_ms
+from rafka.formats.units import without_unit
+
+T = TypeVar("T")
+DEFAULT_ENTITY = "<default>"
+ENTITY_KEYS = {"user": entity.USER, "client_id": entity.CLIENT_ID, "ip": entity.IP}
+TENANT_KEYS = [name for name in TENANT_SETTINGS if name not in ("id", "users", "admins")]
+
+
+@attrs.frozen(kw_only=True)
+class _TopLevel:
+    prefixes: tuple[str, ...] = ()
+    cluster: dict[str, Any] | None = None
+    tenants: dict[str, dict[str, Any]] | None = None
+    topics: dict[str, dict[str, Any]] | None = None
+    users: dict[str, dict[str, Any]] | None = None
+    acls: tuple[dict[str, Any], ...] | None = None
+    quotas: tuple[dict[str, Any], ...] | None = None
+    schemas: dict[str, dict[str, Any]] | None = None
+
+
+@attrs.frozen(kw_only=True)
+class _Topic:
+    partitions: int | None = None
+    replication_factor: int | None = None
+    settings: dict[str, Any] = attrs.field(factory=dict)
+
+
+@attrs.frozen(kw_only=True)
+class _Tenant:
+    users: tuple[str, ...] | None = None
+    admins: tuple[str, ...] = ()
+    settings: dict[str, Any] = attrs.field(factory=dict)
+
+
+@attrs.frozen(kw_only=True)
+class _User:
+    password: Any = None
+    mechanisms: tuple[Literal["SCRAM-SHA-256", "SCRAM-SHA-512"], ...] | None = None
+
+
+@attrs.frozen(kw_only=True)
+class _Password:
+    password: Secret
+
+
+@attrs.frozen(kw_only=True)
+class _Rule:
+    user: str
+    operations: tuple[str, ...]
+    resources: tuple[str, ...]
+    prefix: bool = False
+    deny: bool = False
+    host: str = WILDCARD
+
+
+@attrs.frozen(kw_only=True)
+class _Reference:
+    name: str
+    subject: str
+    version: int | None = None
+
+
+@attrs.frozen(kw_only=True)
+class _Schema:
+    file: Path | None = None
+    text: str | None = None
+    format: Literal["AVRO", "JSON", "PROTOBUF"] | None = None
+    references: tuple[_Reference, ...] = ()
+    compatibility: (
+        Literal[
+            "NONE",
+            "BACKWARD",
+            "BACKWARD_TRANSITIVE",
+            "FORWARD",
+            "FORWARD_TRANSITIVE",
+            "FULL",
+            "FULL_TRANSITIVE",
+        ]
+        | None
+    ) = None
+
+
+def add_toml(declared: Declarations, file: Path, text: str) -> None:
+    """Declare what a file has. Raises MalformedFile and RafkaError."""
+    try:
+        _TomlFile(declared, FilePlace(file, partial(line_of, text))).add(read_toml(text))
+    except SettingError as error:
+        raise RafkaError(printable(f"{file}:{line_of(text, error.path)}: {error}")) from None
+    except RecursionError:
+        raise MalformedFile(None, TOO_DEEP) from None
+
+
+def add_acl(declared: Declarations, acl: Acl, place: FilePlace) -> None:
+    """Declare an ACL. One that can never match gets only a warning, because clusters and their exports have such."""
+    try:
+        arguments.check_effective(acl, is_prefix=acl.pattern_type is PatternType.PREFIXED)
+    except click.UsageError as error:
+        warn(place, f"an ACL has no effect: {error.message.replace('--prefix', 'make it a prefix')}")
+    declared.add("acl", acl, acl.principal, None, place)
+    declared.add_part("acl", acl.principal, str(acl), place)
+
+
+@contextmanager
+def _within(*path: str | int) -> Iterator[None]:
+    try:
+        yield
+    except SettingError as error:
+        raise error.within(*path) from None
+    except click.UsageError as error:
+        raise SettingError(path, error.message.replace("--host ", "")) from None
+
+
+def _leaves(table: Mapping[str, Any], path: SettingPath) -> Iterator[tuple[SettingPath, object]]:
+    for key, content in table.items():
+        if isinstance(content, dict) and content:
+            yield from _leaves(content, (*path, key))
+        else:
+            yield (*path, key), content
+
+
+def _with_units_resolved(key: str, text: str) -> str:
+    if key.endswith(".ms") and (ms := duration_ms(text)) is not None:
+        return str(round(ms))
+    return without_unit(text) if "byte" in key else text
+
+
+class _TomlFile:
+    def __init__(self, declared: Declarations, top: FilePlace) -> None:
+        self._declared = declared
+        self._top = top
+        self._reader = SettingsReader(top.file.parent)
+
+    def add(self, table: Mapping[str, Any]) -> None:
+        top = self._reader.read(_TopLevel, table)
+        self._declared.prefixes += top.prefixes
+        if top.cluster is not None:
+            self._add_cluster(top.cluster)
+        sections: list[tuple[ContentKind, Any, Any]] = [
+            ("tenant", top.tenants, self._add_tenant),
+            ("topic", top.topics, self._add_topic),
+            ("user", top.users, self._add_user),
+            ("acl", top.acls, self._add_rule),
+            ("quota", top.quotas, self._add_quotas),
+            ("schema", top.schemas, self._add_schema),
+        ]
+        for kind, tables, add in sections:
+            if tables is not None:
+                self._declared.mention(kind)
+                for key, one in tables.items() if isinstance(tables, dict) else enumerate(tables):
+                    with _within(f"{kind}s", key):
+                        add(one, self._top.within(f"{kind}s", key))
+
+    def _read(self, kind: type[T], table: Mapping[str, Any], place: FilePlace) -> T:
+        try:
+            return self._reader.read(kind, table)
+        except SettingError as error:
+            key, name = str(error.path[0]), place.path[-1]
+            if len(error.path) > 1 or UNKNOWN not in error.problem:
+                raise
+            if key == "prefixes" or (key in ("acls", "quotas") and table[key] == []):
+                raise SettingError(key, "this belongs above the first table") from None
+            is_misspelt = nearest(key, inspect.signature(kind).parameters)
+            if isinstance(table[key], dict) and isinstance(name, str) and not is_misspelt:
+                hint = f'write a name with dots in quotes, as in [{place.path[0]}."{name}.{key}"]'
+                hint += ", and a setting within `settings`" if hasattr(kind, "settings") else ""
+                raise SettingError(key, f"{UNKNOWN}; {hint}") from None
+            raise
+
+    def _settings(
+        self, kind: ContentKind, name: str, table: Mapping[str, Any], place: FilePlace, *under: str
+    ) -> dict[str, tuple[SettingPath, str]]:
+        """Return settings with their paths. Their names have dots, with quotes or without."""
+        found = {}
+        for path, content in _leaves(table, under):
+            key = ".".join(map(str, path[len(under) :]))
+            if key in found:
+                raise SettingError(path, "this setting is there twice")
+            found[key] = path, _with_units_resolved(key, setting_text(path, content))
+            self._declared.add_part(kind, name, key, place.within(*path))
+        return found
+
+    def _add_cluster(self, table: Mapping[str, Any]) -> None:
+        self._declared.mention("cluster")
+        for key, (path, text) in self._settings("cluster", "", table, self._top, "cluster").items():
+            if (setting := setting_of(key)) is not None and setting.is_secret:
+                raise SettingError(path, "a secret cannot be compared, and does not belong in this file")
+            self._declared.add("cluster", key, "", text, self._top.within(*path))
+
+    def _add_topic(self, table: Mapping[str, Any], place: FilePlace) -> None:
+        name, topic = str(place.path[-1]), self._read(_Topic, table, place)
+        check_topic_name((), name)
+        check_count(("partitions",), topic.partitions)
+        check_count(("replication_factor",), topic.replication_factor, bits=15)
+        found = self._settings("topic", name, topic.settings, place, "settings")
+        settings = {key: text for key, (_, text) in found.items()}
+        wanted = WantedTopic(topic.partitions, topic.replication_factor, settings)
+        self._declared.add("topic", name, name, wanted, place)
+        self._declared.add_part("topic", name, "partitions", place.within("partitions"))
+        self._declared.add_part("topic", name, "replica", place.within("replication_factor"))
+
+    def _add_tenant(self, table: Mapping[str, Any], place: FilePlace) -> None:
+        name, tenant = str(place.path[-1]), self._read(_Tenant, table, place)
+        if why := wrong_with_tenant(name):
+            raise SettingError((), why)
+        settings = {}
+        for key, (path, text) in self._settings("tenant", name, tenant.settings, place, "settings").items():
+            if key not in TENANT_KEYS:
+                raise SettingError(path, f"{UNKNOWN}; {suggestion(key, TENANT_KEYS)}")
+            settings[key] = text
+        if admins := list(dict.fromkeys(map(principal_of, tenant.admins))):
+            settings["admins"] = principals_text(admins)
+        users = [one for one in admins if one != ANONYMOUS] if tenant.users is None else tenant.users
+        if users or tenant.users is not None:
+            settings["users"] = principals_text(dict.fromkeys(map(principal_of, users)))
+        self._declared.add("tenant", name, name, settings, place)
+
+    def _add_user(self, table: Mapping[str, Any], place: FilePlace) -> None:
+        name, user = str(place.path[-1]), self._read(_User, table, place)
+        if not name or name != name.strip() or name.startswith("User:"):
+            raise SettingError((), "a user's name has neither the prefix User: nor outer blanks")
+        if user.password is not None and user.mechanisms == ():
+            raise SettingError("password", "a user without mechanisms has no password")
+        password = None if user.password is None else self._password(name, user.password, place)
+        mechanisms = None if user.mechanisms is None else tuple(dict.fromkeys(user.mechanisms))
+        self._declared.add("user", name, name, WantedUser(password, mechanisms), place)
+
+    def _password(self, name: str, reference: object, place: FilePlace) -> Secret | None:
+        """A password that is not at hand matters only if it must be set: a check for drift needs none."""
+        try:
+            password = self._reader.read(_Password, {"password": reference}).password
+        except SettingError as error:
+            if not error.problem.startswith(("the environment variable", "cannot read")):
+                raise
+            self._declared.passwordless.add(name)
+            warn(place.within("password"), f"the password of {name} cannot be set: {error.problem}")
+            return None
+        if not (password.reveal() and password.reveal().isprintable()):
+            raise SettingError("password", "a password is one line of printable characters, and not empty")
+        return password
+
+    def _add_rule(self, table: Mapping[str, Any], place: FilePlace) -> None:
+        rule = self._read(_Rule, table, place)
+        if not (rule.operations and rule.resources):
+            raise SettingError("resources" if rule.operations else "operations", "give at least one")
+        with _within("user"):
+            arguments.principal_in(rule.user)
+        with _within("host"):
+            arguments.host_of(rule.host)
+        permission = AclPermission.DENY if rule.deny else AclPermission.ALLOW
+        for resource in rule.resources:
+            with _within("resources"):
+                arguments.resource_of(resource)
+            with _within("operations"):
+                literal = arguments.acls_of(rule.user, ",".join(rule.operations), [resource], (), ())
+            acls = [
+                one._replace(
+                    pattern_type=arguments.pattern_of(one, is_prefix=rule.prefix),
+                    host=rule.host,
+                    permission=permission,
+                )
+                for one in literal
+            ]
+            needs_registry = resource.lower().startswith("subject:") and not rule.deny
+            for acl in arguments.with_registries(acls) if needs_registry else acls:
+                add_acl(self._declared, acl, place)
+
+    def _add_quotas(self, table: Mapping[str, Any], place: FilePlace) -> None:
+        names = {}
+        for key, kind in ENTITY_KEYS.items():
+            if not isinstance(name := table.get(key, ""), str):
+                raise SettingError(key, "expected text in quotes")
+            if key in table:
+                name = name.removeprefix("User:") if key == "user" else name
+                name = (entity.canonical_address(name) or name) if key == "ip" else name
+                names[kind] = None if name == DEFAULT_ENTITY else name
+        whose, quotas = entity.entity_of(names.items()), {}
+        known = [*ENTITY_KEYS, *entity.CLIENT_KEYS, *entity.IP_KEYS]
+        for key in [key for key in table if key not in known]:
+            raise SettingError(key, f"{UNKNOWN}; {suggestion(key, known)}")
+        if why := entity.wrong_entity(whose):
+            raise SettingError((), why.replace("client-id", "client_id"))
+        for key in [key for key in table if key not in ENTITY_KEYS]:
+            try:
+                quotas[key] = float(_with_units_resolved(key, setting_text((key,), table[key])))
+            except ValueError:
+                raise SettingError(key, 'expected a number, or a byte rate such as "10MB"') from None
+            check_quota((key,), key, quotas[key], entity.keys_of(whose))
+        self._declared.add("quota", whose, entity.entity_text(whose), quotas, place)
+
+    def _add_schema(self, table: Mapping[str, Any], place: FilePlace) -> None:
+        name, schema = str(place.path[-1]), self._read(_Schema, table, place)
+        if (schema.file is None) == (schema.text is None):
+            raise SettingError((), "give either file or text")
+        kind, text = _schema_in(schema.file) if schema.file else ("AVRO", schema.text or "")
+        references = tuple((one.name, one.subject, one.version) for one in schema.references)
+        wanted = SubjectSchema(text, schema.format or kind, references, schema.compatibility)
+        self._declared.add("schema", name, name, wanted, place)
+
+
+def _schema_in(file: Path) -> tuple[str, str]:
+    try:
+        from rafka.cli.records.transcoding import KINDS, read_schema
+    except ModuleNotFoundError as error:
+        from rafka.hosting.extras import missing_extra
+
+        raise RafkaError(missing_extra(error, "schemas")) from error
+    if file.suffix.lower() not in KINDS:
+        raise SettingError("file", f"its name must end in {', '.join(KINDS)}")
+    try:
+        with _within("file"):
+            source = read_schema(file)
+    except OSError as error:
+        raise SettingError("file", f"cannot read {file}: {error.strerror}") from None
+    return source.kind, source.text

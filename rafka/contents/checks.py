@@ -1,0 +1,44 @@
+"""The checks that all readers of contents share. Each raises SettingError for the path that it is given."""
+
+from collections.abc import Sequence
+
+from rafka.core.metadata.topics.names import wrong_with
+from rafka.core.quota.entity import wrong_quota
+from rafka.formats.settings.errors import SettingError
+
+SettingPath = tuple[str | int, ...]
+
+
+def check_topic_name(path: SettingPath, name: str) -> None:
+    """Refuse a name that no topic can have."""
+    if why := wrong_with(name):
+        raise SettingError(path, why)
+
+
+def check_count(path: SettingPath, count: int | None, bits: int = 31) -> None:
+    """Refuse a number of partitions or replicas that no request can carry."""
+    if count is not None and not 0 < count < 1 << bits:
+        raise SettingError(
+            path, f"expected 1 to {(1 << bits) - 1:,}; without it the broker's default applies"
+        )
+
+
+def check_quota(path: SettingPath, key: str, quota: float, keys: Sequence[str]) -> None:
+    """Refuse a quota that a broker would refuse. keys: those that the entity can set."""
+    if why := wrong_quota(key, quota, keys):
+        raise SettingError(path, why)
+
+
+def setting_text(path: SettingPath, content: object) -> str:
+    """Return a setting's value as a broker takes it. Helm writes a large whole number as 6.048e+08."""
+    match content:
+        case bool():
+            return str(content).lower()
+        case float() if content.is_integer():
+            return str(int(content))
+        case str() | int() | float():
+            return str(content)
+        case list() if not any(isinstance(one, list) for one in content):
+            return ",".join(setting_text(path, one) for one in content)
+        case _:
+            raise SettingError(path, "expected text, a number, true, false or a list of these")

@@ -1,0 +1,202 @@
+"""The client script that observes a cluster's contents, of Rafka or of Apache Kafka."""
+
+from collections import defaultdict
+from collections.abc import Iterable, Mapping, Sequence
+from contextlib import suppress
+from typing import Final, TypeVar
+
+from rafka.balance.reassignments import targets
+from rafka.balance.settings import BROKER, EVERY_BROKER, TOPIC
+from rafka.client.errors import ClientError, NotAuthorized, Unsupported, check, is_retriable
+from rafka.client.network.discovery import fetch_metadata
+from rafka.client.network.network_client import NetworkClient
+from rafka.client.reports.quotas import list_quotas
+from rafka.client.reports.tenants import tenant_names
+from rafka.client.script import RequestStep, Steps, call
+from rafka.client.security.acls import describe_acls
+from rafka.client.security.users import iterations_by_user
+from rafka.contents.state import (
+    MIN_IN_SYNC,
+    ContentKind,
+    ObservedContents,
+    ObservedTopic,
+    OwnSettings,
+    WantedContents,
+)
+from rafka.core.api.describe_configs_request import DescribeConfigsRequest, DescribeConfigsResource
+from rafka.core.api.describe_configs_response import DescribeConfigsResponse, DescribeConfigsResult
+from rafka.core.api.describe_user_scram_credentials_request import DescribeUserScramCredentialsRequest
+from rafka.core.api.describe_user_scram_credentials_response import DescribeUserScramCredentialsResponse
+from rafka.core.api.metadata_response import MetadataResponse
+from rafka.core.config.security.secret import HIDDEN
+from rafka.core.errors import ErrorCode
+from rafka.core.metadata.tenants.settings import TENANT_SETTINGS
+from rafka.core.metadata.topics.names import BROKERS_TOPICS
+from rafka.core.quota.entity import QuotaEntity, entity_of
+from rafka.core.security.acl.model import Acl, AclFilter
+from rafka.core.tenant.image import TENANT
+from rafka.core.tenant.names import prefix_of
+
+T = TypeVar("T")
+BATCH: Final = 200
+"""The resources in one request."""
+SET_ON_TOPIC, SET_ON_CLUSTER = 1, 3
+"""Kafka's numbers for the source of a setting."""
+_LACKING: Final = (ErrorCode.UNSUPPORTED_VERSION, ErrorCode.SECURITY_DISABLED)
+_NO_TENANTS: Final = "this cluster has no tenants: they need Rafka 0.2.0"
+
+
+def observe_contents(
+    cluster: NetworkClient, wanted: WantedContents, *, is_whole: bool = False
+) -> Steps[ObservedContents]:
+    """Read what a plan for `wanted` needs. is_whole: also the settings of the topics that it does not declare.
+
+    A kind that the cluster lacks, or refuses to show, is noted as unreadable. What belongs to a tenant is seen only
+    by that tenant's clients.
+    """
+    unreadable: dict[ContentKind, str] = {}
+    lacking: set[ContentKind] = set()
+
+    def read(kind: ContentKind, declared: object, steps: Steps[T], nothing: T) -> Steps[T]:
+        try:
+            return (yield from steps) if declared or kind in wanted.prefixes else nothing
+        except ClientError as error:
+            if is_retriable(error):
+                raise
+            if isinstance(error, Unsupported) or getattr(error, "code", None) in _LACKING:
+                lacking.add(kind)
+            unreadable[kind] = _NO_TENANTS if kind == "tenant" and kind in lacking else str(error)
+            return nothing
+
+    metadata = yield from fetch_metadata(None, cluster.topology)
+    return ObservedContents(
+        brokers=tuple(sorted(one.node_id for one in metadata.brokers)),
+        cluster=(yield from read("cluster", wanted.cluster, _cluster(), {})),
+        tenants=(yield from read("tenant", wanted.tenants, _tenants(), {})),
+        topics=(yield from read("topic", wanted.topics, _topics(metadata, wanted, is_whole), {})),
+        users=(yield from read("user", wanted.users, _users(), {})),
+        acls=(yield from read("acl", wanted.acls or wanted.users, _acls(), frozenset())),
+        quotas=(yield from read("quota", wanted.quotas or wanted.users, _quotas(), {})),
+        unreadable=unreadable,
+        lacking=frozenset(lacking),
+    )
+
+
+def at_broker(node: int, steps: Steps[T]) -> Steps[T]:
+    """Run a script, with the requests that any broker could answer sent to this one."""
+    reply: object = None
+    while True:
+        try:
+            step = steps.throw(reply) if isinstance(reply, ClientError) else steps.send(reply)
+        except StopIteration as end:
+            result: T = end.value
+            return result
+        if isinstance(step, RequestStep) and step.node is None:
+            step = RequestStep(step.request, node, step.lane, step.timeout_ms, step.version_max)
+        try:
+            reply = yield step
+        except ClientError as error:
+            reply = error
+
+
+def _described(kind: int, names: Sequence[str]) -> Steps[list[DescribeConfigsResult]]:
+    resources = [
+        DescribeConfigsResource(resource_type=kind, resource_name=name, configuration_keys=None)
+        for name in names
+    ]
+    if not resources:
+        return []
+    answer = yield from call(DescribeConfigsRequest(resources=resources), DescribeConfigsResponse)
+    results = [one for one in answer.results if one.error_code != ErrorCode.RESOURCE_NOT_FOUND]
+    for one in results:
+        check(one.error_code, one.resource_name or "the cluster's settings", one.error_message)
+    return results
+
+
+def _own(result: DescribeConfigsResult, source: int) -> OwnSettings:
+    return {
+        one.name: HIDDEN if one.is_sensitive else one.value or ""
+        for one in result.configs
+        if one.config_source == source
+    }
+
+
+def _cluster() -> Steps[OwnSettings]:
+    (result,) = yield from _described(BROKER, [EVERY_BROKER])
+    return _own(result, SET_ON_CLUSTER)
+
+
+def _tenants() -> Steps[Mapping[str, OwnSettings]]:
+    results = yield from _described(TENANT, (yield from tenant_names()))
+    return {
+        found.resource_name: {
+            one.name: one.value or "" for one in found.configs if one.name in TENANT_SETTINGS
+        }
+        for found in results
+    }
+
+
+def _topics(
+    metadata: MetadataResponse, wanted: WantedContents, is_whole: bool
+) -> Steps[Mapping[str, ObservedTopic]]:
+    def matters(name: str) -> bool:
+        is_others = name in BROKERS_TOPICS or prefix_of(name)
+        return name in wanted.topics or (wanted.covers("topic", name) and not is_others)
+
+    reported = {one.name: one for one in metadata.topics if one.name and matters(one.name)}
+    for name, one in reported.items():
+        check(one.error_code, name)
+    counts = {name: {len(part.replica_nodes) for part in one.partitions} for name, one in reported.items()}
+    if is_whole or _has_other_factor(wanted, counts):
+        with suppress(NotAuthorized):
+            counts |= _counted((yield from targets(metadata))[0].items())
+    names = [name for name in reported if is_whole or name in wanted.topics]
+    settings: dict[str, OwnSettings] = {}
+    least: dict[str, int] = {}
+    for start in range(0, len(names), BATCH):
+        for result in (yield from _described(TOPIC, names[start : start + BATCH])):
+            settings[result.resource_name] = _own(result, SET_ON_TOPIC)
+            text = next((one.value for one in result.configs if one.name == MIN_IN_SYNC), None)
+            least[result.resource_name] = int(text or 1)
+    return {
+        name: ObservedTopic(
+            topic_id=one.topic_id,
+            partitions=len(one.partitions),
+            replica_counts=frozenset(counts[name]),
+            in_sync=min((len(part.isr_nodes) for part in one.partitions), default=0),
+            min_in_sync=least.get(name, 1),
+            settings=settings.get(name, {}),
+        )
+        for name, one in reported.items()
+    }
+
+
+def _has_other_factor(wanted: WantedContents, counts: Mapping[str, set[int]]) -> bool:
+    factors = {name: one.replication_factor for name, one in wanted.topics.items() if name in counts}
+    return any(factor is not None and counts[name] != {factor} for name, factor in factors.items())
+
+
+def _counted(goals: Iterable[tuple[tuple[str, int], Sequence[int]]]) -> dict[str, set[int]]:
+    counts = defaultdict[str, set[int]](set)
+    for (name, _), replicas in goals:
+        counts[name].add(len(replicas))
+    return counts
+
+
+def _users() -> Steps[Mapping[str, tuple[str, ...]]]:
+    request = DescribeUserScramCredentialsRequest(users=None)
+    answer = yield from call(request, DescribeUserScramCredentialsResponse)
+    check(answer.error_code, "users", answer.error_message)
+    return {name: tuple(sorted(own)) for name, own in iterations_by_user(answer).items()}
+
+
+def _acls() -> Steps[frozenset[Acl]]:
+    return frozenset(one for one in (yield from describe_acls(AclFilter())) if not prefix_of(one.name))
+
+
+def _quotas() -> Steps[Mapping[QuotaEntity, Mapping[str, float]]]:
+    return {
+        entity_of(one.entity.items()): one.values
+        for one in (yield from list_quotas({}))
+        if not any(prefix_of(name or "") for name in one.entity.values())
+    }

@@ -1,0 +1,244 @@
+"""The client script that performs a plan's actions. Each may be repeated, so a lost answer does no harm."""
+
+from collections.abc import Iterator, Sequence
+from itertools import groupby
+from typing import Final, TypeAlias
+
+from rafka.balance.layout import PlanPartition, ReplicaLayout
+from rafka.balance.planner import Move, fill_up
+from rafka.balance.reassignments import ClusterPlacement, reassign, standing
+from rafka.balance.replica_removal import check_in_sync, trim
+from rafka.balance.settings import BROKER, DELETE, SET, TOPIC, settings_of
+from rafka.client.admin import REQUEST_MS
+from rafka.client.errors import BrokerError, ClientError, is_retriable
+from rafka.client.network.network_client import NetworkClient
+from rafka.client.reports.quotas import alter_quotas
+from rafka.client.script import Steps, call, persist
+from rafka.client.security import acls, users
+from rafka.contents.actions import (
+    AclAddition,
+    AclRemoval,
+    ContentsAction,
+    CredentialEdit,
+    PartitionGrowth,
+    QuotaEdit,
+    ReplicaChange,
+    SettingsEdit,
+    TopicCreation,
+    TopicDeletion,
+)
+from rafka.contents.observer import BATCH
+from rafka.contents.state import MIN_IN_SYNC
+from rafka.core.api.alter_user_scram_credentials_response import AlterUserScramCredentialsResponse
+from rafka.core.api.create_acls_response import CreateAclsResponse
+from rafka.core.api.create_partitions_request import CreatePartitionsRequest, CreatePartitionsTopic
+from rafka.core.api.create_partitions_response import CreatePartitionsResponse
+from rafka.core.api.create_topics_request import CreatableTopic, CreatableTopicConfig, CreateTopicsRequest
+from rafka.core.api.create_topics_response import CreateTopicsResponse
+from rafka.core.api.delete_topics_request import DeleteTopicsRequest, DeleteTopicState
+from rafka.core.api.delete_topics_response import DeleteTopicsResponse
+from rafka.core.api.incremental_alter_configs_request import (
+    AlterableConfig,
+    AlterConfigsResource,
+    IncrementalAlterConfigsRequest,
+)
+from rafka.core.api.incremental_alter_configs_response import IncrementalAlterConfigsResponse
+from rafka.core.errors import ErrorCode, RafkaError
+from rafka.core.machine import Entropy
+from rafka.core.shape import value
+from rafka.core.tenant.image import TENANT
+
+_Batch: TypeAlias = Sequence[ContentsAction]
+_Outcomes: TypeAlias = Steps[list[ClientError | None]]
+RETRY_MS: Final = 20_000
+"""How long one batch may hold up the others."""
+_RESOURCES: Final = {"cluster": BROKER, "tenant": TENANT, "topic": TOPIC}
+_BATCHED: Final = (TopicCreation, TopicDeletion, PartitionGrowth, SettingsEdit, AclAddition, ReplicaChange)
+_VALIDATED: Final = (TopicCreation, PartitionGrowth, SettingsEdit, QuotaEdit)
+_DONE_ALREADY: Final = {
+    "create": (ErrorCode.TOPIC_ALREADY_EXISTS, ErrorCode.DUPLICATE_RESOURCE),
+    "delete": (ErrorCode.UNKNOWN_TOPIC_ID, ErrorCode.RESOURCE_NOT_FOUND),
+    "remove": (ErrorCode.RESOURCE_NOT_FOUND,),
+}
+
+
+@value
+class FailedAction:
+    action: ContentsAction
+    error: RafkaError
+
+
+def batches_of(actions: Sequence[ContentsAction]) -> Iterator[Sequence[ContentsAction]]:
+    """Yield the runs of actions that fit one request. A tenant is changed by a request of its own."""
+    for (edit, kind, _), run in groupby(actions, lambda one: (type(one.edit), one.kind, one.is_pruning)):
+        alike, size = list(run), BATCH if edit in _BATCHED and kind != "tenant" else 1
+        yield from (alike[start : start + size] for start in range(0, len(alike), size))
+
+
+def perform_actions(
+    cluster: NetworkClient,
+    actions: Sequence[ContentsAction],
+    entropy: Entropy,
+    *,
+    validate_only: bool = False,
+) -> Steps[list[FailedAction]]:
+    """Perform actions, but for those of schemas. A failure stops no other. Replicas are copied after the end.
+
+    validate_only: change nothing, and ask about the actions for which the protocol has a way.
+    """
+    failed: list[FailedAction] = []
+    for batch in batches_of(actions):
+        if not validate_only or isinstance(batch[0].edit, _VALIDATED):
+            failed += yield from _perform_batch(cluster, batch, entropy, validate_only)
+    return failed
+
+
+def _perform_batch(
+    cluster: NetworkClient, batch: _Batch, entropy: Entropy, validate_only: bool
+) -> Steps[list[FailedAction]]:
+    failed: list[FailedAction] = []
+
+    def once() -> Steps[None]:
+        nonlocal batch
+        errors = yield from _send(cluster, batch, entropy, validate_only)
+        failures = [(one, error) for one, error in zip(batch, errors, strict=True) if error]
+        failed.extend(FailedAction(one, error) for one, error in failures if not is_retriable(error))
+        batch = [one for one, error in failures if is_retriable(error)]
+        for _, error in failures:
+            if is_retriable(error):
+                raise error
+
+    try:
+        yield from persist(once, limit_ms=RETRY_MS)
+    except ClientError as error:
+        failed += [FailedAction(one, error) for one in batch]
+    return failed
+
+
+def _outcome(action: ContentsAction, code: int, message: str | None) -> ClientError | None:
+    if not code or code in _DONE_ALREADY.get(action.verb, ()):
+        return None
+    return BrokerError(code, action.name or action.kind, message)
+
+
+def _send(cluster: NetworkClient, batch: _Batch, entropy: Entropy, validate_only: bool) -> _Outcomes:
+    first = batch[0]
+    match first.edit:
+        case TopicCreation():
+            return (yield from _create_topics(batch, validate_only))
+        case TopicDeletion():
+            return (yield from _delete_topics(batch))
+        case PartitionGrowth():
+            return (yield from _create_partitions(batch, validate_only))
+        case ReplicaChange():
+            return (yield from _change_replicas(cluster, batch))
+        case SettingsEdit():
+            return (yield from _alter_settings(batch, validate_only))
+        case AclAddition():
+            request = acls.creation(*(one.edit.acl for one in batch if isinstance(one.edit, AclAddition)))
+            results = (yield from call(request, CreateAclsResponse)).results
+            pairs = zip(batch, results, strict=True)
+            return [_outcome(one, told.error_code, told.error_message) for one, told in pairs]
+        case CredentialEdit(mechanism=mechanism, password=password):
+            change = (
+                users.deletion(first.name, mechanism)
+                if password is None
+                else users.upsertion(first.name, mechanism, password.reveal(), entropy)
+            )
+            (result,) = (yield from call(change, AlterUserScramCredentialsResponse)).results
+            return [_outcome(first, result.error_code, result.error_message)]
+        case AclRemoval(acl=acl):
+            yield from acls.delete_acls([acl])
+        case QuotaEdit(entity=entity, changes=changes):
+            yield from alter_quotas(dict(entity), changes, validate_only=validate_only)
+        case _:
+            raise ClientError("a schema is changed at its registry")
+    return [None]
+
+
+def _create_topics(batch: _Batch, validate_only: bool) -> _Outcomes:
+    topics = [
+        CreatableTopic(
+            name=one.name,
+            num_partitions=one.edit.topic.partitions or -1,
+            replication_factor=one.edit.topic.replication_factor or -1,
+            configs=[CreatableTopicConfig(name=k, value=text) for k, text in one.edit.topic.settings.items()],
+        )
+        for one in batch
+        if isinstance(one.edit, TopicCreation)
+    ]
+    request = CreateTopicsRequest(topics=topics, timeout_ms=REQUEST_MS, validate_only=validate_only)
+    results = {one.name: one for one in (yield from call(request, CreateTopicsResponse)).topics}
+    return [_outcome(one, results[one.name].error_code, results[one.name].error_message) for one in batch]
+
+
+def _delete_topics(batch: _Batch) -> _Outcomes:
+    """Delete by id: a topic that has been created under the same name since the plan stays."""
+    ids = [one.edit.topic_id for one in batch if isinstance(one.edit, TopicDeletion)]
+    topics = [DeleteTopicState(name=None, topic_id=one) for one in ids]
+    answer = yield from call(DeleteTopicsRequest(topics=topics, timeout_ms=REQUEST_MS), DeleteTopicsResponse)
+    results = {one.topic_id: (one.error_code, one.error_message) for one in answer.responses}
+    too_old = ErrorCode.UNSUPPORTED_VERSION, "this cluster cannot delete a topic by its id"
+    return [_outcome(one, *results.get(key, too_old)) for one, key in zip(batch, ids, strict=True)]
+
+
+def _create_partitions(batch: _Batch, validate_only: bool) -> _Outcomes:
+    topics = [
+        CreatePartitionsTopic(name=one.name, count=one.edit.count, assignments=None)
+        for one in batch
+        if isinstance(one.edit, PartitionGrowth)
+    ]
+    request = CreatePartitionsRequest(topics=topics, timeout_ms=REQUEST_MS, validate_only=validate_only)
+    results = {one.name: one for one in (yield from call(request, CreatePartitionsResponse)).results}
+    return [_outcome(one, results[one.name].error_code, results[one.name].error_message) for one in batch]
+
+
+def _alter_settings(batch: _Batch, validate_only: bool) -> _Outcomes:
+    resources = [
+        AlterConfigsResource(
+            resource_type=_RESOURCES[one.kind],
+            resource_name=one.name,
+            configs=[
+                AlterableConfig(name=key, config_operation=DELETE if text is None else SET, value=text)
+                for key, text in one.edit.changes.items()
+            ],
+        )
+        for one in batch
+        if isinstance(one.edit, SettingsEdit)
+    ]
+    request = IncrementalAlterConfigsRequest(resources=resources, validate_only=validate_only)
+    answer = yield from call(request, IncrementalAlterConfigsResponse)
+    results = {one.resource_name: one for one in answer.responses}
+    return [_outcome(one, results[one.name].error_code, results[one.name].error_message) for one in batch]
+
+
+def _change_replicas(cluster: NetworkClient, batch: _Batch) -> _Outcomes:
+    placement = yield from standing(cluster)
+    settings = yield from settings_of([(TOPIC, one.name) for one in batch], [MIN_IN_SYNC])
+    least = {name: int(own.get(MIN_IN_SYNC, 1)) for (_, name), own in settings.items()}
+    layout = ReplicaLayout([*placement.brokers, *placement.absent], placement.partitions, ())
+    errors: list[ClientError | None] = []
+    for one in batch:
+        assert isinstance(one.edit, ReplicaChange)
+        try:
+            moves = _moves(placement, layout, one.name, one.edit.factor)
+            check_in_sync(moves, placement.in_sync, least)
+            if moves:
+                yield from reassign({(move.topic, move.index): move.after for move in moves}, ())
+            errors.append(None)
+        except RafkaError as error:
+            errors.append(error if isinstance(error, ClientError) else ClientError(str(error)))
+    return errors
+
+
+def _moves(placement: ClusterPlacement, layout: ReplicaLayout, topic: str, factor: int) -> list[Move]:
+    """Return the moves that add or remove replicas of a topic, and move none. Raises RafkaError."""
+    fill_up(layout, factor, [topic])
+    before = [(place, one) for place, one in enumerate(placement.partitions) if one.topic == topic]
+    filled = [PlanPartition(topic, one.index, tuple(layout.replicas[place])) for place, one in before]
+    after = trim([*placement.brokers, *placement.absent], filled, factor, (), placement)
+    return [
+        Move(topic, old.index, old.replicas, new.replicas, old.size_bytes)
+        for (_, old), new in zip(before, after, strict=True)
+        if old.replicas != new.replicas
+    ]

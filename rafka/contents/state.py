@@ -1,0 +1,113 @@
+"""A cluster's contents as they are wanted, and as they were observed."""
+
+from collections.abc import Mapping
+from typing import Final, Literal, TypeAlias
+
+from rafka.core.config.security.secret import Secret
+from rafka.core.quota.entity import QuotaEntity
+from rafka.core.security.acl.model import Acl
+from rafka.core.shape import field, value
+from rafka.core.types import Uuid
+
+ContentKind: TypeAlias = Literal["cluster", "tenant", "topic", "user", "acl", "quota", "schema"]
+OwnSettings: TypeAlias = Mapping[str, str]
+"""The settings that are set on a resource itself, without those that it inherits. A secret's value is `HIDDEN`."""
+MIN_IN_SYNC: Final = "min.insync.replicas"
+
+
+@value
+class WantedTopic:
+    """None: the broker's default for a new topic, and whatever an existing one has."""
+
+    partitions: int | None = None
+    replication_factor: int | None = None
+    settings: OwnSettings = field(factory=dict)
+
+
+@value
+class WantedUser:
+    """password: None leaves it as it is.
+
+    mechanisms: empty for a user of certificates or tokens; None for those that it has, and both for a new user.
+    """
+
+    password: Secret | None = None
+    mechanisms: tuple[str, ...] | None = None
+
+
+@value
+class SubjectSchema:
+    """A version of a subject. compatibility: None for the registry's.
+
+    references: name, subject and version, which is None for the subject's wanted schema, or else its latest.
+    """
+
+    text: str
+    format: str = "AVRO"
+    references: tuple[tuple[str, str, int | None], ...] = ()
+    compatibility: str | None = None
+
+
+@value
+class WantedContents:
+    """prefixes: by kind; what has a name that begins with one, and is neither wanted nor unmanaged, may be pruned."""
+
+    cluster: OwnSettings = field(factory=dict)
+    tenants: Mapping[str, OwnSettings] = field(factory=dict)
+    topics: Mapping[str, WantedTopic] = field(factory=dict)
+    users: Mapping[str, WantedUser] = field(factory=dict)
+    acls: frozenset[Acl] = frozenset()
+    quotas: Mapping[QuotaEntity, Mapping[str, float]] = field(factory=dict)
+    schemas: Mapping[str, SubjectSchema] = field(factory=dict)
+    prefixes: Mapping[ContentKind, tuple[str, ...]] = field(factory=dict)
+    unmanaged: frozenset[tuple[ContentKind, str]] = frozenset()
+
+    def covers(self, kind: ContentKind, name: str) -> bool:
+        """Whether a name is within a prefix. Tools name their own topics with an underscore, which "" leaves out."""
+        return (kind, name) not in self.unmanaged and any(
+            name.startswith(one) and (one or not name.startswith("_")) for one in self.prefixes.get(kind, ())
+        )
+
+
+@value
+class ObservedTopic:
+    """replica_counts: those that occur, once running moves are done. in_sync: the size of the smallest ISR."""
+
+    topic_id: Uuid
+    partitions: int
+    replica_counts: frozenset[int]
+    in_sync: int
+    min_in_sync: int = 1
+    settings: OwnSettings = field(factory=dict)
+
+
+@value
+class ObservedSubject:
+    """has_wanted: whether some version is the wanted schema."""
+
+    has_wanted: bool = False
+    compatibility: str | None = None
+    has_versions: bool = True
+
+
+@value
+class ObservedContents:
+    """What matters to one `WantedContents`. users: their SCRAM mechanisms. unreadable: kinds, with the reason.
+
+    lacking: those of them that the cluster does not have at all.
+    No request tells the last three, so the caller adds them: the registry's subjects, the users whose password is
+    not the wanted one, and the user as whom the caller has logged in.
+    """
+
+    brokers: tuple[int, ...] = ()
+    cluster: OwnSettings = field(factory=dict)
+    tenants: Mapping[str, OwnSettings] = field(factory=dict)
+    topics: Mapping[str, ObservedTopic] = field(factory=dict)
+    users: Mapping[str, tuple[str, ...]] = field(factory=dict)
+    acls: frozenset[Acl] = frozenset()
+    quotas: Mapping[QuotaEntity, Mapping[str, float]] = field(factory=dict)
+    unreadable: Mapping[ContentKind, str] = field(factory=dict)
+    lacking: frozenset[ContentKind] = frozenset()
+    schemas: Mapping[str, ObservedSubject] = field(factory=dict)
+    stale_passwords: frozenset[str] = frozenset()
+    login: str | None = None

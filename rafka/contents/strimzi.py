@@ -1,0 +1,222 @@
+"""Strimzi's KafkaTopic and KafkaUser as wanted contents. RafkaTopic and RafkaUser have the same `spec`.
+
+A resource is the JSON of the whole object. The functions raise SettingError, whose path begins at that object.
+Source: Strimzi's definitions of the two resources.
+"""
+
+from collections.abc import Mapping
+from typing import Any, Final, Literal, TypeVar
+
+import attrs
+
+from rafka.contents.checks import check_count, check_quota, check_topic_name, setting_text
+from rafka.contents.state import WantedTopic, WantedUser
+from rafka.core.config.security.secret import Secret
+from rafka.core.quota import entity
+from rafka.core.security.acl.authorizer import network_of
+from rafka.core.security.acl.model import (
+    CLUSTER_NAME,
+    WILDCARD,
+    Acl,
+    AclOperation,
+    AclPermission,
+    PatternType,
+    ResourceType,
+)
+from rafka.core.shape import value
+from rafka.formats.settings.errors import SettingError
+from rafka.formats.settings.reader import SettingsReader, suggestion
+
+T = TypeVar("T")
+MECHANISM: Final = "SCRAM-SHA-512"
+_OPERATIONS: Final = {one.label: one for one in AclOperation if one >= AclOperation.ALL}
+_RESOURCES: Final = {
+    "topic": ResourceType.TOPIC,
+    "group": ResourceType.GROUP,
+    "cluster": ResourceType.CLUSTER,
+    "transactionalId": ResourceType.TRANSACTIONAL_ID,
+}
+_QUOTAS: Final = {
+    "producerByteRate": entity.PRODUCER_BYTE_RATE,
+    "consumerByteRate": entity.CONSUMER_BYTE_RATE,
+    "requestPercentage": entity.REQUEST_PERCENTAGE,
+    "controllerMutationRate": entity.MUTATION_RATE,
+}
+
+
+@attrs.frozen(kw_only=True)
+class _TopicSpec:
+    topicName: str | None = None  # noqa: N815
+    partitions: int | None = None
+    replicas: int | None = None
+    config: dict[str, Any] = attrs.field(factory=dict)
+
+
+@attrs.frozen(kw_only=True)
+class _SecretKey:
+    name: str
+    key: str
+    optional: bool = False
+
+
+@attrs.frozen(kw_only=True)
+class _ValueFrom:
+    secretKeyRef: _SecretKey  # noqa: N815
+
+
+@attrs.frozen(kw_only=True)
+class _Password:
+    valueFrom: _ValueFrom  # noqa: N815
+
+
+@attrs.frozen(kw_only=True)
+class _Authentication:
+    type: Literal["scram-sha-512", "tls", "tls-external"]
+    password: _Password | None = None
+    validityDays: int | None = None  # noqa: N815
+    renewalDays: int | None = None  # noqa: N815
+
+
+@attrs.frozen(kw_only=True)
+class _Resource:
+    type: Literal["topic", "group", "cluster", "transactionalId"]
+    name: str | None = None
+    patternType: Literal["literal", "prefix"] = "literal"  # noqa: N815
+
+
+@attrs.frozen(kw_only=True)
+class _Rule:
+    resource: _Resource
+    type: Literal["allow", "deny"] = "allow"
+    host: str = WILDCARD
+    operations: tuple[str, ...] = ()
+    operation: str | None = None
+
+
+@attrs.frozen(kw_only=True)
+class _Authorization:
+    type: Literal["simple"]
+    acls: tuple[_Rule, ...] = ()
+
+
+@attrs.frozen(kw_only=True)
+class _UserSpec:
+    authentication: _Authentication | None = None
+    authorization: _Authorization | None = None
+    quotas: dict[str, float] = attrs.field(factory=dict)
+    template: Any = None
+
+
+@value
+class UserResource:
+    """name: as the cluster knows the user. quotas: by entity, like `WantedContents.quotas`.
+
+    password_key: the Secret and its key that the resource names, if any. Strimzi generates the password of another
+    user of SCRAM, and keeps it under `password` in a Secret of the resource's name.
+    """
+
+    name: str
+    uses_scram: bool
+    password_key: tuple[str, str] | None
+    acls: tuple[Acl, ...]
+    quotas: Mapping[entity.QuotaEntity, Mapping[str, float]]
+
+    def wanted(self, password: Secret | None) -> WantedUser:
+        """Return the user with this password, or with the one that it has."""
+        return WantedUser(password, (MECHANISM,) if self.uses_scram else ())
+
+
+def topic_of(resource: Mapping[str, Any]) -> tuple[str, WantedTopic]:
+    """Return the name of a resource's topic, and the topic."""
+    spec = _spec_of(resource, _TopicSpec)
+    name = spec.topicName or _name_of(resource)
+    check_topic_name(("spec", "topicName") if spec.topicName else ("metadata", "name"), name)
+    check_count(("spec", "partitions"), spec.partitions)
+    check_count(("spec", "replicas"), spec.replicas, bits=15)
+    settings = {key: setting_text(("spec", "config", key), one) for key, one in spec.config.items()}
+    return name, WantedTopic(spec.partitions, spec.replicas, settings)
+
+
+def user_of(resource: Mapping[str, Any]) -> UserResource:
+    """Return a resource's user. One with a certificate has the name `CN=` and the resource's."""
+    spec = _spec_of(resource, _UserSpec)
+    login = spec.authentication
+    uses_scram = login is not None and login.type == "scram-sha-512"
+    name = _name_of(resource) if login is None or uses_scram else f"CN={_name_of(resource)}"
+    secret = login.password.valueFrom.secretKeyRef if login and login.password else None
+    if secret and not uses_scram:
+        raise SettingError(
+            ("spec", "authentication", "password"), "only the type scram-sha-512 has a password"
+        )
+    acls: list[Acl] = []
+    for index, rule in enumerate(spec.authorization.acls if spec.authorization else ()):
+        try:
+            acls += _acls_of(f"User:{name}", rule)
+        except SettingError as error:
+            raise error.within("spec", "authorization", "acls", index) from None
+    for key, quota in spec.quotas.items():
+        if key not in _QUOTAS:
+            raise SettingError(("spec", "quotas", key), f"there is no such quota; {suggestion(key, _QUOTAS)}")
+        check_quota(("spec", "quotas", key), _QUOTAS[key], quota, entity.CLIENT_KEYS)
+    quotas = {_QUOTAS[key]: quota for key, quota in spec.quotas.items()}
+    return UserResource(
+        name,
+        uses_scram,
+        (secret.name, secret.key) if secret else None,
+        tuple(dict.fromkeys(acls)),
+        {entity.entity_of([(entity.USER, name)]): quotas} if quotas else {},
+    )
+
+
+def _acls_of(principal: str, rule: _Rule) -> list[Acl]:
+    kind, name = _RESOURCES[rule.resource.type], rule.resource.name
+    is_cluster = kind is ResourceType.CLUSTER
+    if not (name or is_cluster):
+        raise SettingError(("resource", "name"), "this setting is required")
+    if rule.host != WILDCARD and network_of(rule.host) is None:
+        raise SettingError("host", "it would never match: give an IP address, or '*'")
+    if bool(rule.operations) == (rule.operation is not None):
+        raise SettingError("operations", "give either operations or operation")
+    words = rule.operations or (rule.operation or "",)
+    for index, word in enumerate(words):
+        if word not in _OPERATIONS:
+            where = ("operations", index) if rule.operations else ("operation",)
+            raise SettingError(where, f"there is no such operation; {suggestion(word, _OPERATIONS)}")
+    is_prefix = rule.resource.patternType == "prefix" and not is_cluster
+    return [
+        Acl(
+            principal,
+            _OPERATIONS[word],
+            kind,
+            name if name and not is_cluster else CLUSTER_NAME,
+            PatternType.PREFIXED if is_prefix else PatternType.LITERAL,
+            rule.host,
+            AclPermission[rule.type.upper()],
+        )
+        for word in words
+    ]
+
+
+def _name_of(resource: Mapping[str, Any]) -> str:
+    match resource:
+        case {"metadata": {"name": str(name)}} if name:
+            return name
+        case _:
+            raise SettingError(("metadata", "name"), "expected the resource's name, as text")
+
+
+def _spec_of(resource: Mapping[str, Any], kind: type[T]) -> T:
+    spec = _without_nulls(resource).get("spec", {})
+    if not isinstance(spec, dict):
+        raise SettingError("spec", "expected a mapping")
+    try:
+        return SettingsReader(takes_references=False).read(kind, spec)
+    except SettingError as error:
+        raise error.within("spec") from None
+
+
+def _without_nulls(content: Any) -> Any:
+    """Kubernetes drops a field that is null."""
+    if isinstance(content, Mapping):
+        return {key: _without_nulls(one) for key, one in content.items() if one is not None}
+    return list(map(_without_nulls, content)) if isinstance(content, list) else content
