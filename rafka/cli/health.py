@@ -16,7 +16,7 @@ from rafka.cli.terminal.output import show_json
 from rafka.client.reports.health import ClusterHealth, cluster_health
 from rafka.client.reports.probes.service import ServiceFaults
 from rafka.client.reports.problems import notices, problems, summary
-from rafka.client.reports.replication import BELOW_MIN, LEADERLESS, UNDER_REPLICATED
+from rafka.client.reports.replication import BELOW_MIN, BELOW_MIN_RACKS, LEADERLESS, UNDER_REPLICATED
 
 UNHEALTHY = 1
 ANSWER_S = 10.0
@@ -84,6 +84,8 @@ def as_data(found: ClusterHealth, troubles: list[str]) -> dict[str, object]:
         "partitions": found.partitions,
         "leaderless": _rows(found, LEADERLESS),
         "below_min_in_sync": _rows(found, BELOW_MIN),
+        "below_min_racks": _rows(found, BELOW_MIN_RACKS),
+        "rack_limit": found.racks.limit,
         "under_replicated": _rows(found, UNDER_REPLICATED),
         "failed_disks": [
             {"broker": node, "replicas": list(map(str, names))}

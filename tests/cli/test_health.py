@@ -56,6 +56,7 @@ class Cluster:
         self.scripted = scripted
         self.addresses = dict.fromkeys((1, 2, 3), scripted.bootstrap)
         self.partitions = [("orders", 0, 1, [1, 2, 3]), ("orders", 1, 2, [2, 3, 1])]
+        self.racks, self.configs = {}, {"min.insync.replicas": "2"}
         self.offline = {}
         self.eligible = {}
         self.refused = {}
@@ -94,7 +95,9 @@ class Cluster:
         brokers = []
         for node, address in self.addresses.items():
             host, _, port = address.partition(":")
-            brokers.append(MetadataResponseBroker(node_id=node, host=host, port=int(port)))
+            brokers.append(
+                MetadataResponseBroker(node_id=node, host=host, port=int(port), rack=self.racks.get(node))
+            )
         topics = {}
         for name, index, leader, in_sync in self.partitions:
             one = MetadataResponsePartition(
@@ -108,10 +111,14 @@ class Cluster:
         return MetadataResponse(brokers=brokers, topics=list(topics.values()), cluster_id="c")
 
     def settings(self, request):
-        least = DescribeConfigsResourceResult(name="min.insync.replicas", value="2")
+        def asked(keys):
+            return [DescribeConfigsResourceResult(name=key, value=self.configs.get(key)) for key in keys]
+
         return DescribeConfigsResponse(
             results=[
-                DescribeConfigsResult(resource_type=2, resource_name=one.resource_name, configs=[least])
+                DescribeConfigsResult(
+                    resource_type=2, resource_name=one.resource_name, configs=asked(one.configuration_keys)
+                )
                 for one in request.resources
             ]
         )
@@ -190,6 +197,30 @@ def test_a_broker_that_is_down_and_what_comes_of_it(cluster):
     assert [(one["topic"], one["eligible"]) for one in told["leaderless"]] == [("c", [3])]
     assert [(one["topic"], one["min_in_sync"]) for one in told["below_min_in_sync"]] == [("b", 2)]
     assert [one["partition"] for one in told["under_replicated"]] == [0, 1, 2, 3, 4]
+
+
+def test_a_lost_site_the_limit_and_replicas_in_one_rack(cluster):
+    cluster.racks = {1: "east", 2: "east", 3: "west"}
+    cluster.configs["min.insync.racks"] = "2"
+    cluster.eligible = {("a", 0): [3]}
+    cluster.ask(code=0)
+    cluster.racks[3] = "east"
+    assert cluster.ask(code=1).endswith(
+        "check broker.rack, and spread the replicas over racks with `rafka balance`\n"
+    )
+    del cluster.addresses[3]
+    cluster.partitions = [("a", 0, 1, [1, 2])]
+    assert cluster.ask(code=1).splitlines()[1] == (
+        "1 partition has replicas in sync in fewer racks than min.insync.racks, so acks=all is refused (a-0): "
+        "start broker 3; to go on without a rack, run `rafka broker config --set min.insync.racks.limit=1`"
+    )
+    cluster.configs["min.insync.racks.limit"] = "1"
+    told = json.loads(cluster.ask("--json", code=1))
+    assert (told["below_min_racks"], len(told["under_replicated"]), told["rack_limit"]) == ([], 1, 1)
+    cluster.addresses[3], cluster.partitions = cluster.addresses[1], [("a", 0, 1, [1, 2, 3])]
+    assert cluster.ask(code=1).startswith(
+        "min.insync.racks.limit=1 weakens 1 topic (a): once the lost rack is back"
+    )
 
 
 def test_replicas_that_catch_up_are_waited_for(cluster):

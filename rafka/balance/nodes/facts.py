@@ -11,7 +11,7 @@ from rafka.client.network.discovery import fetch_metadata
 from rafka.client.network.topology import Topology, metadata_request
 from rafka.client.offsets import TopicPartition
 from rafka.client.reports.brokers import describe_brokers
-from rafka.client.reports.durability import min_in_sync
+from rafka.client.reports.durability import RackRules, min_in_sync, rack_rules
 from rafka.client.reports.probes.leaders import UnservedPartition, log_ends, partitions_of
 from rafka.client.reports.probes.prober import BrokerProber
 from rafka.client.reports.quorum import QuorumStatus, describe_quorum
@@ -33,6 +33,8 @@ class PartitionFacts:
     in_sync: frozenset[int]
     min_in_sync: int
     adding: tuple[int, ...] | None = None
+    lone_in_rack: tuple[int, ...] = ()
+    """The replicas without any one of which the others are in fewer racks than min.insync.racks."""
 
     @property
     def is_scarce(self) -> bool:
@@ -80,7 +82,7 @@ def observe_cluster(topology: Topology) -> Steps[ClusterFacts]:
         racks={one.node_id: one.rack for one in brokers},
         up=frozenset(views).intersection(*lists),
         listed=frozenset[int]().union(*lists),
-        partitions=_partitions(seen, least, adding),
+        partitions=_partitions(seen, least, adding, (yield from rack_rules(metadata))),
         unserved=list(refused.values()),
         levels={one.name: one.max_version_level for one in newest.finalized_features},
         highest={
@@ -104,6 +106,7 @@ def _partitions(
     views: Collection[MetadataResponse],
     least: Mapping[str, int],
     adding: Mapping[TopicPartition, tuple[int, ...]],
+    racks: RackRules,
 ) -> list[PartitionFacts]:
     told = grouped(
         (TopicPartition(topic.name or "", one.partition_index), one)
@@ -117,5 +120,9 @@ def _partitions(
         in_sync = frozenset(replicas).intersection(
             *(one.isr_nodes if one.leader_id >= 0 else () for one in versions)
         )
-        found.append(PartitionFacts(place, replicas, in_sync, least.get(place.topic, 1), adding.get(place)))
+        needed = racks.needed(place.topic, len(replicas))
+        lone = tuple(one for one in replicas if needed > 1 and racks.spanned({*replicas} - {one}) < needed)
+        found.append(
+            PartitionFacts(place, replicas, in_sync, least.get(place.topic, 1), adding.get(place), lone)
+        )
     return found

@@ -200,6 +200,8 @@ def _scarcity(goal: NodeGoal, facts: ClusterFacts, quorum: QuorumStatus, node: i
     for one in facts.partitions:
         if one.is_scarce and (node is None or node in one.replicas):
             return f"{one.place} can spare no replica, as min.insync.replicas is {one.min_in_sync}"
+        if one.lone_in_rack and (node is None or node in one.lone_in_rack):
+            return f"{one.place} can spare no rack, as min.insync.racks asks for all that it has"
     return None
 
 

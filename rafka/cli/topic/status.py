@@ -58,10 +58,18 @@ def show_topic(wire: BrokerConnection, name: str, *, as_json: bool) -> None:
         )
     if as_json:
         facts = {"name": name, "topic_id": uuid_text(status.topic.topic_id), "durability": status.durability}
-        show_json({**facts, "partitions": rows, **_totals(status.usage)})
+        racks = {"racks": status.racks} if status.wanted_racks > 1 else {}
+        show_json({**facts, **racks, "partitions": rows, **_totals(status.usage)})
     else:
         show_rows(rows, rare=("eligible", "trouble"))
         click.echo(f"flush: {status.durability}, {MEANINGS[status.durability]}")
+        if status.wanted_racks > 1:
+            short = (
+                ""
+                if status.racks == status.wanted_racks
+                else f", although min.insync.racks is {status.wanted_racks}"
+            )
+            click.echo(f"racks: a record is in at least {status.racks} when acks=all acknowledges it{short}")
 
 
 def _totals(usage: PartitionUsage | TopicUsage) -> dict[str, object]:

@@ -4,17 +4,70 @@ Rafka's `flush` is `fsync` (the batch is on the disk) or `os` (it is in the page
 is Kafka, which syncs before it acknowledges only with `flush.messages=1`.
 """
 
-from collections.abc import Collection
+from collections.abc import Collection, Iterable, Mapping
 from typing import Literal
 
 from rafka.client.errors import check, check_exists
 from rafka.client.script import Steps, call
 from rafka.core.api.describe_configs_request import DescribeConfigsRequest, DescribeConfigsResource
 from rafka.core.api.describe_configs_response import DescribeConfigsResponse
+from rafka.core.api.metadata_response import MetadataResponse
+from rafka.core.config.remote.racks import AUTO_LIMIT, MIN_RACKS, RACK_LIMIT
 from rafka.core.errors import ErrorCode
+from rafka.core.shape import field, value
 
-TOPIC_RESOURCE = 2
+TOPIC_RESOURCE, BROKER_RESOURCE = 2, 4
 MIN_IN_SYNC = "min.insync.replicas"
+
+
+@value
+class RackRules:
+    """racks: of the running brokers; configured: the min.insync.racks of the topics that have more than 1.
+
+    limit: min.insync.racks.limit, if it is set; is_automatic: whether the controller keeps it.
+    """
+
+    racks: Mapping[int, str] = field(factory=dict)
+    configured: Mapping[str, int] = field(factory=dict)
+    limit: int | None = None
+    is_automatic: bool = False
+
+    @property
+    def limited(self) -> list[str]:
+        """The topics that acknowledge in fewer racks than they ask for, because of the limit."""
+        return [name for name, count in self.configured.items() if count > (self.limit or count)]
+
+    def needed(self, topic: str, replica_count: int) -> int:
+        """Return in how many racks a record of a partition is when acks=all acknowledges it."""
+        count = self.configured.get(topic, 1)
+        return min(count, self.limit or count, replica_count)
+
+    def spanned(self, nodes: Iterable[int]) -> int:
+        """Return in how many racks some running brokers are, and at least 1."""
+        return len({self.racks[one] for one in nodes if one in self.racks}) or 1
+
+
+def rack_rules(metadata: MetadataResponse) -> Steps[RackRules]:
+    """Return the rules of the topics in the metadata, as far as the user may read them."""
+    racks = {one.node_id: one.rack for one in metadata.brokers if one.rack}
+    names = [one.name for one in metadata.topics if one.name]
+    configured = {
+        result.resource_name: int(one.value)
+        for result in ((yield from _configs(names, [MIN_RACKS])).results if racks and names else ())
+        for one in result.configs
+        if one.value and one.value != "1"
+    }
+    if not configured:
+        return RackRules(racks)
+    cluster = DescribeConfigsResource(
+        resource_type=BROKER_RESOURCE, resource_name="", configuration_keys=[RACK_LIMIT, AUTO_LIMIT]
+    )
+    (result,) = (
+        yield from call(DescribeConfigsRequest(resources=[cluster]), DescribeConfigsResponse)
+    ).results
+    values = {one.name: one.value for one in result.configs}
+    limit = values.get(RACK_LIMIT)
+    return RackRules(racks, configured, int(limit) if limit else None, values.get(AUTO_LIMIT) == "true")
 
 
 def topic_durability(name: str) -> Steps[Literal["fsync", "os"]]:

@@ -12,6 +12,7 @@ from rafka.client.network.discovery import fetch_metadata
 from rafka.client.network.topology import Topology
 from rafka.client.offsets import TopicPartition
 from rafka.client.reports.brokers import describe_brokers
+from rafka.client.reports.durability import RackRules, rack_rules
 from rafka.client.reports.probes.prober import BrokerProber
 from rafka.client.reports.probes.service import ServiceFaults, service_faults
 from rafka.client.reports.quorum import QuorumStatus, describe_quorum
@@ -56,13 +57,14 @@ class ClusterHealth:
     faults: ServiceFaults = field(factory=ServiceFaults)
     unchecked: Mapping[str, str] = field(factory=dict)
     compares_logs: bool = False
+    racks: RackRules = field(factory=RackRules)
 
     @property
     def is_healthy(self) -> bool:
         """Whether all nodes and replicas are available, and partitions take and give records, also while they move."""
         if not self.has_controller or (self.quorum is not None and (self.quorum.silent or self.quorum.late)):
             return False
-        if not all(one.is_past for one in self.receipts):
+        if not all(one.is_past for one in self.receipts) or self.racks.limited:
             return False
         return not (self.down or self.unreachable or self.offline_replicas or self.unhealthy or self.faults)
 
@@ -76,7 +78,8 @@ def cluster_health(topology: Topology) -> Steps[ClusterHealth]:
     brokers = yield from describe_brokers(metadata)
     prober = BrokerProber(topology)
     versions = yield from prober.ask(dict.fromkeys(up, versions_request()), ApiVersionsResponse)
-    unhealthy = yield from _unhealthy(prober, metadata, adding)
+    racks = yield from rack_rules(metadata)
+    unhealthy = yield from _unhealthy(prober, metadata, adding, racks)
     incidents, silent = yield from receipt_incidents(prober.brokers, metadata.topics)
     prober.silent.update(silent)
     faults = yield from service_faults(prober, metadata.topics)
@@ -99,6 +102,7 @@ def cluster_health(topology: Topology) -> Steps[ClusterHealth]:
         faults=faults,
         unchecked=prober.unchecked,
         compares_logs=bool(versions) and None not in map(release_in, versions.values()),
+        racks=racks,
     )
 
 
@@ -115,13 +119,16 @@ def _quorum(metadata: MetadataResponse) -> Steps[tuple[bool, QuorumStatus | None
 
 
 def _unhealthy(
-    prober: BrokerProber, metadata: MetadataResponse, adding: Mapping[TopicPartition, tuple[int, ...]]
+    prober: BrokerProber,
+    metadata: MetadataResponse,
+    adding: Mapping[TopicPartition, tuple[int, ...]],
+    racks: RackRules,
 ) -> Steps[list[UnhealthyPartition]]:
     try:
-        return (yield from unhealthy_partitions(metadata.topics, adding))
+        return (yield from unhealthy_partitions(metadata.topics, adding, racks))
     except NotAuthorized:
         prober.unchecked["the minimum of in-sync replicas"] = "this user lacks DescribeConfigs on a topic"
-        return (yield from unhealthy_partitions(metadata.topics, adding, reads_settings=False))
+        return (yield from unhealthy_partitions(metadata.topics, adding, racks, reads_settings=False))
 
 
 def _offline_replicas(

@@ -5,8 +5,15 @@ from collections.abc import Callable, Collection, Iterable, Iterator, Sequence
 from rafka.client.reports.health import ClusterHealth
 from rafka.client.reports.quorum import tolerance_text
 from rafka.client.reports.receipts import ReceiptIncident
-from rafka.client.reports.replication import BELOW_MIN, LEADERLESS, UNDER_REPLICATED, UnhealthyPartition
+from rafka.client.reports.replication import (
+    BELOW_MIN,
+    BELOW_MIN_RACKS,
+    LEADERLESS,
+    UNDER_REPLICATED,
+    UnhealthyPartition,
+)
 from rafka.client.reports.transactions import TRANSACTION_LOG
+from rafka.core.config.remote.racks import RACK_LIMIT
 from rafka.core.grouping import grouped
 from rafka.core.replication.refusals import NO_KEY, NO_SPACE
 from rafka.formats.address import join_address
@@ -63,6 +70,7 @@ def problems(found: ClusterHealth) -> Iterator[str]:
             have = "has" if len(unhealthy) == 1 else "have"
             places = _some(f"{one.topic}-{one.partition}" for one in unhealthy)
             yield f"{_count(len(unhealthy), 'partition')} {have} {what} ({places}): {remedy(unhealthy, found)}"
+    yield from _limit_lines(found)
     yield from _unserved_lines(found)
     yield from _transaction_lines(found)
     yield from _receipt_lines([one for one in found.receipts if not one.is_past])
@@ -92,6 +100,16 @@ def _disk_lines(found: ClusterHealth) -> Iterator[str]:
     for one in found.faults.full_disks:
         what = f"the disk of broker {one.broker} is full ({one.usable_bytes // 1024} KiB free in {one.directory})"
         yield f"{what}: {SPACE_REMEDY}"
+
+
+def _limit_lines(found: ClusterHealth) -> Iterator[str]:
+    if limited := found.racks.limited:
+        remedy = (
+            "the controller removes it once the lost rack is back and in sync"
+            if found.racks.is_automatic
+            else f"once the lost rack is back and in sync, run `rafka broker config --delete {RACK_LIMIT}`"
+        )
+        yield f"{RACK_LIMIT}={found.racks.limit} weakens {_count(len(limited), 'topic')} ({_some(limited)}): {remedy}"
 
 
 def _unserved_lines(found: ClusterHealth) -> Iterator[str]:
@@ -172,9 +190,22 @@ def _catch_up(unhealthy: Sequence[UnhealthyPartition], found: ClusterHealth) -> 
     return f"wait, {_nodes('broker', sorted(missing))} catching up"
 
 
+def _span_racks(unhealthy: Sequence[UnhealthyPartition], found: ClusterHealth) -> str:
+    """Return the remedy that lets these partitions commit again."""
+    if any(set(one.replicas) <= set(one.in_sync) for one in unhealthy):
+        return "check broker.rack, and spread the replicas over racks with `rafka balance`"
+    left = min(found.racks.spanned(one.in_sync) for one in unhealthy)
+    command = f"rafka broker config --set {RACK_LIMIT}={left}"
+    return f"{_catch_up(unhealthy, found)}; to go on without a rack, run `{command}`"
+
+
 TROUBLES: dict[str, tuple[str, Callable[[Sequence[UnhealthyPartition], ClusterHealth], str]]] = {
     LEADERLESS: ("no leader, so produce and fetch requests fail", _lead),
     BELOW_MIN: ("fewer replicas in sync than min.insync.replicas, so acks=all is refused", _catch_up),
+    BELOW_MIN_RACKS: (
+        "replicas in sync in fewer racks than min.insync.racks, so acks=all is refused",
+        _span_racks,
+    ),
     UNDER_REPLICATED: ("replicas that are not in sync", _catch_up),
 }
 SPACE_REMEDY = (

@@ -8,7 +8,7 @@ from collections.abc import Collection, Mapping, Sequence
 
 from rafka.client.errors import Unsupported, check
 from rafka.client.offsets import TopicPartition
-from rafka.client.reports.durability import min_in_sync
+from rafka.client.reports.durability import RackRules, min_in_sync
 from rafka.client.script import PROBE_MS, Steps, call
 from rafka.core.api.describe_topic_partitions_request import (
     Cursor,
@@ -26,14 +26,16 @@ from rafka.core.shape import value
 
 LEADERLESS = "no leader"
 BELOW_MIN = "below min.insync.replicas"
+BELOW_MIN_RACKS = "below min.insync.racks"
 UNDER_REPLICATED = "under-replicated"
 
 
 @value
 class UnhealthyPartition:
-    """problem: the worst of LEADERLESS, BELOW_MIN and UNDER_REPLICATED; replicas: without those being added.
+    """problem: the worst of LEADERLESS, BELOW_MIN, BELOW_MIN_RACKS and UNDER_REPLICATED.
 
-    eligible: replicas that may lead without being in sync; min_in_sync: the ISR size that acks=all needs.
+    replicas: without those being added; eligible: replicas that may lead without being in sync; min_in_sync: the ISR
+    size that acks=all needs.
     """
 
     topic: str
@@ -49,10 +51,11 @@ class UnhealthyPartition:
 def unhealthy_partitions(
     topics: Sequence[MetadataResponseTopic],
     adding: Mapping[TopicPartition, Collection[int]],
+    racks: RackRules,
     *,
     reads_settings: bool = True,
 ) -> Steps[list[UnhealthyPartition]]:
-    """Return the partitions that lack a leader or an in-sync replica. adding: the result of `reassignments`.
+    """Return the partitions that lack a leader, a replica or a rack. adding: the result of `reassignments`.
 
     reads_settings: False for a user without DescribeConfigs; min.insync.replicas is then taken to be 1.
     """
@@ -61,19 +64,20 @@ def unhealthy_partitions(
         for one in sorted(topic.partitions, key=lambda one: one.partition_index):
             place = TopicPartition(topic.name or "", one.partition_index)
             replicas = tuple(node for node in one.replica_nodes if node not in adding.get(place, ()))
-            if one.leader_id < 0 or len(one.isr_nodes) < len(replicas):
-                suspects.append((place, one, replicas))
-    names = sorted({place.topic for place, _, _ in suspects})
+            lacks_racks = racks.spanned(one.isr_nodes) < racks.needed(place.topic, len(replicas))
+            if one.leader_id < 0 or len(one.isr_nodes) < len(replicas) or lacks_racks:
+                suspects.append((place, one, replicas, lacks_racks))
+    names = sorted({place.topic for place, *_ in suspects})
     configured = yield from min_in_sync(names if reads_settings else [])
     eligible = yield from _eligible_leaders(names)
     found = []
-    for place, one, replicas in suspects:
+    for place, one, replicas, lacks_racks in suspects:
         needed = min(configured.get(place.topic, 1), len(replicas))
         found.append(
             UnhealthyPartition(
                 topic=place.topic,
                 partition=place.partition,
-                problem=_problem(one, needed),
+                problem=_problem(one, needed, lacks_racks=lacks_racks),
                 leader=one.leader_id,
                 replicas=replicas,
                 in_sync=tuple(one.isr_nodes),
@@ -100,10 +104,12 @@ def reassignments(topic: MetadataResponseTopic | None = None) -> Steps[dict[Topi
     }
 
 
-def _problem(one: MetadataResponsePartition, enough: int) -> str:
+def _problem(one: MetadataResponsePartition, enough: int, *, lacks_racks: bool) -> str:
     if one.leader_id < 0:
         return LEADERLESS
-    return BELOW_MIN if len(one.isr_nodes) < enough else UNDER_REPLICATED
+    if len(one.isr_nodes) < enough:
+        return BELOW_MIN
+    return BELOW_MIN_RACKS if lacks_racks else UNDER_REPLICATED
 
 
 def _eligible_leaders(topics: Collection[str]) -> Steps[dict[TopicPartition, tuple[int, ...]]]:

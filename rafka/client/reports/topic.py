@@ -7,7 +7,7 @@ from rafka.client.network.discovery import fetch_metadata
 from rafka.client.network.topology import Topology
 from rafka.client.offsets import TopicPartition
 from rafka.client.reports.descriptions import TopicDescription, describe_topic
-from rafka.client.reports.durability import topic_durability
+from rafka.client.reports.durability import rack_rules, topic_durability
 from rafka.client.reports.replication import UnhealthyPartition, reassignments, unhealthy_partitions
 from rafka.client.reports.usage import TopicUsage, topic_usage
 from rafka.client.script import Steps
@@ -16,7 +16,10 @@ from rafka.core.shape import value
 
 @value
 class TopicStatus:
-    """leader_epochs, unhealthy: by partition; durability: "fsync" or "os"; errors: of unreachable leaders, by id."""
+    """leader_epochs, unhealthy: by partition; durability: "fsync" or "os"; errors: of unreachable leaders, by id.
+
+    racks: in how many an acknowledged record is at least; wanted_racks: the topic's min.insync.racks.
+    """
 
     topic: TopicDescription
     leader_epochs: dict[int, int]
@@ -24,18 +27,22 @@ class TopicStatus:
     usage: TopicUsage
     durability: str
     errors: dict[int, ClientError]
+    racks: int = 1
+    wanted_racks: int = 1
 
 
 def topic_status(topology: Topology, name: str) -> Steps[TopicStatus]:
     """Return the state of a topic. Raises NotThere if it does not exist."""
-    (topic,) = (yield from fetch_metadata([name], topology)).topics
+    metadata = yield from fetch_metadata([name], topology)
+    (topic,) = metadata.topics
     check_exists(topic.error_code, name)
     durability = yield from topic_durability(name)
     adding: dict[TopicPartition, tuple[int, ...]] = {}
     if any(one.leader_id < 0 or len(one.isr_nodes) != len(one.replica_nodes) for one in topic.partitions):
         with suppress(ClientError):  # only a controller knows of reassignments, and there may be none
             adding = yield from reassignments(topic)
-    unhealthy = yield from unhealthy_partitions([topic], adding)
+    racks = yield from rack_rules(metadata)
+    unhealthy = yield from unhealthy_partitions([topic], adding, racks)
     usage, errors = yield from topic_usage(topology, [topic])
     return TopicStatus(
         topic=describe_topic(topic),
@@ -44,4 +51,6 @@ def topic_status(topology: Topology, name: str) -> Steps[TopicStatus]:
         usage=usage[name],
         durability=durability,
         errors=errors,
+        racks=min((racks.needed(name, len(one.replica_nodes)) for one in topic.partitions), default=1),
+        wanted_racks=racks.configured.get(name, 1),
     )

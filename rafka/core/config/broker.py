@@ -13,6 +13,7 @@ from rafka.core.config.group_protocols import GROUP_PROTOCOL_SETTINGS
 from rafka.core.config.log import UNPACK_BYTES, UNPACK_BYTES_HIGH, UNPACK_LIMIT, VALIDATION_BUILD
 from rafka.core.config.observability import OBSERVABILITY_ROWS
 from rafka.core.config.quorum import ROWS, address_of
+from rafka.core.config.remote.racks import RACK_ROWS
 from rafka.core.config.remote.store import STORE_ROWS
 from rafka.core.config.security.audit import AUDIT_ROWS
 from rafka.core.config.security.authorization import AUTHORIZATION_ROWS
@@ -471,6 +472,7 @@ BROKER_SETTINGS: dict[str, Setting] = table(
     *TLS_ROWS,
     *TENANT_ROWS,
     *BOUND_ROWS,
+    *RACK_ROWS,
     *NATIVE_ROWS,
     *ENCRYPTION_ROWS,
     *SASL_ROWS,

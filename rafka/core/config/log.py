@@ -41,6 +41,7 @@ _OBEYED = """
 _APPLIED_ELSEWHERE = """
     cleanup_delete compression_gzip_level compression_lz4_level compression_zstd_level delete_retention_ms
     file_delete_delay_ms flush_fsync follower_quota leader_quota min_cleanable_dirty_ratio min_compaction_lag_ms
+    min_insync_racks preferred_leader_rack
     min_insync_replicas receipts retention_bytes retention_ms unpack_bytes_max
 """
 """These concern no append, or only code that no shortcut bypasses."""
@@ -99,6 +100,9 @@ class LogConfig:
     message_timestamp_after_max_ms: int = 3_600_000
     min_insync_replicas: int = 1
     """With fewer replicas in sync an acks=all produce is refused with NOT_ENOUGH_REPLICAS."""
+    min_insync_racks: int = 1
+    """The same for the racks of the replicas in sync. It is already under min.insync.racks.limit."""
+    preferred_leader_rack: str = ""
     leader_quota: Quota | None = None
     """The throttle on followers that fetch from this replica; None: unlimited."""
     follower_quota: Quota | None = None

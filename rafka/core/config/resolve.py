@@ -21,6 +21,7 @@ from rafka.core.config.log import (
     VALIDATION_BUILD,
     LogConfig,
 )
+from rafka.core.config.remote.racks import LEADER_RACK, MIN_RACKS, limited
 from rafka.core.config.security.encryption import KEY_IDS
 from rafka.core.config.setting import Setting, entries
 from rafka.core.config.throttled import (
@@ -197,6 +198,8 @@ def log_config(own: Mapping[str, str], layers: Layers) -> LogConfig:
         message_timestamp_before_max_ms=number("message.timestamp.before.max.ms"),
         message_timestamp_after_max_ms=number("message.timestamp.after.max.ms"),
         min_insync_replicas=number("min.insync.replicas"),
+        min_insync_racks=limited(number(MIN_RACKS), layers.all_brokers),
+        preferred_leader_rack=values[LEADER_RACK],
         leader_quota=quota_of(values[LEADER_REPLICAS], rate(LEADER_RATE)),
         follower_quota=quota_of(values[FOLLOWER_REPLICAS], rate(FOLLOWER_RATE)),
     )

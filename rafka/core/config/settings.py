@@ -32,6 +32,7 @@ from rafka.core.config.quorum import (
     membership,
     static_voters,
 )
+from rafka.core.config.remote.racks import check_static_racks
 from rafka.core.config.remote.store import store_warnings
 from rafka.core.config.resolve import Layers, log_config
 from rafka.core.config.security.audit import check_audit
@@ -188,6 +189,7 @@ class Settings:
         check_flush(given)
         check_audit(given)
         check_bounds(given)
+        check_static_racks(given)
         warnings += check_group_protocols(given) + authorization_warnings(given)
         warnings += (*login_warnings(given), *store_warnings(given))
         if is_clustered(given):

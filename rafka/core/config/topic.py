@@ -15,6 +15,7 @@ Sources: `TopicConfig`, `LogConfig` and `ServerTopicConfigSynonyms` of Kafka 4.4
 from collections.abc import Mapping
 
 from rafka.core.config.log import DECOMPRESSED_BYTES_MAX, SEGMENT_BYTES_MIN
+from rafka.core.config.remote.racks import TOPIC_RACK_ROWS
 from rafka.core.config.security.encryption import TOPIC_ENCRYPTION_ROWS
 from rafka.core.config.setting import INT32_MAX, INT64_MAX, ConfigType, Setting, entries, table
 from rafka.core.config.throttled import (
@@ -100,6 +101,7 @@ TOPIC_SETTINGS: dict[str, Setting] = table(
         synonyms=("log.cleaner.delete.retention.ms",),
     ),
     *TOPIC_ENCRYPTION_ROWS,
+    *TOPIC_RACK_ROWS,
     Setting(
         "errors.deadletterqueue.group.enable",
         ConfigType.BOOLEAN,

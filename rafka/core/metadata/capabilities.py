@@ -10,6 +10,7 @@ from collections.abc import Callable, Mapping
 from typing import Final
 
 from rafka.core.api import APIS
+from rafka.core.config.remote.racks import CLUSTER_WIDE, LEADER_RACK
 from rafka.core.config.security.encryption import KEY_IDS
 from rafka.core.config.security.topic_bounds import BOUND_SETTINGS
 from rafka.core.config.topic import RECEIPTS as RECEIPTS_SETTING
@@ -96,6 +97,15 @@ def _bounds_topics(image: Image) -> bool:
     return any(own.get(name) for own in owners for name in BOUND_SETTINGS)
 
 
+def names_racks(own: Mapping[str, str]) -> bool:
+    """Whether the overrides of a topic or of brokers have a setting for several sites."""
+    return any(name in own for name in (*CLUSTER_WIDE, LEADER_RACK))
+
+
+def _cluster_names_racks(image: Image) -> bool:
+    return any(map(names_racks, image.broker_configs.values()))
+
+
 def _has_revocations(image: Image) -> bool:
     return any(key[:2] == (CONFIG, USER) for key in image.carried)
 
@@ -137,11 +147,18 @@ REVOCATIONS: Final = Capability(
     "revocations", 200, is_required=_has_revocations, apis=("RevokeUser", "DescribeUser")
 )
 LAG_REQUESTS: Final = Capability("typed requests for lag", 200, apis=("DescribeLag",))
+RACKS: Final = Capability(
+    "min.insync.racks and preferred.leader.rack",
+    200,
+    is_required=_cluster_names_racks,
+    is_on_topic=names_racks,
+)
 
 CAPABILITIES: Final[tuple[Capability, ...]] = (
     *(ACLS, QUOTAS, SCRAM, TOKENS),
     *(TENANTS, RECEIPTS, SCHEMA_CHECKS, ENCRYPTION),
     *(LOG_COMPARISON, OUTDATED_LOGS, GROUP_ACLS, SETTING_COMPARISON, TOPIC_BOUNDS, REVOCATIONS, LAG_REQUESTS),
+    RACKS,
 )
 BY_API: Final = {name: one for one in CAPABILITIES for name in one.apis}
 

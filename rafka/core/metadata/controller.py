@@ -20,6 +20,7 @@ from rafka.core.api.find_coordinator_response import FindCoordinatorResponse
 from rafka.core.api.init_producer_id_request import InitProducerIdRequest
 from rafka.core.api.metadata_response import MetadataResponse
 from rafka.core.client_identity import ClientIdentity
+from rafka.core.config.remote.racks import AUTO_LIMIT
 from rafka.core.config.security.sasl import INITIAL_USERS
 from rafka.core.config.settings import Listener, Settings
 from rafka.core.effects import Reply
@@ -47,6 +48,8 @@ if TYPE_CHECKING:
 HEAL_INTERVAL_MS: Final = 300_000
 HEAL_INTERVAL_MS_MIN: Final = 250
 """A check costs a millisecond per thousand partitions."""
+RACK_CHECK_NS = 250_000_000
+"""How often the controller looks whether a rack is lost or back, if it keeps min.insync.racks.limit."""
 MORE_TO_HEAL_NS: Final = 5_000_000_000
 SUSPENDED_NS: Final = 60_000_000_000
 """A tick this late means that the process or its machine was suspended, and received no heartbeats."""
@@ -128,6 +131,7 @@ class Controller:
     _balance_at: int | None = None
     _unclean_at: int | None = None
     _heal_at: int | None = None
+    _limit_at: int = 0
     _producer_ids: ProducerIds = field(factory=ProducerIds)
     _log_reports: LogReports = field(factory=LogReports)
 
@@ -215,6 +219,7 @@ class Controller:
 
     def tick(self, now: Now) -> Decision[Message] | None:
         """Decide the timed work. Called on the active controller while no decision is in flight."""
+        from rafka.core.metadata.configs.racks import automatic_limit
         from rafka.core.metadata.draft import Draft
         from rafka.core.metadata.nodes.brokers import fence_overdue
         from rafka.core.metadata.partitions.elections import balance, elect_uncleanly, end_moves
@@ -225,7 +230,10 @@ class Controller:
         fence_overdue(draft, self.heartbeats, now.mono)
         if draft.records:
             return Decision(draft.records, [])
-        if self._balance_at is not None and self._balance_at <= now.mono:
+        if self._limits_racks and self._limit_at <= now.mono:
+            self._limit_at = now.mono + RACK_CHECK_NS
+            draft.records += automatic_limit(self.image)
+        elif self._balance_at is not None and self._balance_at <= now.mono:
             self._balance_at = now.mono + self._balance_interval_ns
             if self.settings.auto_leader_rebalance_enable and balance(draft):
                 self._balance_at = now.mono
@@ -243,8 +251,13 @@ class Controller:
         times: list[int | None] = [self.heartbeats.deadline()]
         if len(self.image.brokers) > 1:
             times += [self._balance_at, self._unclean_at, self._heal_at]
+            times += [self._limit_at] if self._limits_racks else []
         due = [at for at in times if at is not None]
         return MonoNs(min(due)) if due else None
+
+    @property
+    def _limits_racks(self) -> bool:
+        return self.image.broker_configs.get("", {}).get(AUTO_LIMIT) == "true"
 
     @property
     def _balance_interval_ns(self) -> int:

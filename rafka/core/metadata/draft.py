@@ -18,6 +18,7 @@ from rafka.core.config.resolve import topic_value
 from rafka.core.config.topic import TOPIC_SETTINGS
 from rafka.core.message import Message
 from rafka.core.metadata.capabilities import LOG_COMPARISON, node_without
+from rafka.core.metadata.configs.racks import in_rack, spans
 from rafka.core.metadata.image import (
     TOPIC,
     BrokerImage,
@@ -32,7 +33,7 @@ from rafka.core.shape import field, mutable
 from rafka.core.stored.broker_registration_change_record import BrokerRegistrationChangeRecord
 from rafka.core.stored.config_record import ConfigRecord
 from rafka.core.stored.partition_change_record import PartitionChangeRecord
-from rafka.core.types import Uuid
+from rafka.core.types import ReplicaIds, Uuid
 
 
 @mutable
@@ -134,7 +135,23 @@ class Draft:
 
         replica_count: excludes replicas that a reassignment is adding, as the partition leader does.
         """
-        return min(int(self._setting(topic, "min.insync.replicas")), replica_count)
+        return min(self.image.log_config(topic.name).min_insync_replicas, replica_count)
+
+    def spans_racks(self, topic: TopicImage, nodes: ReplicaIds, replica_count: int) -> bool:
+        """Whether brokers are in min.insync.racks racks, capped at `replica_count`."""
+        return spans(nodes, self.image.log_config(topic.name).min_insync_racks, replica_count, self.image)
+
+    def is_enough(self, topic: TopicImage, isr: ReplicaIds, replica_count: int) -> bool:
+        """Whether an ISR has the members and the racks that commit a record."""
+        return len(isr) >= self.min_isr(topic, replica_count) and self.spans_racks(topic, isr, replica_count)
+
+    def preferred_leaders(self, topic: TopicImage, replicas: ReplicaIds) -> ReplicaIds:
+        """Return the replicas that should lead, best first."""
+        return self.in_leader_rack(topic, replicas) or replicas[:1]
+
+    def in_leader_rack(self, topic: TopicImage, replicas: ReplicaIds) -> ReplicaIds:
+        """Return the replicas in preferred.leader.rack."""
+        return in_rack(replicas, self.image.log_config(topic.name).preferred_leader_rack, self.image)
 
     def own_setting(self, topic: TopicImage, name: str) -> str | None:
         """Return a topic's override with the draft's changes."""

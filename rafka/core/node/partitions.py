@@ -132,7 +132,10 @@ class Partitions:
         """Apply a new configuration to a topic's logs."""
         for partition in self._by_name.get(topic, {}).values():
             log = partition.log
-            if partition.leading is not None and log.config.min_insync_replicas != config.min_insync_replicas:
+            if partition.leading is not None and (
+                log.config.min_insync_replicas != config.min_insync_replicas
+                or log.config.min_insync_racks != config.min_insync_racks
+            ):
                 self.out.moved.append(log)  # more may be committed now
             log.config = config
 

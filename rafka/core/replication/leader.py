@@ -3,8 +3,9 @@
 A follower's fetch at an offset acknowledges that all earlier records are durable there; the leader has no other
 source for its progress. The leader itself counts up to its durable offset. The high watermark is the minimum of these
 offsets over the maximal ISR and the replicas about to join it. It never decreases. It does not advance while the ISR
-is smaller than min.insync.replicas (KIP-966), because one failed disk could then lose acknowledged records, nor
-while the ISR is unconfirmed (`isr.py`). With too few in sync it still passes the records that every replica has: after
+is smaller than min.insync.replicas (KIP-966) or in fewer racks than min.insync.racks, because one failed disk or site
+could then lose acknowledged records, nor while the ISR is unconfirmed (`isr.py`).
+With too few in sync it still passes the records that every replica has: after
 a restart on full disks no follower can catch up before retention frees space, which it does only below the watermark.
 
 A replica leaves the ISR when it has not reached the leader's end offset for replica.lag.time.max.ms. It rejoins once
@@ -92,6 +93,8 @@ class LiveBrokers:
     node_id: int
     lag_max_ns: int
     alive: dict[int, int] = field(factory=dict)
+    racks: dict[int, str] = field(factory=dict)
+    """Of the registered brokers that have one. A broker leaves every ISR before its rack can change."""
 
 
 @mutable
@@ -174,8 +177,18 @@ class LeaderState:
 
     @property
     def has_enough(self) -> bool:
-        """Whether the ISR has at least `min_in_sync` members."""
-        return len(self.isr.members) >= self.min_in_sync
+        """Whether the ISR has at least `min_in_sync` members, in enough racks."""
+        config, count = self.log.config, len(self.isr.members)
+        if count < config.min_insync_replicas and count < self.min_in_sync:
+            return False
+        return config.min_insync_racks == 1 or self.spans_racks
+
+    @property
+    def spans_racks(self) -> bool:
+        """Whether the ISR is in min.insync.racks racks, capped at the number of replicas."""
+        needed = min(self.log.config.min_insync_racks, len(self.copies) + 1 - len(self.adding))
+        racks = self.brokers.racks
+        return needed <= 1 or len({racks[one] for one in self.isr.members if one in racks}) >= needed
 
     @property
     def is_caught_up(self) -> bool:

@@ -253,8 +253,9 @@ class Partition:
         """Return the error for an append; None: the append is allowed."""
         if self.following is not None:
             return ErrorCode.NOT_LEADER_OR_FOLLOWER
-        refusal = self.log.refuses(now)
-        if refusal is None and acks == -1 and self.replicas < self.log.config.min_insync_replicas:
+        refusal, config = self.log.refuses(now), self.log.config
+        may_lack = self.replicas < config.min_insync_replicas or config.min_insync_racks > 1
+        if refusal is None and acks == -1 and may_lack:
             is_enough = self.leading is None or self.leading.has_enough
             return None if is_enough else ErrorCode.NOT_ENOUGH_REPLICAS
         return refusal

@@ -10,10 +10,10 @@ from collections.abc import Collection, Iterable
 from rafka.sim.oracles.views import PartitionView, ReplicaView, TrackedReplica
 
 
-def spare(replicas: Iterable[TrackedReplica], leading: ReplicaView, min_isr: int) -> None:
+def spare(replicas: Iterable[TrackedReplica], leading: ReplicaView, state: PartitionView) -> None:
     """Record the replicas without which a leader is able to commit, or is about to be."""
     counted = leading.proposed_isr or leading.isr
-    if len(counted) >= min_isr:
+    if state.is_enough(counted):
         for replica in replicas:
             if replica.node_id not in counted:
                 replica.spared_in = max(replica.spared_in, leading.partition_epoch)

@@ -81,7 +81,7 @@ def _of_partition(
         [f"LV6: {key} is still being moved"] if state.is_moving and core.issuperset(state.replicas) else []
     )
     had = min(ends.setdefault((key, state.leader_epoch), leading.log_end), leading.log_end)
-    if leading.high_watermark < had and len(state.isr) >= state.min_isr:
+    if leading.high_watermark < had and state.is_enough(state.isr):
         wrong.append(f"LV2: {state.leader} had {key} up to {had}, and has committed {leading.high_watermark}")
     for replica in state.replicas:
         if replica not in core:

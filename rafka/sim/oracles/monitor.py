@@ -41,13 +41,17 @@ class ClusterMonitor:
         self.probes[probe.node_id] = probe
         self._led[probe.node_id] = frozenset()
 
+    def applied(self, probe: NodeProbe) -> None:
+        """Check a node's metadata, if no other node has applied as much."""
+        if probe.offset > self.newest:
+            self.newest = probe.offset
+            self.replication.committed(probe.states(), probe.fenced(), probe.leaving())
+            self._coordinator_epochs = probe.coordinator_epochs()
+
     def turned(self, node_id: int) -> None:
         """Check a node after one of its turns. Raises: Violation."""
         probe, replication = self.probes[node_id], self.replication
-        if probe.offset > self.newest:
-            self.newest = probe.offset
-            replication.committed(probe.states(), probe.fenced(), probe.leaving())
-            self._coordinator_epochs = probe.coordinator_epochs()
+        self.applied(probe)
         for view in probe.views():
             replication.saw(node_id, view)
             if view.asked and self._asked.get(view.key) != (node_id, view.partition_epoch):

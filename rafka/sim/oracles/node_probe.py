@@ -22,8 +22,8 @@ from rafka.core.replication.partition import Partition
 from rafka.sim.oracles.views import FOLLOWER, LEADER, SOLE, BatchView, PartitionView, ReplicaView
 from rafka.sim.world.disk import SimDisk
 
-Rules = tuple[int, bool]
-"""A topic's min.insync.replicas, and whether it allows unclean elections."""
+Rules = tuple[int, bool, int, tuple[tuple[int, str], ...]]
+"""A topic's min.insync.replicas, whether it allows unclean elections, its min.insync.racks, and the brokers' racks."""
 OPENED = (Stage.LISTENING, Stage.SERVING)
 """The stages in which replicas know their roles."""
 
@@ -240,15 +240,18 @@ def key_of(topic: str, index: int) -> str:
 
 
 def rules_of(image: Image, topic: str) -> Rules:
-    """Return a topic's min.insync.replicas, and whether it allows unclean elections."""
+    """Return the rules of a topic."""
     setting = TOPIC_SETTINGS["unclean.leader.election.enable"]
     is_unclean = topic_value(setting, image.own_config(topic), image.layers())[0] == "true"
-    return image.log_config(topic).min_insync_replicas, is_unclean
+    config = image.log_config(topic)
+    brokers = image.brokers.values() if config.min_insync_racks > 1 else ()
+    racks = tuple((one.node_id, one.rack) for one in brokers if one.rack)
+    return config.min_insync_replicas, is_unclean, config.min_insync_racks, racks
 
 
 def state_of(key: str, one: PartitionImage, rules: Rules) -> PartitionView:
     """Return a partition's committed state."""
-    min_isr, allows_unclean = rules
+    min_isr, allows_unclean, min_racks, racks = rules
     return PartitionView(
         key=key,
         leader=one.leader,
@@ -262,4 +265,6 @@ def state_of(key: str, one: PartitionImage, rules: Rules) -> PartitionView:
         is_moving=bool(one.adding_replicas or one.removing_replicas),
         adding=one.adding_replicas,
         allows_unclean=allows_unclean,
+        min_racks=min(min_racks, len(one.replicas) - len(one.adding_replicas)),
+        racks=racks,
     )

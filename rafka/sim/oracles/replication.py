@@ -22,7 +22,7 @@ exempt once it has lost records in one of the ways that docs/guarantees.md names
     its topic allows unclean elections, and has had one
 """
 
-from collections.abc import Collection, Iterable, Mapping
+from collections.abc import Callable, Collection, Iterable, Mapping
 
 import attrs
 
@@ -104,6 +104,8 @@ class ReplicationOracle:
         self.counts: dict[str, int] = {}
         self.fenced: frozenset[int] = frozenset()
         self.leaving: frozenset[int] = frozenset()
+        self.on_acknowledged: Callable[[str, int], None] = lambda *_: None
+        """A further check of each acknowledgement, with its partition and end offset."""
         self._is_durable = is_durable
         self._partitions: dict[str, _Partition] = {}
 
@@ -226,7 +228,7 @@ class ReplicationOracle:
             wrong = f"the leader {state.leader} is not in the ISR {state.isr}"
         elif isr & elr:
             wrong = f"{sorted(isr & elr)} are in both the ISR and the ELR"
-        elif elr and len(isr) >= state.min_isr:
+        elif elr and state.is_enough(isr):
             wrong = f"{state.elr} are eligible, and {len(isr)} of at least {state.min_isr} are in sync"
         elif self.fenced & isr and len(isr) > 1:
             wrong = f"{sorted(self.fenced & isr)} are fenced, and in sync"
@@ -351,7 +353,7 @@ class ReplicationOracle:
         self._leads(partition, node_id, view.leader_epoch)
         state = partition.state
         if state is not None and view.role == LEADER:
-            spare(partition.replicas.values(), view, state.min_isr)
+            spare(partition.replicas.values(), view, state)
         is_same = former is not None and (former.role, former.leader_epoch) == (view.role, view.leader_epoch)
         before = former.high_watermark if former is not None and is_same else 0
         if view.high_watermark < before:
@@ -384,7 +386,8 @@ class ReplicationOracle:
         assigned = map(partition.replica, state.replicas)
         replicas = (one for one in assigned if one.added_in <= former.partition_epoch)
         is_everywhere = all(one.has_lost or one.end >= view.high_watermark for one in replicas)
-        if view.role == LEADER and max(len(view.isr), len(former.isr)) < state.min_isr and not is_everywhere:
+        has_enough = state.is_enough(view.isr) or state.is_enough(former.isr)
+        if view.role == LEADER and not has_enough and not is_everywhere:
             raise Violation(
                 "IS7",
                 f"{view.key}: {node_id} commits {view.high_watermark} with only {sorted(view.isr)} in sync",
@@ -466,6 +469,7 @@ class ReplicationOracle:
         """Check an acks=all acknowledgement of the records below an offset."""
         partition = self.partition(key)
         self._count("IS9")
+        self.on_acknowledged(key, end)
         partition.acked = max(partition.acked, end)
         state = partition.state
         if state is None or partition.is_excused:
@@ -514,4 +518,6 @@ def _lose(partition: _Partition, node_id: int, *, is_hidden: bool = False) -> No
 
 def _ruled(state: PartitionView, by: PartitionView) -> PartitionView:
     """Return a state with the topic's current settings, which change without a new epoch."""
-    return attrs.evolve(state, min_isr=by.min_isr, allows_unclean=by.allows_unclean)  # type: ignore[misc]  # an attrs class
+    return attrs.evolve(  # type: ignore[misc]  # an attrs class
+        state, min_isr=by.min_isr, allows_unclean=by.allows_unclean, min_racks=by.min_racks, racks=by.racks
+    )

@@ -4,6 +4,8 @@ A probe builds views from a real node, and tests build them directly. They hold 
 not take on trust: log ends come from the log itself, and batches from its files.
 """
 
+from collections.abc import Collection
+
 import attrs
 
 from rafka.core.shape import value
@@ -42,6 +44,14 @@ class PartitionView:
     """The replicas that a reassignment is still adding."""
     allows_unclean: bool = False
     """Whether an out-of-sync replica can be elected as a last resort, which can lose records."""
+    min_racks: int = 1
+    racks: tuple[tuple[int, str], ...] = ()
+    """The rack of each broker that has one, if `min_racks` is above 1."""
+
+    def is_enough(self, nodes: Collection[int]) -> bool:
+        """Return whether these replicas alone may commit a record."""
+        spanned = {rack for node, rack in self.racks if node in nodes}
+        return len(nodes) >= self.min_isr and (self.min_racks <= 1 or len(spanned) >= self.min_racks)
 
 
 @value

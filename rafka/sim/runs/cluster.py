@@ -165,7 +165,7 @@ class ReplicatedRun(MultiHostRun):
         self._first_voters = VoterSet(self._replicas.values())
         return [self._boot(one) for one in settings]
 
-    def _settings(self, number: int, address: str) -> Settings:
+    def _cluster_settings(self, number: int, address: str) -> dict[str, str]:
         replicas = self.knobs.replicas
         own = node_settings(number, address) | {
             "default.replication.factor": str(replicas),
@@ -176,7 +176,10 @@ class ReplicatedRun(MultiHostRun):
                 self.knobs.replacement_ms if replicas < self.knobs.nodes else -1
             ),
         }
-        pairs = self._broker_settings(own, address) | self._node_settings(number)
+        return self._broker_settings(own, address)
+
+    def _settings(self, number: int, address: str) -> Settings:
+        pairs = self._cluster_settings(number, address) | self._node_settings(number)
         beyond = {**self.knobs.beyond(), "replica.fetch.max.bytes": str(self.knobs.copy_bytes)}
         return beyond_bounds(Settings.from_pairs(pairs), beyond)
 
@@ -435,7 +438,7 @@ class ReplicatedRun(MultiHostRun):
             number: {view.key: view for view in map(probe.view, probe.shown())}
             for number, probe in self.monitor.probes.items()
         }
-        leaders = [number for number, probe in self.monitor.probes.items() if probe.node.quorum.is_active]
+        leaders = self._quorum_leaders()
         fenced = frozenset(one.node_id for one in newest.image.brokers.values() if one.fenced)
         numbers = frozenset(host.number for host in core)
         states = [one for one in self._states(newest) if not self._is_only_damaged(one)]
@@ -444,6 +447,9 @@ class ReplicatedRun(MultiHostRun):
         if is_behind and self.world.time_ns > self._catch_up_ns:
             self.shared.rest_ms = LONG_REST_MS
         return wrong or (self._wrong_clocks() if len(core) == len(self.world.hosts) else [])
+
+    def _quorum_leaders(self) -> list[int]:
+        return [number for number, probe in self.monitor.probes.items() if probe.node.quorum.is_active]
 
     def _wrong_clocks(self) -> list[str]:
         """Report the nodes that use a wrong time although all nodes are up to compare clocks."""

@@ -17,6 +17,7 @@ from rafka.sim.zoo import (
     streams,
     transactions,
 )
+from rafka.sim.zoo.geo import sites
 from rafka.sim.zoo.journal import bugs as journal
 from rafka.sim.zoo.registry import Bug, Bugs
 
@@ -37,6 +38,7 @@ FAMILIES: tuple[Bugs, ...] = (
     raft_logs.BUGS,
     replication.BUGS,
     controllers.BUGS,
+    sites.BUGS,
 )
 BUGS: dict[str, Bug] = {name: bug for bugs in FAMILIES for name, bug in bugs.items()}
 ABSENT: dict[str, str] = {

@@ -43,6 +43,7 @@ from rafka.core.errors import ErrorCode
 from rafka.core.metadata.image import NO_LEADER, RECOVERED, RECOVERING, TOPIC
 from rafka.core.metadata.nodes.directories import is_online
 from rafka.core.stored.broker_registration_change_record import BrokerRegistrationChangeRecord
+from rafka.core.stored.config_record import ConfigRecord
 from rafka.core.stored.partition_change_record import PartitionChangeRecord
 from rafka.core.stored.partition_record import PartitionRecord
 from rafka.core.stored.register_broker_record import RegisterBrokerRecord
@@ -97,13 +98,14 @@ class Watched(Cluster):
         return decision
 
     def commit(self, decision):
+        configures = any(isinstance(one, ConfigRecord) for one in decision.records[:1])
         for record in decision.records:
             before = self._before(record)
             if isinstance(record, RegisterBrokerRecord):
                 self._check_epoch(record)
             super().commit(type(decision)([record], []))
             self.image.check()
-            self._check_change(record, before)
+            self._check_change(record, before, configures)
         self._settle()
 
     # ---- each record -------------------------------------------------------------------------
@@ -125,7 +127,7 @@ class Watched(Cluster):
         else:
             assert record.broker_epoch == known.epoch, "an incarnation has one epoch"
 
-    def _check_change(self, record, before):
+    def _check_change(self, record, before, configures):
         if isinstance(record, PartitionRecord):
             self.complete[record.topic_id, record.partition_id] = frozenset(record.isr)
         if not isinstance(record, PartitionChangeRecord):
@@ -140,6 +142,7 @@ class Watched(Cluster):
             shape(after)[:5] != shape(before)[:5]
             or shape(after)[8:] != shape(before)[8:]
             or (after.leader != before.leader)
+            or configures  # a higher minimum needs only a new epoch
         ), "a change that changes nothing"
         if not self.image.has_elr:
             assert after.isr, "an ISR became empty"

@@ -184,7 +184,8 @@ def test_a_new_minimum_clears_the_elr(kind, name):
     assert set_min_isr(cluster, kind, name, "2") == 0
     assert cluster.partition("t").partition_epoch == epoch + 1, "as Kafka's controllers and brokers count"
     assert set_min_isr(cluster, kind, name, "3") == 0
-    assert cluster.partition("t").partition_epoch == epoch + 1, "no replica was eligible"
+    raised = kind == TOPIC  # the topic overrides the cluster's minimum
+    assert cluster.partition("t").partition_epoch == epoch + 1 + raised, "no replica was eligible"
     assert cluster.partition("t").elr == ()
     assert cluster.partition("u").elr == ((3,) if kind == TOPIC else ())
 

@@ -31,6 +31,7 @@ from rafka.core.config.client_metrics import SUBSCRIPTION_SETTINGS
 from rafka.core.config.cordoned import CORDONED, wrong_with_cordon
 from rafka.core.config.group import GROUP_SETTINGS, group_text
 from rafka.core.config.inert import STORED_SETTINGS
+from rafka.core.config.remote.racks import CLUSTER_WIDE
 from rafka.core.config.resolve import Layers, effective, topic_value
 from rafka.core.config.security.topic_bounds import BOUND_SETTINGS
 from rafka.core.config.setting import ConfigType, Setting, entries
@@ -40,8 +41,10 @@ from rafka.core.errors import ConfigError, ErrorCode
 from rafka.core.grouping import repeated
 from rafka.core.message import Message
 from rafka.core.message.wire import STRING_LENGTH_MAX
+from rafka.core.metadata.capabilities import RACKS, capability_refusal, names_racks
 from rafka.core.metadata.configs.describe_configs import node_id_in, refusal_of_broker
 from rafka.core.metadata.configs.group_configs import group_checked
+from rafka.core.metadata.configs.racks import new_epochs, with_racks
 from rafka.core.metadata.configs.receipts import accept_proposal, forgotten_starts
 from rafka.core.metadata.configs.subscription_configs import subscription_checked
 from rafka.core.metadata.configs.topic_bounds import refusal_of_bounds
@@ -206,7 +209,10 @@ def _altered(
         if one.config_operation == ConfigOperation.DELETE
         and config_key(kind, key, one.name) in context.image.carried
     )
-    return _with_elr(resource, records, context) if context.image.has_elr else records
+    outcome = with_racks(resource, after, records, context.image) if kind in (TOPIC, BROKER) else records
+    if isinstance(outcome, Refusal) or not context.image.has_elr:
+        return outcome
+    return _with_elr(resource, outcome, context)
 
 
 def _tenant_altered(
@@ -260,7 +266,21 @@ def _with_elr(
         *records,
         ClearElrRecord(topic_name=name if kind == TOPIC else ""),
         *_leaderless_elrs(kind, name, context),
+        *_outdated_leaders(resource, minima[0], context),
     ]
+
+
+def _outdated_leaders(
+    resource: Resource, minimum: ConfigRecord, context: ControllerContext
+) -> Iterator[Message]:
+    """Start new partition epochs where the minimum rises."""
+    image, (kind, name) = context.image, resource
+    after = int(minimum.value or topic_value(TOPIC_SETTINGS[_MIN_ISR], {}, image.layers())[0])
+    heirs = (one for one in image.topics.values() if _MIN_ISR not in image.own_config(one.name))
+    for topic in [image.topics[name]] if kind == TOPIC else heirs:
+        before = image.log_config(topic.name).min_insync_replicas
+        if after > before:
+            yield from new_epochs(topic, before)
 
 
 def _leaderless_elrs(kind: int, name: str, context: ControllerContext) -> Iterator[Message]:
@@ -351,7 +371,7 @@ def _broker_checked(
         return _bad(
             f"Cannot update these configs at default cluster level, broker id must be specified: {what}"
         )
-    if resource[1] and (shared := [name for name in BOUND_SETTINGS if name in wanted]):
+    if resource[1] and (shared := [name for name in (*BOUND_SETTINGS, *CLUSTER_WIDE) if name in wanted]):
         return _bad(f"{shared[0]} applies to the whole cluster: set it for all brokers, without a broker id")
     is_other = bool(resource[1]) and int(resource[1]) != context.node_id
     layers = context.image.layers()
@@ -372,6 +392,8 @@ def _broker_checked(
             _check_cordon(layer.get(CORDONED, ""), context)
     except ConfigError as error:
         return _bad(refused(error).message or "")
+    if names_racks(layer) and not names_racks(own) and (refusal := capability_refusal(RACKS, context)):
+        return refusal
     return refusal_of_bounds(layers.merged(), after.merged(), context) or layer
 
 

@@ -7,7 +7,8 @@ fewest replicas. The new replica takes the old one's position in the replica lis
 broker is redirected.
 
 A broker copies at most `INCOMING` new replicas at a time, unthrottled, because redundancy is already reduced.
-A leaderless partition has no source and waits. Nothing moves while half of the brokers with replicas are
+A leaderless partition has no source and waits, as does one that would be left in fewer racks than
+min.insync.racks. Nothing moves while half of the brokers with replicas are
 fenced, however briefly: that indicates a wider failure, and the rest could not hold all data. The brokers of
 a rack are not replaced while all of them (at least two) are fenced: racks usually return, and partitions
 would be left with two replicas in another rack. Unregistering those brokers overrides this rule.
@@ -50,7 +51,7 @@ def heal(draft: Draft, away: Collection[int]) -> bool:
             continue
         target = places.instead(lasting, gone)
         is_more = is_more or target is None
-        if target is not None and target != tuple(lasting):
+        if target is not None and target != tuple(lasting) and draft.spans_racks(topic, target, len(target)):
             move(draft, topic, partition, target)
     return is_more
 

@@ -1,7 +1,8 @@
 """ElectLeaders (KIP-183, KIP-460), and the controller's periodic elections.
 
-A preferred election makes the first replica the leader, if it is in sync; an unclean one makes a live
-replica the leader of a partition that has none: the one with the best log, if logs have been reported.
+A preferred election makes the first replica the leader, or the first in preferred.leader.rack that is in sync; an
+unclean one makes a live replica the leader of a partition that has none: the one with the best log, if logs have been
+reported.
 
 Source: `ReplicationControlManager.electLeaders`, `maybeBalancePartitionLeaders` and
 `maybeElectUncleanLeaders` of Kafka 4.4.
@@ -77,7 +78,7 @@ def _elected(
         return Refusal(ErrorCode.UNKNOWN_TOPIC_OR_PARTITION, f"No such partition as {name}-{index}")
     partition = draft.partition(topic, index)
     is_led = (
-        partition.leader == partition.replicas[0]
+        partition.leader == draft.preferred_leaders(topic, partition.replicas)[0]
         if election is ElectionType.PREFERRED
         else partition.leader != NO_LEADER
     )
@@ -140,7 +141,7 @@ def _elect_where(draft: Draft, election: ElectionType) -> bool:
         if len(draft.records) >= AT_ONCE:
             return True
         wants = (
-            partition.leader != partition.replicas[0]
+            partition.leader != draft.preferred_leaders(topic, partition.replicas)[0]
             if election is ElectionType.PREFERRED
             else partition.leader == NO_LEADER
             and draft.allows_unclean(topic)

@@ -17,6 +17,9 @@ order:
     4  the leader epoch is raised, too, if a replica is taken away, so that the leader does not go on serving it
     5  a throttle that the move was under ends with it (`reassignment_throttle.py`)
 
+An ISR in fewer racks than min.insync.racks counts as under the minimum. Replicas in preferred.leader.rack come first in
+a clean election.
+
 Without the ELR an ISR is never empty: the last replica in sync stays in it when it is fenced, as the only one
 that may lead. With the ELR it leaves, and becomes eligible unless it was unclean.
 
@@ -56,7 +59,7 @@ class ElectionType(IntEnum):
     """The kind of election. PREFERRED and UNCLEAN have their numbers in ElectLeaders."""
 
     PREFERRED = 0
-    """The first replica leads if it is eligible; otherwise as ONLINE."""
+    """The first replica, or one in preferred.leader.rack, leads if it is eligible; otherwise as ONLINE."""
     UNCLEAN = 1
     """As ONLINE, but falls back to a replica that may lack committed records."""
     ONLINE = 2
@@ -134,7 +137,7 @@ class PartitionChange:
         if len(self.adding) < len(self.removing) and _without(replicas, isr):
             return  # a shrinking replica set must be entirely in sync
         holders = _without((*self.isr, *self.partition.isr, *self.partition.elr), self.lost)
-        is_enough = len(isr) >= self.draft.min_isr(self.topic, len(replicas))
+        is_enough = self.draft.is_enough(self.topic, isr, len(replicas))
         if not is_enough and any(one in self.removing for one in holders):
             return  # a leaving replica holds acknowledged records that too few others have
         self.isr, self.replicas, self.adding, self.removing = isr, replicas, (), ()
@@ -148,7 +151,7 @@ class PartitionChange:
     def _is_enough(self, isr: ReplicaIds) -> bool:
         """Whether this ISR is large enough to commit records, which replicas outside it may then lack."""
         settled = _without(self.replicas, self.adding)
-        return len(isr) >= self.draft.min_isr(self.topic, len(settled))
+        return self.draft.is_enough(self.topic, isr, len(settled))
 
     def _choose_eligible(self) -> None:
         if not self.draft.has_elr or self._is_enough(self.isr):
@@ -170,8 +173,9 @@ class PartitionChange:
             self._elr = () if self._is_enough(self.isr) else _without(self._elr, self.isr)
 
     def _elected(self) -> int:
-        first = self.replicas[:1] if self.election is ElectionType.PREFERRED else ()
-        for candidate in (*first, self.partition.leader, *self.replicas):
+        near = self.draft.in_leader_rack(self.topic, self.replicas)
+        first = (near or self.replicas[:1]) if self.election is ElectionType.PREFERRED else ()
+        for candidate in (*first, self.partition.leader, *near, *self.replicas):
             if self._may_lead_cleanly(candidate):
                 return candidate
         last = self._last_leader()

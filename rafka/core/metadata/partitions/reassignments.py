@@ -34,6 +34,7 @@ from rafka.core.api.list_partition_reassignments_response import (
     OngoingTopicReassignment,
 )
 from rafka.core.errors import ErrorCode
+from rafka.core.metadata.configs.racks import refusal_of_racks
 from rafka.core.metadata.decision import ControllerContext, ControllerResult, Refusal
 from rafka.core.metadata.draft import Draft
 from rafka.core.metadata.image import NO_LEADER, PartitionImage, TopicImage
@@ -89,6 +90,7 @@ def _altered(
         return _cancel(topic, partition, draft)
     target = tuple(wanted.replicas)
     refusal = refusal_of_replicas(target, None, draft.image, _kept(partition, draft))
+    refusal = refusal or refusal_of_racks([target], draft.image.own_config(name), draft.image)
     if refusal is None and not may_resize and len(target) != _size(partition):
         refusal = Refusal(
             ErrorCode.INVALID_REPLICATION_FACTOR,
@@ -104,9 +106,9 @@ def move(draft: Draft, topic: TopicImage, partition: PartitionImage, target: Rep
     """Start a reassignment, replacing any running one."""
     change = PartitionChange(draft, topic, partition)  # no unclean election for a move
     isr = tuple(one for one in partition.isr if one in target or one not in partition.adding_replicas)
-    least = min(draft.min_isr(topic, len(_original(partition))), len(partition.isr))
+    count = len(_original(partition))
     needed: ReplicaIds = ()
-    if isr and len(isr) >= least:
+    if isr and (isr == partition.isr or draft.is_enough(topic, isr, count)):
         change.isr = isr
     elif partition.leader == NO_LEADER:
         needed = partition.replicas  # the most complete replica is unknown

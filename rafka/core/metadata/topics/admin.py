@@ -16,6 +16,7 @@ from rafka.core.config.security.topic_bounds import PARTITIONS
 from rafka.core.errors import ErrorCode
 from rafka.core.grouping import repeated
 from rafka.core.message import Message
+from rafka.core.metadata.configs.racks import refusal_of_racks
 from rafka.core.metadata.configs.topic_bounds import refusal_of_count
 from rafka.core.metadata.configs.topic_configs import created_configs
 from rafka.core.metadata.decision import ControllerContext, ControllerResult, Refusal
@@ -243,9 +244,12 @@ def _added(more: CreatePartitionsTopic, context: ControllerContext) -> list[Part
     )
     if isinstance(placed, Refusal):
         return placed
-    refusal = refusal_of_count(more.name, PARTITIONS, more.count, context.image)
+    own = context.image.own_config(more.name)
     return (
-        refusal or reserve_partitions(more.name, additional, context) or new_partitions(have, placed, context)
+        refusal_of_count(more.name, PARTITIONS, more.count, context.image)
+        or refusal_of_racks(placed, own, context.image)
+        or reserve_partitions(more.name, additional, context)
+        or new_partitions(have, placed, own, context)
     )
 
 

@@ -9,10 +9,13 @@ order of the checks and the error messages.
 from collections.abc import Mapping, Sequence
 
 from rafka.core.api.create_topics_request import CreatableReplicaAssignment, CreatableTopic
+from rafka.core.config.remote.racks import LEADER_RACK
+from rafka.core.config.resolve import topic_value
 from rafka.core.config.security.topic_bounds import PARTITIONS, REPLICAS
 from rafka.core.config.topic import TOPIC_SETTINGS
 from rafka.core.errors import ErrorCode
 from rafka.core.message import Message
+from rafka.core.metadata.configs.racks import in_rack, refusal_of_racks
 from rafka.core.metadata.configs.topic_bounds import bounded_default, refusal_of_count
 from rafka.core.metadata.configs.topic_configs import checked
 from rafka.core.metadata.decision import ControllerContext, Refusal
@@ -75,10 +78,11 @@ def plan_topic(wanted: CreatableTopic, context: ControllerContext) -> TopicPlan 
     if refusal := (
         (None if is_state else refusal_of_count(wanted.name, PARTITIONS, len(placed), context.image))
         or refusal_of_count(wanted.name, REPLICAS, len(placed[0]), context.image)
+        or refusal_of_racks(placed, configs, context.image)
         or reserve_partitions(wanted.name, len(placed), context)
     ):
         return refusal
-    partitions = new_partitions(0, placed, context)
+    partitions = new_partitions(0, placed, configs, context)
     return TopicPlan(TopicImage(wanted.name, _new_topic_id(wanted.name, context), partitions), configs)
 
 
@@ -151,12 +155,16 @@ def alive_of(replicas: Sequence[int], image: Image) -> ReplicaIds:
 
 
 def new_partitions(
-    first: int, placed: Sequence[ReplicaIds], context: ControllerContext
+    first: int, placed: Sequence[ReplicaIds], own: Mapping[str, str], context: ControllerContext
 ) -> list[PartitionImage]:
-    """Return new partitions, numbered from `first`. The active replicas form the ISR, and the first of them leads."""
+    """Return new partitions, numbered from `first`. own: the topic's overrides.
+
+    The active replicas form the ISR. The first of them leads, or the first in preferred.leader.rack.
+    """
     image, distinct = context.image, dict.fromkeys(placed)
     isrs = {replicas: alive_of(replicas, image) for replicas in distinct}
     assert all(isrs.values()), "the caller has checked that a replica is active"
+    rack = topic_value(TOPIC_SETTINGS[LEADER_RACK], own, image.layers())[0]
     directories = {
         replicas: tuple(directory_for_new(image.brokers.get(one)) for one in replicas)
         for replicas in distinct
@@ -168,7 +176,7 @@ def new_partitions(
             isr=isrs[replicas],
             removing_replicas=(),
             adding_replicas=(),
-            leader=isrs[replicas][0],
+            leader=(in_rack(isrs[replicas], rack, image) or isrs[replicas])[0],
             leader_epoch=0,
             partition_epoch=0,
             directories=directories[replicas],

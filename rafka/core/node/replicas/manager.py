@@ -163,6 +163,7 @@ class ReplicaManager:
         alive = {broker.node_id: broker.epoch for broker in image.brokers.values() if broker.is_active}
         self.brokers.alive.clear()
         self.brokers.alive.update(alive)
+        self.brokers.racks = {one.node_id: one.rack for one in image.brokers.values() if one.rack}
         own = image.brokers.get(image.node_id)
         was_registered = self._is_registered
         self._is_registered = own is not None and own.epoch == self.alter_partition.broker_epoch

@@ -1,0 +1,63 @@
+"""The settings of a cluster over several sites, each of which is a rack."""
+
+from collections.abc import Mapping
+from typing import Final
+
+from rafka.core.config.setting import ConfigType, Setting
+from rafka.core.errors import ConfigError
+
+MIN_RACKS: Final = "min.insync.racks"
+RACK_LIMIT: Final = "min.insync.racks.limit"
+AUTO_LIMIT: Final = "min.insync.racks.auto.limit.enable"
+LEADER_RACK: Final = "preferred.leader.rack"
+CLUSTER_WIDE: Final = (MIN_RACKS, RACK_LIMIT, AUTO_LIMIT)
+"""Leaders and the controller must agree on these, so only the metadata log can set them."""
+
+TOPIC_RACK_ROWS: Final = (
+    Setting(
+        MIN_RACKS,
+        ConfigType.INT,
+        "1",
+        "In how many racks replicas must be in sync for an acks=all produce to be accepted. Rafka's own.",
+        low=1,
+        synonyms=(MIN_RACKS,),
+    ),
+    Setting(
+        LEADER_RACK,
+        ConfigType.STRING,
+        "",
+        "The rack whose replicas lead if they can; empty: none. Rafka's own.",
+        synonyms=(LEADER_RACK,),
+    ),
+)
+RACK_ROWS: Final = (
+    Setting(
+        RACK_LIMIT,
+        ConfigType.INT,
+        None,
+        f"A ceiling on the {MIN_RACKS} of all topics, for the time that a rack is lost. Rafka's own.",
+        low=1,
+        dynamic=True,
+    ),
+    Setting(
+        AUTO_LIMIT,
+        ConfigType.BOOLEAN,
+        "false",
+        f"Whether the controller sets {RACK_LIMIT} when all brokers of a rack are fenced, and removes it once "
+        "they have caught up. Rafka's own.",
+        dynamic=True,
+    ),
+)
+
+
+def limited(min_racks: int, cluster: Mapping[str, str]) -> int:
+    """Return a topic's min.insync.racks under the limit, if the settings of all brokers have one."""
+    return min(min_racks, int(cluster.get(RACK_LIMIT, min_racks)))
+
+
+def check_static_racks(given: Mapping[str, str]) -> None:
+    """Refuse a cluster-wide setting at the start of one node. Raises: ConfigError."""
+    for name in CLUSTER_WIDE:
+        if name in given:
+            remedy = f"run `rafka broker config --set {name}={given[name]}` once the cluster is up"
+            raise ConfigError(name, given[name], "all nodes must have the same value", remedy)

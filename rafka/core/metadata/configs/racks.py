@@ -1,0 +1,144 @@
+"""Keeps the replicas of every partition in as many racks as min.insync.racks asks, and limits it while one is lost.
+
+A partition whose replicas lie in too few racks would refuse every acks=all write. So no request may make one: not by
+placing replicas, and not by raising the setting or removing its limit.
+"""
+
+from collections.abc import Iterable, Iterator, Mapping, Sequence
+
+from rafka.core.config.remote.racks import MIN_RACKS, RACK_LIMIT, limited
+from rafka.core.errors import ErrorCode
+from rafka.core.message import Message
+from rafka.core.metadata.decision import Refusal
+from rafka.core.metadata.image import BROKER, NO_LEADER, TOPIC, Image, PartitionImage, TopicImage
+from rafka.core.stored.config_record import ConfigRecord
+from rafka.core.stored.partition_change_record import PartitionChangeRecord
+from rafka.core.types import ReplicaIds
+
+
+def racks_of(nodes: Iterable[int], image: Image) -> set[str]:
+    """Return the racks of some brokers. One that is unregistered or has no broker.rack adds none."""
+    return {rack for one in nodes if one in image.brokers and (rack := image.brokers[one].rack)}
+
+
+def in_rack(nodes: ReplicaIds, rack: str, image: Image) -> ReplicaIds:
+    """Return the brokers of one rack, in their order; none for the empty name."""
+    return tuple(one for one in nodes if rack in racks_of((one,), image)) if rack else ()
+
+
+def spans(nodes: Iterable[int], min_racks: int, replica_count: int, image: Image) -> bool:
+    """Whether brokers are in enough racks. A partition never needs more racks than it has replicas."""
+    needed = min(min_racks, replica_count)
+    return needed <= 1 or len(racks_of(nodes, image)) >= needed
+
+
+def refusal_of_racks(placed: Iterable[Sequence[int]], own: Mapping[str, str], image: Image) -> Refusal | None:
+    """Refuse lists of replicas in too few racks. own: the topic's overrides."""
+    needed = _needed(own, _cluster(image))
+    for replicas in placed if needed > 1 else ():
+        if not spans(replicas, needed, len(replicas), image):
+            return Refusal(ErrorCode.INVALID_REPLICA_ASSIGNMENT, _too_few(replicas, needed, image))
+    return None
+
+
+def with_racks(
+    resource: tuple[int, str], after: Mapping[str, str], records: list[Message], image: Image
+) -> list[Message] | Refusal:
+    """Add what follows from a change of the racks that topics need. after: the resource's new overrides."""
+    kind, name = resource
+    if not any(isinstance(one, ConfigRecord) and one.name in (MIN_RACKS, RACK_LIMIT) for one in records):
+        return records
+    needs = [(image.topics[name], _needed(after, _cluster(image)))] if kind == TOPIC else _needs(after, image)
+    for topic, needed in _raised(needs, image):
+        for one in topic.partitions:
+            for leaving in (one.adding_replicas, one.removing_replicas):  # a move may be cancelled, or end
+                replicas = [node for node in one.replicas if node not in leaving]
+                if not spans(replicas, needed, len(replicas), image):
+                    why = f"{topic.name}-{one.index}: {_too_few(replicas, needed, image)}"
+                    return Refusal(
+                        ErrorCode.INVALID_CONFIG, f"{why} `rafka balance` spreads replicas over racks."
+                    )
+    return [*records, *_consequences(needs, image)]
+
+
+def automatic_limit(image: Image) -> list[Message]:
+    """Return the records that limit min.insync.racks to the racks that run, if they are due.
+
+    The limit falls at once. It rises when no partition with a leader would have to refuse writes for it.
+    """
+    cluster = _cluster(image)
+    running = racks_of((one.node_id for one in image.brokers.values() if not one.fenced), image)
+    after = {name: text for name, text in cluster.items() if name != RACK_LIMIT}
+    if running != racks_of(image.brokers, image):
+        after[RACK_LIMIT] = str(len(running))
+    if not running or after.get(RACK_LIMIT) == cluster.get(RACK_LIMIT):
+        return []
+    needs = _needs(after, image)
+    for topic, needed in _raised(needs, image):
+        for one in topic.partitions:
+            count = len(one.replicas) - len(one.adding_replicas)
+            if one.leader != NO_LEADER and not spans(one.isr, needed, count, image):
+                return []
+    limit = ConfigRecord(resource_type=BROKER, resource_name="", name=RACK_LIMIT, value=after.get(RACK_LIMIT))
+    return [limit, *_consequences(needs, image)]
+
+
+def new_epochs(topic: TopicImage, before: int) -> Iterator[Message]:
+    """Yield a new epoch for each partition that a higher minimum of replicas or racks than `before` affects.
+
+    A leader that has not heard of it could otherwise shrink its ISR and go on committing, while the replicas that left
+    count as eligible.
+    """
+    for one in topic.partitions:
+        if len(one.replicas) > before:
+            yield PartitionChangeRecord(partition_id=one.index, topic_id=topic.topic_id)
+
+
+def _cluster(image: Image) -> Mapping[str, str]:
+    return image.broker_configs.get("", {})
+
+
+def _needed(own: Mapping[str, str], cluster: Mapping[str, str]) -> int:
+    return limited(int(own.get(MIN_RACKS) or cluster.get(MIN_RACKS, "1")), cluster)
+
+
+def _needs(cluster: Mapping[str, str], image: Image) -> list[tuple[TopicImage, int]]:
+    """Return each topic with the racks that it would need under other settings of the cluster."""
+    return [(topic, _needed(image.own_config(name), cluster)) for name, topic in image.topics.items()]
+
+
+def _raised(needs: Iterable[tuple[TopicImage, int]], image: Image) -> list[tuple[TopicImage, int]]:
+    return [(topic, count) for topic, count in needs if count > image.log_config(topic.name).min_insync_racks]
+
+
+def _consequences(needs: list[tuple[TopicImage, int]], image: Image) -> Iterator[Message]:
+    """Yield the records that keep every eligible leader complete under the new minimum."""
+    for topic, needed in needs:
+        config = image.log_config(topic.name)
+        if needed > config.min_insync_racks:
+            yield from new_epochs(topic, config.min_insync_racks)
+        for one in topic.partitions if needed < config.min_insync_racks else ():
+            count = len(one.replicas) - len(one.adding_replicas)
+            is_enough = len(one.isr) >= min(config.min_insync_replicas, count)
+            if one.elr and is_enough and spans(one.isr, needed, count, image):
+                yield _demoted(topic, one)
+
+
+def _demoted(topic: TopicImage, partition: PartitionImage) -> PartitionChangeRecord:
+    """Move the ELR to the last known ELR, since the ISR now suffices.
+
+    That ISR may be the lost rack, not fenced yet. It then never confirms itself, and the others can still be elected.
+    """
+    former = (*partition.elr, *partition.last_known_elr)
+    return PartitionChangeRecord(
+        partition_id=partition.index,
+        topic_id=topic.topic_id,
+        eligible_leader_replicas=[],
+        last_known_elr=[one for one in partition.replicas if one in former],
+    )
+
+
+def _too_few(replicas: Sequence[int], needed: int, image: Image) -> str:
+    racks = ", ".join(sorted(racks_of(replicas, image)))
+    where = f"only in {racks}" if racks else "in no rack (broker.rack)"
+    return f"The replicas {', '.join(map(str, replicas))} are {where}, and {MIN_RACKS} is {needed}."

@@ -1,0 +1,76 @@
+"""Faults of whole sites (`world/sites.py`): cuts in one direction or both, and losses of power."""
+
+from collections.abc import Callable, Mapping, Sequence
+from typing import Final
+
+from rafka.sim.chaos.nemesis import NEMESIS_MS, Nemesis
+from rafka.sim.chaos.partitions import CUT_NS
+from rafka.sim.faults import kinds_of
+from rafka.sim.knobs import Knob
+from rafka.sim.random_streams import RandomStream
+from rafka.sim.world.host import Host
+from rafka.sim.world.process import MS
+
+ROUND_TRIP: Final = Knob("site_round_trip_ms", "The round trip between two sites.", default=50, highest=200)
+STRANDS: Final = Knob(
+    "strands_leaders",
+    "Whether the site that is lost is first cut off with its leaders and the controller. Otherwise the seed decides.",
+    default=False,
+)
+SITE_FAULTS: Final = kinds_of(
+    "site",
+    [
+        ("cut", 0.01, 0.04, "a site is cut off, or the way from it to another"),
+        ("power", 0.005, 0.02, "all hosts of a site lose power for a while"),
+    ],
+)
+
+
+class SiteFaults:
+    """Strikes sites for as long as a nemesis is active. start: starts a host unless it runs or must stay down."""
+
+    def __init__(
+        self,
+        nemesis: Nemesis,
+        chance: RandomStream,
+        sites: Mapping[str, Sequence[Host]],
+        start: Callable[[Host], None],
+    ) -> None:
+        self._nemesis, self._world, self._chance = nemesis, nemesis.world, chance
+        self._sites, self._start = sites, start
+        sources = ((site, self._world.book.source(kind, site)) for kind in SITE_FAULTS for site in sites)
+        self._sources = [(site, source) for site, source in sources if source is not None]
+
+    def begin(self) -> None:
+        """Start injecting faults."""
+        self._world.at(self._world.time_ns + NEMESIS_MS * MS, self._tick, None)
+
+    def cut_power(self, site: str) -> None:
+        """Stop the hosts of a site. Their peers get no reset."""
+        for host in self._sites[site]:
+            if host.process is not None:
+                host.crash(power=True, is_silent=True)
+
+    def restore_power(self, site: str) -> None:
+        """Start the hosts of a site."""
+        for host in self._sites[site]:
+            self._start(host)
+
+    def _tick(self, _: None) -> None:
+        world = self._world
+        if not self._nemesis.is_active:
+            return
+        self.begin()
+        for site, source in self._sources:
+            if not (strength := source.strikes()):
+                continue
+            until = world.time_ns + 1 + int(strength**2 * CUT_NS)
+            if source.kind == "site.power":
+                self.cut_power(site)
+                world.at(until, self.restore_power, site)
+            else:
+                ways = [world.sites.paths(site, other) for other in self._sites if other != site]
+                chance = self._chance.fork(f"cut {site} {source.count}")
+                world.at(
+                    until, world.links.heal, world.links.cut(chance.one_of(world.sites.around(site), *ways))
+                )
