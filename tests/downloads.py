@@ -16,6 +16,7 @@ from tests.kubernetes.control_plane import PACKAGES as KUBERNETES
 from tests.matrix.support import HERE, js_program, make
 from tests.sdk.javascript import package
 from tests.sdk.support import ROOT
+from tests.wasm.support import RUST
 
 SERVICES = [
     ("postgresql", "postgresql"),
@@ -24,6 +25,7 @@ SERVICES = [
     ("redis", "redis-server"),
     ("rabbitmq", "rabbitmq-server"),
     ("seaweedfs", "seaweedfs"),
+    RUST,
     KUBERNETES,
 ]
 STEPS = {

@@ -49,6 +49,7 @@ GROUPS = (
         "registry": "rafka.cli.web.apis:registry",
         "http": "rafka.cli.web.apis:http",
         "connect": "rafka.cli.connect.commands:connect",
+        "transform": "rafka.cli.transform.commands:transform",
         "init": "rafka.cli.init.command:init",
         "streams": "rafka.cli.streams.commands:streams",
     },

@@ -15,6 +15,7 @@ if TYPE_CHECKING:
     from rafka.streams.dsl.topology import StreamTopology
     from rafka.streams.errors import DroppedRecord, ProcessingFailed, TopologyError
     from rafka.streams.operators.keys import Windowed
+    from rafka.streams.operators.modules import ModuleFailed
     from rafka.streams.operators.processor import ProcessorContext, every
     from rafka.streams.operators.routing.records import StreamRecord
     from rafka.streams.operators.windows import counted, daily, hopping, session, sliding, tumbling
@@ -33,6 +34,7 @@ else:
             "dsl.topology": "StreamTopology",
             "errors": "DroppedRecord ProcessingFailed TopologyError",
             "operators.keys": "Windowed",
+            "operators.modules": "ModuleFailed",
             "operators.processor": "ProcessorContext every",
             "operators.routing.records": "StreamRecord",
             "operators.windows": "counted daily hopping session sliding tumbling",
@@ -47,6 +49,7 @@ __all__ = [
     "Application",
     "DroppedRecord",
     "GlobalTable",
+    "ModuleFailed",
     "ProcessingFailed",
     "ProcessorContext",
     "Stream",

@@ -132,7 +132,16 @@ def test_every_command_that_answers_does_it_in_json_too():
         for name, command in commands_of(rafka)
         if "--json" not in [o for p in command.params for o in p.opts]
     ]
-    assert without == ["completion", "connect run", "console", "http", "registry", "run", "streams run"]
+    assert without == [
+        "completion",
+        "connect run",
+        "console",
+        "http",
+        "registry",
+        "run",
+        "streams run",
+        "transform run",
+    ]
 
 
 @pytest.mark.parametrize(

@@ -16,6 +16,8 @@ from rafka.core.errors import RafkaError
 if TYPE_CHECKING:
     from rafka.connect.cluster import ConnectCluster
     from rafka.connect.pipeline.file import ConnectPipeline
+    from rafka.connect.supervisor.supervision import ConnectSupervisor
+    from rafka.connect.wasm.host import TransformHost
     from rafka.connect.worker.task import ConnectTask
 
 FILE = click.Path(exists=True, dir_okay=False, path_type=Path)
@@ -50,7 +52,8 @@ def _pipelines(files: Sequence[Path]) -> "list[ConnectPipeline]":
     return list(named.values())
 
 
-def _cluster(bootstrap: str) -> "ConnectCluster":
+def cluster_at(bootstrap: str) -> "ConnectCluster":
+    """Return the way to a cluster, with the command's credentials."""
     from rafka.cli.network import credentials
     from rafka.connect.cluster import ConnectCluster
 
@@ -58,10 +61,11 @@ def _cluster(bootstrap: str) -> "ConnectCluster":
 
 
 def _warn(task: "ConnectTask", line: str) -> None:
-    _log(task.scrub(f"warning: {task.pipeline}: {line}"))
+    log(task.scrub(f"warning: {task.pipeline}: {line}"))
 
 
-def _log(line: str) -> None:
+def log(line: str) -> None:
+    """Print a line on standard error."""
     from rafka.cli.terminal.text import printable
 
     click.echo(printable(line), err=True)
@@ -87,7 +91,7 @@ def _warn_of_absence(bootstrap: str) -> None:
         with BrokerConnection(bootstrap, PROBE_S):
             pass
     except RafkaError as error:
-        _log(f"warning: {error}")
+        log(f"warning: {error}")
 
 
 def _address(_ctx: click.Context, _param: click.Parameter, text: str | None) -> tuple[str, int] | None:
@@ -99,6 +103,39 @@ def _address(_ctx: click.Context, _param: click.Parameter, text: str | None) -> 
         raise click.BadParameter(str(error)) from error
 
 
+with_metrics = click.option(
+    "--metrics-listen", metavar="HOST:PORT", callback=_address, help="Serve /metrics here."
+)
+
+
+def supervise(
+    supervisor: "ConnectSupervisor | TransformHost",
+    cluster: "ConnectCluster",
+    metrics_listen: tuple[str, int] | None,
+    what: str,
+) -> None:
+    """Run workers until they end, and publish their statuses."""
+    from rafka.connect.supervisor.publisher import StatusPublisher
+    from rafka.formats.address import join_address
+
+    with ExitStack() as stack:
+        if metrics_listen is not None:
+            from rafka.connect.supervisor.metrics import serving_metrics
+
+            try:
+                port = stack.enter_context(serving_metrics(metrics_listen, supervisor.statuses))
+            except OSError as error:
+                raise RafkaError(
+                    f"--metrics-listen {join_address(*metrics_listen)}: {error.strerror}"
+                ) from error
+            log(f"metrics at http://{join_address(metrics_listen[0], port)}/metrics")
+        stack.enter_context(closing(StatusPublisher(cluster, supervisor.statuses, log)))
+        stack.enter_context(supervisor.counting_signals())
+        log(f"running {what}; Ctrl-C stops")
+        _warn_of_absence(cluster.bootstrap)
+        supervisor.run()
+
+
 @connect.command(
     short_help="Run pipelines.",
     examples=[
@@ -108,7 +145,7 @@ def _address(_ctx: click.Context, _param: click.Parameter, text: str | None) -> 
 )
 @FILES
 @click.option("--once", is_flag=True, help="End a pipeline that reads topics when it has reached their end.")
-@click.option("--metrics-listen", metavar="HOST:PORT", callback=_address, help="Serve /metrics here.")
+@with_metrics
 @click.option(
     "--instance",
     type=click.IntRange(min=0),
@@ -124,31 +161,14 @@ def run(
     Each connector has a process of its own. The exit code is 1 if one has failed.
     """
     from rafka.connect.supervisor.child import RunSettings
-    from rafka.connect.supervisor.publisher import StatusPublisher
     from rafka.connect.supervisor.supervision import ConnectSupervisor
-    from rafka.formats.address import join_address
 
-    pipelines, cluster = _pipelines(files), _cluster(bootstrap)
+    pipelines, cluster = _pipelines(files), cluster_at(bootstrap)
     if instance and (single := next((one for one in pipelines if one.tasks[0].reads is None), None)):
         raise click.UsageError(f"--instance goes with pipelines that read topics, and {single.name} does not")
-    settings = RunSettings(cluster, str(instance), _log)
+    settings = RunSettings(cluster, str(instance), log)
     supervisor = ConnectSupervisor(pipelines, settings, once=once)
-    with ExitStack() as stack:
-        if metrics_listen is not None:
-            from rafka.connect.supervisor.metrics import serving_metrics
-
-            try:
-                port = stack.enter_context(serving_metrics(metrics_listen, supervisor.statuses))
-            except OSError as error:
-                raise RafkaError(
-                    f"--metrics-listen {join_address(*metrics_listen)}: {error.strerror}"
-                ) from error
-            _log(f"metrics at http://{join_address(metrics_listen[0], port)}/metrics")
-        stack.enter_context(closing(StatusPublisher(cluster, supervisor.statuses, _log)))
-        stack.enter_context(supervisor.counting_signals())
-        _log(f"running {', '.join(one.name for one in pipelines)}; Ctrl-C stops")
-        _warn_of_absence(bootstrap)
-        supervisor.run()
+    supervise(supervisor, cluster, metrics_listen, ", ".join(one.name for one in pipelines))
     if failed := [f"{one.pipeline} {one.role}" for one in supervisor.statuses if one.state == "failed"]:
         raise RafkaError(f"failed: {', '.join(failed)}")
 
@@ -173,7 +193,9 @@ def validate(files: Sequence[Path], connects: bool, bootstrap: str, as_json: boo
         for task in pipeline.tasks:
             if connects and task.connector is not None:
                 with _without_secrets(task):
-                    cluster = _cluster(bootstrap) if getattr(task.connector, "writes_topics", False) else None
+                    cluster = (
+                        cluster_at(bootstrap) if getattr(task.connector, "writes_topics", False) else None
+                    )
                     context = ConnectorContext(
                         task.pipeline, cluster, log=partial(_warn, task), is_dry_run=True
                     )
@@ -210,6 +232,13 @@ def validate(files: Sequence[Path], connects: bool, bootstrap: str, as_json: boo
 @with_bootstrap
 def test(file: Path, sample: Path | None, expect: Path | None, count: int | None, bootstrap: str) -> None:
     """Print the records that a pipeline would write, and write nothing."""
+    show_outcomes(_pipelines([file])[0], sample, expect, count, bootstrap)
+
+
+def show_outcomes(
+    pipeline: "ConnectPipeline", sample: Path | None, expect: Path | None, count: int | None, bootstrap: str
+) -> None:
+    """Print what a pipeline makes of a sample, or else of its source's records. Raises RafkaError if unexpected."""
     import attrs
 
     from rafka.connect.pipeline.dry_run import (
@@ -222,13 +251,13 @@ def test(file: Path, sample: Path | None, expect: Path | None, count: int | None
     from rafka.connect.records import from_json, to_json
     from rafka.formats.settings.toml import line_of
 
-    pipeline, found = _pipelines([file])[0], []
+    file, found = pipeline.path, []
     watched = [WatchedTransform(one) for one in pipeline.tasks[0].transforms]
     task = attrs.evolve(pipeline.tasks[0], transforms=watched)
     records = (
         sample_records(sample, task)
         if sample
-        else live_records(task, _cluster(bootstrap), IDLE_S, lambda line: _log(task.scrub(line)))
+        else live_records(task, cluster_at(bootstrap), IDLE_S, lambda line: log(task.scrub(line)))
     )
     with _without_secrets(task), closing(records):
         for record in islice(records, count or (None if sample else LIVE_RECORDS)):
@@ -237,7 +266,7 @@ def test(file: Path, sample: Path | None, expect: Path | None, count: int | None
                 found += [from_json(line)] if expect else []
     for index, transform in enumerate(watched):
         for doubt in transform.doubts():
-            _log(task.scrub(f"warning: {file}:{line_of(pipeline.text, ('transform', index))}: {doubt}"))
+            log(task.scrub(f"warning: {file}:{line_of(pipeline.text, ('transform', index))}: {doubt}"))
     if expect is not None:
         for number, (one, other) in enumerate(zip_longest(found, json_documents(expect)), 1):
             if one != other:

@@ -5,9 +5,8 @@ from pathlib import Path
 import click
 
 from rafka.cli.command import Command
+from rafka.cli.init.project import write_project
 from rafka.cli.options import with_json
-from rafka.cli.terminal.output import show_json
-from rafka.core.errors import RafkaError
 
 TEMPLATES = Path(__file__).with_name("templates")
 NAMES = ("orders", "sensors")
@@ -28,15 +27,4 @@ NAMES = ("orders", "sensors")
 @with_json
 def init(*, folder: Path | None, template: str, as_json: bool) -> None:
     """Write the files of a working pipeline. FOLDER is by default the template's name."""
-    folder = folder or Path(template)
-    files = {folder / one.name: one for one in sorted((TEMPLATES / template).iterdir()) if one.is_file()}
-    if taken := [path for path in files if path.exists() or path.is_symlink()]:
-        raise RafkaError(f"{taken[0]} exists, so nothing is written: name another folder")
-    folder.mkdir(parents=True, exist_ok=True)
-    for path, original in files.items():
-        path.write_bytes(original.read_bytes())
-    if as_json:
-        show_json({"folder": str(folder), "files": [path.name for path in files]})
-        return
-    print(f"wrote {', '.join(path.name for path in files)}")
-    print(f"{folder / 'README.md'} says how to run it")
+    write_project([TEMPLATES / template], folder or Path(template), as_json=as_json)

@@ -6,6 +6,7 @@ the fetch offset, the logs diverge there. No election goes unnoticed, because a 
 Sources: KIP-320; Kafka's `OffsetFetcher` and `SubscriptionState`.
 """
 
+from bisect import bisect_left
 from collections import deque
 from collections.abc import Callable, Iterable
 from typing import NamedTuple, TypeVar
@@ -24,7 +25,7 @@ from rafka.core.api.offset_for_leader_epoch_response import EpochEndOffset
 from rafka.core.errors import CorruptRecord
 from rafka.core.record.batch import Header
 from rafka.core.record.compression import Codecs
-from rafka.core.record.reader import Headers, RecordRow, rows_of, values_of
+from rafka.core.record.reader import Headers, RecordRow, RecordTails, rows_of, tails_of, values_of
 from rafka.core.shape import value
 from rafka.core.types import MonoNs
 
@@ -106,6 +107,14 @@ class ConsumerBatch:
             rows = self._decoded(rows_of)
             self._rows = rows if self._is_whole else [row for row in rows if self.start <= row[4] < self.end]
         return self._rows
+
+    def tails(self) -> RecordTails:
+        """Return the records with their keys, values and headers still encoded."""
+        found = self._decoded(tails_of)
+        if self._is_whole:
+            return found
+        some = slice(bisect_left(found.offsets, self.start), bisect_left(found.offsets, self.end))
+        return RecordTails(found.tails[some], found.times[some], found.offsets[some])
 
     def _decoded(self, decode: Callable[[memoryview, Codecs], T]) -> T:
         try:

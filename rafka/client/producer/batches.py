@@ -11,7 +11,7 @@ from rafka.client.errors import ClientError
 from rafka.client.outputs import ClientOutbox, WriteResult
 from rafka.client.settings import ProducerSettings, codec_of
 from rafka.core.record.builder import Record, build_batch
-from rafka.core.record.columns import RecordColumns
+from rafka.core.record.columns import EncodedTails, RecordColumns
 from rafka.core.record.compression import Codecs
 from rafka.core.record.reader import TIMES, Headers
 from rafka.core.shape import field, mutable
@@ -194,6 +194,7 @@ def columns_of(
         _column("values", values),
         None if headers is None else [record_of(topic, None, None, one, 0).headers for one in headers],
         timestamps if isinstance(timestamps, int) else list(timestamps),
+        isinstance(values, EncodedTails),
     )
     times = records.timestamps
     for name, column in (("keys", records.keys), ("headers", records.headers), ("timestamps", times)):

@@ -83,7 +83,7 @@ def _text(data: bytes) -> str:
         raise RejectedRecord("it is not text in UTF-8") from error
 
 
-def _likeliest(data: bytes) -> Any:
+def likeliest(data: bytes) -> Any:
     """Read a JSON object as that, other text as text, and the rest as bytes."""
     if data.startswith(b"{"):
         with suppress(RejectedRecord):
@@ -95,7 +95,7 @@ def _likeliest(data: bytes) -> Any:
 
 
 READERS: dict[str, Callable[[bytes], Any]] = {
-    "auto": _likeliest,
+    "auto": likeliest,
     "bytes": bytes,
     "text": _text,
     "json": from_json,
@@ -189,7 +189,7 @@ class TopicEncoder:
         self._fallback = fallback
         self._is_link, self._has_types = is_link, has_types
         self._registry = _registry_format(settings.registry)
-        self._topic = lru_cache(TOPICS_KEPT)(self._checked_topic)
+        self.topic_of = lru_cache(TOPICS_KEPT)(self._checked_topic)
 
     def _checked_topic(self, stream: str) -> str:
         topic = self._settings.topic.replace(PLACEHOLDER, stream)
@@ -214,7 +214,7 @@ class TopicEncoder:
         if is_raw and form == "registry":
             content = from_json(content) if side == "value" else content.decode(errors="replace")
         elif is_raw:
-            content = _likeliest(content)
+            content = likeliest(content)
         if self._registry is None or form == "connect":
             return to_bytes(write_embedded(content, declared))
         return self._registry.write(form, content, declared, f"{topic}-{side}")
@@ -222,7 +222,7 @@ class TopicEncoder:
     def __call__(self, record: ConnectRecord) -> EncodedRecord:
         """Raises RejectedRecord."""
         settings, key, value, headers = self._settings, record.key, record.value, record.headers
-        topic = self._topic(stream := record.topic or self._fallback)
+        topic = self.topic_of(stream := record.topic or self._fallback)
         if self._is_link:
             link = link_writing(
                 stream,

@@ -33,6 +33,7 @@ from rafka.connect.records import UPDATE_HEADER, ConnectRecord, fields_of, from_
 from rafka.connect.settings import SettingsReader, suggestion
 from rafka.connect.typed.embedded import has_schema, payload_of
 from rafka.connect.typed.logical import is_placeholder
+from rafka.connect.wasm.step import WasmStepSettings
 from rafka.connect.worker.task import RecordTransform
 from rafka.core.config.security.secret import Secret
 from rafka.formats.datatypes import DataType
@@ -413,7 +414,7 @@ def _after_function(old: ConnectRecord, old_value: Any, new: ConnectRecord) -> C
 TRANSFORMS: Mapping[str, type[Any]] = {
     kind.__name__[1:].lower(): kind
     for kind in (_Filter, _Select, _Rename, _Set, _Mask, _Route, _Key, _Cast, _Unwrap, _Python)
-}
+} | {"wasm": WasmStepSettings}
 
 
 @attrs.frozen
@@ -440,7 +441,9 @@ def read_transform(name: str, table: dict[str, Any], reader: SettingsReader) -> 
         raise SettingError("type", f"there is no such transform; {suggestion(name, TRANSFORMS)}")
     only = reader.read(_Scope, {"only": table.pop("only", ())}).only
     settings = reader.read(TRANSFORMS[name], table)
-    transform: RecordTransform = settings.load(reader) if isinstance(settings, _Python) else settings
+    transform: RecordTransform = (
+        settings.load(reader) if isinstance(settings, _Python | WasmStepSettings) else settings
+    )
 
     def limited(record: ConnectRecord) -> Iterable[ConnectRecord]:
         return transform(record) if any(fnmatchcase(record.topic, one) for one in only) else [record]

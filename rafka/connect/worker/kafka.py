@@ -11,9 +11,11 @@ from collections.abc import Iterator, Mapping, Sequence
 from contextlib import ExitStack, suppress
 from itertools import groupby
 from operator import attrgetter
+from typing import NamedTuple
 
+from rafka.client.batches.reader import ConsumerBatch
 from rafka.client.blocking import Admin, Consumer, Producer
-from rafka.client.errors import ClientError, NotThere
+from rafka.client.errors import ClientError, NotAuthorized, NotThere
 from rafka.client.offsets import LATEST, TopicPartition
 from rafka.client.producer.batches import BatchDelivery
 from rafka.connect.cluster import ConnectCluster, ensure_state_topic, ensure_topic
@@ -24,11 +26,14 @@ from rafka.connect.records import EncodedRecord, RecordOrigin, SourcePositions, 
 from rafka.connect.worker.ports import OffsetLookup, size_of
 from rafka.connect.worker.retention import RetentionGuard, with_own_time
 from rafka.connect.worker.task import LETTER_BYTES_MAX, ConnectTask
+from rafka.core.record.columns import EncodedTails
 
 TOPICS_MAX = 1000
 """A route by a field with endless values would otherwise fill the cluster with topics."""
 OVERHEAD_BYTES = 40_000
 """Room for a batch's header and a dead letter's headers."""
+HEAD_BYTES = 80
+"""A batch's header, and one record's length, time and offset."""
 MESSAGE_BYTES = "max.message.bytes"
 POSITIONS_TOPIC = {"cleanup.policy": "compact", "segment.bytes": str(16 << 20)}
 CHUNK_RECORDS, CHUNK_BYTES = 5000, 4 << 20
@@ -40,6 +45,22 @@ DELIVERY_TIMEOUT_MS = 45_000
 FETCH_WAIT_MS = 200
 HEARTBEAT_MS = 1000
 """A sink learns this soon that another instance wants a share of its partitions."""
+
+
+class TopicTerms(NamedTuple):
+    """What a topic takes. record_bytes: the most for a record's key, value and headers."""
+
+    partitions: int
+    record_bytes: int
+    needs_keys: bool
+
+
+class TailRun(NamedTuple):
+    """Encoded records for one partition, with their timestamps."""
+
+    place: TopicPartition
+    tails: EncodedTails
+    times: Sequence[int]
 
 
 def _discard(client: Producer | Consumer) -> None:
@@ -364,6 +385,37 @@ class KafkaInput:
         records = self._guard.kept(records)
         with self._writer.producer.transaction(self._consumer):
             self._writer.enqueue(records)
+
+    def poll_batches(self, timeout_s: float) -> list[ConsumerBatch]:
+        """Like `poll`, for all that has been fetched."""
+        batches = self._consumer.poll_batches(timeout_s)
+        self._check_topics()
+        return batches
+
+    def terms(self, topic: str) -> TopicTerms:
+        """Return what a topic takes, after creating it if it is missing."""
+        admin, writes = self._writer.admin, self._task.writes
+        assert writes is not None
+        self._writer.prepare([EncodedRecord(topic, None, None)])
+        size, needs_keys = int(writes.max_record), writes.compact
+        with suppress(NotAuthorized):
+            configs = admin.describe_configs(topic)
+            size = min(size, int(configs[MESSAGE_BYTES].value or size) - HEAD_BYTES)
+            needs_keys = "compact" in (configs["cleanup.policy"].value or "")
+        return TopicTerms(len(admin.describe_topic(topic).partitions), size, needs_keys)
+
+    def forward_tails(
+        self, runs: Sequence[TailRun], letters: Sequence[EncodedRecord], unread: Mapping[TopicPartition, int]
+    ) -> None:
+        """Like `forward`. unread: the offsets from which on the polled records are to come again."""
+        for place, offset in unread.items():
+            self._consumer.seek(place, offset)
+        self._writer.prepare(letters)
+        self._guard.kept([EncodedRecord(one.place.topic, None, None, timestamp=one.times[0]) for one in runs])
+        with self._writer.producer.transaction(self._consumer):
+            for (topic, partition), tails, times in runs:
+                self._writer.producer.enqueue_batch(topic, tails, partition=partition, timestamps=times)
+            self._writer.enqueue(letters)
 
     def lag(self) -> int | None:
         if not self._is_assigned:

@@ -20,6 +20,7 @@ from rafka.connect.worker.task import ConnectTask, TaskProgress
 POLL_S = 0.2
 LAG_EVERY_S = 2.0
 COPY_RECORDS, COPY_BYTES = 10_000, 8 << 20
+CIRCLE = "the pipeline would write to a topic that it reads: name another topic"
 STEADY_TURNS = 50
 """A connector that has polled this often has got on, even if it has found nothing."""
 
@@ -227,7 +228,7 @@ def run_sink(run: TaskRun, topics: SinkInput) -> None:
         topics.join(gathering.reassigned, gathering.context)
         while not run.context.stopping.is_set():
             has_read = gathering.poll()
-            if _is_drained(run, topics, gathering.waiting, has_read=has_read):
+            if is_drained(run, topics, gathering.waiting, has_read=has_read):
                 break
         gathering.write()
 
@@ -246,18 +247,18 @@ def run_copy(run: TaskRun, topics: SinkInput) -> None:
             try:
                 results = [encode(one) for one in task.transformed(decode(read))]
                 if any(one.topic in task.reads.topic for one in results):
-                    raise FatalError("the pipeline would write to a topic that it reads: name another topic")
+                    raise FatalError(CIRCLE)
                 records += results
             except RejectedRecord as error:
                 letters.append(task.dead_letter(read, str(error)))
         if polled:
             topics.forward(records + letters)
         run.count(len(polled), len(records), len(letters))
-        if _is_drained(run, topics, 0, has_read=bool(polled)):
+        if is_drained(run, topics, 0, has_read=bool(polled)):
             return
 
 
-def _is_drained(run: TaskRun, topics: SinkInput, waiting: int, *, has_read: bool) -> bool:
+def is_drained(run: TaskRun, topics: SinkInput, waiting: int, *, has_read: bool) -> bool:
     """Measure the lag when that is due; return whether the task should end."""
     may_end = run.draining.is_set() and not has_read
     if not (may_end or run.is_lag_due()) or (lag := topics.lag()) is None:

@@ -12,6 +12,7 @@ from rafka.client.errors import (
     is_retriable,
 )
 from rafka.connect.errors import FatalError, RejectedRecord, RetriableError, UnexplainedError
+from rafka.connect.wasm.step import lone_step
 from rafka.connect.worker.kafka import KafkaInput, KafkaOutput
 from rafka.connect.worker.loops import TaskRun, run_copy, run_sink, run_source
 from rafka.core.errors import ErrorCode
@@ -52,7 +53,12 @@ def _live(run: TaskRun, instance: str) -> None:
                 run_source(run, output)
         else:
             with closing(KafkaInput(cluster, task, instance)) as topics:
-                (run_sink if task.writes is None else run_copy)(run, topics)
+                if step := lone_step(task):
+                    from rafka.connect.wasm.batches import run_batches
+
+                    run_batches(run, topics, step)
+                else:
+                    (run_sink if task.writes is None else run_copy)(run, topics)
     except ClientError as error:
         _check_passing(error)
         is_odd = type(error) is ClientError or getattr(error, "code", None) == ErrorCode.UNKNOWN_SERVER_ERROR

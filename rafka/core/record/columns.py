@@ -46,6 +46,10 @@ class _Varints(dict[int, bytes]):
 _VARINTS: Final = _Varints()
 
 
+class EncodedTails(list[bytes]):
+    """Stands for values, and has the tails of whole records: their keys, values and headers, encoded and checked."""
+
+
 @value
 class RecordColumns:
     """Records as columns of one length. keys, headers: None if no record has any; timestamps: ms, or one for all."""
@@ -54,6 +58,8 @@ class RecordColumns:
     values: FieldColumn
     headers: Sequence[Headers] | None
     timestamps: Sequence[int] | int
+    are_tails: bool = False
+    """Whether `values` has what an `EncodedTails` does."""
 
     def __len__(self) -> int:
         return len(self.values)
@@ -66,13 +72,18 @@ class RecordColumns:
             _selected(self.values, indices),
             self.headers and _selected(self.headers, indices),
             times if isinstance(times, int) else _selected(times, indices),
+            self.are_tails,
         )
 
     def encoded(self) -> EncodedRecords:
         """Encode all records, of which there must be one, for one batch."""
         times, count = self.timestamps, len(self)
         batch = EncodedRecords(times if isinstance(times, int) else times[0])
-        if isinstance(times, int) and not (self.keys or self.headers or None in self.values):
+        if self.are_tails:
+            _append(
+                batch, cast("list[bytes]", self.values), [times] * count if isinstance(times, int) else times
+            )
+        elif isinstance(times, int) and not (self.keys or self.headers or None in self.values):
             batch.body += pack_values(cast("Sequence[bytes]", self.values))
             batch.count = count
         else:
@@ -149,6 +160,11 @@ class BatchEncoder:
         self.limit = (HEADER_BYTES + len(batches[0].body)) // 2
         for batch in batches:
             self.add([row[:4] for row in rows_of(build_batch(batch, timestamp=0))])
+
+
+def tail_of(key: bytes | None, content: bytes | None, headers: Headers) -> bytes:
+    """Return the part of a record that does not depend on its batch."""
+    return _tails([key], [content], [headers])[0]
 
 
 def _selected(column: Sequence[T], indices: Sequence[int]) -> Sequence[T]:

@@ -10,6 +10,7 @@ from rafka.core.errors import CorruptRecord
 from rafka.core.record.batch import HEADER_BYTES, LOG_APPEND_TIME, Header
 from rafka.core.record.compression import NONE, Codecs
 from rafka.core.record.varint import read_varint
+from rafka.core.shape import value as value_class
 from rafka.core.types import Buffer
 
 Headers = tuple[tuple[str, bytes | None], ...]
@@ -22,6 +23,15 @@ TIMES = 1 << 63
 """A timestamp has 64 bits and wraps on overflow, as in Java."""
 NULL = 1
 """The varint of -1, the length of a null field."""
+
+
+@value_class
+class RecordTails:
+    """Records as three columns. A tail is a record's key, value and headers, as a batch encodes them."""
+
+    tails: list[bytes]
+    times: list[int]
+    offsets: list[int]
 
 
 def rows_of(batch: Buffer, codecs: Codecs | None = None, limit: int = UNPACKED_BYTES_MAX) -> list[RecordRow]:
@@ -62,6 +72,30 @@ def values_of(batch: Buffer, codecs: Codecs | None = None) -> list[bytes | None]
     if end != len(data):
         raise CorruptRecord(end, "bytes after the last record")
     return values
+
+
+def tails_of(batch: Buffer, codecs: Codecs | None = None) -> RecordTails:
+    """Read the records of one checked batch without looking into their tails. Raises CorruptRecord."""
+    header = Header(batch)
+    data = _body(batch, header, codecs)
+    try:
+        found, end = _tails(data, header)
+    except IndexError as error:
+        raise CorruptRecord(len(data), "the data ends inside a record") from error
+    if end != len(data):
+        raise CorruptRecord(end, "the last record does not end with the data")
+    if header.attributes & LOG_APPEND_TIME:
+        found.times[:] = [header.max_timestamp] * header.count
+    elif found.times and not -TIMES <= min(found.times) <= max(found.times) < TIMES:
+        found.times[:] = [(time + TIMES) % (2 * TIMES) - TIMES for time in found.times]
+    return found
+
+
+def fields_in(tail: bytes) -> tuple[bytes | None, bytes | None, Headers]:
+    """Return the key, value and headers of a tail. Raises CorruptRecord."""
+    key, at = _bytes(tail, 0, len(tail))
+    content, at = _bytes(tail, at, len(tail))
+    return key, content, _headers(tail, at, len(tail))[0]
 
 
 @cache
@@ -162,6 +196,42 @@ def _values(data: bytes, count: int) -> tuple[list[bytes | None], int]:
             raise CorruptRecord(at, "a field longer than its record")
         add(value)
     return values, end
+
+
+def _tails(data: bytes, header: Header) -> tuple[RecordTails, int]:
+    base_offset, base_time, has_gaps = (
+        header.base_offset,
+        header.base_timestamp,
+        header.count <= header.last_offset_delta,
+    )
+    tails: list[bytes] = []
+    times: list[int] = []
+    offsets: list[int] = (
+        [] if has_gaps else list(range(base_offset, base_offset + min(header.count, len(data))))
+    )
+    end = 0
+    for _ in range(header.count):
+        if not (size := data[end]) & 0x81:
+            end = (at := end + 2) + (size >> 1) - 1
+        elif not size & 1 and (more := data[end + 1]) < 0x80:
+            end = (at := end + 3) + ((size & 0x7F | more << 7) >> 1) - 1
+        else:
+            end, at = _end(data, end)
+            at += 1  # attributes
+        if (time := data[at]) < 0x80:
+            time, at = time >> 1 ^ -(time & 1), at + 1
+        else:
+            time, at = read_varint(data, at)
+        times.append(base_time + time)
+        if has_gaps:
+            offset, at = _offset_delta(data, at)
+            offsets.append(base_offset + offset)
+        else:
+            while data[at] > 0x7F:
+                at += 1
+            at += 1
+        tails.append(data[at:end])
+    return RecordTails(tails, times, offsets), end
 
 
 def _end(data: bytes, at: int) -> tuple[int, int]:

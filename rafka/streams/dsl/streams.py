@@ -1,12 +1,13 @@
 """Streams, tables and windowed results: what a topology is written with. Each method returns a new value."""
 
-from collections.abc import Awaitable, Callable, Iterable
+from collections.abc import Awaitable, Callable, Iterable, Mapping
 from datetime import datetime
 from functools import cached_property, partial
 from typing import Any, Generic, TypeVar
 
 import attrs
 
+from rafka.serdes.plain import JSON, TEXT
 from rafka.serdes.serde import Serde
 from rafka.streams.calls.queue import CallOrder
 from rafka.streams.dsl import calling, folding, joins
@@ -17,7 +18,7 @@ from rafka.streams.dsl.rows import Rows, RowView
 from rafka.streams.dsl.topology import StreamTopology
 from rafka.streams.dsl.windowing import WindowResults, aggregated
 from rafka.streams.errors import TopologyError
-from rafka.streams.operators import folds, processor, stateless
+from rafka.streams.operators import folds, modules, processor, stateless
 from rafka.streams.operators.folds import Fold
 from rafka.streams.operators.keys import Windowed
 from rafka.streams.operators.operation import Catchable, GlobalSource
@@ -25,6 +26,7 @@ from rafka.streams.operators.processor import ProcessorContext, Punctuation
 from rafka.streams.operators.routing import records
 from rafka.streams.operators.routing.records import GivenHeaders, StreamRecord
 from rafka.streams.operators.windows import TimeSpan, Windows, span_ms
+from rafka.wasm.settings import FUEL, MEMORY_BYTES, ModulePath
 
 K = TypeVar("K")
 V = TypeVar("V")
@@ -116,6 +118,23 @@ class Stream(Aggregations[V, "Table[K, Any]"], Generic[K, V]):
 
     def flat_map(self, expand: Callable[[V], Iterable[R]]) -> "Stream[K, R]":
         return Stream(_step(self.flow, "flat_map", stateless.flat_map, expand, "value").with_new_values())
+
+    def wasm(
+        self,
+        module: ModulePath,
+        *,
+        key: SerdeChoice | None = None,
+        value: SerdeChoice | None = None,
+        env: Mapping[str, str] | None = None,
+        fuel: int = FUEL,
+        memory: int = MEMORY_BYTES,
+    ) -> "Stream[Any, Any]":
+        """Replace each record by those that a Wasm transform writes. key, value: their formats, if they are others."""
+        flow, given = self.flow, (self.flow.key or TEXT, self.flow.value or JSON)
+        keys, values = (JSON if one.encoder_of_subject else one for one in given)  # a module has no registry
+        written = keys if key is None else chosen_serde(key), values if value is None else chosen_serde(value)
+        step = modules.ModuleStep(module, env or {}, fuel, memory, (keys, values), written)
+        return Stream(attrs.evolve(flow.then("wasm", step.build).with_new_keys(written[0]), value=written[1]))
 
     def key_by(self, key_of: Callable[[V], K2], *, key: SerdeChoice | None = None) -> "Stream[K2, V]":
         """Give each record a new key. The next step with state moves it to that key's partition."""

@@ -1,0 +1,325 @@
+"""`rafka transform`: write, try, deploy and run Wasm transforms."""
+
+from collections.abc import Callable, Iterator
+from contextlib import ExitStack, closing, contextmanager
+from pathlib import Path
+from typing import TYPE_CHECKING, Any
+
+import click
+
+from rafka.cli.command import CommandGroup
+from rafka.cli.connect import commands as connect
+from rafka.cli.options import F, read_pairs, with_bootstrap, with_json
+from rafka.core.errors import RafkaError
+
+if TYPE_CHECKING:
+    from rafka.connect.wasm.catalog import TransformCatalog, TransformDefinition
+
+TEMPLATES = Path(__file__).with_name("templates")
+COLUMNS = ("name", "state", "input", "outputs", "lag", "written", "rejected", "module", "error")
+WORST_FIRST = ("failed", "restarting", "waiting", "starting", "running")
+
+
+@click.group(
+    cls=CommandGroup,
+    short_help="Filter, map and route records with WebAssembly.",
+    examples=["rafka transform init shout --language rust", "rafka transform list"],
+)
+def transform() -> None:
+    """Filter, map and route records with WebAssembly modules, exactly once."""
+
+
+def _size(_ctx: click.Context, _param: click.Parameter, text: str | None) -> int | None:
+    from rafka.formats.units import without_unit
+
+    if text is not None and not without_unit(text).isdecimal():
+        raise click.BadParameter(f"{text!r} is not a size such as 64MiB")
+    return None if text is None else int(without_unit(text))
+
+
+def _with_module(command: F) -> F:
+    """Add what `_definition` reads."""
+    options: list[Callable[[F], F]] = [
+        click.argument("file", type=connect.FILE),
+        click.option("-i", "--input-topic", "input", metavar="TOPIC", help="The topic to read."),
+        click.option(
+            "-o",
+            "--output-topic",
+            "outputs",
+            metavar="TOPIC",
+            multiple=True,
+            help="A topic to write. The first is the default, and the module may name the others.",
+        ),
+        click.option("--var", "env", metavar="KEY=VALUE", multiple=True, help="An environment variable."),
+        click.option("--fuel", type=int, help="The instructions for one record; 200 million at first."),
+        click.option("--memory", metavar="SIZE", callback=_size, help="The module's memory; 64MiB at first."),
+    ]
+    for option in reversed(options):
+        command = option(command)
+    return command
+
+
+def _definition(
+    file: Path, known: dict[str, Any], given: dict[str, Any]
+) -> "tuple[TransformDefinition, bytes]":
+    """Return what the options make of a transform's fields, and its module, which has been seen to start."""
+    from rafka.connect.wasm.catalog import TransformDefinition
+    from rafka.wasm.module import load_module
+    from rafka.wasm.sandbox import WasmSandbox
+    from rafka.wasm.settings import UnusableModule, WasmSettings
+
+    variables = known.get("env", {}) | dict(read_pairs(given["env"], "--var"))
+    fields = known | {name: one for name, one in given.items() if one not in (None, ())}
+    fields["env"] = {name: text for name, text in variables.items() if text}
+    one = TransformDefinition(**fields)
+    try:
+        settings = WasmSettings(
+            input=one.input, outputs=one.outputs, variables=one.env, fuel=one.fuel, memory_bytes=one.memory
+        )
+        WasmSandbox(module := load_module(file), settings, connect.log).check()
+    except UnusableModule as error:
+        raise RafkaError(f"{file}: {error}") from None
+    return one, module.code
+
+
+@contextmanager
+def _catalog(bootstrap: str) -> "Iterator[TransformCatalog]":
+    from rafka.cli.network.admin import admin_of
+    from rafka.connect.wasm.catalog import TransformCatalog
+
+    with admin_of(bootstrap) as admin:
+        (catalog := TransformCatalog(connect.cluster_at(bootstrap), admin)).refresh()
+        yield catalog
+
+
+def _unknown(name: str, catalog: "TransformCatalog") -> RafkaError:
+    from rafka.connect.settings import suggestion
+
+    return RafkaError(f"there is no transform {name}; {suggestion(name, catalog.definitions)}")
+
+
+@transform.command(
+    short_help="Write a project that builds a transform.",
+    examples=["rafka transform init shout --language rust"],
+)
+@click.argument("folder", type=click.Path(file_okay=False, path_type=Path))
+@click.option("-l", "--language", required=True, type=click.Choice(["rust", "go"]), help="Its language.")
+@with_json
+def init(folder: Path, language: str, as_json: bool) -> None:
+    """Write a project that builds a transform, which is named after FOLDER."""
+    from rafka.cli.init.project import project_name, write_project
+
+    sources = [TEMPLATES / "shared", TEMPLATES / language]
+    write_project(sources, folder, {"__name__": project_name(folder)}, as_json=as_json)
+
+
+@transform.command(
+    short_help="Print what a module would write.",
+    examples=[
+        "rafka transform test shout.wasm --input sample.json --expect result.json",
+        "rafka transform test shout.wasm -i orders -n 5",
+    ],
+)
+@_with_module
+@click.option(
+    "--input", "sample", type=connect.FILE, help="Take these JSON documents; this needs no cluster."
+)
+@click.option(
+    "--expect", type=connect.FILE, help="Fail unless the result is this, as an earlier test printed it."
+)
+@click.option(
+    "-n", "--count", type=click.IntRange(min=1), help="Records to take; by default 10, or all of --input."
+)
+@click.option("--json", is_flag=True, expose_value=False, help="Print JSON, as it does anyway.")
+@with_bootstrap
+def test(
+    file: Path, sample: Path | None, expect: Path | None, count: int | None, bootstrap: str, **given: Any
+) -> None:
+    """Print the records that a module would write, and write nothing."""
+    from rafka.connect.pipeline.file import parse_pipeline
+
+    if sample is None and given["input"] is None:
+        raise click.UsageError("give --input with a file of JSON documents, or --input-topic")
+    known = {"name": "test", "input": "input", "outputs": ("output",), "dead_letters": "test.dlq"}
+    definition, _ = _definition(file, known, given)
+    connect.show_outcomes(
+        parse_pipeline(file, definition.pipeline_text(file)), sample, expect, count, bootstrap
+    )
+
+
+@transform.command(
+    short_help="Store a transform in the cluster, or replace it.",
+    examples=[
+        "rafka transform deploy shout.wasm -i orders -o orders.loud",
+        "rafka transform deploy shout.wasm --var LEVEL=3",
+    ],
+)
+@_with_module
+@click.option("--name", help="The transform's name; by default that of the file.")
+@click.option("--dead-letters", metavar="TOPIC", help="The topic for rejected records; NAME.dlq at first.")
+@click.option(
+    "--from-beginning", is_flag=True, help="Let a new transform read the records that are there already."
+)
+@with_bootstrap
+@with_json
+def deploy(
+    file: Path, name: str | None, from_beginning: bool, bootstrap: str, as_json: bool, **given: Any
+) -> None:
+    """Store a transform in the cluster, where `rafka transform run` finds it.
+
+    One of the same name is replaced while it runs. It keeps its offsets, and the options that are not given again.
+    """
+    import attrs
+
+    from rafka.cli.terminal.output import show_json
+
+    name = file.stem if name is None else name
+    with _catalog(bootstrap) as catalog:
+        if name in catalog.unreadable:
+            raise RafkaError(f"{name}: {catalog.unreadable[name]}; delete it first")
+        if (old := catalog.definitions.get(name)) is None and not (given["input"] and given["outputs"]):
+            raise click.UsageError(f"{name} is new, so it needs --input-topic and --output-topic")
+        if old and (from_beginning or given["input"] not in (None, old.input)):
+            raise RafkaError(
+                f"{name} goes on where it is in {old.input}: to start elsewhere, delete it first"
+            )
+        known = attrs.asdict(old, recurse=False) if old else {"name": name, "dead_letters": f"{name}.dlq"}
+        new = catalog.deploy(*_definition(file, known, given), from_beginning=from_beginning)
+        is_run = any(row["state"] != "stopped" for row in _rows(catalog))
+    if as_json:
+        show_json({"name": name, "module": new.sha256, "replaced": old is not None})
+        return
+    click.echo(f"{'replaced' if old else 'deployed'} {name}: {new.input} to {', '.join(new.outputs)}")
+    if not is_run:
+        click.echo("It works while `rafka transform run` runs.", err=True)
+
+
+def _rows(catalog: "TransformCatalog") -> list[dict[str, object]]:
+    """Return a row for each transform, with the sums of the instances that run it."""
+    import time
+
+    statuses, now_ms = catalog.statuses(), time.time_ns() // 1_000_000
+    rows: list[dict[str, object]] = []
+    for name, one in catalog.definitions.items():
+        own = [status for status in statuses if status.pipeline == one.pipeline]
+        states = {status.state_at(now_ms) for status in own}
+        cells = (
+            name,
+            next((state for state in WORST_FIRST if state in states), "stopped"),
+            one.input,
+            list(one.outputs),
+            catalog.lag(one),
+            sum(status.written for status in own),
+            sum(status.rejected for status in own),
+            one.sha256[:12],
+            next((status.error for status in own if status.error), ""),
+        )
+        rows.append(dict(zip(COLUMNS, cells, strict=True)))
+    unreadable = ({"name": name, "state": "failed", "error": why} for name, why in catalog.unreadable.items())
+    return [*rows, *(dict.fromkeys(COLUMNS) | row for row in unreadable)]
+
+
+@transform.command("list", short_help="List the transforms.", examples=["rafka transform list"])
+@with_bootstrap
+@with_json
+def list_(bootstrap: str, as_json: bool) -> None:
+    """List the transforms with their states. The counts begin when a transform is started or replaced."""
+    from rafka.cli.terminal.output import show_json, show_rows
+
+    with _catalog(bootstrap) as catalog:
+        rows = _rows(catalog)
+    if as_json:
+        show_json(rows)
+    elif rows:
+        show_rows([row | {"outputs": _joined(row["outputs"])} for row in rows], rare=["error"])
+    else:
+        click.echo("There are no transforms.", err=True)
+
+
+def _joined(topics: object) -> str | None:
+    return ",".join(topics) if isinstance(topics, list) else None
+
+
+@transform.command(
+    short_help="Print what a transform has logged.",
+    examples=["rafka transform logs shout", "rafka transform logs shout --follow --tail 20"],
+)
+@click.argument("name")
+@click.option("-f", "--follow", is_flag=True, help="Wait for further lines, until Ctrl-C.")
+@click.option("--tail", type=click.IntRange(min=0), help="Begin with the last N lines.")
+@with_bootstrap
+@with_json
+def logs(name: str, follow: bool, tail: int | None, bootstrap: str, as_json: bool) -> None:
+    """Print what a transform has printed, and what has happened to its workers."""
+    from collections import deque
+    from datetime import UTC, datetime
+
+    from rafka.cli.terminal.output import show_json
+    from rafka.cli.terminal.text import printable
+
+    def show(time_ms: int, line: str) -> None:
+        moment = datetime.fromtimestamp(min(max(0, time_ms / 1000), 1 << 37), UTC).isoformat(
+            timespec="milliseconds"
+        )
+        if as_json:
+            show_json({"time": moment, "line": line})
+        else:
+            click.echo(f"{moment} {printable(line)}")
+
+    with _catalog(bootstrap) as catalog, closing(catalog.logs(name)) as lines:
+        earlier = deque(iter(lines.__next__, None), tail)
+        if not earlier and name not in catalog.definitions:
+            raise _unknown(name, catalog)
+        for one in earlier:
+            show(*one)
+        for one in filter(None, lines if follow else ()):
+            show(*one)
+
+
+@transform.command(short_help="Stop and remove a transform.", examples=["rafka transform delete shout"])
+@click.argument("name")
+@with_bootstrap
+@with_json
+def delete(name: str, bootstrap: str, as_json: bool) -> None:
+    """Stop and remove a transform. Its topics stay, and a later one of its name starts anew."""
+    from rafka.cli.terminal.output import show_json
+
+    with _catalog(bootstrap) as catalog:
+        if name not in catalog.definitions | catalog.unreadable:
+            raise _unknown(name, catalog)
+        catalog.delete(name)
+    if as_json:
+        show_json({"deleted": name})
+    else:
+        click.echo(f"deleted {name}")
+
+
+@transform.command(
+    short_help="Run the deployed transforms.",
+    examples=["rafka transform run", "rafka transform run --instance 1 --metrics-listen 127.0.0.1:9646"],
+)
+@click.option("--once", is_flag=True, help="End when each transform has reached the end of its topic.")
+@connect.with_metrics
+@click.option(
+    "--instance",
+    type=click.IntRange(min=0),
+    default=0,
+    help="Runs with different numbers share the partitions; 0 by default.",
+)
+@with_bootstrap
+def run(once: bool, metrics_listen: tuple[str, int] | None, instance: int, bootstrap: str) -> None:
+    """Run each deployed transform in a process of its own, and follow deployments, until Ctrl-C."""
+    from importlib import import_module
+    from tempfile import TemporaryDirectory
+
+    from rafka.connect.supervisor.child import RunSettings
+    from rafka.connect.wasm.host import TransformHost
+
+    import_module("rafka.wasm.module")  # to say now if the extra is missing
+    cluster = connect.cluster_at(bootstrap)
+    with ExitStack() as stack:
+        folder = Path(stack.enter_context(TemporaryDirectory(prefix="rafka-transforms-")))
+        host = TransformHost(RunSettings(cluster, str(instance), connect.log), folder, once=once)
+        connect.supervise(host, cluster, metrics_listen, "the deployed transforms")
+    if failed := host.failed():
+        raise RafkaError(f"failed: {', '.join(failed)}")

@@ -1,0 +1,235 @@
+"""The deployed transforms of a cluster, in a compacted topic.
+
+The key NAME has a definition as JSON, and the keys NAME/VERSION/N have its module, compressed and in pieces. A
+definition is written after its pieces, and the old pieces are removed after that, so a reader never lacks one.
+"""
+
+import json
+import re
+import secrets
+import time
+import zlib
+from collections.abc import Generator
+from contextlib import suppress
+from hashlib import sha256
+from pathlib import Path
+
+import attrs
+
+from rafka.client.blocking import Admin
+from rafka.client.errors import NotAuthorized, NotThere
+from rafka.client.offsets import EARLIEST, LATEST, TopicPartition
+from rafka.client.reports.pipelines import STATUS_TOPIC, ConnectorStatus, connector_statuses
+from rafka.client.views import LatestRecords
+from rafka.connect.cluster import ConnectCluster, ensure_state_topic
+from rafka.connect.errors import SettingError
+from rafka.connect.pipeline.topics import NAME_RULE, RESERVED, TOPIC_NAME
+from rafka.connect.settings import SettingsReader
+from rafka.core.errors import RafkaError
+from rafka.net.compression import Compression
+from rafka.wasm.settings import FUEL, MEMORY_BYTES, MODULE_BYTES_MAX
+
+TRANSFORMS_TOPIC, LOGS_TOPIC = "rafka-transforms", "rafka-transform-logs"
+CONFIGS = {"cleanup.policy": "compact", "segment.bytes": str(16 << 20)}
+LOOK_S = 0.5
+PIECE_BYTES = 500_000
+CATALOG_BYTES_MAX = 512 << 20
+TRANSFORM_NAME = re.compile(r"[A-Za-z0-9][\w.-]{0,79}", re.ASCII)
+RANDOM_ID = re.compile(r"[0-9a-f]{8}")
+WORKER_BYTES = 1 << 30
+"""A worker's memory beside that of its module."""
+
+
+def _new_id() -> str:
+    return secrets.token_hex(4)
+
+
+@attrs.frozen(kw_only=True)
+class TransformDefinition:
+    """lineage: stays until the transform is deleted, and so do its offsets; version: new with each deployment."""
+
+    name: str
+    input: str
+    outputs: tuple[str, ...]
+    dead_letters: str
+    env: dict[str, str] = attrs.field(factory=dict)
+    fuel: int = FUEL
+    memory: int = MEMORY_BYTES
+    lineage: str = attrs.field(factory=_new_id)
+    version: str = attrs.field(factory=_new_id)
+    sha256: str = ""
+    deployed_ms: int = 0
+
+    def __attrs_post_init__(self) -> None:
+        if not TRANSFORM_NAME.fullmatch(self.name):
+            raise SettingError((), "a transform's name has up to 80 letters, digits, '.', '_' and '-'")
+        if not (RANDOM_ID.fullmatch(self.lineage) and RANDOM_ID.fullmatch(self.version) and self.outputs):
+            raise SettingError((), "this is no transform's definition")
+        for topic in (self.input, *(written := (*self.outputs, self.dead_letters))):
+            if not TOPIC_NAME.fullmatch(topic):
+                raise SettingError((), f"{topic!r}: {NAME_RULE}")
+        if self.input in written:
+            raise SettingError(
+                (), f"{self.name} would write to {self.input}, which it reads: name another topic"
+            )
+        for topic in written:
+            if RESERVED.fullmatch(topic) or topic in (TRANSFORMS_TOPIC, LOGS_TOPIC):
+                raise SettingError((), f"{topic} holds Rafka's own state: name another topic")
+
+    @property
+    def pipeline(self) -> str:
+        return f"transform-{self.name}-{self.lineage}"
+
+    @property
+    def group(self) -> str:
+        return f"connect-{self.pipeline}"
+
+    def pipeline_text(self, module: Path) -> str:
+        """Return the pipeline file that runs it."""
+        variables = ", ".join(f"{_toml(name)} = {_toml(text)}" for name, text in self.env.items())
+        return (
+            f"name = {_toml(self.pipeline)}\ndead_letters = {_toml(self.dead_letters)}\n"
+            f"memory = {WORKER_BYTES + self.memory}\n"
+            f'source = {{ type = "topic", topic = {_toml(self.input)} }}\n'
+            f'sink = {{ type = "topic" }}\n'
+            f'[[transform]]\ntype = "wasm"\nmodule = {_toml(str(module.absolute()))}\ninput = {_toml(self.input)}\n'
+            f"outputs = {_toml(self.outputs)}\nenv = {{ {variables} }}\nfuel = {self.fuel}\nmemory = {self.memory}\n"
+        )
+
+
+def _toml(content: str | tuple[str, ...]) -> str:
+    return json.dumps(content, ensure_ascii=False).replace("\x7f", "\\u007f")
+
+
+class _PlainReader(SettingsReader):
+    """Whoever may write the topic must not get at the files and variables of the machine that reads it."""
+
+    def _referenced(self, reference: object) -> str:
+        raise SettingError((), f"expected a value, not {reference!r:.40}")
+
+
+class TransformCatalog:
+    """definitions, unreadable: by name, as of the last `refresh`. All methods raise RafkaError."""
+
+    def __init__(self, cluster: ConnectCluster, admin: Admin) -> None:
+        self._cluster, self._admin = cluster, admin
+        self._records = LatestRecords(TRANSFORMS_TOPIC, CATALOG_BYTES_MAX)
+        self.definitions: dict[str, TransformDefinition] = {}
+        self.unreadable: dict[str, str] = {}
+
+    def refresh(self) -> None:
+        try:
+            self._admin.perform(
+                lambda net: self._records.refresh(net.topology, Compression()), TRANSFORMS_TOPIC
+            )
+        except NotThere:
+            self._records = LatestRecords(TRANSFORMS_TOPIC, CATALOG_BYTES_MAX)
+        self.definitions, self.unreadable = {}, {}
+        for (_, key), row in sorted(self._records.rows.items()):
+            if TRANSFORM_NAME.fullmatch(name := key.decode(errors="replace")):
+                try:
+                    fields = json.loads(row[1] or b"") | {"name": name}
+                    self.definitions[name] = _PlainReader().read(TransformDefinition, fields)
+                except (ValueError, TypeError, RecursionError, SettingError) as error:
+                    self.unreadable[name] = f"its definition is damaged, or of a later version: {error}"
+
+    def module(self, definition: TransformDefinition) -> bytes:
+        """Return a definition's module."""
+        pieces: list[bytes] = []
+        while row := self._records.rows.get((0, _piece_key(definition, len(pieces)))):
+            pieces.append(row[1] or b"")
+        with suppress(zlib.error):
+            code = zlib.decompressobj().decompress(b"".join(pieces), MODULE_BYTES_MAX)
+            if sha256(code).hexdigest() == definition.sha256:
+                return code
+        raise RafkaError(f"its module in {TRANSFORMS_TOPIC} is damaged: deploy it again")
+
+    def deploy(
+        self, wanted: TransformDefinition, code: bytes, *, from_beginning: bool
+    ) -> TransformDefinition:
+        """Store a transform, in place of any of its name, and return what was stored."""
+        admin, old = self._admin, self.definitions.get(wanted.name)
+        new = attrs.evolve(
+            wanted,
+            version=_new_id(),
+            sha256=sha256(code).hexdigest(),
+            deployed_ms=time.time_ns() // 1_000_000,
+        )
+        self._check_circle(new)
+        places, *_ = map(self._places, (new.input, *new.outputs))
+        ensure_state_topic(admin, TRANSFORMS_TOPIC, CONFIGS)
+        if old is None and not from_beginning:
+            with self._cluster.consumer() as consumer:
+                admin.alter_group_offsets(new.group, consumer.end_offsets(places))
+        packed = zlib.compress(code)
+        pieces = [packed[at : at + PIECE_BYTES] for at in range(0, len(packed), PIECE_BYTES)]
+        self._write({_piece_key(new, index): piece for index, piece in enumerate(pieces)})
+        self._write({new.name.encode(): json.dumps(attrs.asdict(new)).encode()})
+        if old is not None:
+            self._write(dict.fromkeys(self._keys(f"{old.name}/{old.version}/")))
+        return new
+
+    def delete(self, name: str) -> None:
+        """Remove a transform. Its group stays: a worker that has yet to hear of this would begin anew without it."""
+        self._write({name.encode(): None})
+        self._write(dict.fromkeys(self._keys(f"{name}/")))
+
+    def statuses(self) -> list[ConnectorStatus]:
+        """Return what the workers of all pipelines have last reported."""
+        return self._admin.perform(lambda net: connector_statuses(net.topology, Compression()), STATUS_TOPIC)
+
+    def lag(self, definition: TransformDefinition) -> int | None:
+        """Return the offsets that a transform has yet to commit; None if its topic is missing or hidden."""
+        with suppress(NotThere, NotAuthorized):
+            places = self._places(definition.input)
+            done = self._admin.group_offsets(definition.group)
+            firsts, ends = (self._admin.list_offsets(dict.fromkeys(places, at)) for at in (EARLIEST, LATEST))
+            return sum(max(0, ends[one].offset - max(firsts[one].offset, done.get(one, 0))) for one in places)
+        return None
+
+    def logs(self, name: str) -> Generator[tuple[int, str] | None, None, None]:
+        """Yield the time and text of a transform's lines for ever, and None whenever all so far have come."""
+        while not (places := self._log_places()):
+            yield None
+            time.sleep(LOOK_S)
+        with self._cluster.consumer(auto_offset_reset="earliest") as consumer:
+            consumer.assign(places)
+            ends = consumer.end_offsets(places)
+            while True:
+                if all(consumer.position(place) >= end for place, end in ends.items()):
+                    yield None
+                for one in consumer.poll(LOOK_S):
+                    if one.key == name.encode(errors="surrogateescape"):
+                        yield one.timestamp, (one.value or b"").decode(errors="replace")
+
+    def _log_places(self) -> list[TopicPartition]:
+        with suppress(NotThere):
+            return self._places(LOGS_TOPIC)
+        return []
+
+    def _places(self, topic: str) -> list[TopicPartition]:
+        return [TopicPartition(topic, n) for n in range(len(self._admin.describe_topic(topic).partitions))]
+
+    def _check_circle(self, new: TransformDefinition) -> None:
+        """Refuse a transform whose records would come back to it by way of others."""
+        others = [one for one in self.definitions.values() if one.name != new.name]
+        reached = {*new.outputs, new.dead_letters}
+        while following := [one for one in others if one.input in reached]:
+            for one in following:
+                others.remove(one)
+                reached |= {*one.outputs, one.dead_letters}
+                if new.input in reached:
+                    raise RafkaError(
+                        f"{new.name}'s records would come back to {new.input} through {one.name}"
+                    )
+
+    def _keys(self, prefix: str) -> list[bytes]:
+        return [key for _, key in self._records.rows if key.startswith(prefix.encode())]
+
+    def _write(self, records: dict[bytes, bytes | None]) -> None:
+        with self._cluster.producer(allow_auto_create_topics=False) as producer:
+            producer.send_batch(TRANSFORMS_TOPIC, records.values(), keys=records, partition=0)
+
+
+def _piece_key(definition: TransformDefinition, index: int) -> bytes:
+    return f"{definition.name}/{definition.version}/{index}".encode()

@@ -1,0 +1,189 @@
+"""`rafka transform run`: one worker for each deployed transform, replaced whenever its definition is.
+
+A thread follows the catalogue and another publishes the logs, so that a cluster that is away holds up no signal.
+"""
+
+import queue
+import selectors
+import threading
+import time
+from collections.abc import Callable
+from contextlib import suppress
+from functools import partial
+from pathlib import Path
+
+import attrs
+
+from rafka.client.errors import AuthenticationFailed, ClientError, NotAuthorized
+from rafka.client.reports.pipelines import ConnectorStatus
+from rafka.connect.cluster import ConnectCluster, ensure_state_topic
+from rafka.connect.pipeline.file import ConnectPipeline
+from rafka.connect.pipeline.topics import TopicSourceSettings
+from rafka.connect.supervisor.child import ConnectorProcess, RunSettings
+from rafka.connect.wasm.catalog import LOGS_TOPIC, LOOK_S, WORKER_BYTES, TransformCatalog, TransformDefinition
+from rafka.connect.worker.task import ConnectTask
+from rafka.core.errors import RafkaError
+from rafka.hosting.supervisor import TURN_S, Supervisor
+
+RETRY_S, LAST_WORD_S = 2.0, 5.0
+LINES_MAX = 10_000
+LOGS_CONFIGS = {
+    "cleanup.policy": "delete",
+    "retention.ms": str(7 * 86_400_000),
+    "retention.bytes": str(64 << 20),
+    "segment.bytes": str(16 << 20),
+}
+
+
+class _Follower:
+    """Reads the catalogue into a folder. wanted: None until it has been read; refusal: what makes it give up."""
+
+    def __init__(self, cluster: ConnectCluster, folder: Path, log: Callable[[str], None]) -> None:
+        self._cluster, self._folder, self._log = cluster, folder, log
+        self._complaints: set[str] = set()
+        self.wanted: dict[str, TransformDefinition] | None = None
+        self.refusal: ClientError | None = None
+        self.closing = threading.Event()
+        self.thread = threading.Thread(target=self._follow, daemon=True)
+        self.thread.start()
+
+    def file_of(self, definition: TransformDefinition) -> Path:
+        return self._folder / f"{definition.name}.{definition.version}.wasm"
+
+    def _follow(self) -> None:
+        while not self.closing.is_set():
+            try:
+                with self._cluster.admin() as admin:
+                    catalog = TransformCatalog(self._cluster, admin)
+                    self._look(catalog)
+                    while not self.closing.wait(LOOK_S):
+                        self._look(catalog)
+            except (RafkaError, OSError) as error:
+                if self.wanted is None and isinstance(error, AuthenticationFailed | NotAuthorized):
+                    self.refusal = error
+                    return
+                self._complain({f"cannot look for new transforms: {error}"})
+                self.closing.wait(RETRY_S)
+
+    def _look(self, catalog: TransformCatalog) -> None:
+        """A transform whose new definition cannot be used goes on as it was."""
+        catalog.refresh()
+        before, wanted, problems = self.wanted or {}, {}, dict(catalog.unreadable)
+        for name, definition in catalog.definitions.items():
+            try:
+                if before.get(name) != definition:
+                    self.file_of(definition).write_bytes(catalog.module(definition))
+                wanted[name] = definition
+            except RafkaError as error:
+                problems[name] = str(error)
+        self.wanted = wanted | {name: before[name] for name in problems if name in before}
+        self._complain({f"{name}: {problem}" for name, problem in problems.items()})
+
+    def _complain(self, complaints: set[str]) -> None:
+        for complaint in sorted(complaints - self._complaints):
+            self._log(f"warning: {complaint}")
+        self._complaints = complaints
+
+
+class _LogPublisher:
+    """Writes lines to LOGS_TOPIC, under their transforms' names. While it cannot, they are only printed."""
+
+    def __init__(self, cluster: ConnectCluster, log: Callable[[str], None]) -> None:
+        self._cluster, self._log = cluster, log
+        self._lines: queue.Queue[tuple[str, str, int]] = queue.Queue(LINES_MAX)
+        self.closing = threading.Event()
+        self.thread = threading.Thread(target=self._publish, daemon=True)
+        self.thread.start()
+
+    def add(self, name: str, line: str) -> None:
+        self._log(f"{name}: {line}")
+        with suppress(queue.Full):
+            self._lines.put_nowait((name, line, time.time_ns() // 1_000_000))
+
+    def _publish(self) -> None:
+        has_complained = False
+        while not self.closing.is_set():
+            try:
+                with self._cluster.admin() as admin:
+                    ensure_state_topic(admin, LOGS_TOPIC, LOGS_CONFIGS)
+                with self._cluster.producer(allow_auto_create_topics=False) as producer:
+                    while not self.closing.wait(TURN_S) or self._lines.qsize():
+                        if lines := [self._lines.get() for _ in range(self._lines.qsize())]:
+                            names, texts, times = zip(*lines, strict=True)
+                            producer.send_batch(LOGS_TOPIC, texts, keys=names, partition=0, timestamps=times)
+            except ClientError as error:
+                if not has_complained:
+                    self._log(f"warning: `rafka transform logs` will lack lines for now: {error}")
+                has_complained = True
+                self.closing.wait(RETRY_S)
+
+
+class TransformHost(Supervisor):
+    """folder: an empty one, for the modules. statuses: kept up to date, for other threads to read."""
+
+    def __init__(self, settings: RunSettings, folder: Path, *, once: bool) -> None:
+        super().__init__([])
+        self._settings, self._once = settings, once
+        self._selector = selectors.DefaultSelector()
+        self._workers: dict[str, tuple[TransformDefinition, ConnectorProcess]] = {}
+        self._follower = _Follower(settings.cluster, folder, settings.log)
+        self._logs = _LogPublisher(settings.cluster, settings.log)
+        self.statuses: list[ConnectorStatus] = []
+
+    def run(self) -> None:
+        """Return after a signal; with `once`, also when every transform has ended. Raises ClientError."""
+        try:
+            with self._selector:
+                while not self._is_over():
+                    for key, _ in self._selector.select(TURN_S):
+                        key.data()
+                    self._direct(self._follower.wanted or {})
+                    self.tend()
+        finally:
+            self._follower.closing.set()
+            self._logs.closing.set()
+            self._logs.thread.join(LAST_WORD_S)
+
+    def failed(self) -> list[str]:
+        """Return the names of the transforms that wait for a person."""
+        return [name for name, (_, worker) in self._workers.items() if worker.status.state == "failed"]
+
+    def _is_over(self) -> bool:
+        if self._follower.refusal is not None:
+            raise self._follower.refusal
+        wanted = self._follower.wanted
+        is_done = self._once and wanted == {name: one for name, (one, _) in self._workers.items()}
+        return (is_done or self.stop_requests > 0) and all(child.has_ended for child in self.children)
+
+    def _direct(self, wanted: dict[str, TransformDefinition]) -> None:
+        """A successor starts only when its predecessor has ended, and goes on at the committed offsets."""
+        for name, (definition, worker) in list(self._workers.items()):
+            if self.stop_requests or wanted.get(name) != definition:
+                worker.finish(at_once=self.stop_requests > 1)
+                if worker.has_ended and not self.stop_requests:
+                    del self._workers[name]
+                    if name not in wanted or wanted[name].version != definition.version:
+                        self._follower.file_of(definition).unlink(missing_ok=True)
+            elif self._once:
+                worker.drain()
+        for name, definition in wanted.items():
+            if name not in self._workers and not self.stop_requests:
+                self._workers[name] = definition, self._worker(definition)
+        self.children = [worker for _, worker in self._workers.values()]
+
+    def _worker(self, definition: TransformDefinition) -> ConnectorProcess:
+        """Only the worker reads its pipeline, so that no module is compiled or run in this process."""
+        module, name = self._follower.file_of(definition), definition.pipeline
+        task = ConnectTask(
+            pipeline=name, type_name="wasm", reads=TopicSourceSettings(topic=(definition.input,))
+        )
+        text, memory_bytes = definition.pipeline_text(module), WORKER_BYTES + definition.memory
+        pipeline = ConnectPipeline(module, text, name, memory_bytes, (task,))
+        log = partial(self._note, definition.name, f"{name} {task.role}: ")
+        worker = ConnectorProcess(pipeline, 0, attrs.evolve(self._settings, log=log), self._selector)
+        self.statuses[:] = [*(one for one in self.statuses if one.pipeline != name), worker.status]
+        log(f"starting with module {definition.sha256[:12]}")
+        return worker
+
+    def _note(self, name: str, prefix: str, line: str) -> None:
+        self._logs.add(name, line.removeprefix(prefix))

@@ -1,0 +1,64 @@
+"""The step that hands each record to a Wasm transform."""
+
+import sys
+from collections.abc import Mapping
+from typing import Any
+
+from rafka.serdes.serde import Serde
+from rafka.streams.errors import TopologyError
+from rafka.streams.operators.operation import Push, Wiring
+from rafka.streams.operators.routing.records import place_of
+from rafka.wasm.settings import ModuleFailed, ModulePath, UnusableModule, WasmSettings
+
+__all__ = ["ModuleFailed", "ModuleStep"]
+_Formats = tuple[Serde[Any], Serde[Any]]
+
+
+class ModuleStep:
+    """given, written: the formats of the keys and values that the module gets, and of those that it writes."""
+
+    def __init__(
+        self,
+        path: ModulePath,
+        env: Mapping[str, str],
+        fuel: int,
+        memory: int,
+        given: _Formats,
+        written: _Formats,
+    ) -> None:
+        self._given, self._written = given, written
+        try:
+            from rafka.wasm.module import load_module
+            from rafka.wasm.sandbox import WasmSandbox
+
+            settings = WasmSettings(variables=env, fuel=fuel, memory_bytes=memory)
+            self._sandbox = WasmSandbox(
+                load_module(path), settings, lambda line: sys.stderr.write(f"{line}\n")
+            )
+            self._sandbox.check()
+        except UnusableModule as error:
+            raise TopologyError(f"wasm() cannot use {path}: {error}") from None
+
+    def build(self, wiring: Wiring) -> list[Push]:
+        context, forward, apply = wiring.context, wiring.forward, self._sandbox.apply
+        (keys, values), (new_keys, new_values) = self._given, self._written
+
+        def push(key: Any, value: Any, time: int) -> None:
+            topic, partition, offset = place_of(context)
+            before = context.headers
+            row = (
+                None if key is None else keys.encode(key),
+                None if value is None else values.encode(value),
+                before,
+                time,
+                -1 if offset is None else offset,
+            )
+            for _, new_key, new_value, context.headers in apply(row, f"{topic}-{partition}"):
+                forward(
+                    None if new_key is None else new_keys.decode(new_key),
+                    None if new_value is None else new_values.decode(new_value),
+                    time,
+                )
+            context.headers = before
+
+        return [push]

@@ -1,0 +1,135 @@
+"""One life of a module. It runs in a thread, and takes turns with its caller: only one of them is ever awake."""
+
+import re
+import threading
+from struct import pack, pack_into, unpack_from
+from typing import Any
+
+from wasmtime import (
+    Func,
+    FuncType,
+    Instance,
+    Limits,
+    Memory,
+    MemoryType,
+    Store,
+    Trap,
+    TrapCode,
+    ValType,
+    WasmtimeError,
+)
+
+from rafka.core.record.varint import write_field
+from rafka.wasm import layout
+from rafka.wasm.module import WasmModule, compiled_adapter, first_cause, shared_engine
+from rafka.wasm.settings import WasmSettings
+
+START_FUEL = 1_000_000_000
+TOPIC_OPTION = b"\x01"
+_CALLBACKS = threading.RLock()
+"""wasmtime keeps the Python functions of all stores in one list, without a lock."""
+
+
+class WasmInstance:
+    """shared: the memory of `layout`. failure: why the instance has ended; it can then only be read and closed."""
+
+    def __init__(self, module: WasmModule, settings: WasmSettings) -> None:
+        """Run the module until it asks for records, or fails."""
+        self._settings = settings
+        self._store = store = Store(shared_engine())
+        self._memory = Memory(store, MemoryType(Limits(layout.PAGES, layout.PAGES)))
+        self.shared = memoryview(self._memory.get_buffer_ptr(store)).cast("B")
+        self.failure = ""
+        self.fuel_used = 0
+        self._is_closing = False
+        self._module_turn, self._caller_turn = threading.Lock(), threading.Lock()
+        self._module_turn.acquire()
+        self._caller_turn.acquire()
+        self._describe()
+        self._thread = threading.Thread(target=self._live, args=[module], name="wasm", daemon=True)
+        self._thread.start()
+        self._caller_turn.acquire()
+
+    def number(self, address: int) -> int:
+        return int(unpack_from("<I", self.shared, address)[0])
+
+    def put(self, address: int, data: bytes) -> None:
+        self.shared[address : address + len(data)] = data
+
+    def resume(self) -> None:
+        """Let the module work on the stride that is in place, until it asks for the next or fails."""
+        self.put(layout.TAKEN, bytes(layout.FAULT - layout.TAKEN))
+        self._module_turn.release()
+        self._caller_turn.acquire()
+
+    def printed(self) -> str:
+        """Return what the module has printed in its last turn."""
+        size = self.number(layout.LOG_BYTES)
+        return str(self.shared[layout.LOG : layout.LOG + size], errors="replace") if size else ""
+
+    def close(self) -> None:
+        self._is_closing = True
+        if self._module_turn.locked():
+            self._module_turn.release()
+        self._thread.join()
+        self.shared.release()
+        with _CALLBACKS:
+            self._store.close()
+
+    def _describe(self) -> None:
+        outputs, environment = self._settings.outputs, self._settings.environment()
+        pack_into("<III", self.shared, layout.OUTPUTS, len(outputs), environment.count(0), len(environment))
+        self.put(layout.VARIABLE_DATA, environment)
+        for index, topic in enumerate(outputs):
+            write_field(options := bytearray(TOPIC_OPTION), topic.encode())
+            self.put(layout.OPTIONS + index * layout.OPTION_BYTES, pack("B", len(options)) + options)
+
+    def _live(self, module: WasmModule) -> None:
+        reason = "it cannot be run"
+        try:
+            self._link(module)(self._store)
+            reason = "it has ended"
+        except (Trap, WasmtimeError) as error:
+            reason = self._explained(error)
+        finally:
+            self.failure = reason + _panic_in(self.printed())
+            self._caller_turn.release()
+
+    def _link(self, module: WasmModule) -> Any:
+        """Return the module's main function."""
+        store = self._store
+        store.set_fuel(max(START_FUEL, self._settings.fuel))
+        store.set_limits(
+            memory_size=self._settings.memory_bytes, table_elements=1 << 20, tables=4, memories=2
+        )
+        with _CALLBACKS:
+            wait = Func(store, FuncType([], [ValType.i32()]), self._wait)
+        jumps: Any = Instance(store, module.jumps, []).exports(store)
+        table, *imports = jumps.by_index
+        exports = Instance(store, module.compiled, imports).exports(store)
+        adapter = Instance(store, compiled_adapter(), [exports["memory"], self._memory, wait]).exports(store)
+        for index, name in enumerate(module.adapted):
+            table.set(store, index, adapter[name])
+        return exports["_start"]
+
+    def _wait(self) -> int:
+        """The adapter's import. It must not raise: wasmtime would pass the error on through a global."""
+        self.fuel_used = self._settings.fuel - self._store.get_fuel()
+        self._caller_turn.release()
+        if not self._is_closing:
+            self._module_turn.acquire()
+        self._store.set_fuel(self._settings.fuel)
+        return int(not self._is_closing)
+
+    def _explained(self, error: Exception) -> str:
+        if fault := self.number(layout.FAULT):
+            return layout.FAULTS[fault]
+        if isinstance(error, Trap) and error.trap_code is TrapCode.OUT_OF_FUEL:
+            return "it ran out of fuel"
+        return first_cause(error)
+
+
+def _panic_in(printed: str) -> str:
+    """Return the message with which Rust's or Go's runtime has given up, without the stack."""
+    found = re.search(r"(panic|fatal error|memory allocation).*?(?=\n\n|\nnote:|\Z)", printed, re.DOTALL)
+    return f": {' '.join(found[0].split())[:500]}" if found else ""

@@ -1,0 +1,45 @@
+"""The memory that the adapter shares with Python. Only the pages that are used take room.
+
+`adapter.wat` names these constants in braces. Numbers are little-endian, and a column has one for each record.
+"""
+
+from typing import Final
+
+STRIDE_MAX: Final = 4096
+"""The records that a module gets as one batch."""
+WRITES_MAX: Final = 1 << 20
+DATA_MAX: Final = 64 << 20
+"""The bytes of a stride's records, and of its results."""
+LOG_MAX: Final = 256 << 10
+VARIABLES_MAX: Final = 128 << 10
+OUTPUTS_MAX: Final = 100
+OPTION_BYTES: Final = 256
+"""The room for one output: a byte for the length, and then the options by which a module names it."""
+
+# Numbers of 32 bits. Python sets those of the first line, and the adapter those of the second.
+COUNT, LARGEST, SEED, OUTPUTS, VARIABLES, VARIABLE_BYTES = range(0, 24, 4)
+TAKEN, WRITES, WRITTEN_BYTES, LOG_BYTES, LOG_LOST, FAULT = range(24, 48, 4)
+
+VARIABLE_DATA: Final = 64
+OPTIONS: Final = VARIABLE_DATA + VARIABLES_MAX
+LOG: Final = OPTIONS + OUTPUTS_MAX * OPTION_BYTES
+IN_TIMES: Final = LOG + LOG_MAX
+IN_OFFSETS: Final = IN_TIMES + 8 * STRIDE_MAX
+IN_SIZES: Final = IN_OFFSETS + 8 * STRIDE_MAX
+OUT_ENDS: Final = IN_SIZES + 4 * STRIDE_MAX
+OUT_SOURCES: Final = OUT_ENDS + 4 * WRITES_MAX
+OUT_OUTPUTS: Final = OUT_SOURCES + 4 * WRITES_MAX
+OUT_HASHES: Final = OUT_OUTPUTS + 4 * WRITES_MAX
+IN_DATA: Final = OUT_HASHES + 4 * WRITES_MAX
+OUT_DATA: Final = IN_DATA + DATA_MAX
+PAGES: Final = (OUT_DATA + DATA_MAX >> 16) + 1
+
+# The values of FAULT, before the adapter traps.
+MALFORMED, UNKNOWN_OUTPUT, TOO_MUCH, NO_RECORD, EXITED = range(1, 6)
+FAULTS: Final = {
+    MALFORMED: "it wrote something that is no record",
+    UNKNOWN_OUTPUT: "it wrote to a topic that is not one of its outputs",
+    TOO_MUCH: f"it wrote more than {DATA_MAX >> 20} MiB or {WRITES_MAX:,} records",
+    NO_RECORD: "it wrote before it had read a record",
+    EXITED: "it exited",
+}

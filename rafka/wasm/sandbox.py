@@ -1,0 +1,177 @@
+"""Hands records to a module, a stride at a time, and finds the record that makes it fail.
+
+Refuelling needs Python, so a whole stride gets the fuel of one record, and strides are kept short enough for that. A
+record is rejected only if it fails alone in a new instance. So the verdict depends neither on its neighbours, nor on
+what earlier records have left in the module's memory.
+"""
+
+import os
+import sys
+import time
+from bisect import bisect_left, bisect_right
+from collections.abc import Callable, Sequence
+from itertools import accumulate
+from struct import pack, unpack_from
+from typing import NamedTuple
+from zlib import crc32
+
+from rafka.core.record.columns import tail_of
+from rafka.core.record.reader import Headers, RecordRow, RecordTails, fields_in
+from rafka.formats.units import counted
+from rafka.wasm import layout
+from rafka.wasm.instance import WasmInstance
+from rafka.wasm.module import WasmModule
+from rafka.wasm.settings import ModuleFailed, UnusableModule, WasmSettings
+
+STRIDE_BYTES = 4 << 20
+GROWTH = 8
+MARGIN = 4
+"""A stride is planned to need this share of the fuel."""
+LINES_PER_S, LINE_MAX = 200, 2000
+
+
+class WasmResults(NamedTuple):
+    """What became of the first `taken` records. failure: why the one record that was taken is rejected.
+
+    The columns have, for each result: its tail, its record's index, its output's index, and its key's hash or -1.
+    """
+
+    taken: int
+    failure: str = ""
+    tails: Sequence[bytes] = ()
+    sources: Sequence[int] = ()
+    outputs: Sequence[int] = ()
+    hashes: Sequence[int] = ()
+
+
+class WasmSandbox:
+    """A module with its present instance, for one thread at a time. log: takes the lines that it prints."""
+
+    def __init__(self, module: WasmModule, settings: WasmSettings, log: Callable[[str], object]) -> None:
+        self.settings = settings
+        self._module, self._log = module, _LimitedLog(log)
+        self._instance: WasmInstance | None = None
+        self._process = os.getpid()
+        self._stride = 1
+
+    def check(self) -> None:
+        """Raise UnusableModule unless the module gets as far as asking for records. What it prints is dropped."""
+        self._started().close()
+
+    def close(self) -> None:
+        """End the instance. The next record starts another."""
+        instance, self._instance = self._instance, None
+        if instance is not None and self._process == os.getpid() and not sys.is_finalizing():
+            instance.close()
+
+    __del__ = close
+
+    def run(self, records: RecordTails, start: int, place: str) -> WasmResults:
+        """Transform at least the record at `start`. place: the partition, which seeds random numbers.
+
+        Raises UnusableModule.
+        """
+        if len(records.tails[start]) > layout.DATA_MAX:
+            return WasmResults(1, f"a module takes records of at most {layout.DATA_MAX >> 20} MiB")
+        if self._process != os.getpid():  # the instance's thread has not survived the fork
+            self._instance, self._process = None, os.getpid()
+        while True:
+            is_new = self._instance is None
+            if self._instance is None:
+                self._instance, self._stride = self._started(), 1
+                self._log.take(self._instance)
+            results = self._turn(self._instance, records, start, place)
+            if not results.failure:
+                return results
+            self.close()
+            if results.taken:
+                return results._replace(failure="")
+            if is_new:
+                return WasmResults(1, f"the module failed: {results.failure}")
+
+    def apply(self, row: RecordRow, place: str) -> list[tuple[int, bytes | None, bytes | None, Headers]]:
+        """Return the output's index, key, value and headers of each result of one record. Raises ModuleFailed."""
+        key, value, headers, timestamp, offset = row
+        results = self.run(RecordTails([tail_of(key, value, headers)], [timestamp], [offset]), 0, place)
+        if results.failure:
+            raise ModuleFailed(results.failure)
+        return [
+            (output, *fields_in(tail)) for output, tail in zip(results.outputs, results.tails, strict=True)
+        ]
+
+    def _started(self) -> WasmInstance:
+        instance = WasmInstance(self._module, self.settings)
+        if failure := instance.failure:
+            self._log.take(instance)
+            instance.close()
+            raise UnusableModule(f"the module fails before it asks for records: {failure}")
+        return instance
+
+    def _turn(self, instance: WasmInstance, records: RecordTails, start: int, place: str) -> WasmResults:
+        """Run one stride. After a failure, `taken` counts the records before the one at hand."""
+        tails = records.tails[start : start + self._stride]
+        sizes = list(map(len, tails))
+        if sum(sizes) > STRIDE_BYTES:
+            del sizes[max(1, bisect_right(list(accumulate(sizes)), STRIDE_BYTES)) :], tails[len(sizes) :]
+        count = len(tails)
+        instance.put(layout.COUNT, pack("<III", count, max(sizes), crc32(place.encode())))
+        instance.put(layout.IN_SIZES, pack(f"<{count}I", *sizes))
+        instance.put(layout.IN_TIMES, pack(f"<{count}q", *records.times[start : start + count]))
+        instance.put(layout.IN_OFFSETS, pack(f"<{count}q", *records.offsets[start : start + count]))
+        instance.put(layout.IN_DATA, b"".join(tails))
+        try:
+            instance.resume()
+        except BaseException:  # Ctrl-C, while the module is awake
+            self.close()
+            raise
+        self._log.take(instance)
+        self._stride = max(
+            1,
+            min(
+                layout.STRIDE_MAX,
+                GROWTH * self._stride,
+                count * self.settings.fuel // (MARGIN * instance.fuel_used + 1)
+                if not instance.failure
+                else 1,
+                count * STRIDE_BYTES // (instance.number(layout.WRITTEN_BYTES) + 1),
+            ),
+        )
+        return _results(instance, max(0, instance.number(layout.TAKEN) - 1) if instance.failure else count)
+
+
+def _results(instance: WasmInstance, taken: int) -> WasmResults:
+    shared = instance.shared
+    sources = unpack_from(f"<{instance.number(layout.WRITES)}i", shared, layout.OUT_SOURCES)
+    column = f"<{(count := bisect_left(sources, taken))}i"
+    ends = unpack_from(column, shared, layout.OUT_ENDS)
+    data = bytes(shared[layout.OUT_DATA : layout.OUT_DATA + ends[-1]]) if ends else b""
+    return WasmResults(
+        taken,
+        instance.failure,
+        [data[start:end] for start, end in zip((0, *ends), ends, strict=False)],
+        sources[:count],
+        unpack_from(column, shared, layout.OUT_OUTPUTS),
+        unpack_from(column, shared, layout.OUT_HASHES),
+    )
+
+
+class _LimitedLog:
+    """Passes on LINES_PER_S lines a second, and says when it leaves others out."""
+
+    def __init__(self, log: Callable[[str], object]) -> None:
+        self._log = log
+        self._room = 0
+        self._renewal = 0.0
+
+    def take(self, instance: WasmInstance) -> None:
+        lines, is_cut = instance.printed().splitlines(), bool(instance.number(layout.LOG_LOST))
+        if not (lines or is_cut):
+            return
+        if time.monotonic() >= self._renewal:
+            self._room, self._renewal = LINES_PER_S, time.monotonic() + 1
+        if self._room >= 0:
+            for line in filter(None, lines[: self._room]):
+                self._log(line[:LINE_MAX])
+            self._room = -1 if is_cut else self._room - len(lines)
+            if self._room < 0:
+                self._log(f"(some output is left out: a second has room for {counted(LINES_PER_S, 'line')})")

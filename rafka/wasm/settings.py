@@ -1,0 +1,57 @@
+"""What a module is given and allowed. This needs no wasmtime."""
+
+from collections.abc import Mapping
+from os import PathLike
+
+import attrs
+
+from rafka.core.errors import RafkaError
+from rafka.wasm.layout import OUTPUTS_MAX, VARIABLES_MAX
+
+FUEL = 200_000_000
+"""About a fifth of a second."""
+FUEL_MAX = 10_000_000_000
+"""A record must end well within its transaction's time."""
+MEMORY_BYTES, MEMORY_BYTES_MAX = 64 << 20, 2 << 30
+MODULE_BYTES_MAX = 32 << 20
+ModulePath = str | PathLike[str]
+
+
+class UnusableModule(RafkaError):
+    """A module cannot run at all, whatever the records."""
+
+
+class ModuleFailed(Exception):
+    """A Wasm module has failed on one record: by a trap, an error, a wrong result, or beyond its limits."""
+
+
+@attrs.frozen(kw_only=True)
+class WasmSettings:
+    """outputs: the topics that the module may name; fuel: for each record. Raises UnusableModule."""
+
+    input: str = ""
+    outputs: tuple[str, ...] = ()
+    variables: Mapping[str, str] = attrs.field(factory=dict)
+    fuel: int = FUEL
+    memory_bytes: int = MEMORY_BYTES
+
+    def __attrs_post_init__(self) -> None:
+        if not 1000 <= self.fuel <= FUEL_MAX:
+            raise UnusableModule(f"its fuel must be 1,000 to {FUEL_MAX:,}")
+        if not 1 << 20 <= self.memory_bytes <= MEMORY_BYTES_MAX:
+            raise UnusableModule("its memory must be 1MiB to 2GiB")
+        if len(self.outputs) > OUTPUTS_MAX:
+            raise UnusableModule(f"it may have at most {OUTPUTS_MAX} outputs")
+        for name, text in self.variables.items():
+            if not name or "=" in name or "\0" in name + text or name.startswith("REDPANDA_"):
+                raise UnusableModule(
+                    f"{name!r} cannot be a variable: names that begin with REDPANDA_ are taken, and none has = or NUL"
+                )
+        if len(self.environment()) > VARIABLES_MAX:
+            raise UnusableModule(f"its variables may take at most {VARIABLES_MAX >> 10} KiB")
+
+    def environment(self) -> bytes:
+        """Return all variables as C has them, with those that Redpanda sets."""
+        named = {f"REDPANDA_OUTPUT_TOPIC_{index}": topic for index, topic in enumerate(self.outputs)}
+        named |= {"REDPANDA_INPUT_TOPIC": self.input, **self.variables}
+        return "".join(f"{name}={text}\0" for name, text in named.items()).encode(errors="surrogateescape")

@@ -1,0 +1,167 @@
+"""`rafka transform`, with real workers."""
+
+import json
+import os
+import random
+import signal
+import subprocess
+import sys
+from contextlib import contextmanager
+from pathlib import Path
+
+import pytest
+from click.testing import CliRunner
+
+import rafka.testing
+from rafka.cli.main import rafka as command
+from rafka.client import Producer
+from rafka.connect.wasm.catalog import TRANSFORMS_TOPIC
+from tests.cli.process import ENVIRONMENT
+from tests.connect.services import wait_until
+from tests.connect.support import committed
+from tests.wasm.support import COPY, HELLO, LOOP, ending, module, when
+
+
+@pytest.fixture
+def broker(tmp_path, monkeypatch):
+    monkeypatch.chdir(tmp_path)
+    Path("m.wasm").write_bytes(module())
+    with rafka.testing.broker(topics={"in": 2, "out": 2}) as running:
+        monkeypatch.setenv("RAFKA_BOOTSTRAP", running.bootstrap)
+        yield running
+
+
+def transform(line, code=0):
+    result = CliRunner().invoke(command, ["transform", *line.split()], catch_exceptions=False)
+    assert result.exit_code == code, result.output
+    return json.loads(result.stdout) if "--json" in line else result.output
+
+
+@contextmanager
+def host(broker):
+    """Run `rafka transform run`; yield a function that returns the ids of its workers."""
+    words = [sys.executable, "-m", "rafka", "transform", "run", "-b", broker.bootstrap]
+    with subprocess.Popen(
+        words, env=ENVIRONMENT | {"XDG_CACHE_HOME": os.environ["XDG_CACHE_HOME"]}
+    ) as process:
+        children = Path(f"/proc/{process.pid}/task/{process.pid}/children")
+        try:
+            yield lambda: list(map(int, children.read_text().split()))
+        finally:
+            process.terminate()
+    assert process.returncode == 0
+
+
+def values(broker):
+    return [one.value for one in committed(broker, "out")]
+
+
+@pytest.mark.skipif(sys.platform != "linux", reason="finds workers in /proc")
+@pytest.mark.parametrize("kills", [1, pytest.param(100, marks=[pytest.mark.long, pytest.mark.timeout(1800)])])
+def test_each_record_is_written_once_over_kills_and_replacements(broker, kills):
+    chance, sent = random.Random(kills), 0
+
+    def deploy(version, options=""):
+        Path("m.wasm").write_bytes(module(when("L", HELLO + LOOP) + ending(version) + COPY))
+        transform(f"deploy m.wasm {options}")
+
+    def send_until(condition):
+        def send():
+            nonlocal sent
+            producer.send_batch(
+                "in", [b"%d." % n for n in range(sent, sent + 50)], partition=chance.randrange(2)
+            )
+            sent += 50
+            return condition()
+
+        wait_until(send)
+
+    def state():
+        (row,) = transform("list --json")
+        return row
+
+    broker.produce("in", b"too early")
+    deploy("a", "-i in -o out --fuel 100000")
+    broker.produce("in", b"L")
+    assert (state()["state"], state()["lag"]) == ("stopped", 1)
+    with host(broker) as workers, Producer(broker.bootstrap) as producer:
+        for number in range(kills):
+            before = len(values(broker))
+            send_until(lambda before=before: len(values(broker)) > before)
+            (pid,) = workers()
+            producer.send_batch("in", [b"%d." % n for n in range(sent, sent + 500)])
+            sent += 500
+            os.kill(pid, signal.SIGKILL)
+            wait_until(lambda pid=pid: pid not in workers())
+            if number + 1 < kills:  # which also spares the pause before a restart
+                deploy("a")
+        deploy("b")
+        send_until(lambda: any(one.endswith(b"b") for one in values(broker)))
+        wait_until(
+            lambda: len(values(broker)) >= sent and state()["lag"] == 0 and state()["state"] == "running"
+        )
+        assert sorted(int(one[:-1]) for one in values(broker)) == list(range(sent))
+        assert [one.value for one in committed(broker, "m.dlq")] == [b"L"]
+        wait_until(lambda: "Z hello\n" in transform("logs m").replace("+00:00", "Z"))
+        assert transform("delete m") == "deleted m\n"
+        wait_until(lambda: not workers())
+    assert transform("list --json") == []
+    assert "stopped" in transform("logs m --tail 1")
+    assert {key: value for key, value in dict(broker.records(TRANSFORMS_TOPIC)).items() if value} == {}
+
+
+def test_a_deployment_that_cannot_work_is_refused(broker):
+    Path("bad.wasm").write_bytes(module(start=LOOP.replace("(br $ever)", "(unreachable)")))
+    assert "needs --input-topic" in transform("deploy m.wasm", 2)
+    assert "missing" in transform("deploy m.wasm -i in -o missing", 1)
+    assert "which it reads" in transform("deploy m.wasm -i in -o in", 1)
+    assert "Rafka's own state" in transform(f"deploy m.wasm -i in -o {TRANSFORMS_TOPIC}", 1)
+    assert "a transform's name" in transform("deploy m.wasm -i in -o out --name a/b", 1)
+    assert "its fuel must be" in transform("deploy m.wasm -i in -o out --fuel 0", 1)
+    assert "bad.wasm: the module fails before" in transform("deploy bad.wasm -i in -o out", 1)
+    assert transform("list --json") == []
+    assert "`rafka transform run`" in transform("deploy m.wasm -i in -o out --name first")
+    assert "come back to out through first" in transform("deploy m.wasm -i out -o in", 1)
+    assert "delete it first" in transform("deploy m.wasm --name first --from-beginning", 1)
+    assert "did you mean first?" in transform("delete frist", 1)
+    assert "did you mean first?" in transform("logs frist", 1)
+
+
+def test_a_replacement_keeps_its_options_and_leaves_one_module(broker):
+    noise = random.Random(1).randbytes(700_000).hex().encode()
+    Path("m.wasm").write_bytes(module() + b";;" + noise)
+    transform('deploy m.wasm -i in -o out --var A=1 --var B="\\\x7f😀 --memory 8MiB')
+    assert transform("deploy m.wasm --var A= --var C=3 --json")["replaced"]
+    stored = {key: value for key, value in dict(broker.records(TRANSFORMS_TOPIC)).items() if value}
+    definition = json.loads(stored.pop(b"m"))
+    assert (definition["env"], definition["memory"]) == ({"B": '"\\\x7f😀', "C": "3"}, 8 << 20)
+    assert sorted(stored) == [f"m/{definition['version']}/{n}".encode() for n in (0, 1)]
+
+
+def test_a_definition_cannot_refer_to_the_readers_variables(broker):
+    transform("deploy m.wasm -i in -o out")
+    definition = json.loads(dict(broker.records(TRANSFORMS_TOPIC))[b"m"]) | {"env": {"A": {"env": "PATH"}}}
+    broker.produce(TRANSFORMS_TOPIC, (b"m", json.dumps(definition).encode()), (b"n", b"[]"))
+    assert [(one["name"], one["state"]) for one in transform("list --json")] == [
+        ("m", "failed"),
+        ("n", "failed"),
+    ]
+    assert "damaged" in transform("list")
+    transform("delete n")
+
+
+def test_a_module_is_tried_on_a_sample_or_a_topic(broker):
+    Path("m.wasm").write_bytes(module(when("L", LOOP) + ending("!") + COPY))
+    Path("sample.json").write_text('"ab"\n"L"\n')
+    printed = transform('test m.wasm --input sample.json --fuel 9999 --var B="\\\x7f😀')
+    assert list(map(json.loads, printed.splitlines())) == [
+        {"topic": "output", "key": None, "value": "a!"},
+        {"rejected": "the module failed: it ran out of fuel"},
+    ]
+    Path("result.json").write_text(printed.replace("a!", "b!"))
+    assert "result 1 differs" in transform(
+        "test m.wasm --input sample.json --fuel 9999 --expect result.json", 1
+    )
+    broker.produce("in", b"cd")
+    assert json.loads(transform("test m.wasm -i in -o out")) == {"topic": "out", "key": None, "value": "c!"}
+    assert values(broker) == []

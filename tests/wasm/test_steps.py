@@ -1,0 +1,171 @@
+"""A module as a step of a pipeline and of a topology."""
+
+import sqlite3
+from contextlib import closing
+
+import pytest
+
+import rafka.testing
+from rafka.client import Admin, Producer
+from rafka.client.offsets import TopicPartition
+from rafka.client.partitioner import partition_of
+from rafka.connect.errors import FatalError
+from rafka.connect.pipeline.file import PipelineError, parse_pipeline
+from rafka.connect.wasm.step import lone_step
+from rafka.streams import ModuleFailed, TestDriver, TopologyError, stream
+from tests.connect.support import committed, drain
+from tests.wasm.support import COPY, LAST_BYTE, LOOP, TO_OTHER, TRAP, WILD, ending, module, when
+
+FAULTY = module(when("L", LOOP) + when("T", COPY + TRAP) + when("W", WILD) + when("o", TO_OTHER, COPY))
+DIGIT_UP = f"""(local.set $n (i32.sub {LAST_BYTE} (i32.const 1)))
+  (i32.store8 (local.get $n) (i32.add (i32.load8_u (local.get $n)) (i32.const 1))) {COPY}"""
+"""Makes {"n":2} of {"n":1}."""
+
+
+@pytest.fixture
+def broker(monkeypatch):
+    monkeypatch.setattr("rafka.connect.worker.loops.POLL_S", 0.04)
+    monkeypatch.setattr("rafka.connect.worker.kafka.FETCH_WAIT_MS", 40)
+    with rafka.testing.broker() as running:
+        yield running
+
+
+def task_of(
+    folder, code, step='outputs = ["out", "other"]', *, sink='type = "topic"', top='dead_letters = "dlq"'
+):
+    (folder / "m.wasm").write_bytes(code)
+    text = f"""{top}
+source = {{ type = "topic", topic = "in" }}
+sink = {{ {sink} }}
+[[transform]]
+type = "wasm"
+module = "m.wasm"
+fuel = 1000000
+{step}
+"""
+    return parse_pipeline(folder / "p.toml", text).tasks[0]
+
+
+def reasons(broker):
+    return {
+        one.value: dict(one.headers)["__connect.errors.exception.message"].decode()
+        for one in committed(broker, "dlq")
+    }
+
+
+@pytest.mark.parametrize("more", ["", 'only = ["in"]'], ids=["in batches", "one by one"])
+def test_both_ways_between_topics_write_the_same(broker, tmp_path, more):
+    broker.create_topic("in", 2)
+    broker.create_topic("out", 5)
+    with Producer(broker.bootstrap, compression_type="gzip") as producer:
+        for n in range(60):
+            value = b"%d%c" % (n, b"xxxxxxxoxxLxxxTxxxxW"[n % 20])
+            producer.enqueue("in", value, key=b"k%d" % n, partition=n % 2)
+        producer.enqueue("in", None, key=b"gone", headers=[("h", b"1"), ("h", None)])
+        producer.enqueue("in", b'{"a": 1.50}', key=b"")
+    task = task_of(tmp_path, FAULTY, f'outputs = ["out", "other"]\n{more}')
+    assert (lone_step(task) is None) == bool(more)
+    progress = drain(broker, task)
+    assert (progress.read, progress.written, progress.rejected) == (62, 53, 9)
+
+    def contents(topic, endings):
+        found = [one for one in committed(broker, topic) if (one.value or b"x")[-1] in endings]
+        return sorted((one.key, one.value, one.headers, one.timestamp) for one in found)
+
+    assert contents("out", b"x}oLTW") == contents("in", b"x}")
+    assert contents("other", b"x}oLTW") == contents("in", b"o")
+    assert all(one.partition == partition_of(one.key, 5) for one in committed(broker, "out"))
+    assert {value[-1:] + reason[18:].encode() for value, reason in reasons(broker).items()} == {
+        b"L it ran out of fuel",
+        b"T wasm trap: wasm `unreachable` instruction executed",
+        b"W wasm trap: out of bounds memory access",
+    }
+
+
+def test_a_slow_module_commits_part_of_a_poll_and_keeps_the_order(broker, tmp_path, monkeypatch):
+    monkeypatch.setattr("rafka.connect.wasm.batches.TRANSACTION_BYTES", 1)
+    monkeypatch.setattr("rafka.wasm.sandbox.STRIDE_BYTES", 60)
+    broker.create_topic("in", 2)
+    broker.create_topic("out", 2)
+    for partition in (0, 1, 0):
+        broker.produce("in", *(b"%d-%d" % (partition, n) for n in range(20)), partition=partition)
+    with Admin(broker.bootstrap) as admin:
+        admin.delete_records({TopicPartition("in", 1): 3})
+    task = task_of(tmp_path, module())
+    assert drain(broker, task).read == 57
+    assert [broker.records("out", n) for n in (0, 1)] == [broker.records("in", n) for n in (0, 1)]
+    assert committed(broker, "out")[-1].offset > 17  # the markers of several transactions lie between
+    assert drain(broker, task).read == 0
+
+
+def test_what_a_topic_would_refuse_is_a_dead_letter_and_takes_its_siblings_along(broker, tmp_path):
+    broker.create_topic("out")
+    broker.create_topic("other", max_message_bytes=2000, cleanup_policy="compact")
+    fits, large = b"f" * 1900, b"l" * 2000
+    broker.produce("in", (b"k", fits), (b"k", large), (None, b"keyless"), (b"k", fits), (b"k", fits))
+    drain(broker, task_of(tmp_path, module(COPY + TO_OTHER)))
+    assert broker.records("out") == broker.records("other") == [(b"k", fits)] * 3
+    assert reasons(broker) == {
+        large: "a result has 2,005 bytes, and other takes 1,920",
+        b"keyless": "a result has no key, which the compacted topic other needs",
+    }
+
+
+@pytest.mark.parametrize(
+    ("changes", "words"),
+    [
+        ({"top": ""}, "offset 1 of in-0 is rejected: the module failed"),
+        ({"step": ""}, "a topic that it reads"),
+    ],
+)
+def test_a_pipeline_stops_without_dead_letters_or_in_a_circle(broker, tmp_path, changes, words):
+    broker.produce("in", b"x", b"T")
+    with pytest.raises(FatalError, match=words):
+        drain(broker, task_of(tmp_path, FAULTY, **changes))
+    assert committed(broker, "out") == []
+
+
+def test_a_sink_gets_the_fields_that_a_module_has_written(broker, tmp_path):
+    broker.produce("in", b'{"id":1,"n":1}', b'{"id":2,"n":7}')
+    drain(
+        broker,
+        task_of(
+            tmp_path, module(DIGIT_UP), 'outputs = ["t"]', sink='type = "sqlite", path = "d", key = "id"'
+        ),
+    )
+    with closing(sqlite3.connect(tmp_path / "d")) as database:
+        assert database.execute("select id, n from t").fetchall() == [(1, 2), (2, 8)]
+
+
+@pytest.mark.parametrize(
+    ("code", "step", "words"),
+    [
+        (b"nonsense", "", r"p.toml:6: transform.module: this is not WebAssembly"),
+        (module(), 'outputs = ["a b"]', "p.toml:8: transform.outputs: a topic's name"),
+        (module(), 'memory = "1MiB"', "before it asks for records"),
+        (module(), 'env = { REDPANDA_X = "1" }', "cannot be a variable"),
+    ],
+    ids=range(4),
+)
+def test_a_mistake_is_found_when_the_file_is_read(tmp_path, code, step, words):
+    with pytest.raises(PipelineError, match=words):
+        task_of(tmp_path, code, step)
+
+
+def test_a_topology_hands_records_to_a_module_in_their_formats(tmp_path):
+    (path := tmp_path / "m.wasm").write_bytes(module(DIGIT_UP + COPY))
+    with TestDriver(stream("in").wasm(path).map(lambda row: row["n"] * 10).to("out")) as driver:
+        driver.send("in", {"n": 1}, key="a")
+        assert driver.read("out") == [("a", 20), ("a", 20)]
+
+
+def test_a_topology_sets_aside_the_record_on_which_its_module_fails(tmp_path):
+    (path := tmp_path / "m.wasm").write_bytes(module(when("T", COPY + TRAP) + ending("!") + COPY))
+    words = stream("in", value="text", dead_letters="dlq", catch=ModuleFailed)
+    with TestDriver(words.wasm(path).to("out")) as driver:
+        for word in ("ab", "aT", "cd"):
+            driver.send("in", word)
+        assert driver.read("out", "text") == [(None, "a!"), (None, "c!")]
+        assert len(driver.read("dlq", "bytes")) == 1
+    with pytest.raises(TopologyError, match="cannot read"):
+        words.wasm(tmp_path / "none.wasm")
