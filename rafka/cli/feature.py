@@ -146,6 +146,17 @@ def _parsed(pairs: tuple[str, ...]) -> dict[str, int]:
 def _update(
     bootstrap: str, wanted: Mapping[str, int], way: UpgradeType, *, dry_run: bool, as_json: bool
 ) -> None:
+    levels = update_levels(bootstrap, wanted, way, dry_run=dry_run)
+    rows = [{"feature": name, "before": levels[name], "after": level} for name, level in wanted.items()]
+    (show_json if as_json else show_rows)(rows)
+    if dry_run and not as_json:
+        click.echo("dry run: nothing was changed")
+
+
+def update_levels(
+    bootstrap: str, wanted: Mapping[str, int], way: UpgradeType, *, dry_run: bool = False
+) -> dict[str, int]:
+    """Change feature levels at once, and return all levels as they were. Raises RafkaError."""
     updates = [
         FeatureUpdateKey(feature=name, max_version_level=n, upgrade_type=way) for name, n in wanted.items()
     ]
@@ -162,10 +173,7 @@ def _update(
     check(answer.error_code, "features", answer.error_message)
     for result in answer.results:
         check(result.error_code, result.feature, result.error_message)
-    rows = [{"feature": name, "before": levels[name], "after": level} for name, level in wanted.items()]
-    (show_json if as_json else show_rows)(rows)
-    if dry_run and not as_json:
-        click.echo("dry run: nothing was changed")
+    return levels
 
 
 def _described(wire: BrokerConnection) -> ApiVersionsResponse:

@@ -63,6 +63,7 @@ GROUPS = (
         "bench": "rafka.cli.bench.command:bench",
         "balance": "rafka.cli.balance.command:balance",
         "quorum": "rafka.cli.quorum:quorum",
+        "upgrade": "rafka.cli.cluster.upgrade:upgrade",
         "feature": "rafka.cli.feature:feature",
         "unregister": "rafka.cli.unregister:unregister",
     },

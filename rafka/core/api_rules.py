@@ -160,6 +160,7 @@ _TABLE: Final = {
         "SaslHandshake": CONCURRENT | EARLY,
         "SaslAuthenticate": CONCURRENT | EARLY,
         "UpdateFeatures": EXCLUSIVE | FORWARDED | ONE_ERROR,
+        "DescribeUpgrade": CONCURRENT,
         "DescribeCluster": CONCURRENT,
         "UnregisterBroker": EXCLUSIVE | FORWARDED | ONE_ERROR,
         "ListConfigResources": CONCURRENT,

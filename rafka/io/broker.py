@@ -149,8 +149,9 @@ def _open(path: str, settings: Settings, notes: LogOutput) -> DataDir:
 
 
 def _identity(directory: DataDir, settings: Settings, notes: LogOutput) -> NodeIdentity:
-    """Return the node's identity, after marking the directory for a journal if the settings want one."""
-    allows_journal = settings.has_journal
+    """Return the node's identity, after marking the directory for a journal if it may have one."""
+    is_upgrading = directory.is_upgrading()
+    allows_journal = settings.has_journal and not is_upgrading
     try:
         if allows_journal:
             directory.allow_journal()
@@ -158,7 +159,9 @@ def _identity(directory: DataDir, settings: Settings, notes: LogOutput) -> NodeI
         notes(Note("warning", "no journal", {"why": f"{META} cannot be changed: {error.strerror}"}))
         allows_journal = False
     path = os.path.abspath(directory.path)
-    return NodeIdentity(directory.node_id, directory.cluster_id, directory.directory_id, path, allows_journal)
+    return NodeIdentity(
+        directory.node_id, directory.cluster_id, directory.directory_id, path, allows_journal, is_upgrading
+    )
 
 
 def _prepare(directory: DataDir, settings: Settings, notes: LogOutput) -> None:

@@ -398,6 +398,7 @@ def begin(
             "directory_id": identity.directory_id.hex(),
             "data_dir": identity.data_dir,
             "allows_journal": identity.allows_journal,
+            "is_upgrading": identity.is_upgrading,
         },
     )
     try:

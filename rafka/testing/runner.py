@@ -112,7 +112,8 @@ class Runner:
             data_dir, settings.node_id if "node.id" in settings.given else None
         )
         try:
-            identity = NodeIdentity(found.node_id, found.cluster_id, found.directory_id, found.path)
+            ids = (found.node_id, found.cluster_id, found.directory_id)
+            identity = NodeIdentity(*ids, found.path, is_upgrading=found.is_upgrading())
             self.node_id = found.node_id
             self._node = Node(settings, identity, SystemEntropy(), Compression())
             server = serving(self._node, settings)

@@ -99,6 +99,19 @@ def coordinator_levels(bootstrap):
     }
 
 
+def upgrade(command, bootstrap, *words):
+    """Run a command of `rafka upgrade`, which must succeed once the cluster is in sync, and return its JSON."""
+    return json.loads(
+        command_of(ROOT, "upgrade", command, *words, "--wait", 60, "--json", "--bootstrap", bootstrap)
+    )
+
+
+def refusal_of(*words):
+    done = in_process(*words)
+    assert done.returncode == 1, done.stdout + done.stderr
+    return done.stderr
+
+
 def cluster_of(source, directory):
     settings = [word for pair in SETTINGS.items() for word in ("--set", "=".join(pair))]
     start_nodes(source, directory, "up", "--port", first_of_ports(6), *settings)
@@ -124,6 +137,21 @@ def roll(cluster, directory, *sources):
             yield step, node
 
 
+def check_the_way_back(cluster, directory):
+    """All nodes are upgraded. Nothing closes the way back unannounced, and what blocks it is named."""
+    at = ["--bootstrap", cluster.bootstrap]
+    until(
+        lambda: upgrade("check", cluster.bootstrap)["next"] == "finalize", "all nodes have registered again"
+    )
+    assert "way back to 0.1.0: open" in command_of(ROOT, "upgrade", "check", "--wait", 60, *at)
+    assert "only a backup leads back" in refusal_of("upgrade", "finalize", "--wait", 60, *at)
+    assert [*directory.glob("*/journal"), *directory.glob("*/*/journal")] == []
+    until(lambda: not in_process("user", "revoke", "b", *at).returncode, "the controller knows all nodes")
+    assert "rafka user revoke NAME --forget" in refusal_of("upgrade", "rollback", *at)
+    command_of(ROOT, "user", "revoke", "b", "--forget", *at)
+    until(lambda: not in_process("upgrade", "rollback", *at).returncode, "the way back is open again")
+
+
 @pytest.mark.parametrize("released", [SECOND], indirect=True)
 def test_a_cluster_with_transactions_and_security_is_upgraded_and_rolled_back_under_load(released, tmp_path):
     directory = tmp_path / "cluster"
@@ -132,8 +160,17 @@ def test_a_cluster_with_transactions_and_security_is_upgraded_and_rolled_back_un
         cluster.create("ledger", 1)
         for change in SECURITY_CHANGES:
             command_of(released, *change.split(), *at)
+        before = upgrade("check", cluster.bootstrap)
+        assert (before["next"], [one["release"] for one in before["nodes"]]) == ("restart", [101] * 3)
         for step, node in roll(cluster, directory, ROOT, released):
+            if (step, node) == (0, 3):
+                check_the_way_back(cluster, directory)
+            if step == 1:
+                left = [None] if node == 3 else range(node + 1, 4)
+                assert upgrade("rollback", cluster.bootstrap)["node"] in left
             if (step, node) == (0, 1):
+                assert upgrade("check", cluster.bootstrap)["node"] in (2, 3)
+                assert "nodes 2, 3 must be upgraded" in refusal_of("upgrade", "finalize", "--yes", *at)
                 for address in cluster.addresses().values():
                     assert (
                         "0.2.0 or later" in in_process("user", "revoke", "a", "--bootstrap", address).stderr
@@ -158,9 +195,12 @@ def test_the_way_back_from_share_groups_works_as_the_command_advises(released, t
         command_of(ROOT, "group", "config", "workers", "--set", "share.auto.offset.reset=earliest", *at)
         shared = command_of(ROOT, "consume", "jobs", "--share", "workers", "-n", 1, *at)
         assert shared.split() == ["job"]
-        done = in_process("feature", "downgrade", *(f"{name}=0" for name in COORDINATOR_LEVELS), *at)
-        _, *advised = shlex.split(done.stderr.split("`")[1])
-        command_of(ROOT, *advised, *at)
+        downgrade = ["feature", "downgrade", *(f"{name}=0" for name in COORDINATOR_LEVELS), "--dry-run"]
+        advice = in_process(*downgrade, *at).stderr.split("`")[1]
+        assert f"`{advice}`" in refusal_of("upgrade", "rollback", *at)
+        command_of(ROOT, *shlex.split(advice)[1:], *at)
+        until(lambda: not in_process("upgrade", "rollback", *at).returncode, "the topic is deleted")
+        until(lambda: coordinator_levels(cluster.bootstrap) == {}, "the levels are lowered")
         assert len(list(roll(cluster, directory, released))) == 3
         assert command_of(released, "consume", "jobs", "--from-beginning", "--to-end", *at).split() == ["job"]
 
@@ -183,7 +223,7 @@ def test_a_cluster_is_upgraded_rolled_back_and_upgraded_again_under_load(release
         assert coordinator_levels(cluster.bootstrap) == {}
         for change in SECURITY_CHANGES:  # they need no feature level
             command_of(ROOT, *change.split(), "--bootstrap", cluster.bootstrap)
-        command_of(ROOT, "feature", "upgrade", "--bootstrap", cluster.bootstrap)
+        assert upgrade("finalize", cluster.bootstrap, "--yes") == {"finalized": True}
         update = FeatureUpdateKey(feature=METADATA_FEATURE, max_version_level=LEVEL_MAX)
         with BrokerConnection(cluster.bootstrap) as wire:
             answer = wire.call(UpdateFeaturesRequest(feature_updates=[update]), UpdateFeaturesResponse)
@@ -206,15 +246,36 @@ def test_a_single_broker_changes_its_version_on_the_same_directory(released, tmp
             assert command_of(client, *consume, "--group", "g").split() == written[-1:]
             if step == 1:
                 assert coordinator_levels(broker.bootstrap) == COORDINATOR_LEVELS
+                assert upgrade("rollback", broker.bootstrap)["node"] == 1
             getattr(broker, end)()
-        if end == "kill" and step == 1:
-            words = ["run", "--data-dir", tmp_path / "data", "--listen", "127.0.0.1:0"]
-            refused = rafka(*words, env=ENVIRONMENT | {"PYTHONPATH": str(released)}, cwd=released)
-            assert "use a newer Rafka" in refused.stderr
-            (segment,) = (tmp_path / "data" / "t-0").glob("*.log")
-            os.truncate(segment, segment.stat().st_size - 5)  # as a power loss may
-            assert "rafka log repair" in in_process("log", "verify", tmp_path / "data").stderr
-            command_of(ROOT, "log", "repair", tmp_path / "data")
+
+
+@pytest.mark.parametrize("released", [SECOND], indirect=True)
+def test_a_finalized_broker_has_a_journal_which_the_released_version_refuses(released, tmp_path):
+    data = tmp_path / "data"
+    with running(data, cwd=released) as broker:
+        command_of(ROOT, "produce", "t", "first", "--bootstrap", broker.bootstrap)
+        assert broker.stop() == 0
+    with running(data) as broker:
+        assert upgrade("finalize", broker.bootstrap, "--yes") == {"finalized": True}
+        assert upgrade("finalize", broker.bootstrap) == {"finalized": False}
+        assert upgrade("check", broker.bootstrap)["next"] == "none"
+        assert "only a backup" in refusal_of("upgrade", "rollback", "--bootstrap", broker.bootstrap)
+        assert broker.stop() == 0
+    with running(data) as broker:
+        for value in ("second", "third"):
+            command_of(ROOT, "produce", "t", value, "--bootstrap", broker.bootstrap)
+        broker.kill()
+    words = ["run", "--data-dir", data, "--listen", "127.0.0.1:0"]
+    refused = rafka(*words, env=ENVIRONMENT | {"PYTHONPATH": str(released)}, cwd=released)
+    assert "use a newer Rafka" in refused.stderr
+    (segment,) = (data / "t-0").glob("*.log")
+    os.truncate(segment, segment.stat().st_size - 5)  # as a power loss may
+    assert "rafka log repair" in in_process("log", "verify", data).stderr
+    command_of(ROOT, "log", "repair", data)
+    with running(data, cwd=released) as broker:
+        consume = ["consume", "t", "--from-beginning", "--to-end", "--bootstrap", broker.bootstrap]
+        assert command_of(ROOT, *consume).split() == ["first", "second", "third"]
 
 
 def record_produces(source, directory, count, size_bytes):

@@ -24,7 +24,7 @@ from rafka.core.api.metadata_response import (
     MetadataResponse,
     MetadataResponseTopic,
 )
-from rafka.core.metadata.features import release_in, versions_request
+from rafka.core.metadata.features import is_unfinalized, release_in, versions_request
 from rafka.core.shape import field, value
 
 CONTROLLER_MS = 5_000
@@ -39,7 +39,7 @@ class ClusterHealth:
     with their addresses; offline_replicas: those on failed disks of running brokers, by broker id; receipts: the
     incidents of hash trees; faults: what the leaders and coordinators say; unchecked: the reason for each thing that
     could not be checked, which leaves the cluster healthy; compares_logs: whether the running brokers are of a release
-    whose elections do, as all are that tell their release.
+    whose elections do, as all are that tell their release, and have no upgrade to finalize.
     """
 
     cluster_id: str
@@ -101,7 +101,8 @@ def cluster_health(topology: Topology) -> Steps[ClusterHealth]:
         receipts=incidents,
         faults=faults,
         unchecked=prober.unchecked,
-        compares_logs=bool(versions) and None not in map(release_in, versions.values()),
+        compares_logs=bool(versions)
+        and all(release_in(one) and not is_unfinalized(one) for one in versions.values()),
         racks=racks,
     )
 

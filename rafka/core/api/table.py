@@ -98,4 +98,5 @@ ROWS: tuple[tuple[int, str, int, int, int, tuple[str, ...], bool], ...] = (
     (10000, "DescribeLag", 0, 0, 0, ("broker",), False),
     (10001, "RevokeUser", 0, 0, 0, ("broker", "controller"), False),
     (10002, "DescribeUser", 0, 0, 0, ("broker",), False),
+    (10010, "DescribeUpgrade", 0, 0, 0, ("broker",), False),
 )

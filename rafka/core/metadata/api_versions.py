@@ -29,7 +29,7 @@ from rafka.core.api.api_versions_response import (
 )
 from rafka.core.errors import ErrorCode
 from rafka.core.metadata.decision import ControllerContext, ControllerResult
-from rafka.core.metadata.features import ADVERTISED_FEATURES, KRAFT_FEATURE, level_of_quorum
+from rafka.core.metadata.features import ADVERTISED_FEATURES, KRAFT_FEATURE, RELEASE_FEATURE, level_of_quorum
 
 _PRODUCE: Final = 0
 _TELEMETRY: Final = (71, 72)
@@ -53,6 +53,11 @@ def api_versions(request: ApiVersionsRequest, context: ControllerContext) -> Con
     levels = dict(context.image.features)
     if level := level_of_quorum(context.voters):
         levels[KRAFT_FEATURE] = level
+    if context.image.carried:  # a new broker has none, and starts without the import
+        from rafka.core.metadata.nodes.releases import release_level
+
+        if level := release_level(context.image):
+            levels[RELEASE_FEATURE] = level
     return ControllerResult(
         ApiVersionsResponse(
             api_keys=_keys(tuple(context.served.items()), listener, hidden),

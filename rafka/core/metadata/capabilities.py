@@ -1,9 +1,11 @@
 """What not every node understands, and whether all nodes of a cluster do. This is the only test of versions.
 
-A node registers its release as the highest level of RELEASE_FEATURE, which is never finalized, and so keeps no other
-kind of node out. The controller refuses to switch a capability on while a registered node, running or not, lacks it,
-and afterwards refuses a broker that would ignore it. A controller cannot be kept out, because it votes without
+A node registers its release as the highest level of RELEASE_FEATURE, which has no feature record, and so keeps no
+other kind of node out. The controller refuses to switch a capability on while a registered node, running or not, lacks
+it, and afterwards refuses a broker that would ignore it. A controller cannot be kept out, because it votes without
 registering; `configs/protections.py` reports it.
+
+Until an upgrade is finalized (`nodes/releases.py`), the controller also refuses what would close the way back.
 """
 
 from collections.abc import Callable, Mapping
@@ -20,23 +22,20 @@ from rafka.core.events import Requested
 from rafka.core.metadata.decision import ControllerContext, Refusal
 from rafka.core.metadata.features import (
     ENCRYPTION_FEATURE,
-    METADATA_FEATURE,
+    LATE_0_1,
     RELEASE,
     RELEASE_FEATURE,
     TRANSACTION_FEATURE,
     Range,
+    release_of,
     release_text,
 )
 from rafka.core.metadata.image import Image
+from rafka.core.metadata.nodes.releases import previous_release
 from rafka.core.metadata.opaque_records import CONFIG, USER
 from rafka.core.security.acl.model import USER_GROUP, AclPermission
 from rafka.core.shape import value
 from rafka.core.tenant.image import TENANT
-
-_LATE_0_1: Final = 101
-"""The level of the second of two releases that call themselves 0.1.0, and register no RELEASE_FEATURE."""
-_LATE_0_1_METADATA: Final = (25, 33)
-"""Its range of metadata.version. Apache Kafka's begins at 7 or below; the first release has no transaction.version."""
 
 
 @value
@@ -55,13 +54,25 @@ class Capability:
     """Whether a topic with these overrides needs it on every broker."""
     apis: tuple[str, ...] = ()
     """The requests that a node without it does not understand."""
+    undo: str = ""
+    """How to stop using it so that older releases miss nothing. Without this it has to wait for a finalized upgrade."""
 
     def is_in(self, features: Mapping[str, Range]) -> bool:
         """Whether a node that registered these features has it."""
         if self.feature in features:
             return features[self.feature][1] >= self.level
-        is_late = TRANSACTION_FEATURE in features and features.get(METADATA_FEATURE) == _LATE_0_1_METADATA
-        return is_late and self.feature == RELEASE_FEATURE and self.level <= _LATE_0_1
+        return self.feature == RELEASE_FEATURE and self.level <= release_of(features)
+
+    @property
+    def release(self) -> int:
+        """The first release of Rafka that has it."""
+        return self.level if self.feature == RELEASE_FEATURE else LATE_0_1
+
+    def is_withheld(self, image: Image) -> bool:
+        """Whether switching it on would close the way back to the previous release."""
+        if self.feature != RELEASE_FEATURE or self.undo:
+            return False
+        return 0 < previous_release(image) < self.level and not self.is_used(image)
 
     def is_used(self, image: Image) -> bool:
         """Whether the cluster relies on it."""
@@ -132,32 +143,48 @@ QUOTAS: Final = Capability("quotas", 1, TRANSACTION_FEATURE, apis=("AlterClientQ
 SCRAM: Final = Capability("SCRAM credentials", 1, TRANSACTION_FEATURE, apis=("AlterUserScramCredentials",))
 TOKENS: Final = Capability("delegation tokens", 1, TRANSACTION_FEATURE, apis=("CreateDelegationToken",))
 
-TENANTS: Final = Capability("tenants", _LATE_0_1, is_required=_has_tenants)
-RECEIPTS: Final = Capability("receipts", _LATE_0_1, is_on_topic=_has_receipts)
-SCHEMA_CHECKS: Final = Capability("checks of schema ids", _LATE_0_1, is_on_topic=_checks_schemas)
+TENANTS: Final = Capability("tenants", LATE_0_1, is_required=_has_tenants, undo="delete them")
+RECEIPTS: Final = Capability("receipts", LATE_0_1, is_on_topic=_has_receipts, undo="set receipts=off")
+SCHEMA_CHECKS: Final = Capability(
+    "checks of schema ids", LATE_0_1, is_on_topic=_checks_schemas, undo="switch them off"
+)
 ENCRYPTION: Final = Capability("encrypted topics", 1, ENCRYPTION_FEATURE, is_required=_has_encrypted_topics)
 """It is switched on by `configs/encryption.py`, which also compares the brokers' keys."""
 
 LOG_COMPARISON: Final = Capability("comparisons of logs before an election", 200)
 OUTDATED_LOGS: Final = Capability("requests to copy an outdated log anew", 200)
-GROUP_ACLS: Final = Capability("ACLs for groups of users", 200, is_required=denies_groups)
+GROUP_ACLS: Final = Capability(
+    "ACLs for groups of users", 200, is_required=denies_groups, undo="remove those that deny"
+)
 SETTING_COMPARISON: Final = Capability("the security settings of other nodes", 200)
-TOPIC_BOUNDS: Final = Capability("ceilings and floors of topics", 200, is_required=_bounds_topics)
+TOPIC_BOUNDS: Final = Capability(
+    "ceilings and floors of topics",
+    200,
+    is_required=_bounds_topics,
+    undo="remove topic.ceilings and topic.floors",
+)
 REVOCATIONS: Final = Capability(
-    "revocations", 200, is_required=_has_revocations, apis=("RevokeUser", "DescribeUser")
+    "revocations",
+    200,
+    is_required=_has_revocations,
+    apis=("RevokeUser", "DescribeUser"),
+    undo="run `rafka user revoke NAME --forget`",
 )
 LAG_REQUESTS: Final = Capability("typed requests for lag", 200, apis=("DescribeLag",))
+UPGRADES: Final = Capability("descriptions of upgrades", 200, apis=("DescribeUpgrade",))
 RACKS: Final = Capability(
     "min.insync.racks and preferred.leader.rack",
     200,
     is_required=_cluster_names_racks,
     is_on_topic=names_racks,
+    undo="remove these settings",
 )
 
 CAPABILITIES: Final[tuple[Capability, ...]] = (
     *(ACLS, QUOTAS, SCRAM, TOKENS),
     *(TENANTS, RECEIPTS, SCHEMA_CHECKS, ENCRYPTION),
     *(LOG_COMPARISON, OUTDATED_LOGS, GROUP_ACLS, SETTING_COMPARISON, TOPIC_BOUNDS, REVOCATIONS, LAG_REQUESTS),
+    UPGRADES,
     RACKS,
 )
 BY_API: Final = {name: one for one in CAPABILITIES for name in one.apis}
@@ -172,10 +199,21 @@ def node_without(capability: Capability, image: Image) -> int | None:
     return None
 
 
+def compares_logs(image: Image) -> bool:
+    """Whether elections compare logs. An older controller would never elect one of the candidates that this stores."""
+    return node_without(LOG_COMPARISON, image) is None and not LOG_COMPARISON.is_withheld(image)
+
+
 def capability_refusal(capability: Capability, context: ControllerContext) -> Refusal | None:
-    """Return an error if a registered node lacks a capability."""
+    """Return an error if a registered node lacks a capability, or if it must wait for a finalized upgrade."""
     node_id = node_without(capability, context.image)
-    return None if node_id is None else capability.refusal(node_id)
+    if node_id is not None:
+        return capability.refusal(node_id)
+    if not capability.is_withheld(context.image):
+        return None
+    previous = release_text(previous_release(context.image))
+    why = f"The cluster can still go back to Rafka {previous}, which lacks {capability.subject}"
+    return Refusal(ErrorCode.UNSUPPORTED_VERSION, f"{why}: run `rafka upgrade finalize` first.")
 
 
 def topic_refusal(topic: str, own: Mapping[str, str], context: ControllerContext) -> Refusal | None:

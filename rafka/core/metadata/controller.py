@@ -86,6 +86,7 @@ _HANDLERS: Final[dict[str, Callable[[Any, ControllerContext], ControllerResult] 
     "SaslAuthenticate": ("credentials.late_logins", "sasl_authenticate"),
     "AlterPartition": ("partitions.alter_partition", "alter_partition"),
     "UpdateFeatures": ("update_features", "update_features"),
+    "DescribeUpgrade": ("nodes.upgrades", "describe_upgrade"),
     "UnregisterBroker": ("nodes.brokers", "unregister_broker"),
     "AllocateProducerIds": ("producer_id_blocks", "allocate_producer_ids"),
     "ControllerRegistration": ("nodes.controllers", "register_controller"),
@@ -127,6 +128,8 @@ class Controller:
     replaced: tuple[int, ...] = ()
     bootstrap_users: list[Message] = field(factory=list)
     """The credentials with which the data directory was formatted."""
+    is_upgrading: bool = False
+    """Whether an older release may have written this node's registration."""
     heartbeats: Heartbeats = field(init=False)
     _balance_at: int | None = None
     _unclean_at: int | None = None
@@ -161,16 +164,22 @@ class Controller:
         """
         advertised = listeners or self.settings.advertised_listeners or self.settings.listeners
         records = boot_records(self.image, self.settings, self.entropy, self.directory, advertised)
-        return Decision([*records, *self._initial_users()], [])
+        way_back = self._way_back() if self.is_upgrading else []
+        return Decision([*records, *way_back, *self._initial_users()], [])
 
     def found(self) -> Decision[Message]:
         """Decide the first records of a cluster of several nodes."""
         return Decision([*cluster_records(self.settings), *self.bootstrap_users, *self._initial_users()], [])
 
     def upgrade(self, *, is_sole: bool) -> Decision[Message]:
-        """Decide what a new leader adds to a cluster: the initial users and, as the sole voter, feature levels."""
+        """Decide what a new leader adds: the previous release, the initial users and, if alone, feature levels."""
         levels = upgrade_records(self.image, self.settings) if is_sole else []
-        return Decision([*levels, *self._initial_users()], [])
+        return Decision([*levels, *self._way_back(), *self._initial_users()], [])
+
+    def _way_back(self) -> list[Message]:
+        from rafka.core.metadata.nodes.releases import leader_records
+
+        return leader_records(self.image, is_upgrading=self.is_upgrading)
 
     def _initial_users(self) -> Sequence[Message]:
         if INITIAL_USERS not in self.settings.given:

@@ -17,7 +17,7 @@ from collections.abc import Iterator
 from rafka.core.config.resolve import topic_value
 from rafka.core.config.topic import TOPIC_SETTINGS
 from rafka.core.message import Message
-from rafka.core.metadata.capabilities import LOG_COMPARISON, node_without
+from rafka.core.metadata.capabilities import compares_logs
 from rafka.core.metadata.configs.racks import in_rack, spans
 from rafka.core.metadata.image import (
     TOPIC,
@@ -123,7 +123,7 @@ class Draft:
     def compares_logs(self, partition: PartitionImage) -> bool:
         """Whether a partition's logs are compared when neither its ISR nor its ELR has a leader."""
         if self.all_report_logs is None:
-            self.all_report_logs = node_without(LOG_COMPARISON, self.image) is None
+            self.all_report_logs = compares_logs(self.image)
         return self.all_report_logs and self.has_elr and len(partition.replicas) > 1
 
     def allows_unclean(self, topic: TopicImage) -> bool:

@@ -38,6 +38,11 @@ COORDINATOR_LEVELS: Final = {TRANSACTION_FEATURE: 2, GROUP_FEATURE: 1, SHARE_FEA
 RELEASE_FEATURE: Final = "rafka.release"
 RELEASE: Final = 200
 """This release, as major * 10000 + minor * 100 + patch; see `capabilities.py`."""
+FIRST_RELEASE: Final = 100
+LATE_0_1: Final = 101
+"""The two releases that call themselves 0.1.0, and register no RELEASE_FEATURE. The second has transactions."""
+_METADATA_OF_0_1: Final = (25, 33)
+"""Their range of metadata.version. Apache Kafka's begins at 7 or below."""
 ENCRYPTION_FEATURE: Final = "rafka.encryption"
 """Only a node that is set up for encryption registers it."""
 LEVEL_MIN: Final = 25
@@ -81,8 +86,24 @@ def release_in(response: ApiVersionsResponse) -> int | None:
     return None if levels is None else levels[1]
 
 
+def is_unfinalized(response: ApiVersionsResponse) -> bool:
+    """Whether a node's cluster can still go back to a release before this one."""
+    levels = response.finalized_features
+    return any(one.name == RELEASE_FEATURE and one.max_version_level < RELEASE for one in levels)
+
+
+def release_of(features: Mapping[str, Range]) -> int:
+    """Return the release of a node that registers these features; 0 for Apache Kafka."""
+    if RELEASE_FEATURE in features:
+        return features[RELEASE_FEATURE][1]
+    if features.get(METADATA_FEATURE) != _METADATA_OF_0_1:
+        return 0
+    return LATE_0_1 if TRANSACTION_FEATURE in features else FIRST_RELEASE
+
+
 def release_text(release: int) -> str:
     """Return a level of RELEASE_FEATURE as a version, such as "0.2.0"."""
+    release = FIRST_RELEASE if release == LATE_0_1 else release
     return f"{release // 10_000}.{release // 100 % 100}.{release % 100}"
 
 

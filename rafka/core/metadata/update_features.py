@@ -24,6 +24,7 @@ from rafka.core.metadata.features import (
     ELR_FEATURE,
     KRAFT_FEATURE,
     METADATA_FEATURE,
+    RELEASE_FEATURE,
     SUPPORTED,
     Range,
     has_new_records,
@@ -31,6 +32,8 @@ from rafka.core.metadata.features import (
     unsupported_reason,
 )
 from rafka.core.metadata.image import BROKER
+from rafka.core.metadata.nodes.releases import release_record
+from rafka.core.metadata.nodes.upgrades import finalization_refusal
 from rafka.core.stored.clear_elr_record import ClearElrRecord
 from rafka.core.stored.config_record import ConfigRecord
 from rafka.core.stored.feature_level_record import FeatureLevelRecord
@@ -84,6 +87,8 @@ def _refusal(update: FeatureUpdateKey, upgrade_type: int, context: ControllerCon
     elif name == KRAFT_FEATURE:
         own = level_of_quorum(context.voters)
         why = None if level == own else f"The quorum of this cluster is of level {own} for good."
+    elif name == RELEASE_FEATURE:
+        why = finalization_refusal(level, context)
     elif (why := _missing_support(name, level, context)) is not None:
         pass
     elif level < now and upgrade_type == UpgradeType.UPGRADE:
@@ -137,6 +142,8 @@ def _records(update: FeatureUpdateKey, context: ControllerContext) -> list[Messa
     name, level = update.feature, update.max_version_level
     if name == KRAFT_FEATURE:
         return []
+    if name == RELEASE_FEATURE:
+        return [release_record(level)]
     now = context.image.features.get(name, 0)
     records: list[Message] = []
     if name == ELR_FEATURE and now == 0 and level > 0:

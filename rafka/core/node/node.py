@@ -94,6 +94,7 @@ class NodeIdentity:
     """A node's ids, from its data directory. data_dir: the path that DescribeLogDirs shows.
 
     allows_journal: versions that cannot replay a journal refuse the directory.
+    is_upgrading: an older release may have used the directory last, or may use it again.
     """
 
     node_id: int
@@ -101,6 +102,7 @@ class NodeIdentity:
     directory_id: Uuid
     data_dir: str
     allows_journal: bool = False
+    is_upgrading: bool = False
 
 
 class Node:
@@ -243,6 +245,7 @@ class Node:
             self.served,
             partition_for,
             known.directory_id,
+            is_upgrading=known.is_upgrading,
         )
 
     # ---- the turn ----------------------------------------------------------------------------------

@@ -78,6 +78,14 @@ def _has_quotas(image: Image, _topics: list[str]) -> bool:
     return rate < INT32_MAX or bool(image.tenant_configs) or any(key[0] == QUOTA for key in image.carried)
 
 
+def _has_previous_release(image: Image, _topics: list[str]) -> bool:
+    if not image.controllers:
+        return False
+    from rafka.core.metadata.nodes.releases import previous_release
+
+    return previous_release(image) > 0
+
+
 def _logs_requests(settings: Settings) -> bool:
     return LoggerLevels(settings.given.get(LOGGER_LEVELS, "")).shows(REQUEST_LOGGER, "info")
 
@@ -107,6 +115,7 @@ SERVICES: Final = {
         "cluster.protection_monitor:ProtectionMonitor",
         if_set=lambda settings: settings.membership.is_clustered,
     ),
+    "upgrade": ServiceRow("cluster.upgrade_marker:UpgradeMarker", if_changed=_has_previous_release),
     "transport": ServiceRow(
         "cluster.transport_requests:TransportRequests",
         if_set=lambda settings: settings.given.get(TRANSPORT) == UCX,
@@ -180,6 +189,8 @@ class ServiceBuilder:
         for name, row in SERVICES.items():
             if row.if_set is not None and row.if_set(context.settings):
                 self.built(name, context.router.stages.now)
+        if context.control.controller.is_upgrading:
+            self.built("upgrade", context.router.stages.now)
 
     def built(self, name: str, now: Now) -> Any:
         """Return a service, after building it if the node lacks it."""

@@ -34,7 +34,8 @@ from collections.abc import Iterator, Mapping
 
 from rafka.core.config.properties import read_properties
 from rafka.core.errors import DISK_FULL, RafkaError
-from rafka.core.log.formats.journal import JOURNAL
+from rafka.core.log.formats.journal import FINALIZED, JOURNAL
+from rafka.core.metadata.topics.names import CLUSTER_METADATA
 from rafka.core.shape import evolve, mutable, value
 from rafka.core.types import Uuid
 
@@ -82,6 +83,17 @@ class DataDir:
         from rafka.io.storage.backup import mark_if_copied
 
         mark_if_copied(self.path, f"{self.path}/{META}", self._lock)
+
+    def is_upgrading(self) -> bool:
+        """Return whether an older release may need the directory. One without metadata is marked as this one's."""
+        marker, metadata = f"{self.path}/{FINALIZED}", f"{self.path}/{CLUSTER_METADATA}-0"
+        if os.path.exists(marker):
+            return False
+        if os.path.isdir(metadata) and any(name.endswith(".log") for name in os.listdir(metadata)):
+            return True
+        with contextlib.suppress(OSError), open(marker, "wb"):  # if it is lost, the next start is an upgrade
+            _sync_names(self.path)
+        return False
 
     def allow_journal(self) -> None:
         """Make the programs that cannot replay a journal refuse the directory, until `close`. Raises OSError."""

@@ -420,6 +420,7 @@ def broker_of(header: RecordingHeader, chance: Entropy) -> CheckedBroker:
         Uuid(bytes.fromhex(str(recorded["directory_id"]))),
         str(recorded["data_dir"]),
         bool(recorded.get("allows_journal")),
+        bool(recorded.get("is_upgrading")),
     )
     # The release raised no features and measured no lag.
     held_back = {AUTO_UPGRADE: "false", LAG_INTERVAL: "0"} if header.source == RELEASED_SOURCE else {}

@@ -12,6 +12,8 @@ import pytest
 
 from rafka.core.config.security.secret import Secret
 from rafka.core.effects import Send, Write
+from rafka.core.metadata.features import RELEASE
+from rafka.core.metadata.nodes import releases
 from rafka.core.node.requests.fetch import FetchHandler
 from rafka.core.recording.digest import digests
 from rafka.core.recording.format import RecordingError
@@ -154,6 +156,8 @@ def test_a_replay_continues_with_the_recorded_effects_but_for_deliberate_changes
     # It committed nothing while too few replicas were in sync, not even what all of them had.
     advance = LeaderState.advance
     monkeypatch.setattr(LeaderState, "advance", lambda state: state.has_enough and advance(state))
+    # Its nodes were not in the middle of an upgrade.
+    monkeypatch.setattr(releases, "_oldest", lambda *_, **__: RELEASE)
     monkeypatch.setattr(Server, "_answer", watch_answer)
     monkeypatch.setattr(Replay, "_compare", lambda *_: None)
     identical = Counter()

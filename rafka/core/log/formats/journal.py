@@ -15,6 +15,8 @@ from rafka.core.record.crc32c import crc32c
 from rafka.core.types import Buffer, File
 
 JOURNAL: Final = File("journal")
+FINALIZED: Final = File(".finalized")
+"""The empty file that allows a journal: no release that could not replay one will open this data directory."""
 ID_BYTES: Final = 8
 FRAME: Final = Struct(">8sII")
 ENTRY: Final = Struct(">qIH")

@@ -44,6 +44,7 @@ from rafka.core.metadata.nodes.broker_transitions import (
 from rafka.core.metadata.nodes.clock_majority import agreed, reading_of
 from rafka.core.metadata.nodes.directories import is_reserved
 from rafka.core.metadata.nodes.heartbeats import Heartbeats
+from rafka.core.metadata.nodes.releases import is_left_behind
 from rafka.core.metadata.partitions.log_comparison import compare_logs, demote_shortened
 from rafka.core.stored.config_record import ConfigRecord
 from rafka.core.stored.register_broker_record import BrokerEndpoint, BrokerFeature, RegisterBrokerRecord
@@ -117,7 +118,7 @@ def _refusal(request: BrokerRegistrationRequest, context: ControllerContext) -> 
     finalized = {**dict.fromkeys(features, 0), **context.image.features}
     if any(unsupported_reason(level, "it", features.get(name)) for name, level in finalized.items()):
         return ErrorCode.UNSUPPORTED_VERSION
-    if lacks_required(features, context.image):
+    if lacks_required(features, context.image) or is_left_behind(features, context.image):
         return ErrorCode.UNSUPPORTED_VERSION
     return ErrorCode.NONE
 

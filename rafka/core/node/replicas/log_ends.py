@@ -5,7 +5,7 @@ copied anew only once it is not eligible.
 """
 
 from rafka.core.api.broker_heartbeat_request import LogEnd
-from rafka.core.metadata.capabilities import LOG_COMPARISON, node_without
+from rafka.core.metadata.capabilities import compares_logs
 from rafka.core.metadata.image import NO_LEADER, Image, PartitionImage
 from rafka.core.metadata.nodes.log_reports import UNREADABLE
 from rafka.core.node.partitions import Partitions
@@ -39,7 +39,7 @@ class ReportedLogs:
         if state is None:
             return False
         self._watched[topic_id, index] = None
-        return state.leader == NO_LEADER and node_without(LOG_COMPARISON, self.image) is None
+        return state.leader == NO_LEADER and compares_logs(self.image)
 
     def reports(self) -> list[LogEnd]:
         """Return the ends of the logs that will not change before the next election."""
@@ -56,7 +56,7 @@ class ReportedLogs:
                 )
                 if _is_at_rest(partition, state) or (is_shortened and state.leader != NO_LEADER):
                     found.append(_end_of(partition, is_shortened=is_shortened, is_eligible=is_eligible))
-        return found if found and node_without(LOG_COMPARISON, self.image) is None else []
+        return found if found and compares_logs(self.image) else []
 
     def _state_of(self, topic_id: Uuid, index: int) -> PartitionImage | None:
         topic = self.image.topic_by_id(topic_id)

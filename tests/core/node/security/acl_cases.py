@@ -63,7 +63,7 @@ _TABLE = {
     "TransactionalId.Describe": "DescribeTransactions",
     "User.CreateTokens": "CreateDelegationToken",
     "Cluster.Describe": """DescribeAcls DescribeLogDirs DescribeQuorum ListPartitionReassignments
-        DescribeUserScramCredentials""",
+        DescribeUpgrade DescribeUserScramCredentials""",
     "Cluster.DescribeConfigs": "DescribeClientQuotas ListConfigResources DescribeLag DescribeUser",
     "Cluster.AlterConfigs": "AlterClientQuotas RevokeUser",
     "Cluster.Alter": """CreateAcls DeleteAcls AlterReplicaLogDirs ElectLeaders AlterPartitionReassignments

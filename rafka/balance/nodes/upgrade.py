@@ -1,0 +1,92 @@
+"""Where a cluster stands between two releases, and the next step forwards or back."""
+
+from collections.abc import Collection, Mapping, Sequence
+
+from rafka.balance.nodes.facts import ClusterFacts, observe_cluster
+from rafka.balance.nodes.planner import NodeGoal, NodeStep, PlannedNode, next_step
+from rafka.client.errors import Unanswered, check
+from rafka.client.network.topology import Topology
+from rafka.client.reports.probes.prober import BrokerProber
+from rafka.client.script import Steps
+from rafka.core.api.api_versions_response import ApiVersionsResponse
+from rafka.core.api.describe_upgrade_request import DescribeUpgradeRequest
+from rafka.core.api.describe_upgrade_response import DescribeUpgradeResponse
+from rafka.core.metadata.capabilities import UPGRADES
+from rafka.core.metadata.features import (
+    COORDINATOR_LEVELS,
+    FIRST_RELEASE,
+    RELEASE,
+    RELEASE_FEATURE,
+    release_of,
+    supported_in,
+    versions_request,
+)
+from rafka.core.shape import value
+
+
+@value
+class UpgradeFacts:
+    """releases: by node; 0 for Apache Kafka. previous: the release that the cluster can go back to; 0: none.
+
+    obstacles: what is in the way back. withheld: what is refused until the upgrade is finalized.
+    """
+
+    cluster: ClusterFacts
+    releases: Mapping[int, int]
+    previous: int
+    obstacles: Sequence[str] = ()
+    withheld: Sequence[str] = ()
+
+    @property
+    def outdated(self) -> list[int]:
+        """The nodes that run an older Rafka than this one."""
+        return [node for node, release in self.releases.items() if 0 < release < RELEASE]
+
+    @property
+    def upgraded(self) -> list[int]:
+        """The nodes that run a newer Rafka than the previous one."""
+        return [node for node, release in self.releases.items() if release > self.previous > 0]
+
+    @property
+    def final_levels(self) -> dict[str, int]:
+        """The feature levels that finalize the upgrade: with those that the previous release did not have."""
+        return {RELEASE_FEATURE: RELEASE, **(COORDINATOR_LEVELS if self.previous == FIRST_RELEASE else {})}
+
+    @property
+    def former_levels(self) -> dict[str, int]:
+        """The feature levels to lower before the previous release can start."""
+        unknown = COORDINATOR_LEVELS if self.previous == FIRST_RELEASE else ()
+        return {name: 0 for name in unknown if self.cluster.levels.get(name)}
+
+    def step(self, restarting: Collection[int]) -> NodeStep | None:
+        """Return the restart of one of these nodes, or a wait; None if there are none, and the cluster is sound."""
+        brokers = self.cluster.racks
+        nodes = [  # none as a controller, so that the voters stay as they are
+            PlannedNode(node, is_broker=node in brokers, is_controller=False, is_outdated=node in restarting)
+            for node in sorted({*self.releases, *brokers}, key=lambda node: (node in brokers, node))
+        ]
+        return next_step(NodeGoal(nodes, may_interrupt=True), self.cluster)
+
+
+def observe_upgrade(topology: Topology) -> Steps[UpgradeFacts]:
+    """Return the facts of an upgrade. Raises ClientError.
+
+    Until one broker is upgraded, only the releases of the running brokers are known.
+    """
+    cluster = yield from observe_cluster(topology)
+    prober = BrokerProber(topology)
+    versions = yield from prober.ask(dict.fromkeys(prober.brokers, versions_request()), ApiVersionsResponse)
+    features = {node: supported_in(one) for node, one in versions.items()}
+    running = {node: release_of(own) for node, own in features.items()}
+    able = [node for node, own in features.items() if UPGRADES.is_in(own)]
+    answers = yield from prober.ask(dict.fromkeys(able, DescribeUpgradeRequest()), DescribeUpgradeResponse)
+    if not versions or (able and not answers):
+        raise Unanswered("no broker has told the state of the upgrade")
+    if not answers:
+        return UpgradeFacts(cluster, running, min(filter(None, running.values()), default=0))
+    newest = max(answers.values(), key=lambda one: one.metadata_offset)
+    check(newest.error_code, "the upgrade", newest.error_message)
+    releases = {one.node_id: one.release for one in newest.nodes}
+    # A broker that has just gone back may still be registered as upgraded.
+    releases |= {node: own for node, own in running.items() if own <= releases.get(node, own)}
+    return UpgradeFacts(cluster, releases, newest.previous_release, newest.obstacles, newest.withheld)

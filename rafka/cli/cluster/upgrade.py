@@ -1,0 +1,227 @@
+"""`rafka upgrade`: the steps from one version to the next, and back.
+
+The commands restart nothing, since only the operator can install a version. Each names the next step.
+"""
+
+import sys
+from collections.abc import Sequence
+from typing import NoReturn
+
+import click
+
+from rafka.balance.nodes.planner import NodeAction
+from rafka.balance.nodes.upgrade import UpgradeFacts, observe_upgrade
+from rafka.cli.command import CommandGroup
+from rafka.cli.feature import update_levels
+from rafka.cli.network.connection import BrokerConnection
+from rafka.cli.network.retry import RetryTimer, persist
+from rafka.cli.network.scripts import run
+from rafka.cli.options import with_broker
+from rafka.cli.terminal.output import show_json, show_rows
+from rafka.core.errors import RafkaError
+from rafka.core.metadata.features import FIRST_RELEASE, RELEASE, release_text
+from rafka.core.metadata.update_features import UpgradeType
+from rafka.core.shape import value
+
+_wait = click.option(
+    "--wait",
+    "wait_s",
+    type=click.FloatRange(min=0),
+    default=0,
+    metavar="SECONDS",
+    help="Wait this long for the cluster to be in sync, as after a restart.",
+)
+
+
+@value
+class _NextStep:
+    """action: "restart", "finalize", "none", or "refused" with its reasons."""
+
+    action: str
+    text: str
+    node: int | None = None
+    reasons: Sequence[str] = ()
+
+
+@click.group(
+    cls=CommandGroup,
+    short_help="Check, finalize or roll back an upgrade.",
+    examples=["rafka upgrade check", "rafka upgrade finalize", "rafka upgrade rollback"],
+)
+def upgrade() -> None:
+    """Check, finalize or roll back an upgrade to this version.
+
+    Until you finalize, the cluster writes nothing that the previous version cannot read.
+    """
+
+
+@upgrade.command(
+    short_help="Show each node's version, and the next step.",
+    examples=["rafka upgrade check", "rafka upgrade check --wait 600"],
+)
+@_wait
+@with_broker
+def check(*, wait_s: float, bootstrap: str, as_json: bool) -> None:
+    """Show each node's version, whether the way back is open, and the next step. Nothing is changed.
+
+    The exit code is 1 if that step is not safe now.
+    """
+    facts, step = _awaited(bootstrap, wait_s, is_rollback=False)
+    _report(facts, step, as_json=as_json)
+
+
+@upgrade.command(
+    short_help="Give up the way back, and allow the new features.",
+    examples=["rafka upgrade finalize", "rafka upgrade finalize --yes --wait 60"],
+)
+@click.option("-y", "--yes", is_flag=True, help="Do not ask for confirmation.")
+@_wait
+@with_broker
+def finalize(*, yes: bool, wait_s: float, bootstrap: str, as_json: bool) -> None:
+    """Allow what the previous version cannot read. Only a backup leads back to that version afterwards.
+
+    All nodes must run this version, and be up and in sync.
+    """
+    facts, step = _awaited(bootstrap, wait_s, is_rollback=False)
+    if facts.outdated:
+        _refuse("finalized", [f"{_nodes(facts.outdated)} must be upgraded first, or unregistered"])
+    if not facts.previous:
+        _done({"finalized": False}, "no upgrade is under way", as_json=as_json)
+        return
+    if step.reasons:
+        _refuse("finalized", step.reasons)
+    closing = f"only a backup leads back to {_version(facts.previous)} afterwards"
+    if not yes and not sys.stdin.isatty():
+        raise RafkaError(f"{closing}: pass --yes to finalize")
+    if not yes and not click.confirm(f"{closing[0].upper()}{closing[1:]}. Finalize?", err=True):
+        raise RafkaError("nothing was changed")
+    update_levels(bootstrap, facts.final_levels, UpgradeType.UPGRADE)
+    text = f"finalized {release_text(RELEASE)}; each broker uses the journal from its next start"
+    _done({"finalized": True}, text, as_json=as_json)
+
+
+@upgrade.command(
+    short_help="Prepare the way back, and name the next node.",
+    examples=["rafka upgrade rollback", "rafka upgrade rollback --dry-run"],
+)
+@click.option("--dry-run", is_flag=True, help="Lower no feature level.")
+@_wait
+@with_broker
+def rollback(*, dry_run: bool, wait_s: float, bootstrap: str, as_json: bool) -> None:
+    """Lower the feature levels that the previous version lacks, and name the next node to restart with it.
+
+    Run it again after each restart. It refuses while the cluster uses something that the previous version lacks.
+    """
+    facts, step = _awaited(bootstrap, wait_s, is_rollback=True)
+    if not facts.previous:
+        why = "the cluster was finalized, or has never run an older version: only a backup leads back"
+        _refuse("rolled back", [why])
+    if facts.obstacles:
+        _refuse("rolled back", facts.obstacles)
+    if levels := facts.former_levels:
+        update_levels(bootstrap, levels, UpgradeType.SAFE_DOWNGRADE, dry_run=dry_run)
+        click.echo(f"{'would disable' if dry_run else 'disabled'} {', '.join(levels)}", err=True)
+    _report(facts, step, as_json=as_json)
+
+
+def _awaited(bootstrap: str, wait_s: float, *, is_rollback: bool) -> tuple[UpgradeFacts, _NextStep]:
+    """Observe the cluster until its next step is safe, or the time is up."""
+
+    def observe() -> UpgradeFacts:
+        with BrokerConnection(bootstrap) as wire:
+            return run(wire, observe_upgrade)
+
+    timer = RetryTimer(wait_s)
+    while True:
+        facts = persist(observe, lambda: None, wait_s)
+        step = _backwards(facts) if is_rollback else _forwards(facts)
+        if not step.reasons or not timer.wait(step.reasons[0]):
+            return facts, step
+
+
+def _forwards(facts: UpgradeFacts) -> _NextStep:
+    if not facts.previous and not facts.outdated:
+        return _NextStep("none", "none, as no upgrade is under way")
+    return _restart(facts, facts.outdated, RELEASE) or _NextStep("finalize", "run `rafka upgrade finalize`")
+
+
+def _backwards(facts: UpgradeFacts) -> _NextStep:
+    if facts.obstacles or not facts.upgraded:
+        return _NextStep("none", f"none, as the brokers run {_version(facts.previous)}")
+    step = _restart(facts, facts.upgraded, facts.previous)
+    assert step is not None
+    return step
+
+
+def _restart(facts: UpgradeFacts, nodes: Sequence[int], release: int) -> _NextStep | None:
+    step = facts.step(nodes)
+    if step is None:
+        return None
+    if step.action is NodeAction.RESTART:
+        return _NextStep("restart", f"restart node {step.node} with {_version(release)}", step.node)
+    return _NextStep("refused", f"wait, as {step.reason}", reasons=[step.reason])
+
+
+def _report(facts: UpgradeFacts, step: _NextStep, *, as_json: bool) -> None:
+    """Print the state and the next step; exit with 1 if that is refused."""
+    nodes = [
+        {"node": node, "version": release_text(release) if release else None, "release": release or None}
+        for node, release in sorted(facts.releases.items())
+    ]
+    scarce = [
+        str(one.place) for one in facts.cluster.partitions if one.is_scarce and step.node in one.replicas
+    ]
+    if as_json:
+        show_json(
+            {
+                "nodes": nodes,
+                "previous_release": facts.previous or None,
+                "obstacles": list(facts.obstacles),
+                "withheld": list(facts.withheld),
+                "next": step.action,
+                "node": step.node,
+                "reasons": list(step.reasons),
+                "interrupted": scarce,
+            }
+        )
+    else:
+        show_rows([{"node": node, "version": _version(own)} for node, own in sorted(facts.releases.items())])
+        click.echo("\n".join(["", *_way_back(facts), f"next step: {step.text}"]))
+        if scarce:
+            why = f"{len(scarce)} partition(s) can spare no replica, such as {scarce[0]}"
+            click.echo(f"warning: {why}: clients wait while node {step.node} restarts", err=True)
+    if step.reasons:
+        sys.exit(1)
+
+
+def _way_back(facts: UpgradeFacts) -> list[str]:
+    if not facts.previous:
+        return ["way back: only by a backup"]
+    state = "blocked" if facts.obstacles else "open"
+    lines = [f"way back to {_version(facts.previous)}: {state}", *(f"  {one}" for one in facts.obstacles)]
+    if facts.previous == FIRST_RELEASE and not facts.obstacles:
+        lines.append("  the first transaction or encrypted topic closes it")
+    if facts.upgraded:
+        lines.append(f"until finalize: no {', no '.join(['journal', *facts.withheld])}")
+    return lines
+
+
+def _version(release: int) -> str:
+    if release == FIRST_RELEASE:
+        return f"{release_text(release)} without transactions"
+    return release_text(release) if release else "Apache Kafka"
+
+
+def _nodes(nodes: Sequence[int]) -> str:
+    return f"{'node' if len(nodes) == 1 else 'nodes'} {', '.join(map(str, nodes))}"
+
+
+def _refuse(what: str, reasons: Sequence[str]) -> NoReturn:
+    raise RafkaError(f"the upgrade cannot be {what}: {'; '.join(reasons)}")
+
+
+def _done(answer: dict[str, bool], text: str, *, as_json: bool) -> None:
+    if as_json:
+        show_json(answer)
+    else:
+        click.echo(text)

@@ -1,0 +1,74 @@
+"""The releases of a cluster's nodes, and the previous release, to which the cluster can go back.
+
+The level of `rafka.release` is the oldest release that may run in the cluster. The first upgraded controller sets it to
+that of the other nodes, and finalizing raises it. A cluster that has never been upgraded has none. It is stored as a
+setting, which older nodes carry along: they would stop at a feature record that they do not know.
+"""
+
+from collections.abc import Iterator, Mapping
+from typing import Final
+
+from rafka.core.message import Message
+from rafka.core.metadata.features import RELEASE, RELEASE_FEATURE, Range, release_of
+from rafka.core.metadata.image import Image
+from rafka.core.metadata.opaque_records import config_key
+from rafka.core.stored.config_record import ConfigRecord
+
+UPGRADE: Final = 110
+"""The resource type of that setting."""
+
+
+def release_level(image: Image) -> int:
+    """Return the level of `rafka.release`; 0: none."""
+    record = image.carried.get(config_key(UPGRADE, "", RELEASE_FEATURE))
+    text = record.value if isinstance(record, ConfigRecord) else None
+    return int(text) if text and text.isdecimal() else 0
+
+
+def release_record(level: int) -> ConfigRecord:
+    """Return the record that sets the level of `rafka.release`."""
+    return ConfigRecord(resource_type=UPGRADE, resource_name="", name=RELEASE_FEATURE, value=str(level))
+
+
+def node_releases(image: Image) -> dict[int, int]:
+    """Return the release of each other registered node; 0 for Apache Kafka. Of two registrations the older counts."""
+    found: dict[int, int] = {}
+    for node_id, release in _registered(image):
+        if node_id != image.node_id:
+            found[node_id] = min(release, found.get(node_id, release))
+    return found
+
+
+def previous_release(image: Image) -> int:
+    """Return the release that the cluster can go back to; 0: none."""
+    level = release_level(image) or _oldest(image, with_own_broker=False)
+    return level if level < RELEASE else 0
+
+
+def is_left_behind(features: Mapping[str, Range], image: Image) -> bool:
+    """Whether a node with these features runs a Rafka from before a finalized upgrade."""
+    return 0 < release_of(features) < RELEASE <= release_level(image)
+
+
+def leader_records(image: Image, *, is_upgrading: bool) -> list[Message]:
+    """Return the record by which a new active controller keeps the way back to older nodes open, if it is needed."""
+    level = release_level(image)
+    oldest = _oldest(image, with_own_broker=is_upgrading and not level)
+    return [release_record(oldest)] if level != oldest < RELEASE and level < RELEASE else []
+
+
+def _oldest(image: Image, *, with_own_broker: bool) -> int:
+    """Return the oldest registered release of Rafka. A lone broker registers none, and passes for 0.1.0."""
+    releases = list(node_releases(image).values())
+    if image.node_id in image.controllers:
+        releases.append(release_of(image.controllers[image.node_id].features))
+    if with_own_broker and image.node_id in image.brokers:
+        releases.append(release_of(image.brokers[image.node_id].features))
+    return min([RELEASE, *filter(None, releases)])
+
+
+def _registered(image: Image) -> Iterator[tuple[int, int]]:
+    for broker in image.brokers.values():
+        yield broker.node_id, release_of(broker.features)
+    for controller in image.controllers.values():
+        yield controller.node_id, release_of(controller.features)

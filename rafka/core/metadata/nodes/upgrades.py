@@ -1,0 +1,66 @@
+"""DescribeUpgrade, and the update of `rafka.release` that finalizes an upgrade.
+
+The level of `rafka.release` is the oldest release that may run in the cluster; see `releases.py`.
+"""
+
+from collections.abc import Iterator
+from typing import Final
+
+from rafka.core.api.describe_upgrade_request import DescribeUpgradeRequest
+from rafka.core.api.describe_upgrade_response import DescribeUpgradeResponse, NodeRelease
+from rafka.core.metadata.capabilities import CAPABILITIES, LOG_COMPARISON, Capability
+from rafka.core.metadata.decision import ControllerContext, ControllerResult
+from rafka.core.metadata.features import FIRST_RELEASE, RELEASE, release_text
+from rafka.core.metadata.image import Image
+from rafka.core.metadata.nodes.releases import node_releases, previous_release
+from rafka.core.metadata.topics.names import SHARE_GROUP_STATE, TRANSACTION_STATE
+
+_RESTORE: Final = "restore a backup from before their use"
+_UNKNOWN_TO_THE_FIRST: Final = {
+    TRANSACTION_STATE: f"transactions were used: {_RESTORE}",
+    SHARE_GROUP_STATE: (
+        f"share groups were used: stop their clients, and run `rafka topic delete {SHARE_GROUP_STATE} --force`"
+    ),
+}
+"""By the topic that a coordinator's first use creates: the obstacle on the way back to the first release."""
+
+
+def describe_upgrade(_request: DescribeUpgradeRequest, context: ControllerContext) -> ControllerResult:
+    """Answer a DescribeUpgrade from this node's image."""
+    image = context.image
+    releases = sorted({**node_releases(image), image.node_id: RELEASE}.items())
+    body = DescribeUpgradeResponse(
+        metadata_offset=image.offset,
+        nodes=[NodeRelease(node_id=node_id, release=release) for node_id, release in releases],
+    )
+    if previous := previous_release(image):
+        body.previous_release = previous
+        body.obstacles = list(_obstacles(image, previous))
+        body.withheld = [one.subject for one in CAPABILITIES if _is_stored(one) and one.is_withheld(image)]
+    return ControllerResult(body, [])
+
+
+def _is_stored(one: Capability) -> bool:
+    """Whether it leaves something in the metadata. Mere requests between nodes work as soon as both know them."""
+    return one is LOG_COMPARISON or one.is_required is not None or one.is_on_topic is not None
+
+
+def _obstacles(image: Image, previous: int) -> Iterator[str]:
+    for one in CAPABILITIES:
+        if one.release > previous and one.is_used(image):
+            yield f"{one.subject} are in use: {one.undo or _RESTORE}"
+    if previous == FIRST_RELEASE:
+        yield from (text for topic, text in _UNKNOWN_TO_THE_FIRST.items() if topic in image.topics)
+
+
+def finalization_refusal(level: int, context: ControllerContext) -> str | None:
+    """Return why `rafka.release` cannot be raised to a level, or None."""
+    if level != RELEASE:
+        return f"It can only be raised to {RELEASE}; see `rafka upgrade --help`."
+    for node_id, release in node_releases(context.image).items():
+        if 0 < release < level:
+            return f"Node {node_id} runs Rafka {release_text(release)}: upgrade it, or unregister it."
+    for voter in context.voters:
+        if voter != context.node_id and voter not in context.image.controllers:
+            return f"Controller {voter} has not registered, and may run an older version."
+    return None

@@ -1,0 +1,70 @@
+"""Keeps the file `.finalized` in the data directory exactly while the cluster has no previous release.
+
+A start must decide about the journal, which older releases cannot replay, before it has read any metadata. It uses a
+journal only beside that file.
+"""
+
+from rafka.core.effects import SyncDir, Unlink, Write
+from rafka.core.errors import StorageError
+from rafka.core.log.directory import ROOT, ensure, entries_of
+from rafka.core.log.formats.journal import FINALIZED
+from rafka.core.metadata.features import release_text
+from rafka.core.metadata.nodes.releases import previous_release
+from rafka.core.node.context import NodeContext
+from rafka.core.script import Script, run
+from rafka.core.types import MonoNs, Now
+
+RETRY_NS = 5_000_000_000
+
+
+class UpgradeMarker:
+    """The marker of one node."""
+
+    def __init__(self, node: NodeContext) -> None:
+        self.out, self.image = node.out, node.image
+        self._is_serving = False
+        self._is_writing = False
+        self._marked: int | None = None
+        """The previous release that the directory reflects."""
+
+    def on_begin(self, now: Now) -> None:
+        """Begin, now that the image is current."""
+        self._is_serving = True
+        self._follow(now)
+
+    def on_metadata(self, _topics: list[str], now: Now) -> None:
+        """Follow the image."""
+        self._follow(now)
+
+    def on_drain(self, _now: Now) -> bool:
+        """Return whether the node may stop."""
+        self._is_serving = False
+        return not self._is_writing
+
+    def _follow(self, _now: Now) -> None:
+        previous = previous_release(self.image)
+        if self._is_serving and not self._is_writing and previous != self._marked:
+            self._is_writing = True
+            run(self._mark(previous), self.out, self._on_marked)
+
+    def _mark(self, previous: int) -> Script[bool]:
+        try:
+            is_there = any(entry.name == FINALIZED for entry in (yield from entries_of(ROOT)) or ())
+            if is_there == bool(previous):
+                ensure((yield Unlink(FINALIZED) if previous else Write(FINALIZED, 0, [b""])))
+            ensure((yield SyncDir(ROOT)))
+        except StorageError as error:
+            self.out.note("warning", "upgrade not noted", reason=str(error))
+            return False
+        if previous and not self._marked:
+            advice = "run `rafka upgrade check`"
+            self.out.note("info", "upgrade not finalized", previous=release_text(previous), hint=advice)
+        self._marked = previous
+        return True
+
+    def _on_marked(self, is_done: bool | None, now: Now) -> None:
+        self._is_writing = False
+        if is_done:
+            self._follow(now)
+        else:
+            self.out.alarms.set(self._follow, MonoNs(now.mono + RETRY_NS))

@@ -1,0 +1,156 @@
+"""Between an upgrade and its finalization the controller keeps the way back open, and says what is in it."""
+
+import pytest
+
+from rafka.core.api.describe_upgrade_request import DescribeUpgradeRequest
+from rafka.core.api.update_features_request import FeatureUpdateKey, UpdateFeaturesRequest
+from rafka.core.errors import ErrorCode
+from rafka.core.machine import Decision
+from rafka.core.metadata import capabilities
+from rafka.core.metadata.capabilities import CAPABILITIES, Capability
+from rafka.core.metadata.features import (
+    ADVERTISED_FEATURES,
+    RELEASE,
+    RELEASE_FEATURE,
+    is_unfinalized,
+    versions_request,
+)
+from rafka.core.metadata.nodes import upgrades
+from rafka.core.metadata.nodes.releases import previous_release
+from rafka.core.stored.config_record import ConfigRecord
+from tests.core.metadata.cluster import Cluster
+from tests.core.metadata.test_capabilities import NODES, add_controller, register, switch
+from tests.core.metadata.world import NOW, World
+from tests.core.node.encryption.test_encrypted_topics import alter
+
+NEW_FORMAT = Capability("new formats", RELEASE, is_on_topic=lambda own: own.get("retention.ms") == "7")
+
+
+@pytest.fixture(autouse=True)
+def new_format(monkeypatch):
+    for module in (capabilities, upgrades):
+        monkeypatch.setattr(module, "CAPABILITIES", (*CAPABILITIES, NEW_FORMAT))
+
+
+def mixed(old="cd8a2fb"):
+    """Return a cluster whose new controller has taken over from controller 7."""
+    cluster = Cluster([1])
+    cluster.topic("t", [1])
+    add_controller(cluster, 7, NODES[old])
+    cluster.commit(cluster.controller.upgrade(is_sole=False))
+    return cluster
+
+
+def upgraded(old="cd8a2fb"):
+    cluster = mixed(old)
+    add_controller(cluster, 7, ADVERTISED_FEATURES)
+    return cluster
+
+
+def finalize(cluster, level=RELEASE, **fields):
+    update = FeatureUpdateKey(feature=RELEASE_FEATURE, max_version_level=level)
+    return cluster.ask(UpdateFeaturesRequest(feature_updates=[update], **fields)).error_message
+
+
+def described(cluster):
+    return cluster.ask(DescribeUpgradeRequest())
+
+
+@pytest.mark.parametrize(("old", "release"), [("d79be88", 100), ("cd8a2fb", 101), ("Kafka 4.4", 0)])
+def test_the_previous_release_outlasts_its_last_node_and_the_next_leader(old, release):
+    assert {one.node_id: one.release for one in described(mixed(old)).nodes}[7] == release
+    cluster = upgraded(old)
+    assert cluster.controller.upgrade(is_sole=False).records == []
+    assert described(cluster).previous_release == previous_release(cluster.replayed()) == release
+
+
+def test_api_versions_tells_the_level():
+    cluster = upgraded()
+    assert is_unfinalized(cluster.ask(versions_request()))
+    finalize(cluster)
+    assert not is_unfinalized(cluster.ask(versions_request()))
+
+
+def test_a_new_cluster_withholds_nothing():
+    cluster = Cluster([1])
+    cluster.topic("t", [1])
+    assert cluster.controller.upgrade(is_sole=False).records == []
+    assert alter(cluster, retention_ms="7") is None
+    assert (described(cluster).previous_release, described(cluster).withheld) == (0, [])
+
+
+def test_what_would_close_the_way_back_waits_for_finalize():
+    cluster = upgraded()
+    assert "new formats" in described(cluster).withheld
+    assert finalize(cluster, validate_only=True) is None
+    assert alter(cluster, retention_ms="7") == (
+        "The cluster can still go back to Rafka 0.1.0, which lacks new formats: run `rafka upgrade finalize` first."
+    )
+    assert finalize(cluster) is None
+    assert alter(cluster, retention_ms="7") is None
+    assert (described(cluster).previous_release, RELEASE_FEATURE in cluster.image.features) == (0, False)
+
+
+def test_elections_store_no_candidates_that_the_previous_release_would_pass_over():
+    cluster = upgraded()
+    assert not capabilities.compares_logs(cluster.image)
+    finalize(cluster)
+    assert capabilities.compares_logs(cluster.image)
+
+
+def test_what_can_be_undone_is_allowed_and_listed_with_its_remedy():
+    cluster = upgraded()
+    assert switch(cluster, "receipts") is switch(cluster, "bounds") is None
+    assert described(cluster).obstacles == [
+        "ceilings and floors of topics are in use: remove topic.ceilings and topic.floors"
+    ]
+    switch(cluster, "bounds", on=False)
+    assert described(cluster).obstacles == []
+
+
+def test_the_first_release_lacks_more():
+    cluster = upgraded("d79be88")
+    switch(cluster, "receipts")
+    cluster.topic("__transaction_state", [1])
+    assert described(cluster).obstacles == [
+        "receipts are in use: set receipts=off",
+        "transactions were used: restore a backup from before their use",
+    ]
+
+
+def test_finalize_needs_every_node_and_this_level():
+    cluster = mixed()
+    assert finalize(cluster).endswith("Node 7 runs Rafka 0.1.0: upgrade it, or unregister it.")
+    add_controller(cluster, 7, ADVERTISED_FEATURES)
+    assert "can only be raised to 200" in finalize(cluster, 101)
+    cluster.controller.voters = (7, 8, cluster.image.node_id)
+    assert "Controller 8 has not registered" in finalize(cluster)
+    assert described(cluster).previous_release == 101
+
+
+def test_only_finalize_keeps_the_previous_release_out():
+    cluster = upgraded()
+    assert register(cluster, 2, NODES["cd8a2fb"]) == 0
+    cluster.advance(60_000)
+    assert register(cluster, 2, ADVERTISED_FEATURES) == 0
+    assert finalize(cluster) is None
+    assert register(cluster, 3, NODES["cd8a2fb"]) == ErrorCode.UNSUPPORTED_VERSION
+    assert register(cluster, 4, NODES["Kafka 4.4"]) == 0
+    add_controller(cluster, 7, NODES["cd8a2fb"])  # it cannot be kept out, and does not reopen the way
+    assert cluster.controller.upgrade(is_sole=False).records == []
+
+
+def test_a_lone_broker_has_a_previous_release_if_its_directory_says_so():
+    world = World()
+    assert world.controller.boot(NOW).records == []
+    world.controller.is_upgrading = True
+    world.commit(world.controller.boot(NOW))
+    assert (described(world).previous_release, world.controller.boot(NOW).records) == (101, [])
+    assert finalize(world) is None
+    assert (described(world).previous_release, world.controller.boot(NOW).records) == (0, [])
+
+
+def test_a_level_that_is_no_number_counts_as_none():
+    cluster = Cluster([1])
+    cluster.commit(Decision([ConfigRecord(resource_type=110, name=RELEASE_FEATURE, value="x")], []))
+    assert described(cluster).previous_release == 0
