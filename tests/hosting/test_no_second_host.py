@@ -24,6 +24,7 @@ OTHER_STARTS = {
     "cli/main.py": "the command itself, where a process cannot be replaced",
     "cli/web/activation.py": "the console, which a connection starts and no timer",
     "sim/runs/process_pool.py": "a pool that ends with its seeds",
+    "sim/upgrade/release.py": "one run of git",
     "testing/served/registry.py": "a test's registry, which ends with its broker and is never restarted",
     "testing/simulation/launch.py": "a worker that ends with its test",
     "testing/simulation/search.py": "a fork that ends with its seed",

@@ -81,6 +81,7 @@ def zoo(  # noqa: PLR0913 – one parameter for each option
     The mutation score is the share of bugs found. Each seed that finds a bug is run again without it, and must pass.
     """
     FINDER.require_pure("planting a bug")
+    from rafka.sim.workloads.table import TABLE, workload_named
     from rafka.sim.zoo.all import BUGS
     from rafka.sim.zoo.hunt import hunt_all, record
     from rafka.sim.zoo.hunt import recorded as known_bugs
@@ -97,7 +98,9 @@ def zoo(  # noqa: PLR0913 – one parameter for each option
         refuse_idle(ctx, ("seeds",), "a hunt from seed 1 on, without --recorded")
     need_writable(table)
     known = known_bugs()
-    names = [name for name in only or BUGS if name in known or not recorded]
+    absent = [name for name in TABLE if workload_named(name).unavailable()]
+    wanted = only or [name for name, bug in BUGS.items() if bug.profile not in absent]
+    names = [name for name in wanted if name in known or not recorded]
     if not names:
         raise click.UsageError(f"{', '.join(only)} was not found before: hunt without --recorded")
     catches = hunt_all(names, seeds, jobs, _result_printer(len(names), quiet=as_json), again=recorded)

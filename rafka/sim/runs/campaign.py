@@ -18,12 +18,13 @@ import rafka
 from rafka.compiled import FINDER
 from rafka.core.shape import value
 from rafka.sim.fault_profiles import OF_CLUSTERS
-from rafka.sim.profile import Profile, profile_of, with_nodes
+from rafka.sim.knobs import Knobs
+from rafka.sim.profile import Profile, ProfileError, profile_of, with_nodes
 from rafka.sim.run import Outcome, run
 from rafka.sim.runs.process_pool import spread
 from rafka.sim.runs.single_node import SITE
 from rafka.sim.shrink import entity_of
-from rafka.sim.workloads.table import TABLE
+from rafka.sim.workloads.table import TABLE, switched_on, workload_named
 
 RESULTS_FILES_MAX = 20
 """The number of results files kept in a folder."""
@@ -68,7 +69,8 @@ class Job:
             turns = [(self.profile, self.nodes or 1)]
         else:
             sizes = [self.nodes] if self.nodes else NODES_BY_TURN
-            turns = [(name, n) for n in sizes for name in (*TABLE, *(OF_CLUSTERS if n > 1 else ()))]
+            names = [name for name in TABLE if workload_named(name).unavailable() is None]
+            turns = [(name, n) for n in sizes for name in (*names, *(OF_CLUSTERS if n > 1 else ()))]
         return [Job(name, self.time_ms, self.clients, nodes) for name, nodes in turns]
 
     def of_seed(self, seed: int) -> "Job":
@@ -78,7 +80,11 @@ class Job:
 
     def found(self) -> Profile:
         """Read the profile of a turn. Raises: ProfileError."""
-        return with_nodes(profile_of(self.profile), self.nodes or 1)
+        profile = profile_of(self.profile)
+        for workload in switched_on(Knobs().changed(profile.knobs)):
+            if why := workload.unavailable():
+                raise ProfileError(f"the profile {workload.profile.name} cannot run here: {why}")
+        return with_nodes(profile, self.nodes or 1)
 
     def options(self) -> list[str]:
         """Return the options of `rafka sim` that give this job."""

@@ -73,3 +73,5 @@ class Workload:
     """Kinds of faults of its own, which it decides with `world.book.source`."""
     run: Callable[..., Simulation] | None = None
     """For a workload with phases of its own: builds the run, from the arguments of `Run`."""
+    unavailable: Callable[[], str | None] = lambda: None
+    """Returns why it cannot run on this machine. `--profile all` then leaves it out."""

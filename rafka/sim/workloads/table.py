@@ -38,6 +38,7 @@ TABLE: dict[str, tuple[str, str]] = {
     "restore": ("rafka.sim.restore.workload", "all nodes go back to a backup, under running producers"),
     "topologies": ("rafka.streams.simulation.workload", "the stream engine, with every kind of operator"),
     "stretch": ("rafka.sim.stretch.workload", "two sites and a witness, and the loss of a site"),
+    "upgrade": ("rafka.sim.upgrade.workload", "upgrades from the previous release, and rollbacks to it"),
 }
 """The module and a line of help, by the name of the workload's profile."""
 

@@ -20,6 +20,7 @@ from rafka.sim.zoo import (
 from rafka.sim.zoo.geo import sites
 from rafka.sim.zoo.journal import bugs as journal
 from rafka.sim.zoo.registry import Bug, Bugs
+from rafka.sim.zoo.upgrade import bugs as upgrade
 
 FAMILIES: tuple[Bugs, ...] = (
     storage.BUGS,
@@ -39,6 +40,7 @@ FAMILIES: tuple[Bugs, ...] = (
     replication.BUGS,
     controllers.BUGS,
     sites.BUGS,
+    upgrade.BUGS,
 )
 BUGS: dict[str, Bug] = {name: bug for bugs in FAMILIES for name, bug in bugs.items()}
 ABSENT: dict[str, str] = {
@@ -55,7 +57,7 @@ ABSENT: dict[str, str] = {
     "V01": "network partitions are healed before progress is required, so no disruption lasts for ever.",
     "V03": "retries are up to the clients, and the simulated clients randomize their backoff.",
     "V04": "a follower behind the leader's log start offset restarts from that offset.",
-    "V05, V06": "there is one version of every record and file so far.",
+    "V05, V06": "U01 to U03 cover what two versions do to each other.",
     **raft.ABSENT,
 }
 OPEN: dict[str, str] = {

@@ -1,0 +1,173 @@
+"""An operator who upgrades and rolls back in the middle of faults, and the oracle of the way back.
+
+All nodes begin with the previous release. The operator installs a version on one host after the other, and stops or
+kills its broker; a fault may restart it first. The operator often turns round half-way, tries to finalize too early,
+and in some runs finalizes for good.
+"""
+
+from collections.abc import Callable
+from typing import Final
+
+from rafka.core.api.update_features_request import FeatureUpdateKey, UpdateFeaturesRequest
+from rafka.core.log.formats.journal import FINALIZED, JOURNAL
+from rafka.core.metadata.features import LATE_0_1, RELEASE, RELEASE_FEATURE
+from rafka.core.metadata.nodes.releases import previous_release
+from rafka.core.node.node import Node, NodeIdentity
+from rafka.core.shape import evolve
+from rafka.sim.chaos.nemesis import Nemesis
+from rafka.sim.clients.broker_route import RETRY_MS, BrokerRoute, RoutedClients
+from rafka.sim.clients.scripted_client import Wait, WorkloadScript, WorkloadSubscript
+from rafka.sim.oracles.ledger import Ledger, Violation
+from rafka.sim.random_streams import RandomStream
+from rafka.sim.runs.single_node import SETTLE_MS
+from rafka.sim.world.host import Host
+from rafka.sim.world.process import MS
+
+PAUSE_MS: Final = 900
+"""The longest pause between two restarts."""
+TURNING: Final = 0.15
+KILLING: Final = 0.4
+FINALIZING: Final = 0.1
+"""The shares of steps that turn round, of restarts that kill, and of complete upgrades that are finalized."""
+
+
+def is_serving(host: Host) -> bool:
+    """Return whether a host's broker, of either release, has started."""
+    node = getattr(host.process and host.process.machine, "core", None)
+    return node is not None and node.startup.stage.name == "SERVING"
+
+
+class Rollout:
+    """The operator of one run. upgraded: the hosts on which the new version is installed."""
+
+    def __init__(self, nemesis: Nemesis, ledger: Ledger, chance: RandomStream) -> None:
+        self.upgraded: set[Host] = set()
+        self._nemesis, self._world, self._ledger, self._chance = nemesis, nemesis.world, ledger, chance
+        self._clients = RoutedClients(self._world, chance.fork("clients"))
+        self._ever_upgraded: set[Host] = set()
+        self._is_forward = True
+        self._restarting: Host | None = None
+        self._may_be_final = False
+        """Whether the operator has asked to finalize a complete upgrade."""
+        self._is_final = False
+
+    def identity_of(self, host: Host, identity: NodeIdentity) -> NodeIdentity:
+        """Return a starting node's identity as `rafka run` finds it."""
+        self.check()
+        self._ledger.count(f"starts of the {'new' if host in self.upgraded else 'previous'} release")
+        is_marked = FINALIZED in host.disk.files
+        return evolve(
+            identity, allows_journal=identity.allows_journal and is_marked, is_upgrading=not is_marked
+        )
+
+    def check(self) -> None:
+        """Check that the way back is open until the operator closes it."""
+        for host in () if self._may_be_final else self._world.hosts:
+            for name in (FINALIZED, JOURNAL):
+                if name in host.disk.files:
+                    raise Violation("UP1", f"{host.name} has {name} before the upgrade is finalized")
+            node = self._new_node(host)
+            if node is not None and previous_release(node.image) != LATE_0_1:
+                raise Violation("UP1", f"{host.name} knows no way back before the upgrade is finalized")
+            self._ledger.count("UP1")
+
+    def _new_node(self, host: Host) -> Node | None:
+        node = getattr(host.process and host.process.machine, "core", None)
+        return node if isinstance(node, Node) and is_serving(host) else None
+
+    # ---- under faults --------------------------------------------------------------------------------
+
+    def begin(self) -> None:
+        """Work for as long as the faults last."""
+        self._world.at(self._world.time_ns + 1 + self._chance.below(PAUSE_MS * MS), self._step, None)
+
+    def _step(self, _: None) -> None:
+        if not self._nemesis.is_active:
+            return
+        self.begin()
+        self.check()
+        hosts, chance, last = self._world.hosts, self._chance, self._restarting
+        if last is not None and (last in self.upgraded) != (self._new_node(last) is not None):
+            self._restart(last)
+        elif self._may_be_final:
+            self._restart(chance.one_of(*hosts))
+        elif all(map(self._new_node, hosts)) and chance.happens(FINALIZING):
+            self._finalize()
+        else:
+            self._advance()
+
+    def _advance(self) -> None:
+        hosts, chance = self._world.hosts, self._chance
+        if len(self.upgraded) in (0, len(hosts)):
+            self._is_forward = not self.upgraded
+        elif chance.happens(TURNING):
+            self._is_forward = not self._is_forward
+        host = chance.one_of(*(one for one in hosts if (one in self.upgraded) != self._is_forward))
+        self._install(host, is_new=self._is_forward)
+        self._restarting = host
+        self._restart(host)
+        if 0 < len(self._ever_upgraded) < len(hosts):
+            self._clients.start("impatient", self._finalize_early)
+
+    def _install(self, host: Host, *, is_new: bool) -> None:
+        (self.upgraded.add if is_new else self.upgraded.discard)(host)
+        self._ever_upgraded |= self.upgraded
+
+    def _restart(self, host: Host) -> None:
+        faults = self._nemesis.of(host)
+        if not is_serving(host):
+            return
+        if self._chance.happens(KILLING):
+            faults.crash(power=self._chance.happens(0.5))
+        else:
+            faults.shut_down()
+
+    def _finalize(self) -> None:
+        self._may_be_final = True
+        self._clients.start("operator", self._finalize_for_good)
+
+    def _finalize_for_good(self, _name: str, route: BrokerRoute, _chance: RandomStream) -> WorkloadScript:
+        while not (yield from _is_finalized(route)):
+            yield Wait(5 * RETRY_MS)
+        self._is_final = True
+        self._ledger.count("upgrades finalized")
+
+    def _finalize_early(self, _name: str, route: BrokerRoute, _chance: RandomStream) -> WorkloadScript:
+        """Ask for the check alone: the request may be delayed until all nodes are upgraded."""
+        is_accepted = yield from _is_finalized(route, validate_only=True)
+        if is_accepted and len(self._ever_upgraded) < len(self._world.hosts):
+            raise Violation("UP2", "an upgrade can be finalized although a node has never been upgraded")
+        self._ledger.count("UP2")
+
+    # ---- after the faults ----------------------------------------------------------------------------
+
+    def end(self, await_health: Callable[[], None]) -> None:
+        """Complete the upgrade and finalize it, or kill the upgraded brokers and go back."""
+        hosts = self._world.hosts
+        is_forward = self._may_be_final or self._chance.happens(0.5)
+        for host in hosts:
+            await_health()
+            self._install(host, is_new=is_forward)
+            if is_forward != (self._new_node(host) is not None):
+                host.crash(power=False)
+                host.start()
+        await_health()
+        self.check()
+        if not is_forward:
+            self._ledger.count("upgrades rolled back")
+            return
+        if not self._may_be_final:
+            self._finalize()
+        until = self._world.time_ns + SETTLE_MS * MS
+        while not (self._is_final and all(FINALIZED in host.disk.files for host in hosts)):
+            if self._world.time_ns > until:
+                raise Violation("UP3", "a complete upgrade is not finalized on every node")
+            self._world.pass_time(RETRY_MS)
+        self._ledger.count("UP3")
+
+
+def _is_finalized(route: BrokerRoute, *, validate_only: bool = False) -> WorkloadSubscript:
+    update = FeatureUpdateKey(feature=RELEASE_FEATURE, max_version_level=RELEASE)
+    request = UpdateFeaturesRequest(feature_updates=[update], timeout_ms=1000, validate_only=validate_only)
+    response = yield from route.ask(request)
+    return response is not None and not response.error_code

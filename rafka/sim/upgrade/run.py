@@ -1,0 +1,205 @@
+"""Simulated runs in which the nodes change between the previous release and this one: see `rollout.py`.
+
+A lone broker has all oracles of its kind of run. Those of a cluster look into today's nodes, so a mixed cluster is
+judged from outside: by what its clients are told, by its metadata, and by the replicas on its disks.
+"""
+
+from collections.abc import Iterator
+from typing import Any
+
+from rafka.core.config.settings import Settings
+from rafka.core.coordinator.group.partitioner import OFFSETS_TOPIC, partition_for
+from rafka.core.machine import Entropy
+from rafka.core.node.node import Node, NodeIdentity
+from rafka.core.node.quorum.config import QuorumConfig
+from rafka.core.types import Now, Uuid
+from rafka.net.assembly import limits_of, peers_of, protocol_of
+from rafka.net.compression import Compression
+from rafka.sim.oracles.ledger import Ledger, PartitionLedger, Violation
+from rafka.sim.oracles.node_probe import key_of
+from rafka.sim.runs.cluster import ReplicatedRun
+from rafka.sim.runs.multi_host import STEP_MS
+from rafka.sim.runs.single_node import SETTLE_MS, Run
+from rafka.sim.upgrade.release import ReleasedBroker
+from rafka.sim.upgrade.rollout import Rollout, is_serving
+from rafka.sim.world.broker import IDENTITY, CheckedBroker, beyond_bounds, with_journal
+from rafka.sim.world.cluster import CLUSTER, PORT
+from rafka.sim.world.host import Host
+from rafka.sim.world.process import MS, Boot, CheckedMachine
+
+
+class _TwoReleases(Run):
+    """What both kinds of run add to their base."""
+
+    _rollout: Rollout | None = None
+
+    def _either(self, settings: Settings, identity: NodeIdentity, quorum: QuorumConfig | None) -> Boot:
+        """Return the boot function of the version that is installed on a node's host."""
+
+        def boot(entropy: Entropy, _now: Now) -> CheckedMachine:
+            rollout, own = self._rollout, with_journal(identity, settings)
+            if rollout is not None:
+                host = self.world.hosts[identity.node_id - 1]
+                own = rollout.identity_of(host, own)
+                if host in rollout.upgraded:
+                    node = Node(settings, own, entropy, Compression(), quorum)
+                    peers = peers_of(settings, own.node_id, entropy)
+                    return CheckedBroker(node, protocol_of(node.served), limits_of(settings), peers)
+            beyond = {*self.knobs.beyond(), "replica.fetch.max.bytes"}
+            return ReleasedBroker(settings, beyond, own, entropy, quorum)
+
+        return boot
+
+    def _begin_rollout(self) -> None:
+        self.shared.guards_internal_topics = False  # the previous release obeys, and loses its groups
+        self._rollout = Rollout(self.nemesis, self.ledger, self.chance.fork("rollout"))
+        self._rollout.begin()
+
+    def _end_rollout(self) -> None:
+        assert self._rollout is not None
+        self._phase = "rollout"
+        self._rollout.end(self._await_health)
+
+    def _await_health(self) -> None:
+        until = self.world.time_ns + SETTLE_MS * MS
+        while wrong := self._unhealthy():
+            if self.world.time_ns > until:
+                raise Violation("LV", f"with all nodes healthy and no clients: {wrong}")
+            self.world.pass_time(STEP_MS)
+            self._supervise()
+
+    def _unhealthy(self) -> str | None:
+        return next(
+            (f"{host.name} does not serve" for host in self.world.hosts if not is_serving(host)), None
+        )
+
+
+class LoneUpgradeRun(_TwoReleases):
+    """The run of a single broker."""
+
+    def _boots(self) -> list[Boot]:
+        settings = Settings.from_pairs(self._broker_settings({}, "127.0.0.1"))
+        return [self._either(beyond_bounds(settings, self.knobs.beyond()), IDENTITY, None)]
+
+    def _chaos(self) -> None:
+        self._begin_rollout()
+        super()._chaos()
+
+    def _verify(self) -> None:
+        self._end_rollout()
+        super()._verify()
+
+
+class _OutsideLedger(Ledger):
+    """A ledger that lets nothing be lost, and does not look at a disk for each acknowledgement."""
+
+    def durable_end(self, book: object, wanted: int) -> int:
+        del book
+        return wanted
+
+    def may_repeat(self, book: PartitionLedger, offset: int) -> bool:
+        """Allow a retry where records are deleted: a replica that began behind them does not know their producer."""
+        return self.deletes or offset < book.may_delete
+
+
+class ClusterUpgradeRun(_TwoReleases, ReplicatedRun):
+    """The run of a cluster."""
+
+    def _boot(self, settings: Settings) -> Boot:
+        quorum = self._quorum_config(settings)
+        identity = NodeIdentity(settings.node_id, CLUSTER, Uuid(quorum.key.directory_id), "/sim")
+        return self._either(settings, identity, quorum)
+
+    def _build_ledger(self) -> Ledger:
+        lone = Run._build_ledger(self)  # noqa: SLF001 – that of the base needs its oracle
+        return _OutsideLedger(
+            lone.disk, {}, deletes=lone.deletes, expires=lone.expires, regroups=lone.regroups
+        )
+
+    def _crashed(self, host: Host, how: str) -> None:
+        """Skip the check of the replicas."""
+
+    def _is_serving(self, host: Host) -> bool:
+        return is_serving(host)
+
+    # ---- phases --------------------------------------------------------------------------------------
+
+    def _begin(self) -> None:
+        shared = self.shared
+        shared.bootstrap = ",".join(f"{host.address}:{PORT}" for host in self.world.hosts)
+        shared.await_convergence = self._await_convergence
+        shared.has_former_leader = self._has_former_leader
+        shared.has_former_coordinator = self._has_former_coordinator
+        self._await_health()
+        Run._begin(self)  # noqa: SLF001 – without the oracles of the base
+        self._await_health()
+
+    def _chaos(self) -> None:
+        self._begin_rollout()
+        Run._chaos(self)  # noqa: SLF001 – without the faults that look into nodes
+
+    def _check_core_liveness(self) -> None:
+        """Skip the phase: without a view into nodes, nothing tells which partitions a core could lead."""
+
+    def _verify(self) -> None:
+        self._end_rollout()
+        super()._verify()
+
+    def _await_convergence(self) -> None:
+        self._await_health()
+        image = self._nodes()[0].image
+        for name in self.shared.topics:
+            for one in image.topics[name].partitions:
+                self._compare_disks(key_of(name, one.index), name, one)
+
+    def _compare_disks(self, key: str, topic: str, state: Any) -> None:
+        first, *others = hosts = [self.world.hosts[number - 1] for number in state.replicas]
+        start = max(log.log_start_offset for log in self._logs(topic, state, hosts))
+        content = self._content(first.disk, key, start)
+        for host in others:
+            if self._content(host.disk, key, start) != content:
+                raise Violation("IS6", f"{key}: the logs of {host.name} and {first.name} differ")
+        self.ledger.ended(key, start, start + len(content), content)
+
+    # ---- what the nodes of both releases show --------------------------------------------------------
+
+    def _nodes(self) -> list[Any]:
+        """Return the running nodes, the one with the newest metadata first."""
+        nodes = [node for host in self.world.hosts if (node := self._node(host)) is not None]
+        return sorted(nodes, key=lambda node: -node.image.offset)
+
+    def _logs(self, topic: str, state: Any, hosts: list[Host]) -> Iterator[Any]:
+        for node in filter(None, map(self._node, hosts)):
+            if (partition := node.partitions.find(topic, state.index)) is not None:
+                yield partition.log
+
+    def _unhealthy(self) -> str | None:
+        return super()._unhealthy() or next(self._lagging(), None)
+
+    def _lagging(self) -> Iterator[str]:
+        newest, *others = (node.image for node in self._nodes())
+        if any(image.offset < newest.offset for image in others):
+            yield "the nodes differ in their metadata"
+        yield from (f"broker {one.node_id} is fenced" for one in newest.brokers.values() if not one.is_active)
+        for topic in newest.topics.values():
+            for one in topic.partitions:
+                hosts = [self.world.hosts[number - 1] for number in one.replicas]
+                ends = [log.log_end_offset for log in self._logs(topic.name, one, hosts)]
+                if one.leader < 0 or sorted(one.isr) != sorted(one.replicas) or ends != ends[:1] * len(hosts):
+                    yield f"{key_of(topic.name, one.index)} is not in sync"
+
+    def _has_former_leader(self, key: str) -> bool:
+        """Return whether a node takes itself for a partition's leader in an epoch that has ended."""
+        name, _, index = key.rpartition("-")
+        states = {
+            node.identity.node_id: topic.partitions[int(index)]
+            for node in self._nodes()
+            if (topic := node.image.topic(name)) is not None and int(index) < len(topic.partitions)
+        }
+        epoch = max((one.leader_epoch for one in states.values()), default=0)
+        return any(one.leader == number and one.leader_epoch < epoch for number, one in states.items())
+
+    def _has_former_coordinator(self, group_id: str) -> bool:
+        topics = [topic for node in self._nodes() if (topic := node.image.topic(OFFSETS_TOPIC))]
+        index = partition_for(group_id, len(topics[0].partitions)) if topics else 0
+        return self._has_former_leader(key_of(OFFSETS_TOPIC, index))

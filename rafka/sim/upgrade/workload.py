@@ -1,0 +1,39 @@
+"""Upgrades from the previous release, and rollbacks to it: see `rollout.py`."""
+
+from typing import Any, Final
+
+from rafka.sim.fault_profiles import Profile, swarm
+from rafka.sim.knobs import Knob
+from rafka.sim.workloads.interface import Simulation, Workload
+
+UPGRADES: Final = Knob(
+    "upgrades", "Whether the nodes change between the previous release and this one.", default=False
+)
+FAULTS: Final = swarm("net", "proc", "client", "loss", "part", "node", without=("node.blank",))
+"""Disks and clocks are sound: the bugs that the previous release has with them cannot be mended any more."""
+
+
+def _upgrade_run(seed: int, profile: Profile, *arguments: Any) -> Simulation:
+    from rafka.sim.upgrade.run import ClusterUpgradeRun, LoneUpgradeRun
+
+    kind = LoneUpgradeRun if profile.knobs.get("nodes", 1) == 1 else ClusterUpgradeRun
+    return kind(seed, profile, *arguments)
+
+
+def _missing_history() -> str | None:
+    from rafka.sim.upgrade.release import missing_history
+
+    return missing_history()
+
+
+WORKLOAD: Final = Workload(
+    profile=Profile("upgrade", FAULTS, flush_os=0.0, knobs={UPGRADES.name: True, "journal_bytes": 4000}),
+    knobs=[UPGRADES],
+    promises={
+        "UP1": "Until an upgrade is finalized, the previous release can open every data directory",
+        "UP2": "An upgrade is not finalized while a node has the previous release",
+        "UP3": "A complete upgrade can be finalized, and every node hears of it",
+    },
+    run=_upgrade_run,
+    unavailable=_missing_history,
+)

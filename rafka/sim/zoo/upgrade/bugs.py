@@ -1,0 +1,30 @@
+"""Bugs that close the way back to the previous release too early."""
+
+from typing import Any
+
+from rafka.core.metadata import update_features
+from rafka.core.metadata.features import RELEASE_FEATURE
+from rafka.core.metadata.nodes import releases
+from rafka.core.node.cluster import upgrade_marker
+from rafka.core.stored.feature_level_record import FeatureLevelRecord
+from rafka.sim.zoo.registry import Plant, family
+
+BUGS, bug = family("upgrades", "upgrade", groups=0, producers=1, readers=1)
+
+
+@bug("U01", "apache/kafka#18424", "a data directory is marked for the journal before `finalize`", "UP1")
+def _marks_early(plant: Plant) -> None:
+    plant.replace_result(upgrade_marker, "previous_release", lambda *_: 0)
+
+
+@bug("U02", "strimzi#10735", "the previous release is stored in a feature record, which it rejects", "UP1")
+def _writes_a_feature_record(plant: Plant) -> None:
+    def as_feature(_record: Any, level: int) -> FeatureLevelRecord:
+        return FeatureLevelRecord(name=RELEASE_FEATURE, feature_level=level)
+
+    plant.replace_result(releases, "release_record", as_feature)
+
+
+@bug("U03", "here", "an upgrade is finalized while a node has the previous release", "UP2", nodes=3)
+def _finalizes_early(plant: Plant) -> None:
+    plant.replace_result(update_features, "finalization_refusal", lambda *_: None)

@@ -1,0 +1,36 @@
+"""The previous release and this one replace each other under faults."""
+
+import pytest
+
+from rafka.sim.profile import PROFILES, ProfileError, with_nodes
+from rafka.sim.run import run
+from rafka.sim.runs.campaign import Job
+from rafka.sim.upgrade import release
+from tests.sim.seed_search import run_until_checked
+
+BOTH = ("starts of the new release", "starts of the previous release", "acknowledged", "UP1")
+
+
+@pytest.mark.parametrize("nodes", [1, 3])
+@pytest.mark.parametrize("end", ["upgrades rolled back", "upgrades finalized"])
+def test_nothing_is_lost_on_the_way_forwards_or_back(nodes, end):
+    assert run_until_checked(with_nodes(PROFILES["upgrade"], nodes), (*BOTH, end), 2500)
+
+
+def test_a_run_is_the_same_again():
+    first, second = (run(4, PROFILES["upgrade"], time_ms=1500) for _ in range(2))
+    assert (first.violation, first.trace_hash) == ("", second.trace_hash)
+
+
+def test_the_released_broker_runs_none_of_today_s_logic():
+    node = release._released("core.node.node")
+    assert node.Controller.__module__ == f"{release.PACKAGE}.core.metadata.controller"
+    assert not hasattr(node, "Journal")
+
+
+def test_without_the_history_the_profile_is_refused_and_left_out_of_all(monkeypatch, tmp_path):
+    monkeypatch.setattr(release, "_sources", release._sources.__wrapped__)
+    monkeypatch.setenv("GIT_DIR", str(tmp_path))
+    assert "upgrade" not in {turn.profile for turn in Job("all").turns()}
+    with pytest.raises(ProfileError, match="a clone of Rafka that has the commit cd8a2fb"):
+        Job("upgrade").found()
