@@ -52,7 +52,11 @@ spec:
     spec:
       enableServiceLinks: false  # a Service named kafka would add KAFKA_PORT and the like to the environment
       terminationGracePeriodSeconds: 120
-      securityContext: {runAsNonRoot: true, fsGroup: 10001, fsGroupChangePolicy: OnRootMismatch}
+      securityContext:
+        runAsNonRoot: true
+        fsGroup: 10001
+        fsGroupChangePolicy: OnRootMismatch
+        seccompProfile: {type: RuntimeDefault}
       topologySpreadConstraints:
         - maxSkew: 1
           topologyKey: kubernetes.io/hostname

@@ -17,6 +17,7 @@ import yaml
 
 from rafka.hosting.ports import steady_ports
 from tests.cli.process import ROOT, until
+from tests.connect.services import install
 from tests.package.test_install import OUTSIDE, run
 from tests.test_docs import blocks
 
@@ -180,3 +181,27 @@ def test_the_pods_form_a_cluster_that_survives_a_lost_volume(image, ports, tmp_p
             first.execute("rafka", *words.split(), "-b", "rafka:9092")
         first.stop()
         assert last.read("rafka:9092") == "kept\n"
+
+
+def test_the_charts_pods_form_a_cluster_with_their_settings(image, ports, tmp_path):
+    settings = {"log.retention.ms": 259_200_000, "num.partitions": 2, "min.insync.replicas": 1}
+    values = {"id": "q1Sh-9_ISia_zwGINzRvyQ", "nodes": 2, "voters": 1, "settings": settings}
+    (tmp_path / "values.json").write_text(json.dumps({"cluster": values}))
+    helm = install("helm", "kubernetes-helm") / "bin/helm"
+    words = ["template", "rafka", DEPLOY / "chart", "--namespace", "test", "--values", "values.json"]
+    text = run(helm, *words, cwd=tmp_path, KUBECONFIG=os.devnull)
+    found = {(one["kind"], one["metadata"]["name"]): one for one in yaml.safe_load_all(text)}
+    (specification,) = found["StatefulSet", "rafka"]["spec"]["template"]["spec"]["containers"]
+    with ExitStack() as stack:
+        for number in range(2):
+            variables = found["ConfigMap", "rafka"]["data"] | pod_variables(specification, number)
+            pod = Container(image, tmp_path / str(number), ports, variables, number)
+            (pod.root / "etc/rafka/settings").mkdir()
+            for name, content in found["ConfigMap", "rafka-settings"]["data"].items():
+                (pod.root / "etc/rafka/settings" / name).write_text(pod.local(content))
+            stack.enter_context(pod.running(specification["command"]))
+            pod.wait_for(**specification["readinessProbe"]["httpGet"])
+        pod.execute("rafka", "topic", "create", "t", "-r", "2", "-b", "rafka:9092")
+        pod.execute("rafka", "produce", "t", "kept", "-b", "rafka:9092")
+        assert pod.read("rafka:9092") == "kept\n"
+        assert "259200000" in pod.execute("rafka", "topic", "config", "t", "-b", "rafka:9092")

@@ -1,0 +1,6 @@
+apiVersion: v2
+name: rafka
+description: A Kafka-compatible streaming platform
+type: application
+version: 0.2.0
+appVersion: 0.2.0

@@ -1,0 +1,40 @@
+{{- define "rafka.image" -}}
+{{- with .Values.image -}}
+{{ .repository }}{{ if .digest }}@{{ .digest }}{{ else }}:{{ .tag | default $.Chart.AppVersion }}{{ end }}
+{{- end -}}
+{{- end -}}
+
+{{- define "rafka.nodeLabels" -}}
+{app.kubernetes.io/name: rafka, app.kubernetes.io/instance: {{ quote .Release.Name }}, app.kubernetes.io/component: node}
+{{- end -}}
+
+{{/* The voters as ID@HOST:PORT:DIRECTORY-ID. A directory's id follows from the cluster's, so every rendering agrees. */}}
+{{- define "rafka.firstVoters" -}}
+{{- range $node := until (int .Values.cluster.voters) -}}
+{{- $directory := printf "%s/%d" $.Values.cluster.id $node | sha256sum | trunc 16 | b64enc | trunc 22 -}}
+{{ if $node }},{{ end }}{{ $node }}@{{ $.Release.Name }}-{{ $node }}.{{ $.Release.Name }}:9093:{{ $directory }}
+{{- end -}}
+{{- end -}}
+
+{{/* The lines of server.properties. Helm holds numbers as floats, and would write 604800000 as 6.048e+08. */}}
+{{- define "rafka.settings" -}}
+{{- $copies := min 3 (int .Values.cluster.voters) -}}
+{{- $servers := list -}}
+{{- range $node := until (int .Values.cluster.voters) -}}
+{{- $servers = append $servers (printf "%s-%d.%s:9093" $.Release.Name $node $.Release.Name) -}}
+{{- end -}}
+{{- $settings := dict "default.replication.factor" $copies "offsets.topic.replication.factor" $copies "min.insync.replicas" (min 2 $copies) -}}
+{{- $own := dict "controller.listener.names" "CONTROLLER" "controller.quorum.bootstrap.servers" (join "," $servers) -}}
+{{- range $name, $value := .Values.cluster.settings -}}
+{{- if or (hasKey $own $name) (has $name (list "node.id" "broker.id" "cluster.id" "process.roles" "listeners" "advertised.listeners" "log.dir" "log.dirs" "controller.quorum.voters" "metrics.listen")) -}}
+{{- fail (printf "cluster.settings: the chart sets %s; leave it out" $name) -}}
+{{- end -}}
+{{- $_ := set $settings $name $value -}}
+{{- end -}}
+{{- range $name, $value := $own -}}
+{{- $_ := set $settings $name $value -}}
+{{- end -}}
+{{- range $name, $value := $settings }}
+{{ $name }}={{ kindIs "string" $value | ternary (toString $value) (toJson $value) | replace "\\" "\\\\" | replace "\n" "\\n" }}
+{{- end -}}
+{{- end -}}

@@ -1,0 +1,175 @@
+{{- if .Values.cluster.enabled }}
+{{- $name := .Release.Name }}
+{{- $labels := include "rafka.nodeLabels" . }}
+{{- with .Values.cluster }}
+{{- $id := required "cluster.id is required: make one with `rafka random-uuid`, and keep it with your values" .id }}
+{{- if lt (int .nodes) (int .voters) }}
+{{- fail "cluster.nodes must be at least cluster.voters" }}
+{{- end }}
+{{- $before := (lookup "v1" "ConfigMap" $.Release.Namespace $name).data | default dict }}
+{{- if and $before.VOTERS (or (ne $before.CLUSTER_ID $id) (ne $before.VOTERS (toString .voters))) }}
+{{- fail (printf "cluster.id and cluster.voters cannot change: they are %s and %s" $before.CLUSTER_ID $before.VOTERS) }}
+{{- end }}
+{{- if and $before.VOTERS .isNew (not $before.FIRST_VOTERS) }}
+{{- fail "this cluster is not new: set cluster.isNew=false, or a node that has lost its volume would vote again" }}
+{{- end }}
+apiVersion: v1
+kind: ConfigMap
+metadata:
+  name: {{ $name }}
+  labels: {{ $labels }}
+data:
+  CLUSTER_ID: {{ quote $id }}
+  VOTERS: {{ quote .voters }}
+  FIRST_VOTERS: {{ .isNew | ternary (include "rafka.firstVoters" $) "" | quote }}
+---
+apiVersion: v1
+kind: ConfigMap
+metadata:
+  name: {{ $name }}-settings
+  labels: {{ $labels }}
+data:
+  server.properties: |
+    {{- include "rafka.settings" $ | trim | nindent 4 }}
+---
+apiVersion: v1
+kind: Service
+metadata:
+  name: {{ $name }}
+  labels: {{ $labels }}
+spec:
+  clusterIP: None
+  publishNotReadyAddresses: true  # no node is ready before the controllers have found one another
+  selector: {{ $labels }}
+  ports:
+    - {name: clients, port: 9092}
+    - {name: controller, port: 9093}
+    - {name: metrics, port: 9644}
+---
+apiVersion: policy/v1
+kind: PodDisruptionBudget
+metadata:
+  name: {{ $name }}
+  labels: {{ $labels }}
+spec:
+  maxUnavailable: 1
+  selector:
+    matchLabels: {{ $labels }}
+---
+apiVersion: networking.k8s.io/v1
+kind: NetworkPolicy
+metadata:
+  name: {{ $name }}
+  labels: {{ $labels }}
+spec:
+  podSelector:
+    matchLabels: {{ $labels }}
+  ingress:
+    - from: {{ prepend .allowFrom (dict "podSelector" dict) | toJson }}
+      ports: [{port: 9092}, {port: 9644}]
+    - from: [{podSelector: {matchLabels: {{ $labels }}}}]
+      ports: [{port: 9093}]
+---
+apiVersion: apps/v1
+kind: StatefulSet
+metadata:
+  name: {{ $name }}
+  labels: {{ $labels }}
+spec:
+  serviceName: {{ $name }}
+  replicas: {{ .nodes }}
+  podManagementPolicy: Parallel
+  updateStrategy: {type: OnDelete}  # a ready pod may still be catching up: restart by `rafka health --wait`
+  selector:
+    matchLabels: {{ $labels }}
+  template:
+    metadata:
+      labels: {{ $labels }}
+      annotations: {{ toJson .podAnnotations }}
+    spec:
+      enableServiceLinks: false  # a Service named kafka would add KAFKA_PORT and the like to the environment
+      automountServiceAccountToken: false
+      terminationGracePeriodSeconds: 120
+      imagePullSecrets:
+        {{- range $.Values.image.pullSecrets }}
+        - name: {{ quote . }}
+        {{- end }}
+      securityContext:
+        runAsNonRoot: true
+        fsGroup: 10001
+        fsGroupChangePolicy: OnRootMismatch
+        seccompProfile: {type: RuntimeDefault}
+      nodeSelector: {{ toJson .nodeSelector }}
+      tolerations: {{ toJson .tolerations }}
+      topologySpreadConstraints:
+        {{- range .spreadOver }}
+        - maxSkew: 1
+          topologyKey: {{ quote . }}
+          whenUnsatisfiable: ScheduleAnyway
+          labelSelector:
+            matchLabels: {{ $labels }}
+        {{- end }}
+      containers:
+        - name: rafka
+          image: {{ include "rafka.image" $ | quote }}
+          command:
+            - sh
+            - -ec
+            - |
+              export KAFKA_NODE_ID="${POD##*-}"
+              export KAFKA_PROCESS_ROLES=broker KAFKA_LISTENERS=PLAINTEXT://:9092
+              export KAFKA_ADVERTISED_LISTENERS="$CLIENTS"
+              voters=
+              if [ "$KAFKA_NODE_ID" -lt "$VOTERS" ]; then
+                KAFKA_PROCESS_ROLES=broker,controller
+                KAFKA_LISTENERS="$KAFKA_LISTENERS,CONTROLLER://:9093"
+                KAFKA_ADVERTISED_LISTENERS="$CLIENTS,$CONTROLLER"
+                voters=--no-initial-controllers
+                [ -z "$FIRST_VOTERS" ] || voters="--initial-controllers=$FIRST_VOTERS"
+              fi
+              config="--config /etc/rafka/image.properties --config /etc/rafka/settings/server.properties --config env:"
+              rafka format $config --ignore-formatted $voters
+              exec rafka run $config
+          envFrom:
+            - configMapRef: {name: {{ $name }}}
+            {{- range .envFromSecrets }}
+            - secretRef: {name: {{ quote . }}}
+            {{- end }}
+          env:
+            - {name: POD, valueFrom: {fieldRef: {fieldPath: metadata.name}}}
+            - {name: CLIENTS, value: "PLAINTEXT://$(POD).{{ $name }}.{{ $.Release.Namespace }}.svc:9092"}
+            - {name: CONTROLLER, value: "CONTROLLER://$(POD).{{ $name }}:9093"}
+          ports:
+            - {name: clients, containerPort: 9092}
+            - {name: metrics, containerPort: 9644}
+          readinessProbe:
+            httpGet: {path: /readyz, port: 9644}
+            periodSeconds: 5
+          livenessProbe:
+            httpGet: {path: /healthz, port: 9644}
+            timeoutSeconds: 5
+            failureThreshold: 6
+          resources: {{ toJson .resources }}
+          securityContext:
+            allowPrivilegeEscalation: false
+            readOnlyRootFilesystem: true
+            capabilities: {drop: [ALL]}
+          volumeMounts:
+            - {name: data, mountPath: /var/lib/rafka}
+            - {name: settings, mountPath: /etc/rafka/settings, readOnly: true}
+            - {name: scratch, mountPath: /tmp}
+      volumes:
+        - {name: settings, configMap: {name: {{ $name }}-settings}}
+        - {name: scratch, emptyDir: {}}
+  volumeClaimTemplates:
+    - metadata:
+        name: data
+      spec:
+        accessModes: [ReadWriteOnce]
+        {{- if kindIs "string" .storage.className }}
+        storageClassName: {{ quote .storage.className }}
+        {{- end }}
+        resources:
+          requests: {storage: {{ quote .storage.size }}}
+{{- end }}
+{{- end }}

@@ -1,0 +1,66 @@
+"""The manifest and the chart's plain cluster on a real API server. tests/package/test_deploy.py runs their commands."""
+
+import pytest
+import yaml
+
+from tests.cli.process import ROOT
+from tests.connect.services import MARKS, wait_until
+
+pytestmark = MARKS
+CHART = ROOT / "deploy/chart"
+ID = "--set=cluster.id=q1Sh-9_ISia_zwGINzRvyQ"
+
+
+def admitted_pods(control_plane, namespace, count):
+    """The namespace enforces the `restricted` level, so a pod that exists has passed it."""
+
+    def pods():
+        found = control_plane.call("GET", f"/api/v1/namespaces/{namespace}/pods")["items"]
+        return len(found) == count and found
+
+    return wait_until(pods, f"{count} pods")
+
+
+def test_the_manifest_passes_the_restricted_level(control_plane, namespace):
+    for one in yaml.safe_load_all((ROOT / "deploy/kubernetes.yaml").read_text()):
+        plural = f"{one['kind'].lower()}s".replace("ys", "ies")
+        group = f"apis/{one['apiVersion']}" if "/" in one["apiVersion"] else "api/v1"
+        control_plane.call("POST", f"/{group}/namespaces/{namespace}/{plural}?fieldValidation=Strict", one)
+    admitted_pods(control_plane, namespace, 3)
+
+
+@pytest.mark.parametrize("values", sorted(CHART.glob("examples/*.yaml")), ids=lambda path: path.stem)
+def test_the_values_for_a_cloud_pass_the_restricted_level(control_plane, namespace, values):
+    assert control_plane.helm("install", "shop", CHART, "-n", namespace, ID, "--values", values).stderr == ""
+    admitted_pods(control_plane, namespace, 3)
+    claims = control_plane.call("GET", f"/api/v1/namespaces/{namespace}/persistentvolumeclaims")["items"]
+    wanted = yaml.safe_load(values.read_text())["cluster"]["storage"]["className"]
+    assert [one["spec"]["storageClassName"] for one in claims] == [wanted] * 3
+    assert "NOT RUN THERE" in values.read_text()
+
+
+def test_a_release_keeps_its_identity_its_pods_and_its_claims(control_plane, namespace):
+    def upgrade(*words):
+        return control_plane.helm("upgrade", "shop", CHART, "-n", namespace, "--reuse-values", *words)
+
+    with pytest.raises(AssertionError, match=r"cluster\.id is required"):
+        control_plane.helm("install", "shop", CHART, "-n", namespace)
+    assert control_plane.helm("install", "shop", CHART, "-n", namespace, ID).stderr == ""
+    before = [one["metadata"]["uid"] for one in admitted_pods(control_plane, namespace, 3)]
+    peers = '--set-json=cluster.allowFrom=[{"namespaceSelector": {}}]'
+    secrets = "--set=cluster.envFromSecrets={logins},image.pullSecrets={registry}"
+    assert upgrade("--set=cluster.isNew=false,cluster.nodes=4", peers, secrets).stderr == ""
+    assert [one["metadata"]["uid"] for one in admitted_pods(control_plane, namespace, 4)][:3] == before
+    for change, why in {
+        "cluster.voters=1": "cannot change",
+        "cluster.id=AAAA-9_ISia_zwGINzRvyQ": "cannot change",
+        "cluster.isNew=true": "not new",
+        "cluster.nodes=2": "at least",
+        "cluster.settings.listeners=x": "the chart sets",
+        "cluster.node=5": "not allowed",
+    }.items():
+        with pytest.raises(AssertionError, match=why):
+            upgrade(f"--set={change}")
+    control_plane.helm("uninstall", "shop", "-n", namespace)
+    claims = control_plane.call("GET", f"/api/v1/namespaces/{namespace}/persistentvolumeclaims")["items"]
+    assert [one["metadata"].get("ownerReferences") for one in claims] == [None] * 4
