@@ -1,7 +1,7 @@
 """The command `rafka`: the table of subcommands, and the mapping of errors to messages and exit codes.
 
 To start quickly, a subcommand's module is imported only when it runs or help lists it. Exit codes: 0 done, 1 failure
-(one sentence on stderr), 2 usage error, 3 too few records,
+(one sentence on stderr), 2 usage error, 3 too few records or a plan with changes,
 130 interrupted (128 + SIGINT), 141 closed output (128 + SIGPIPE).
 """
 
@@ -44,6 +44,11 @@ GROUPS = (
         "audit": "rafka.cli.audit.commands:audit",
         "acl": "rafka.cli.acl.commands:acl",
         "profile": "rafka.cli.profile.commands:profile",
+    },
+    {
+        "plan": "rafka.cli.contents.commands:plan",
+        "apply": "rafka.cli.contents.commands:apply",
+        "export": "rafka.cli.contents.commands:export",
     },
     {
         "registry": "rafka.cli.web.apis:registry",

@@ -8,7 +8,7 @@ from typing import TYPE_CHECKING, TypedDict, Unpack, get_args
 import click
 
 from rafka.cli.command import Command
-from rafka.cli.options import with_bootstrap, with_broker
+from rafka.cli.options import with_broker
 from rafka.cli.terminal.output import show_json
 from rafka.cli.terminal.text import printable, styled
 from rafka.cli.web.options import CommandFunction, with_registry
@@ -119,9 +119,14 @@ def apply(**options: Unpack[ContentsOptions]) -> None:
     "--prefix", "prefixes", multiple=True, metavar="TEXT", help="Only the names that begin so. Repeatable."
 )
 @with_registry
-@with_bootstrap
+@with_broker
 def export(
-    *, prefixes: tuple[str, ...], registry_url: str | None, registry_ca: str | None, bootstrap: str
+    *,
+    prefixes: tuple[str, ...],
+    registry_url: str | None,
+    registry_ca: str | None,
+    bootstrap: str,
+    as_json: bool,
 ) -> None:
     """Print topics, settings, users, ACLs, quotas and tenants as TOML, and with --registry the latest schemas.
 
@@ -132,6 +137,7 @@ def export(
     from rafka.cli.network.admin import admin_of
     from rafka.contents.observer import observe_contents
     from rafka.contents.state import ContentKind, WantedContents
+    from rafka.formats.settings.toml import read_toml
 
     scope = WantedContents(prefixes=dict.fromkeys(get_args(ContentKind), prefixes or ("",)))
     subjects = subjects_at(registry_url, registry_ca, scope)
@@ -139,7 +145,11 @@ def export(
         found = admin.perform(
             lambda cluster: observe_contents(cluster, scope, is_whole=True), "reading the cluster"
         )
-    click.echo(toml_of(scope, found, subjects.latest() if subjects else {}).encode(), nl=False)
+    text = toml_of(scope, found, subjects.latest() if subjects else {})
+    if as_json:
+        show_json(read_toml(text))
+    else:
+        click.echo(text.encode(), nl=False)
     denied = [kind for kind in found.unreadable if kind not in found.lacking]
     for kind in denied:
         click.echo(printable(f"Error: the export is incomplete: {found.unreadable[kind]}"), err=True)
