@@ -94,6 +94,7 @@ def as_data(found: ClusterHealth, troubles: list[str]) -> dict[str, object]:
         "receipts": [attrs.asdict(one) for one in found.receipts],  # type: ignore[arg-type]  # an attrs class
         "moving": [{"topic": topic, "partition": index} for topic, index in found.reassigning],
         **_faults(found.faults),
+        **({"mirrors": list(found.mirrors)} if found.mirrors else {}),
         "unchecked": dict(found.unchecked),
     }
 

@@ -67,6 +67,7 @@ GROUPS = (
         "metrics": "rafka.cli.broker.metrics:metrics",
         "bench": "rafka.cli.bench.command:bench",
         "balance": "rafka.cli.balance.command:balance",
+        "mirror": "rafka.cli.mirror.commands:mirror",
         "quorum": "rafka.cli.quorum:quorum",
         "upgrade": "rafka.cli.cluster.upgrade:upgrade",
         "feature": "rafka.cli.feature:feature",

@@ -57,7 +57,7 @@ class OffsetAndTimestamp:
 
 
 def ask_leaders(
-    topology: Topology, wanted: Mapping[TopicPartition, int], isolation: int = 0
+    topology: Topology, wanted: Mapping[TopicPartition, int], isolation: int = 0, replica_id: int = CONSUMER
 ) -> Steps[tuple[dict[TopicPartition, OffsetAndTimestamp], list[ClientError]]]:
     """Send one request to each leader; return the offsets and the errors. The topology must know the topics."""
     found: dict[TopicPartition, OffsetAndTimestamp] = {}
@@ -69,7 +69,9 @@ def ask_leaders(
             errors.append(leader)
             continue
         by_node.setdefault(leader, {})[place] = timestamp
-    asks = [RequestStep(offsets_request(times, isolation), node) for node, times in by_node.items()]
+    asks = [
+        RequestStep(offsets_request(times, isolation, replica_id), node) for node, times in by_node.items()
+    ]
     for reply in (yield asks) if asks else ():
         if isinstance(reply, ClientError):
             errors.append(reply)
@@ -93,10 +95,12 @@ def _leader(topology: Topology, place: TopicPartition) -> int | BrokerError:
     return leader if leader >= 0 else BrokerError(ErrorCode.LEADER_NOT_AVAILABLE, str(place))
 
 
-def offsets_request(times: Mapping[TopicPartition, int], isolation: int = 0) -> ListOffsetsRequest:
+def offsets_request(
+    times: Mapping[TopicPartition, int], isolation: int = 0, replica_id: int = CONSUMER
+) -> ListOffsetsRequest:
     """Return the request for the offsets at these timestamps: ms, EARLIEST or LATEST."""
     topics: dict[str, ListOffsetsTopic] = {}
     for (name, index), timestamp in times.items():
         topic = topics.setdefault(name, ListOffsetsTopic(name=name))
         topic.partitions.append(ListOffsetsPartition(partition_index=index, timestamp=timestamp))
-    return ListOffsetsRequest(replica_id=CONSUMER, isolation_level=isolation, topics=list(topics.values()))
+    return ListOffsetsRequest(replica_id=replica_id, isolation_level=isolation, topics=list(topics.values()))

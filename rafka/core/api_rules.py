@@ -29,6 +29,7 @@ class Family(Enum):
     SHARE_FETCH = auto()
     SHARE_STATE = auto()
     LAG = auto()
+    MIRRORS = auto()
     SESSIONS = auto()
     CONTROLLER = auto()
     QUORUM_ADMIN = auto()
@@ -128,6 +129,9 @@ _TABLE: Final = {
     Family.LAG: {
         "DescribeLag": CONCURRENT,
     },
+    Family.MIRRORS: {
+        "DescribeMirrors": CONCURRENT,
+    },
     Family.SESSIONS: {
         "DescribeUser": CONCURRENT,
     },
@@ -157,6 +161,8 @@ _TABLE: Final = {
         "ExpireDelegationToken": EXCLUSIVE | FORWARDED | ONE_ERROR,
         "DescribeDelegationToken": CONCURRENT,
         "RevokeUser": EXCLUSIVE | FORWARDED | ONE_ERROR,
+        "AlterMirror": EXCLUSIVE | FORWARDED | ONE_ERROR,
+        "UpdateMirror": CONCURRENT | FORWARDED | ONE_ERROR,
         "SaslHandshake": CONCURRENT | EARLY,
         "SaslAuthenticate": CONCURRENT | EARLY,
         "UpdateFeatures": EXCLUSIVE | FORWARDED | ONE_ERROR,

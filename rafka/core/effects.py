@@ -289,6 +289,19 @@ class Close:
 
 
 @value
+class ForeignLogin:
+    """How to connect to another cluster. tls: a client's ssl.* properties, or None. mechanism: "" without SASL."""
+
+    tls: tuple[tuple[str, str], ...] | None
+    mechanism: str
+    username: str
+    password: str
+
+    def __repr__(self) -> str:
+        return f"ForeignLogin({self.mechanism!r}, {self.username!r})"
+
+
+@value
 class Dial:
     """Connect to host and port. conn: negative, never used before. Answered by Dialled, or by Disconnected.
 
@@ -300,6 +313,8 @@ class Dial:
     port: int
     listener: str = ""
     """As in `Ask`. The driver adds TLS if that listener has it."""
+    login: ForeignLogin | None = None
+    """As in `Ask`. The driver adds its TLS."""
 
 
 @value
@@ -344,6 +359,8 @@ class Ask:
     timeout_ms: int
     listener: str = ""
     """The kind of the receiver's listener; see `Settings.peer_listener`."""
+    login: ForeignLogin | None = None
+    """In place of `listener`, for a broker of another cluster."""
 
 
 @value

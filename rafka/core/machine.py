@@ -20,7 +20,7 @@ from collections.abc import Callable, Hashable, Sequence
 from heapq import heappop, heappush
 from typing import Concatenate, Generic, NamedTuple, ParamSpec, Protocol, TypeVar, cast
 
-from rafka.core.effects import Ask, Effect, Note, Reply
+from rafka.core.effects import Ask, Effect, ForeignLogin, Note, Reply
 from rafka.core.errors import ErrorCode
 from rafka.core.events import DiskEvent, Event, PeerEvent
 from rafka.core.message import Message
@@ -199,13 +199,20 @@ class Outbox:
         return True
 
     def ask(
-        self, asker: Asker, to: Address, lane: str, request: Message, timeout_ms: int, listener: str = ""
+        self,
+        asker: Asker,
+        to: Address,
+        lane: str,
+        request: Message,
+        timeout_ms: int,
+        listener: str = "",
+        login: ForeignLogin | None = None,
     ) -> Token:
         """Ask another node; `asker` gets the answer, or learns that there is none. See `effects.Ask`."""
         self.last_token += 1
         token = Token(self.last_token)
         self.askers[token] = asker
-        self.effects.append(Ask(to[0], to[1], lane, request, token, timeout_ms, listener))
+        self.effects.append(Ask(to[0], to[1], lane, request, token, timeout_ms, listener, login))
         return token
 
     def answer(self, event: PeerEvent, now: Now) -> None:

@@ -20,6 +20,7 @@ SECRET_APIS = tuple(
     for name in (
         "SaslAuthenticate",
         "AlterUserScramCredentials",
+        "AlterMirror",
         "RenewDelegationToken",
         "ExpireDelegationToken",
     )
@@ -93,4 +94,4 @@ class SecretDetector:
         if (receipts and receipts.has_secret) or any(key in self._protocol.meters for key in SECRET_APIS):
             return True
         seen, self._offset = self._offset, self._image.offset
-        return seen != self._offset and bool(scram_credentials(self._image))
+        return seen != self._offset and bool(self._image.mirror_configs or scram_credentials(self._image))

@@ -34,7 +34,7 @@ from collections.abc import Hashable
 from rafka.core.api.api_versions_request import ApiVersionsRequest
 from rafka.core.api.api_versions_response import ApiVersionsResponse
 from rafka.core.config.quorum import UCX
-from rafka.core.effects import Ask, Close, Dial, Effect, Fill, Note, Send, Upgrade
+from rafka.core.effects import Ask, Close, Dial, Effect, Fill, ForeignLogin, Note, Send, Upgrade
 from rafka.core.errors import LocalProtocolError, LoginRefused, RemoteProtocolError
 from rafka.core.events import Answered, Dialled, Disconnected, Filled, PeerEvent, Received, Unanswered
 from rafka.core.machine import Alarms, Entropy, Timeouts
@@ -101,6 +101,8 @@ class _Lane:
     """The kind of listener that the connection goes to."""
     wants_ucx: bool = False
     """Whether the request for UCX is still to be sent or answered."""
+    login: ForeignLogin | None = None
+    """That of its requests, if they go to another cluster."""
 
     @property
     def is_ready(self) -> bool:
@@ -153,6 +155,10 @@ class Peers:
     def ask(self, ask: Ask, now: Now) -> None:
         """Queue a request of the node."""
         lane = self._lane((ask.host, ask.port, ask.lane), now)
+        if ask.login is not None and ask.login != lane.login:
+            if lane.conn != NO_CONNECTION:
+                self._close(lane, "the login has changed", now)
+            lane.login, lane.dial_at = ask.login, MonoNs(0)
         if lane.conn == NO_CONNECTION and now.mono < lane.dial_at:
             self._refuse(ask, f"{_label(lane)} is not tried again yet: {lane.failed}")
             return
@@ -251,7 +257,7 @@ class Peers:
             assert not lane.in_flight, "no request is sent before the ApiVersions response"
         else:
             is_full = len(lane.in_flight) == self.limits.in_flight_max
-            may_renew = bool(lane.in_flight) and lane.listener in self.logins
+            may_renew = bool(lane.in_flight) and (lane.listener in self.logins or lane.login is not None)
             assert is_full or may_renew or not lane.waiting, "requests wait only at the limit, or for a login"
 
     @property
@@ -292,7 +298,7 @@ class Peers:
         lane.listener = listener
         lane.wants_ucx = listener in self.ucx_listeners and lane.key[2].startswith(BUSY_LANES)
         self._begin_setup(lane, now)
-        self._effect(Dial(conn, lane.key[0], lane.key[1], listener))
+        self._effect(Dial(conn, lane.key[0], lane.key[1], listener, lane.login))
         self._effect(Send(conn, [lane.session.greet()]))
 
     def _needs_login(self, listener: str, lane_name: str) -> bool:
@@ -302,6 +308,9 @@ class Peers:
         self._alarms.set(lane.key, MonoNs(now.mono + self.limits.setup_ms_max * MS))
         if self._needs_login(lane.listener, lane.key[2]):
             lane.session.authenticate(SaslLogin(self.logins[lane.listener], self.entropy, now.mono))
+        elif (login := lane.login) is not None and login.mechanism:
+            credentials = SaslCredentials(login.mechanism, login.username, login.password)
+            lane.session.authenticate(SaslLogin(credentials, self.entropy, now.mono))
 
     def _close(self, lane: _Lane, reason: str, now: Now) -> None:
         """Close a connection from this side."""
@@ -357,7 +366,7 @@ class Peers:
 
     def _send(self, lane: _Lane, now: Now) -> None:
         """Send waiting requests, up to the in-flight limit."""
-        if self.logins and lane.waiting and lane.session.is_expiring(now.mono):
+        if (self.logins or lane.login is not None) and lane.waiting and lane.session.is_expiring(now.mono):
             if not lane.in_flight:
                 self._begin_setup(lane, now)
                 self._effect(Send(lane.conn, [lane.session.login_request()]))

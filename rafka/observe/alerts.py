@@ -67,6 +67,12 @@ ALERTS: Final = (
         "Produce the records again if they matter, and reset the group's offsets.",
     ),
     AlertRule(
+        "RafkaMirrorBehind",
+        "max by (job, mirror) (rafka_mirror_problems{JOB} > 0 or rafka_mirror_lag_seconds{JOB} > 300)", "5m", "warning",
+        "Mirror {{ $labels.mirror }} is behind its source, or lacks records.",
+        "`rafka mirror describe` gives the lag of each partition, and the reasons.",
+    ),
+    AlertRule(
         "RafkaRecordsRefused", f'rate(rafka_request_errors_total{{JOB,api="Produce",error=~"{_REFUSED}"}}[5m]) > 0',
         "10m", "warning",
         _NODE + " refuses records with {{ $labels.error }}.",

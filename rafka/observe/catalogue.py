@@ -161,6 +161,24 @@ LAG_UNKNOWN = Metric(
     "Partitions with a committed offset whose leader has not reported the lag.",
     ("group", "topic"),
 )
+MIRROR_LAG = Metric(
+    "rafka_mirror_lag_records",
+    GAUGE,
+    "Offsets that the source had and the partitions led here lack.",
+    ("mirror",),
+)
+MIRROR_LAG_SECONDS = Metric(
+    "rafka_mirror_lag_seconds",
+    GAUGE,
+    "Time since the slowest partition led here had all records.",
+    ("mirror",),
+)
+MIRROR_PROBLEMS = Metric(
+    "rafka_mirror_problems", GAUGE, "Failures to copy, and partitions that have missed records.", ("mirror",)
+)
+MIRROR_BYTES = Metric(
+    "rafka_mirror_fetched_bytes_total", COUNTER, "Bytes fetched from the source.", ("mirror",)
+)
 UNDER_REPLICATED = Metric(
     "rafka_partitions_under_replicated", GAUGE, "Partitions led here with a replica that is not in sync."
 )

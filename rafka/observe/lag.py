@@ -1,4 +1,4 @@
-"""The lag of the groups that a node coordinates, by group and topic.
+"""The lag of the groups that a node coordinates, by group and topic, and of its mirrors.
 
 Records are counted at the scrape where this broker has an in-sync replica. All else is the monitor's last measurement.
 """
@@ -9,6 +9,7 @@ from rafka.core.node.node import Node
 from rafka.core.node.services import services_of
 from rafka.core.record.stream import CpuSteps
 from rafka.core.shape import field, mutable
+from rafka.core.types import Now
 from rafka.observe import catalogue as of
 from rafka.observe.page import SAMPLE_NS, Page
 from rafka.observe.topic_labels import OTHER
@@ -58,6 +59,23 @@ def put_lag(page: Page, node: Node, pairs_max: int) -> CpuSteps[None]:
             if (number := row[column]) is not None:
                 page.sample(number, *pair)
                 yield SAMPLE_NS
+
+
+def put_mirrors(page: Page, node: Node, now: Now) -> None:
+    """Add the metrics of mirrors."""
+    service = services_of(node.context)["mirrors"]
+    rows = {}
+    for name, link in service.links.items() if service else ():
+        copiers = link.copiers.values()
+        records = sum(max(one.source_end - one.partition.high_watermark, 0) for one in copiers)
+        age_ns = max((now.mono - one.caught_up_ns for one in copiers), default=0)
+        rows[name] = records, max(age_ns, 0) / 1e9, link.count_problems(), link.fetched_bytes
+    for column, metric in enumerate(
+        (of.MIRROR_LAG, of.MIRROR_LAG_SECONDS, of.MIRROR_PROBLEMS, of.MIRROR_BYTES)
+    ):
+        page.begin(metric)
+        for name, row in rows.items():
+            page.sample(row[column], name)
 
 
 def _samples(lag: _TopicLag) -> tuple[float | None, ...]:

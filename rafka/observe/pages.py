@@ -17,7 +17,7 @@ from rafka.observe.audit import put_audit
 from rafka.observe.authentication import put_authentication
 from rafka.observe.catalogue import Metric
 from rafka.observe.clients import put_clients
-from rafka.observe.lag import put_lag
+from rafka.observe.lag import put_lag, put_mirrors
 from rafka.observe.node import (
     LAGS_PER_TOPIC,
     NS,
@@ -109,6 +109,7 @@ class Pages:
         yield 3 * SAMPLE_NS * len(self._work)
         put_groups(page, self._node)
         yield from put_lag(page, self._node, self._pairs_max)
+        put_mirrors(page, self._node, now)
         yield from put_replication(page, self._node)
         put_transactions(page, self._node)
         put_share_groups(page, self._node)

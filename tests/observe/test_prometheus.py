@@ -29,6 +29,7 @@ from rafka.core.api.delete_topics_request import DeleteTopicsRequest, DeleteTopi
 from rafka.core.api.find_coordinator_request import FindCoordinatorRequest
 from rafka.observe.alerts import ALERTS
 from rafka.tls.authority import init_directory, replace_file
+from tests.cli.command import in_process
 from tests.cli.process import until
 from tests.clients.support import producer_of, unique
 from tests.observe.deployment import MonitoredDeployment
@@ -170,7 +171,17 @@ def overdue_list(site):
     site.write_list(due_days=7)
 
 
+@contextmanager
+def mirror_of_itself(site):
+    assert not in_process(
+        "mirror", "create", "m", "--from", site.single.bootstrap, "-b", site.single.bootstrap
+    ).returncode
+    yield
+    assert not in_process("mirror", "delete", "m", "-b", site.single.bootstrap).returncode
+
+
 FAULTS = {
+    "RafkaMirrorBehind": mirror_of_itself,
     "RafkaRecordsRefused": oversized_records,
     "RafkaLoginsFailing": wrong_password,
     "RafkaConsumerLag": lambda site: stalled_group(site, 1000, "-1"),

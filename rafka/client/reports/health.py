@@ -8,6 +8,7 @@ from collections import defaultdict
 from collections.abc import Iterable, Mapping, Sequence
 
 from rafka.client.errors import ClientError, NotAuthorized, Unsupported, is_retriable
+from rafka.client.mirrors.status import knows_mirrors, merged
 from rafka.client.network.discovery import fetch_metadata
 from rafka.client.network.topology import Topology
 from rafka.client.offsets import TopicPartition
@@ -20,6 +21,8 @@ from rafka.client.reports.receipts import ReceiptIncident, receipt_incidents
 from rafka.client.reports.replication import UnhealthyPartition, reassignments, unhealthy_partitions
 from rafka.client.script import Steps
 from rafka.core.api.api_versions_response import ApiVersionsResponse
+from rafka.core.api.describe_mirrors_request import DescribeMirrorsRequest
+from rafka.core.api.describe_mirrors_response import DescribeMirrorsResponse
 from rafka.core.api.metadata_response import (
     MetadataResponse,
     MetadataResponseTopic,
@@ -57,6 +60,8 @@ class ClusterHealth:
     faults: ServiceFaults = field(factory=ServiceFaults)
     unchecked: Mapping[str, str] = field(factory=dict)
     compares_logs: bool = False
+    mirrors: Sequence[str] = ()
+    """The problems of mirrors. They leave the cluster healthy: a failover needs it most when the source is gone."""
     racks: RackRules = field(factory=RackRules)
 
     @property
@@ -82,6 +87,7 @@ def cluster_health(topology: Topology) -> Steps[ClusterHealth]:
     unhealthy = yield from _unhealthy(prober, metadata, adding, racks)
     incidents, silent = yield from receipt_incidents(prober.brokers, metadata.topics)
     prober.silent.update(silent)
+    mirrors = yield from _mirror_problems(prober, versions)
     faults = yield from service_faults(prober, metadata.topics)
     unreachable = {
         one.node_id: (one.host, one.port) for one in metadata.brokers if one.node_id in prober.silent
@@ -101,10 +107,22 @@ def cluster_health(topology: Topology) -> Steps[ClusterHealth]:
         receipts=incidents,
         faults=faults,
         unchecked=prober.unchecked,
+        mirrors=mirrors,
         compares_logs=bool(versions)
         and all(release_in(one) and not is_unfinalized(one) for one in versions.values()),
         racks=racks,
     )
+
+
+def _mirror_problems(prober: BrokerProber, versions: Mapping[int, ApiVersionsResponse]) -> Steps[list[str]]:
+    requests = {node: DescribeMirrorsRequest() for node, one in versions.items() if knows_mirrors(one)}
+    answers = [
+        one
+        for one in (yield from prober.ask(requests, DescribeMirrorsResponse)).values()
+        if not one.error_code
+    ]
+    mirrors = merged(answers) if answers else []
+    return [f"mirror {one.name}: {line}" for one in mirrors for line in (*one.problems, *one.notices)]
 
 
 def _quorum(metadata: MetadataResponse) -> Steps[tuple[bool, QuorumStatus | None]]:

@@ -84,6 +84,7 @@ def notices(found: ClusterHealth) -> Iterator[str]:
             "see `log shortened` or `log cut` in the log output, and produce them again"
         )
     yield from _receipt_lines([one for one in found.receipts if one.is_past])
+    yield from found.mirrors
     for what, why in found.unchecked.items():
         yield f"{what} not checked: {why}"
 

@@ -98,5 +98,8 @@ ROWS: tuple[tuple[int, str, int, int, int, tuple[str, ...], bool], ...] = (
     (10000, "DescribeLag", 0, 0, 0, ("broker",), False),
     (10001, "RevokeUser", 0, 0, 0, ("broker", "controller"), False),
     (10002, "DescribeUser", 0, 0, 0, ("broker",), False),
+    (10003, "AlterMirror", 0, 0, 0, ("broker", "controller"), False),
+    (10004, "UpdateMirror", 0, 0, 0, ("broker", "controller"), False),
+    (10005, "DescribeMirrors", 0, 0, 0, ("broker",), False),
     (10010, "DescribeUpgrade", 0, 0, 0, ("broker",), False),
 )

@@ -17,13 +17,15 @@ INDEX_BYTES = 10 << 20
 VALIDATION_BUILD = "record.validation.build"
 
 SHORTCUTS: dict[str, dict[str, tuple[object, ...]]] = {
-    "allows_plain": {},
+    "allows_plain": {"is_read_only": (False,)},
     "stores_unchanged": {
         "compression_type": ("producer",),
+        "is_read_only": (False,),
         "message_timestamp_before_max_ms": (INT64_MAX,),
         "message_timestamp_type": ("CreateTime",),
     },
     "shares_batches": {
+        "is_read_only": (False,),
         "key_schema_validation": (False,),
         "message_timestamp_before_max_ms": (INT64_MAX,),
         "message_timestamp_type": ("CreateTime",),
@@ -39,6 +41,7 @@ _OBEYED = """
 """
 """The shortcuts compare a batch with these themselves."""
 _APPLIED_ELSEWHERE = """
+    is_mirrored
     cleanup_delete compression_gzip_level compression_lz4_level compression_zstd_level delete_retention_ms
     file_delete_delay_ms flush_fsync follower_quota leader_quota min_cleanable_dirty_ratio min_compaction_lag_ms
     min_insync_racks preferred_leader_rack
@@ -120,6 +123,9 @@ class LogConfig:
     """The broker's UNPACK_LIMIT. No client can change it, so bounds on memory follow it and no topic setting."""
     is_reading_cheap: bool = False
     """Whether the broker's VALIDATION_BUILD is the compiled one."""
+    is_read_only: bool = False
+    is_mirrored: bool = False
+    """Its leader copies it from another cluster, with that one's leader epochs and log start. It is read-only."""
 
     reads_all: bool = field(init=False, repr=False)
     """The records of every produced batch are read, whatever its header says."""

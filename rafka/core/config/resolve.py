@@ -31,7 +31,17 @@ from rafka.core.config.throttled import (
     LEADER_REPLICAS,
     quota_of,
 )
-from rafka.core.config.topic import NEVER, RECEIPTS, SCHEMA_VALIDATION, TOPIC_SETTINGS, policies
+from rafka.core.config.topic import (
+    MIRROR_STATE,
+    MIRRORING,
+    NEVER,
+    READ_ONLY,
+    RECEIPTS,
+    SCHEMA_VALIDATION,
+    STOPPING,
+    TOPIC_SETTINGS,
+    policies,
+)
 from rafka.core.shape import value
 
 TOPIC = 1
@@ -155,6 +165,7 @@ def log_config(own: Mapping[str, str], layers: Layers) -> LogConfig:
     """Return the configuration of a topic's logs. own: the topic's overrides."""
     values = effective(own, layers)
     deletes, compacts = policies(values["cleanup.policy"])
+    is_mirrored = values[MIRROR_STATE] in (MIRRORING, STOPPING)
     checks_keys, checks_values = (values[name] == "true" for name in SCHEMA_VALIDATION)
     # A segment's indexes are loaded whole.
     index_bytes_max = max(INDEX_BYTES, int(layers.static.get("log.index.size.max.bytes", 0)))
@@ -174,7 +185,7 @@ def log_config(own: Mapping[str, str], layers: Layers) -> LogConfig:
         index_interval_bytes=number("index.interval.bytes"),
         retention_ms=number("retention.ms"),
         retention_bytes=max(number("retention.bytes"), -1),
-        cleanup_delete=deletes,
+        cleanup_delete=deletes and not is_mirrored,
         cleanup_compact=compacts,
         delete_retention_ms=number("delete.retention.ms"),
         min_compaction_lag_ms=number("min.compaction.lag.ms"),
@@ -188,6 +199,8 @@ def log_config(own: Mapping[str, str], layers: Layers) -> LogConfig:
         value_schema_validation=checks_values,
         encryption_key_ids=entries(values[KEY_IDS]),
         receipts=values[RECEIPTS] == "on",
+        is_read_only=is_mirrored or values[READ_ONLY] == "true",
+        is_mirrored=is_mirrored,
         unpack_bytes_max=_unpack_bytes_max(layers.static),
         is_reading_cheap=layers.static.get(VALIDATION_BUILD) == "compiled",
         compression_type=values["compression.type"],

@@ -29,6 +29,19 @@ from rafka.core.errors import ConfigError
 
 NEVER = str(INT64_MAX)
 RECEIPTS = "receipts"
+READ_ONLY = "read.only"
+MIRROR_NAME, MIRROR_STATE = "mirror.name", "mirror.state"
+MIRROR_SOURCE, MIRROR_ORIGINS = "mirror.source.topic.id", "mirror.origins"
+MIRRORING, STOPPING, STOPPED = "mirroring", "stopping", "stopped"
+MIRROR_MARKS = {
+    MIRROR_NAME: "The mirror that has copied the topic.",
+    MIRROR_ORIGINS: "The ids of the clusters through which the copied records have come.",
+    MIRROR_SOURCE: "The id of the topic that was copied, in hexadecimal.",
+    MIRROR_STATE: "Whether the topic is mirroring, stopping in a failover, or stopped and takes writes.",
+}
+"""The settings that only the controller writes, with their documentation."""
+SHOWN_IF_SET = frozenset((RECEIPTS, READ_ONLY, *MIRROR_MARKS))
+"""Tools that copy a topic's settings to Apache Kafka must not meet these on an ordinary topic."""
 _NOT_TIERED = "No effect: it applies only with remote.storage.enable=true."
 SCHEMA_VALIDATION = {f"confluent.{side}.schema.validation": side for side in ("key", "value")}
 CODECS = ("uncompressed", "zstd", "lz4", "snappy", "gzip", "producer")
@@ -252,12 +265,22 @@ TOPIC_SETTINGS: dict[str, Setting] = table(
         low=1,
         synonyms=("min.insync.replicas",),
     ),
+    *(
+        Setting(name, ConfigType.STRING, "", f"{text} Set by `rafka mirror`. Rafka's own.")
+        for name, text in MIRROR_MARKS.items()
+    ),
     Setting(
         "preallocate",
         ConfigType.BOOLEAN,
         "false",
         "Whether a new segment file is allocated at full size. No effect: segment files grow as they fill.",
         synonyms=("log.preallocate",),
+    ),
+    Setting(
+        READ_ONLY,
+        ConfigType.BOOLEAN,
+        "false",
+        "Whether producers are refused, with POLICY_VIOLATION. Open transactions can still end. Rafka's own.",
     ),
     Setting(
         RECEIPTS,

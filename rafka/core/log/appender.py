@@ -18,9 +18,10 @@ def lead(log: LogState, epoch: int) -> None:
     """Record that leader epoch `epoch` starts at the log end offset, even if it never gets a record.
 
     Otherwise a replica with records of an epoch in between would not learn that they diverge from this log.
+    A mirrored log has only its source's epochs, which tell the same.
     """
     log.is_copying = False
-    if epoch > log.epochs.latest:
+    if epoch > log.epochs.latest and not log.config.is_mirrored:
         _begin_epoch(log, epoch, log.log_end_offset)
 
 
@@ -83,15 +84,20 @@ def append_plain(
     return offset
 
 
-def append_as_follower(log: LogState, batches: Sequence[Batch], now: Now) -> None:
+def append_as_follower(log: LogState, batches: Sequence[Batch], now: Now, *, is_leader: bool = False) -> None:
     """Append validated batches from the leader with their offsets, leader epochs and bytes unchanged.
 
     Each batch starts at the log end offset, or after a gap that the leader's compaction left, and its epoch is not
     below the latest. An offset in a gap belongs to the next batch, so there are no gaps between segments.
+
+    is_leader: of a mirrored log. Its batches arrive plain, and their gaps hide nothing that a follower has.
     """
     assert log.refuses(now) is None
-    log.is_copying = True
-    for view, header in batches:
+    log.is_copying = not is_leader
+    for batch in batches:
+        view, header = batch
+        if is_leader and log.config.encryption_key_ids and header.count and not header.is_control:
+            view, header = log.encrypt(view)
         offset, end = header.base_offset, log.log_end_offset
         assert offset >= end, "an offset is not appended twice"
         assert header.leader_epoch >= log.epochs.latest, "epochs do not go back"
@@ -102,7 +108,8 @@ def append_as_follower(log: LogState, batches: Sequence[Batch], now: Now) -> Non
             log.has_copied_encrypted = True
         if log.needs_originals and (offset > end or not header.is_intact):
             log.mark_altered(max(log.altered_offset, offset if header.is_intact else header.last_offset + 1))
-        log.removals.appended(header, end)
+        if not is_leader:
+            log.removals.appended(header, end)
         if offset > end:
             log.tail.truncate(0)
             segment.dense = None  # both assume that a batch begins at the offset after the previous one

@@ -100,6 +100,9 @@ class Producers:
         """Note a batch that passed `check` and now has its offset."""
         producer = header.producer_id
         if producer < 0:
+            if self._states and header.resets_producers:
+                self._undo += [(base_offset, key, entry) for key, entry in self._states.items()]
+                self._states, self.is_changed = {}, True
             return
         state = self._states.get(producer)
         self._undo.append((base_offset, producer, state))

@@ -38,6 +38,8 @@ class LogTransactions:
         producer_id = header.producer_id
         if not header.is_control:
             self.open.setdefault(producer_id, offset)
+        elif producer_id < 0:  # PRODUCER_RESET: what is still open has lost its records to retention
+            self.open, self.coordinator_epochs = {}, {}
         elif (marker := _marker_in(batch, header)) is not None:
             self.coordinator_epochs[producer_id] = marker.coordinator_epoch
             first = self.open.pop(producer_id, offset)

@@ -217,7 +217,9 @@ def _reopen_transactions(log: LogState, end: int) -> Script[None]:
     def take(header: Header) -> bool:
         if header.base_offset >= end:
             return True
-        if header.is_control:
+        if header.resets_producers:
+            found.clear()
+        elif header.is_control:
             found.pop(header.producer_id, None)
         elif header.is_transactional:
             found.setdefault(header.producer_id, header.base_offset)

@@ -98,7 +98,7 @@ def create_acls(request: CreateAclsRequest, context: ControllerContext) -> Contr
     for acl in map(acl_of, request.creations):
         is_new = acl not in own and acl not in records
         outcome = (
-            _refusal_of_acl(acl, context.image, context.client.tenant)
+            refusal_of_acl(acl, context.image, context.client.tenant)
             or (capability_refusal(GROUP_ACLS, context) if acl.principal.startswith(USER_GROUP) else None)
             or reserve_entries("ACLs", int(is_new), own.by_id.__len__, context)
             or _SUCCESS
@@ -180,7 +180,8 @@ def _refusal_of_creations(request: CreateAclsRequest, context: ControllerContext
     return capability_refusal(ACLS, context)
 
 
-def _refusal_of_acl(acl: Acl, image: Image, tenant: str) -> Refusal | None:
+def refusal_of_acl(acl: Acl, image: Image, tenant: str) -> Refusal | None:
+    """Return why an ACL is invalid, or None."""
     is_range = "/" in acl.host
     cluster_names = CLUSTER_NAME, prefix_of_principal(acl.principal) + CLUSTER_NAME
     for is_wrong, message in (

@@ -15,8 +15,8 @@ from rafka.core.api import APIS
 from rafka.core.config.remote.racks import CLUSTER_WIDE, LEADER_RACK
 from rafka.core.config.security.encryption import KEY_IDS
 from rafka.core.config.security.topic_bounds import BOUND_SETTINGS
+from rafka.core.config.topic import MIRROR_STATE, READ_ONLY, SCHEMA_VALIDATION
 from rafka.core.config.topic import RECEIPTS as RECEIPTS_SETTING
-from rafka.core.config.topic import SCHEMA_VALIDATION
 from rafka.core.errors import ErrorCode
 from rafka.core.events import Requested
 from rafka.core.metadata.decision import ControllerContext, Refusal
@@ -129,6 +129,14 @@ def _has_encrypted_topics(image: Image) -> bool:
     return any(KEY_IDS in own for own in image.topic_configs.values())
 
 
+def _has_mirrors(image: Image) -> bool:
+    return bool(image.mirror_configs)
+
+
+def _is_mirrored(own: Mapping[str, str]) -> bool:
+    return MIRROR_STATE in own or own.get(READ_ONLY) == "true"
+
+
 def _has_receipts(own: Mapping[str, str]) -> bool:
     return own.get(RECEIPTS_SETTING) == "on"
 
@@ -179,6 +187,13 @@ RACKS: Final = Capability(
     is_on_topic=names_racks,
     undo="remove these settings",
 )
+MIRRORS: Final = Capability(
+    "mirrors and read-only topics",
+    200,
+    is_required=_has_mirrors,
+    is_on_topic=_is_mirrored,
+    apis=("AlterMirror", "UpdateMirror", "DescribeMirrors"),
+)
 
 CAPABILITIES: Final[tuple[Capability, ...]] = (
     *(ACLS, QUOTAS, SCRAM, TOKENS),
@@ -186,6 +201,7 @@ CAPABILITIES: Final[tuple[Capability, ...]] = (
     *(LOG_COMPARISON, OUTDATED_LOGS, GROUP_ACLS, SETTING_COMPARISON, TOPIC_BOUNDS, REVOCATIONS, LAG_REQUESTS),
     UPGRADES,
     RACKS,
+    MIRRORS,
 )
 BY_API: Final = {name: one for one in CAPABILITIES for name in one.apis}
 

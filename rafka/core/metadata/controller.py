@@ -82,6 +82,8 @@ _HANDLERS: Final[dict[str, Callable[[Any, ControllerContext], ControllerResult] 
     "ExpireDelegationToken": ("credentials.delegation_tokens", "expire_token"),
     "DescribeDelegationToken": ("credentials.delegation_tokens", "describe_tokens"),
     "RevokeUser": ("credentials.revocations", "revoke_user"),
+    "AlterMirror": ("mirrors.admin", "alter_mirror"),
+    "UpdateMirror": ("mirrors.updates", "update_mirror"),
     "SaslHandshake": ("credentials.late_logins", "sasl_handshake"),
     "SaslAuthenticate": ("credentials.late_logins", "sasl_authenticate"),
     "AlterPartition": ("partitions.alter_partition", "alter_partition"),

@@ -55,6 +55,7 @@ GROUP: Final = 32
 """Resource types of ConfigRecord and of the requests about settings (Kafka's `ConfigResource.Type`)."""
 RECEIPT_FACTS: Final = 121
 """Rafka's own resource type, for `configs/receipts.py`. Its name is a topic id in hex, or empty for a key."""
+MIRROR: Final = 122
 CORDON_MARKER: Final = "rafka.cordoned"
 """The broker config that records a reported cordon below metadata.version 30, where registrations cannot.
 
@@ -219,8 +220,9 @@ class Image:
     """Dynamic broker settings by node id as text; "" for the cluster-wide default."""
     group_configs: dict[str, dict[str, str]] = field(factory=dict)
     client_metrics_configs: dict[str, dict[str, str]] = field(factory=dict)
+    mirror_configs: dict[str, dict[str, str]] = field(factory=dict)
     tenant_configs: dict[str, dict[str, str]] = field(factory=dict)
-    """Overrides by group, subscription and tenant, as they were recorded; their readers parse them."""
+    """Overrides by group, subscription, mirror and tenant, as they were recorded; their readers parse them."""
     brokers: dict[int, BrokerImage] = field(factory=dict)
     controllers: dict[int, ControllerImage] = field(factory=dict)
     features: dict[str, int] = field(factory=dict)
@@ -274,6 +276,7 @@ class Image:
             CLIENT_METRICS: self.client_metrics_configs,
             GROUP: self.group_configs,
             TENANT: self.tenant_configs,
+            MIRROR: self.mirror_configs,
         }
 
     def layers(self) -> Layers:
@@ -421,7 +424,7 @@ class Image:
             is_obeyed = fold_config(self.broker_configs, STORED_SETTINGS, record)
             self._log_configs.clear()
             self.changes.configured.append("")
-        elif record.resource_type in (CLIENT_METRICS, GROUP, TENANT):
+        elif record.resource_type in (CLIENT_METRICS, GROUP, TENANT, MIRROR):
             is_obeyed = fold_config(self.configs()[record.resource_type], None, record)
             if record.resource_type == TENANT:
                 self.acls.apply_tenant(record, self.offset)

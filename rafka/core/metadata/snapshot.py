@@ -35,6 +35,7 @@ _DATA = (
     "broker_configs",
     "group_configs",
     "client_metrics_configs",
+    "mirror_configs",
     "tenant_configs",
     "parsed_tenants",
     "brokers",
@@ -61,7 +62,7 @@ def records_of_image(image: Image) -> Iterator[Message]:
     for topic in image.topics.values():
         yield TopicRecord(name=topic.name, topic_id=topic.topic_id)
         for partition in topic.partitions:
-            yield _partition(topic, partition)
+            yield whole_partition(topic, partition)
     for resource_type, configs in image.configs().items():
         for resource, settings in configs.items():
             for name, text in settings.items():
@@ -148,7 +149,8 @@ def _controller(controller: ControllerImage) -> RegisterControllerRecord:
     )
 
 
-def _partition(topic: TopicImage, partition: PartitionImage) -> PartitionRecord:
+def whole_partition(topic: TopicImage, partition: PartitionImage) -> PartitionRecord:
+    """Return the record that has all of a partition's state."""
     return PartitionRecord(
         partition_id=partition.index,
         topic_id=topic.topic_id,

@@ -2,12 +2,13 @@
 
 A channel lists its listener, its APIs, its timeout and its retry backoff. Its lane names the connection: requests on
 different lanes never wait for each other (`net/peers.py`). Lane names appear in client ids and in the log output, so
-they stay as released. `Channel.send` is the only caller of `Outbox.ask`.
+they stay as released. Their `send` is the only caller of `Outbox.ask`.
 """
 
 from typing import Final
 
 from rafka.core.config.security.listeners import BROKER_PEER, CONTROLLER_PEER
+from rafka.core.effects import ForeignLogin
 from rafka.core.machine import Address, Asker, Outbox
 from rafka.core.message import Message
 from rafka.core.shape import value
@@ -43,6 +44,18 @@ class Channel:
     def numbered(self, number: int) -> "Channel":
         """Return one of several parallel instances of this channel, with a connection of its own."""
         return Channel(f"{self.lane}-{number}", self.listener, self.apis, self.timeout_ms, self.backoff_ms)
+
+
+@value
+class ForeignChannel:
+    """A connection to the brokers of another cluster, as one of their clients."""
+
+    lane: str
+    login: ForeignLogin
+
+    def send(self, out: Outbox, sender: Asker, to: Address, request: Message, timeout_ms: int) -> Token:
+        """Send a request, like `Channel.send`."""
+        return out.ask(sender, to, self.lane, request, timeout_ms, "", self.login)
 
 
 # Within the metadata quorum. Fetches wait at the leader, and must not delay an election.
@@ -99,6 +112,9 @@ AUDIT: Final = Channel("audit", INTER_BROKER, ("Produce",), timeout_ms=5_000, ba
 TENANT_USAGE: Final = Channel("tenant-usage", INTER_BROKER, ("DescribeConfigs",), timeout_ms=5_000)
 HASH_TREES: Final = Channel("hash-trees", INTER_BROKER, ("DescribeProducers",), timeout_ms=10_000)
 LAG: Final = Channel("lag", INTER_BROKER, ("DescribeLag", "DescribeConfigs"), timeout_ms=10_000)
+MIRRORED_OFFSETS: Final = Channel(
+    "mirrored-offsets", INTER_BROKER, ("ListOffsets", "OffsetFetch", "OffsetCommit"), timeout_ms=10_000
+)
 BUSY_CHANNELS: Final = (REPLICA_FETCH, RAFT_FETCH, TRANSACTION_PARTITIONS, TRANSACTION_MARKERS, SHARE_STATE)
 """Clients wait for these all the time, so they may move to UCX. For the others it is not worth its memory."""
 PARTITION_LAG: Final = 120

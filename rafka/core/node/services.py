@@ -42,6 +42,7 @@ if TYPE_CHECKING:
     from rafka.core.node.cluster.protection_monitor import ProtectionMonitor
     from rafka.core.node.config.telemetry import TelemetryHandler
     from rafka.core.node.lag.monitor import LagMonitor
+    from rafka.core.node.mirrors.service import MirrorService
     from rafka.core.node.quota.service import QuotaService
     from rafka.core.node.receipts.service import ReceiptService
     from rafka.core.node.share.handler import ShareFetchHandler
@@ -147,6 +148,11 @@ SERVICES: Final = {
         if_asked=_asks_for_proof,
         checks=("DescribeProducers", "DeleteRecords"),
     ),
+    "mirrors": ServiceRow(
+        "mirrors.service:MirrorService",
+        if_changed=lambda image, _: bool(image.mirror_configs),
+        families=(Family.MIRRORS,),
+    ),
     "share_state": ServiceRow(
         "share.routes:ShareRoutes", if_set=lambda _: True, families=(Family.SHARE_STATE,)
     ),
@@ -161,6 +167,7 @@ class VisibleServices(TypedDict):
     audit: "AuditStage | None"
     authentication: "Authentication | None"
     lag: "LagMonitor | None"
+    mirrors: "MirrorService | None"
     protections: "ProtectionMonitor | None"
     quotas: "QuotaService | None"
     receipts: "ReceiptService | None"

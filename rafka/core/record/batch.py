@@ -145,6 +145,11 @@ class Header:
         """Whether its records are markers, not data."""
         return self.attributes & CONTROL != 0
 
+    @property
+    def resets_producers(self) -> bool:
+        """Whether it is the `PRODUCER_RESET` of `marker.py`."""
+        return self.producer_id < 0 and self.attributes & (CONTROL | TRANSACTIONAL) == CONTROL | TRANSACTIONAL
+
 
 Batch = tuple[memoryview, Header]
 """One whole batch and its header."""

@@ -34,6 +34,10 @@ class TransactionMarker:
     coordinator_epoch: int
 
 
+PRODUCER_RESET = TransactionMarker(ProducerIdAndEpoch(-1, -1), True, -1)
+"""The marker of no producer. A log forgets all producers there, and consumers skip it like any other commit."""
+
+
 def build_marker(marker: TransactionMarker, timestamp: int) -> bytearray:
     """Build the control batch of a marker."""
     pair = _key.pack(0, _COMMIT if marker.is_commit else _ABORT), _value.pack(0, marker.coordinator_epoch)

@@ -478,10 +478,10 @@ class Engine:
         """Register an outgoing connection."""
         self.connections[conn.id] = conn
         self.poller.watch(conn)
-        if self._handshakes is not None:
-            self._handshakes.dial(conn, dial.host, dial.listener)
-            if conn.has_ended:
-                return
+        if self._handshakes is None and dial.login is not None and dial.login.tls is not None:
+            self._handshakes = self._start_tls(None)
+        if self._handshakes is not None and not self._handshakes.dial(conn, dial):
+            return
         if is_established:
             if conn.is_handshaking:
                 self.readable(conn)
@@ -521,10 +521,9 @@ class Engine:
             self._hasher = BatchHasher(self.disk, self.poller.soon)
         self._hasher.perform(effect)
 
-    def _start_tls(self, tls: "TlsListeners") -> "Handshakes":
+    def _start_tls(self, tls: "TlsListeners | None") -> "Handshakes":
         from rafka.io.tls.handshakes import Handshakes
 
-        self.tally.tls = {name: listener.counters for name, listener in tls.by_name.items()}
         handshakes = Handshakes(
             tls,
             self.log_output,
@@ -534,8 +533,7 @@ class Engine:
             completed=self._secured,
             failed=self._end,
         )
-        soon = self._from_thread
-        tls.watch(lambda note: soon(lambda: self.log_output(note)), lambda: soon(handshakes.lists_changed))
+        self.tally.tls = handshakes.watch(self._from_thread)
         return handshakes
 
     def _from_thread(self, call: Callable[[], None]) -> None:

@@ -9,12 +9,15 @@ Limits, which apply before anything is known about a peer:
 A peer's chain is checked against the revocation lists at the end of its handshake, and again when they change.
 """
 
+import ssl
 from collections import Counter
 from collections.abc import Callable, Mapping
+from functools import lru_cache
 from typing import Final
 
 from rafka.clocks import monotonic_ns
-from rafka.core.effects import Note
+from rafka.core.config.settings import Settings
+from rafka.core.effects import Dial, Note
 from rafka.core.errors import RafkaError
 from rafka.core.events import Connected, Dialled
 from rafka.core.shape import value
@@ -25,6 +28,8 @@ from rafka.io.tls.listeners import TlsListeners
 from rafka.io.tls.server_name import server_name_of
 from rafka.io.tls.stream import TlsStream
 from rafka.net.client_warnings import ClientWarnings
+from rafka.observe.tally import TlsCounters
+from rafka.tls.contexts import client_context
 from rafka.tls.failures import explain
 
 TURN_NS: Final = 1_000_000
@@ -32,6 +37,11 @@ BACKLOG: Final = 64
 """With this many handshakes waiting for the CPU, new clients wait in the kernel's queue."""
 CAUSES_MAX: Final = 50
 """The most causes of failure that are logged for one address in a minute."""
+
+
+@lru_cache(maxsize=128)
+def _foreign_context(properties: tuple[tuple[str, str], ...]) -> ssl.SSLContext:
+    return client_context(dict(properties))
 
 
 @value
@@ -52,7 +62,7 @@ class Handshakes:
 
     def __init__(
         self,
-        listeners: TlsListeners,
+        listeners: TlsListeners | None,
         log_output: LogOutput,
         connections: Mapping[int, SocketConnection],
         connections_max: int,
@@ -61,7 +71,9 @@ class Handshakes:
         completed: Callable[[SocketConnection, Connected | Dialled], None],
         failed: Callable[[SocketConnection, str], None],
     ) -> None:
-        self._listeners = listeners
+        self._listeners = listeners = listeners or TlsListeners(
+            Settings.from_pairs({})
+        )  # a mirror's connections need none
         self._log_output = log_output
         self._connections = connections
         self._have_lists_changed = False
@@ -79,6 +91,15 @@ class Handshakes:
     def is_behind(self) -> bool:
         """Whether clients arrive faster than their handshakes run."""
         return len(self._ready) >= BACKLOG
+
+    def watch(self, soon: Callable[[Callable[[], None]], None]) -> dict[str, TlsCounters]:
+        """Begin to reload the listeners' stores, and return their counters. soon: runs a call on the loop."""
+        listeners = self._listeners
+        if listeners.by_name:
+            listeners.watch(
+                lambda note: soon(lambda: self._log_output(note)), lambda: soon(self.lists_changed)
+            )
+        return {name: listener.counters for name, listener in listeners.by_name.items()}
 
     def accept(self, conn: SocketConnection, event: Connected) -> bool:
         """Begin the handshake of an accepted connection; False if its listener has no TLS."""
@@ -100,16 +121,20 @@ class Handshakes:
             self.due = due
         return True
 
-    def dial(self, conn: SocketConnection, host: str, kind: str) -> None:
-        """Prepare an outgoing connection for TLS, if its kind of listener has it. The machine limits its time."""
-        listener = self._listeners.by_peer.get(kind)
-        if listener is not None:
-            assert listener.contexts.client is not None
-            try:
-                name = host.removesuffix(".")
+    def dial(self, conn: SocketConnection, dial: Dial) -> bool:
+        """Prepare an outgoing connection for TLS, if it has it; False if that ends it. The machine limits its time."""
+        listener, name = self._listeners.by_peer.get(dial.listener), dial.host.removesuffix(".")
+        try:
+            if dial.login is not None and dial.login.tls is not None:
+                conn.begin_tls(TlsStream(conn.sock, _foreign_context(dial.login.tls), "", name))
+            elif listener is not None:
+                assert listener.contexts.client is not None
                 conn.begin_tls(TlsStream(conn.sock, listener.contexts.client, listener.name, name))
-            except (ValueError, TypeError, OSError):
-                self._failed(conn, "TLS cannot verify this host name")
+        except RafkaError as error:
+            self._failed(conn, f"TLS: {error}")
+        except (ValueError, TypeError, OSError):
+            self._failed(conn, "TLS cannot verify this host name")
+        return not conn.has_ended
 
     def ready(self, conn: SocketConnection) -> None:
         """Queue a handshake whose socket is ready."""
@@ -182,6 +207,8 @@ class Handshakes:
 
     def _event_of(self, conn: SocketConnection, stream: TlsStream) -> Connected | Dialled:
         """Return the event of a complete handshake. Raises RafkaError if the certificate is revoked or is no user's."""
+        if not stream.listener:  # to another cluster
+            return Dialled(conn.id)
         listener = self._listeners.by_name[stream.listener]
         stream.peer_chain = listener.chain_of(stream.session)
         if why := listener.refusal_of(stream.peer_chain):

@@ -49,6 +49,7 @@ VIEWS: Mapping[str, str] = {
     "/group/settings": "configs:of_group",
     "/dead-letters": "dead_letters:listing",
     "/dead-letters/{topic}": "dead_letters:queue",
+    "/mirrors": "mirrors:listing",
     "/transactions": "transactions:listing",
     "/schemas": "schemas:listing",
     "/schema": "schemas:detail",

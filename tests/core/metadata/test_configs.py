@@ -15,7 +15,7 @@ from rafka.core.api.incremental_alter_configs_request import (
     IncrementalAlterConfigsRequest,
 )
 from rafka.core.api.list_config_resources_request import ListConfigResourcesRequest
-from rafka.core.config.topic import TOPIC_SETTINGS
+from rafka.core.config.topic import MIRROR_MARKS, TOPIC_SETTINGS
 from rafka.core.errors import ErrorCode, LocalProtocolError
 from rafka.core.machine import Decision
 from rafka.core.message import encode
@@ -64,9 +64,9 @@ def alter(world, *steps, kind=TOPIC, name="t", validate_only=False):
 
 @pytest.mark.parametrize("version", range(1, 5))
 def test_a_topic_shows_every_setting_with_its_source(version):
-    result = described(with_topic(retention_ms="60000", receipts="off"), version=version)
+    result = described(with_topic(retention_ms="60000", receipts="off", read_only="false"), version=version)
     configs = {c.name: c for c in result.configs}
-    assert sorted(configs) == sorted(TOPIC_SETTINGS)
+    assert sorted(configs) == sorted(TOPIC_SETTINGS.keys() - MIRROR_MARKS)
     mine, other = configs["retention.ms"], configs["segment.bytes"]
     assert (mine.value, mine.config_source, mine.read_only) == ("60000", BY_TOPIC, False)
     assert (other.value, other.config_source, other.is_sensitive) == ("1073741824", BY_DEFAULT, False)
@@ -125,7 +125,8 @@ def test_synonyms_and_documentation_come_when_asked_for():  # KIP-226, KIP-569
 
 @pytest.mark.parametrize("keys", [None, []])
 def test_no_keys_are_all_keys(keys):
-    assert len(described(with_topic(receipts="on"), keys=keys).configs) == len(TOPIC_SETTINGS)
+    found = described(with_topic(receipts="on", read_only="false"), keys=keys).configs
+    assert len(found) == len(TOPIC_SETTINGS) - len(MIRROR_MARKS)
 
 
 def test_receipts_are_shown_only_if_set_or_named():

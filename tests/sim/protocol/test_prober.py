@@ -15,6 +15,7 @@ NEVER_GRANTED = {
     "DescribeAcls",
     "CreateAcls",
     "DeleteAcls",
+    "AlterMirror",  # needs the address of another cluster
     "PushTelemetry",  # needs the id of a subscription
     "SaslHandshake",
     "SaslAuthenticate",

@@ -41,6 +41,7 @@ PAGES = [
         "/topics/orders/schema",
         "/dead-letters",
         "/dead-letters/dlq.emails",
+        "/mirrors",
         "/transactions",
         "/quotas",
         "/log",

@@ -20,6 +20,7 @@ from rafka.schemas.errors import RegistryCode, RegistryError
 from rafka.web.clients import ClusterAccess
 from rafka.web.console.rate_history import RateHistory, TopicTotals
 from rafka.web.registry.app import registry_app
+from tests.cli.command import in_process
 from tests.cli.process import until
 from tests.web.console.support import MARKUP, commit, connect_app, console_of
 from tests.web.support import served
@@ -145,6 +146,20 @@ def test_a_partition_without_a_leader_does_not_hide_the_others():
             ("/dead-letters/dlq", "dlq-0: the partition has no leader now Time"),
         ):
             until(lambda path=path, text=text: text in console.go(path).text, f"{path} shows the rest")
+
+
+def test_a_mirror_shows_its_lag_and_its_problem(broker, console):
+    with rafka.testing.broker(topics={"abroad": 1}) as source:
+        assert not in_process(
+            "mirror", "create", "m", "--from", source.bootstrap, "-b", broker.bootstrap
+        ).returncode
+        until(
+            lambda: [row[:4] for row in console.go("/mirrors").rows] == [["m", "abroad", "mirroring", "0"]],
+            "no lag",
+        )
+        source.delete_topic("abroad")
+        until(lambda: "the source has deleted abroad" in console.go("/mirrors").text, "the problem is shown")
+        assert not in_process("mirror", "delete", "m", "--with-topics", "-b", broker.bootstrap).returncode
 
 
 def test_an_open_transaction_is_aborted(broker, console, topic):

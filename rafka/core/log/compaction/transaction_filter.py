@@ -36,4 +36,4 @@ class TransactionFilter:
             return self.is_aborted(header)
         has_batches = header.producer_id in self._with_batches
         self._with_batches.discard(header.producer_id)
-        return not has_batches
+        return not has_batches and not header.resets_producers

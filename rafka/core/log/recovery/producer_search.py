@@ -27,11 +27,13 @@ def search_producers(log: LogState, wanted: Mapping[int, int]) -> Script[dict[in
         for relative, position in reversed([(0, 0), *zip(offsets[1:], positions[1:], strict=True)]):
             if not missing:
                 return found
-            states, first_epochs = yield from _states_in(log, segment, position, end, missing)
+            states, first_epochs, has_reset = yield from _states_in(log, segment, position, end, missing)
             for producer, earlier in states.items():
                 epoch, batches, _ = found[producer] = _joined(earlier, found.get(producer))
                 if first_epochs[producer] != epoch or len(batches) == BATCHES_KEPT:
                     del missing[producer]
+            if has_reset:
+                return found
             end = segment.base_offset + relative
         # One batch gives the next sequence. A marker alone does not, since it may have kept the epoch.
         missing = {key: at for key, at in missing.items() if key not in found or not found[key][1]}
@@ -40,22 +42,27 @@ def search_producers(log: LogState, wanted: Mapping[int, int]) -> Script[dict[in
 
 def _states_in(
     log: LogState, segment: Segment, position: int, end: int, wanted: Mapping[int, int]
-) -> Script[tuple[dict[int, ProducerStateEntry], dict[int, int]]]:
-    """Fold the batches from a position to an offset; return the states, and each producer's first epoch."""
+) -> Script[tuple[dict[int, ProducerStateEntry], dict[int, int], bool]]:
+    """Fold batches up to an offset; return the states, each producer's first epoch, and whether all were reset."""
     producers = Producers()
     first_epochs: dict[int, int] = {}
+    resets: list[int] = []
 
     def take(header: Header) -> bool:
         if header.last_offset >= end:
             return True
-        if header.producer_id in wanted:
+        if header.resets_producers:
+            resets.append(header.base_offset)
+            producers.load({})
+            first_epochs.clear()
+        elif header.producer_id in wanted:
             first_epochs.setdefault(header.producer_id, header.producer_epoch)
             producers.update(header, header.base_offset, wanted[header.producer_id])
             producers.mark_written(end)
         return False
 
     yield from search.find_header(log, segment, position, take)
-    return producers.states(), first_epochs
+    return producers.states(), first_epochs, bool(resets)
 
 
 def _joined(earlier: ProducerStateEntry, later: ProducerStateEntry | None) -> ProducerStateEntry:

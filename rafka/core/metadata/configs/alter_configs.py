@@ -36,7 +36,7 @@ from rafka.core.config.resolve import Layers, effective, topic_value
 from rafka.core.config.security.topic_bounds import BOUND_SETTINGS
 from rafka.core.config.setting import ConfigType, Setting, entries
 from rafka.core.config.settings import check_flush, setting_of
-from rafka.core.config.topic import TOPIC_SETTINGS, check_together
+from rafka.core.config.topic import MIRROR_STATE, TOPIC_SETTINGS, check_together
 from rafka.core.errors import ConfigError, ErrorCode
 from rafka.core.grouping import repeated
 from rafka.core.message import Message
@@ -46,6 +46,7 @@ from rafka.core.metadata.configs.describe_configs import node_id_in, refusal_of_
 from rafka.core.metadata.configs.group_configs import group_checked
 from rafka.core.metadata.configs.racks import new_epochs, with_racks
 from rafka.core.metadata.configs.receipts import accept_proposal, forgotten_starts
+from rafka.core.metadata.configs.records import config_changes
 from rafka.core.metadata.configs.subscription_configs import subscription_checked
 from rafka.core.metadata.configs.topic_bounds import refusal_of_bounds
 from rafka.core.metadata.configs.topic_configs import checked, refused
@@ -196,10 +197,15 @@ def _altered(
         return Refusal(ErrorCode.UNKNOWN_TOPIC_OR_PARTITION, f"The topic '{name}' does not exist.")
     if kind == TOPIC and (protected := refusal_of_configs(name, after, context)) is not None:
         return protected
+    if kind == TOPIC and MIRROR_STATE in after:
+        from rafka.core.metadata.mirrors.guards import refusal_of_settings
+
+        if followed := refusal_of_settings(name, after, context.image):
+            return followed
     if kind == GROUP and after and (refusal := reserve_group_settings(name, context)):
         return refusal
     key = _broker_key(name) if kind == BROKER else name
-    records = _records(kind, key, _own(resource, context), after)
+    records = config_changes(kind, key, _own(resource, context), after)
     if kind == TOPIC:
         records += forgotten_starts(name, after, context.image)
     # Opaque settings are deleted only by name: a legacy AlterConfigs client has never seen them.
@@ -441,12 +447,3 @@ def _check_cordon(text: str, context: ControllerContext) -> None:
     wrong = wrong_with_cordon(text, context.image.data_dir_names())
     if wrong is not None:
         raise ConfigError(CORDONED, text, wrong)
-
-
-def _records(kind: int, name: str, before: Mapping[str, str], after: Mapping[str, str]) -> list[Message]:
-    """Return the records that change `before` into `after`, sorted by name."""
-    return [
-        ConfigRecord(resource_type=kind, resource_name=name, name=key, value=after.get(key))
-        for key in sorted({**before, **after})
-        if before.get(key) != after.get(key)
-    ]

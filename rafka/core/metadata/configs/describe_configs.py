@@ -34,7 +34,7 @@ from rafka.core.config.resolve import (
 )
 from rafka.core.config.security.listeners import override_of
 from rafka.core.config.setting import INT32_MAX, Setting
-from rafka.core.config.topic import RECEIPTS, TOPIC_SETTINGS
+from rafka.core.config.topic import MIRROR_MARKS, SHOWN_IF_SET, TOPIC_SETTINGS
 from rafka.core.errors import ErrorCode, LocalProtocolError
 from rafka.core.message import encode
 from rafka.core.message.base import EncodedArray
@@ -68,7 +68,7 @@ class _TopicEntries:
         own = self.context.image.own_config(topic)
         choice = tuple(own.items()), tuple(keys)
         if choice not in self._arrays:
-            wanted = set(keys) or (TOPIC_SETTINGS.keys() - {RECEIPTS}).union(own)
+            wanted = set(keys) or (TOPIC_SETTINGS.keys() - SHOWN_IF_SET).union(own)
             found = [
                 self._entries.get((name, own.get(name))) or self._add(name, own)
                 for name in filter(wanted.__contains__, TOPIC_SETTINGS)
@@ -206,7 +206,7 @@ def _entry(
         name=setting.name,
         value=None if setting.is_secret else value,
         is_sensitive=setting.is_secret,
-        read_only=resource_type == BROKER and not setting.dynamic,
+        read_only=not setting.dynamic if resource_type == BROKER else setting.name in MIRROR_MARKS,
         config_source=origins[0].source if origins else DEFAULT,
         synonyms=synonyms if request.include_synonyms else [],
         config_type=setting.kind,

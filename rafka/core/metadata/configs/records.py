@@ -1,10 +1,11 @@
-"""Applies a ConfigRecord to the settings of one type of resource. Source: Kafka's `ConfigurationDelta`."""
+"""Applies ConfigRecords to the settings of resources, and builds them. Source: Kafka's `ConfigurationDelta`."""
 
 from collections.abc import Mapping
 from contextlib import suppress
 
 from rafka.core.config.setting import Setting
 from rafka.core.errors import ConfigError
+from rafka.core.message import Message
 from rafka.core.stored.config_record import ConfigRecord
 
 
@@ -30,3 +31,14 @@ def fold_config(
     if not own:
         configs.pop(record.resource_name, None)
     return text is not None
+
+
+def config_changes(
+    kind: int, name: str, before: Mapping[str, str], after: Mapping[str, str]
+) -> list[Message]:
+    """Return the records that change a resource's settings from `before` into `after`, sorted by name."""
+    return [
+        ConfigRecord(resource_type=kind, resource_name=name, name=key, value=after.get(key))
+        for key in sorted({**before, **after})
+        if before.get(key) != after.get(key)
+    ]

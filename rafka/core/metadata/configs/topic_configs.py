@@ -6,7 +6,7 @@ from rafka.core.api.create_topics_response import CreatableTopicConfigs
 from rafka.core.config.resolve import TOPIC, Layers, effective, topic_defaults
 from rafka.core.config.security.encryption import ENCRYPTION_KEY, KEY_IDS
 from rafka.core.config.setting import Setting, nearest
-from rafka.core.config.topic import RECEIPTS, TOPIC_SETTINGS, check_together
+from rafka.core.config.topic import MIRROR_MARKS, SHOWN_IF_SET, TOPIC_SETTINGS, check_together
 from rafka.core.errors import ConfigError, ErrorCode
 from rafka.core.metadata.configs.encryption import with_encryption
 from rafka.core.metadata.configs.receipts import refusal_of_receipts
@@ -22,6 +22,11 @@ def checked(topic: str, given: Mapping[str, str], context: ControllerContext) ->
     own = own if isinstance(own, Refusal) else bounded_configs(topic, own, context.image)
     if isinstance(own, Refusal):
         return own
+    before = context.image.own_config(topic)
+    for name in MIRROR_MARKS:  # a request that replaces all overrides may leave them out
+        if own.get(name, before.get(name)) != before.get(name):
+            return Refusal(ErrorCode.INVALID_CONFIG, f"Only `rafka mirror` changes {name}.")
+    own |= {name: before[name] for name in MIRROR_MARKS if name in before}
     try:
         check_together(own, effective(own, context.image.layers()))
     except ConfigError as error:
@@ -57,7 +62,7 @@ def refused(error: ConfigError) -> Refusal:
 def created_configs(own: Mapping[str, str], layers: Layers) -> list[CreatableTopicConfigs]:
     """Return every setting of a new topic with its effective value and source; a plain one has no keys."""
     values = dict(topic_defaults(layers)) | {name: (text, TOPIC) for name, text in own.items()}
-    for name in {ENCRYPTION_KEY, KEY_IDS, RECEIPTS}.difference(own):
+    for name in {ENCRYPTION_KEY, KEY_IDS, *SHOWN_IF_SET}.difference(own):
         del values[name]
     return [
         CreatableTopicConfigs(name=name, value=text, config_source=source)

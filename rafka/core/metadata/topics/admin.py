@@ -229,6 +229,8 @@ def _added(more: CreatePartitionsTopic, context: ControllerContext) -> list[Part
         return _unknown_topic()
     if refusal := _refusal_of_growth(topic):
         return refusal
+    if context.image.log_config(topic.name).is_mirrored:
+        return Refusal(ErrorCode.POLICY_VIOLATION, "A mirrored topic gets its partitions from its source.")
     have = len(topic.partitions)
     if more.count <= have:
         return Refusal(ErrorCode.INVALID_PARTITIONS, _no_increase(more, have))

@@ -190,12 +190,33 @@ class ReplicaManager:
             return []
         if partition in self._opening or partition.log.is_truncating:
             return []
+        if partition.log.config.is_mirrored and not _has_failed(partition):
+            from rafka.core.metadata.mirrors.model import MirrorFact, fact
+
+            for offset in fact(self.image, topic.name, index, MirrorFact.REWIND):
+                if offset < partition.log.log_end_offset:
+                    return self._rewind(partition, offset, now)
         return self._apply_role(partition, image, now)
 
-    def _can_discard(self, partition: Partition, image: PartitionImage) -> bool:
+    def _rewind(self, partition: Partition, offset: int, now: Now) -> list[LeadershipChange]:
+        """Truncate a mirrored log as its operator has decided. It has no role until that is done."""
+        log, was_leader = partition.log, partition.following is None
+        waiters = partition.become_follower(NO_NODE, partition.leader_epoch, is_unclean=True)
+        self._led.pop(partition, None)
+        self._assign_fetcher(partition)
+        if log.durable_offset < log.log_end_offset or log.queue or log.in_flight or not log.leave_journal():
+            self._failed[partition] = None
+            self.out.alarms.set(self._retry_failed, MonoNs(now.mono + CHECKPOINT_NS))
+        else:
+            self._failed.pop(partition, None)
+            self.out.note("warning", "log cut for its mirror", log=log.directory, offset=offset)
+            is_restart = offset < log.local_start_offset
+            script = log.restart_at(offset) if is_restart else log.truncate_to(offset)
+            run(script, self.out, bind(self._truncated, Truncation(partition, is_restart=is_restart)))
+        return [LeadershipChange(partition, is_leader=False, waiters=waiters)] if was_leader else []
+
+    def _can_discard(self, image: PartitionImage) -> bool:
         """Whether a corrupt log can be discarded, because another broker leads and no election needs this one."""
-        if not partition.log.is_damaged:
-            return False
         me = self.image.node_id
         is_needed = me in (*image.isr, *image.elr, *image.last_known_elr)
         return not is_needed and image.leader not in (me, NO_NODE)
@@ -247,7 +268,7 @@ class ReplicaManager:
         if me not in image.isr and _is_outdated(partition) and image.leader_epoch == partition.leader_epoch:
             self.out.note("warning", "tombstones or markers missed", log=partition.log.directory)
             return self._renew(partition, now, is_copied=True)
-        is_copied = self._can_discard(partition, image)
+        is_copied = partition.log.is_damaged and self._can_discard(image)
         is_due = is_copied or (partition.log.is_offline and image.leader != me)
         if is_due and self._may_renew(partition, now):
             return self._renew(partition, now, is_copied=is_copied)

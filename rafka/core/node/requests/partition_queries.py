@@ -389,7 +389,7 @@ class PartitionQueries:
         high_watermark = partition.high_watermark
         target = high_watermark if offset == LATEST else offset
         config = partition.log.config
-        if config.cleanup_compact and not config.cleanup_delete:
+        if config.is_mirrored or (config.cleanup_compact and not config.cleanup_delete):
             result.error_code = ErrorCode.POLICY_VIOLATION
         elif not 0 <= target <= high_watermark:
             result.error_code = ErrorCode.OFFSET_OUT_OF_RANGE
@@ -482,12 +482,15 @@ def _special(
         result.offset = (
             _readable_end(partition, request) if request.replica_id < 0 else partition.log.log_end_offset
         )
-        result.leader_epoch = partition.leader_epoch
+        is_mirrored = partition.log.config.is_mirrored  # its next records have lower epochs than its leader
+        result.leader_epoch = (
+            partition.log.epochs.at(result.offset - 1) if is_mirrored else partition.leader_epoch
+        )
     elif timestamp in (EARLIEST, EARLIEST_LOCAL):
         log = partition.log
         result.offset = log.log_start_offset if timestamp == EARLIEST else log.local_start_offset
         result.leader_epoch = log.epochs.at(result.offset)
-        if result.leader_epoch < 0 and result.offset == log.log_end_offset:
+        if result.leader_epoch < 0 and result.offset == log.log_end_offset and not log.config.is_mirrored:
             result.leader_epoch = partition.leader_epoch
 
 
@@ -515,7 +518,8 @@ def _epoch_end(
 def _producers(partition: Partition | None, index: int, missing: ErrorCode) -> PartitionResponse:
     if partition is None:
         return PartitionResponse(partition_index=index, error_code=missing)
-    known = partition.log.transactions
+    # A mirrored log's transactions have their coordinators in another cluster, and would look as if they hung.
+    known = None if partition.log.config.is_mirrored else partition.log.transactions
     active = [
         ProducerState(
             producer_id=producer_id,

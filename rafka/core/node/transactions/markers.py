@@ -124,6 +124,8 @@ class MarkerHandler:
             return ErrorCode.INVALID_REQUEST
         if partition.topic == AUDIT_TOPIC:
             return ErrorCode.INVALID_TOPIC_EXCEPTION  # a marker would break its chain
+        if partition.log.config.is_mirrored:  # its transactions are the source's; this code ends the retries
+            return ErrorCode.INVALID_PRODUCER_EPOCH
         if partition.log.transactions is None and not has_coordinator(
             TRANSACTION_STATE, self.coordinators.image
         ):

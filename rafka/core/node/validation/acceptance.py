@@ -2,9 +2,10 @@
 
 from rafka.core.config.log import SEGMENT_BYTES_MIN, LogConfig
 from rafka.core.errors import ErrorCode
+from rafka.core.log.producers import Duplicate
 from rafka.core.metadata.topics.names import AUDIT_TOPIC, INTERNAL_TOPICS
 from rafka.core.node.validation.validator import Validated
-from rafka.core.record.batch import Batch, stamp
+from rafka.core.record.batch import Batch, Header, stamp
 from rafka.core.record.validate import BatchRejection
 from rafka.core.replication.partition import Partition
 from rafka.core.types import Now
@@ -24,6 +25,14 @@ def accept(
     validated_for, header, batch = validated
     if header is None:
         return batch
+    if (
+        partition.log.config.is_read_only
+        and partition.following is None
+        and not _is_repeat(partition, header)
+    ):
+        partition.log.producers.refused(header, now.wall)
+        why = "follows another cluster" if partition.log.config.is_mirrored else "has read.only=true"
+        return BatchRejection(ErrorCode.POLICY_VIOLATION, f"the topic is read-only: it {why}")
     refusal = partition.append_refusal(acks=acks, now=now)
     if refusal is not None or validated_for is not partition:
         partition.log.producers.refused(header, now.wall)
@@ -42,6 +51,12 @@ def accept(
         why = f"the batch has {len(view)} bytes, but segment.bytes is {config.segment_bytes}"
         return BatchRejection(ErrorCode.RECORD_LIST_TOO_LARGE, why)
     return timed(batch, config, now)
+
+
+def _is_repeat(partition: Partition, header: Header) -> bool:
+    """Whether a batch was stored before its topic became read-only. Its producer must learn that it was."""
+    log = partition.log
+    return not log.config.is_mirrored and isinstance(log.producers.check(header), Duplicate)
 
 
 def timed(batch: Batch, config: LogConfig, now: Now) -> Batch:

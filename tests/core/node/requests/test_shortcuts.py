@@ -4,7 +4,7 @@ import pytest
 
 from rafka.core.config.log import CLASSIFIED, SHORTCUTS, LogConfig
 from rafka.core.config.setting import ConfigType
-from rafka.core.config.topic import TOPIC_SETTINGS
+from rafka.core.config.topic import MIRROR_MARKS, TOPIC_SETTINGS
 from rafka.core.node.requests.produce_fast_path import Cohort
 from rafka.core.record.compression import LZ4
 from rafka.core.shape import value
@@ -23,6 +23,7 @@ CHOSEN = {
     "follower.replication.throttled.replicas": ["*"],
     "leader.replication.throttled.replicas": ["*"],
     "max.message.bytes": ["150"],
+    **{name: [] for name in MIRROR_MARKS},  # likewise; a mirrored topic is read-only
     "min.insync.replicas": ["2"],
     "retention.bytes": ["1"],
     "segment.jitter.ms": [str(7 * DAY_MS)],

@@ -64,14 +64,14 @@ _TABLE = {
     "User.CreateTokens": "CreateDelegationToken",
     "Cluster.Describe": """DescribeAcls DescribeLogDirs DescribeQuorum ListPartitionReassignments
         DescribeUpgrade DescribeUserScramCredentials""",
-    "Cluster.DescribeConfigs": "DescribeClientQuotas ListConfigResources DescribeLag DescribeUser",
+    "Cluster.DescribeConfigs": "DescribeClientQuotas ListConfigResources DescribeMirrors DescribeLag DescribeUser",
     "Cluster.AlterConfigs": "AlterClientQuotas RevokeUser",
-    "Cluster.Alter": """CreateAcls DeleteAcls AlterReplicaLogDirs ElectLeaders AlterPartitionReassignments
+    "Cluster.Alter": """AlterMirror CreateAcls DeleteAcls AlterReplicaLogDirs ElectLeaders AlterPartitionReassignments
         UpdateFeatures AlterUserScramCredentials UnregisterBroker UnregisterController AddRaftVoter RemoveRaftVoter""",
     "Cluster.ClusterAction": """WriteTxnMarkers Vote BeginQuorumEpoch EndQuorumEpoch FetchSnapshot UpdateRaftVoter
         Envelope AlterPartition BrokerRegistration BrokerHeartbeat AllocateProducerIds ControllerRegistration
         AssignReplicasToDirs InitializeShareGroupState ReadShareGroupState WriteShareGroupState DeleteShareGroupState
-        ReadShareGroupStateSummary""",
+        UpdateMirror ReadShareGroupStateSummary""",
 }
 NEEDED = {api: tuple(rights.split()) for rights, apis in _TABLE.items() for api in apis.split()}
 _FIELDS = {

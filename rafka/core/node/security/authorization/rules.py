@@ -100,15 +100,15 @@ _TABLE: Final = {
     "DescribeDelegationToken": _rule(after=[cluster.visible_tokens]),
     """DescribeAcls DescribeLogDirs DescribeQuorum DescribeUserScramCredentials
     DescribeUpgrade ListPartitionReassignments""": _rule(_whole(rights.DESCRIBE_CLUSTER)),
-    """DescribeClientQuotas ListConfigResources DescribeLag
+    """DescribeClientQuotas ListConfigResources DescribeMirrors DescribeLag
     DescribeUser""": _rule(_whole(rights.DESCRIBE_CLUSTER_CONFIGS)),
     "AlterClientQuotas RevokeUser": _rule(_whole(rights.ALTER_CLUSTER_CONFIGS)),
     """CreateAcls DeleteAcls AlterUserScramCredentials AlterReplicaLogDirs AlterPartitionReassignments ElectLeaders
-    UpdateFeatures UnregisterBroker UnregisterController AddRaftVoter
+    UpdateFeatures UnregisterBroker UnregisterController AlterMirror AddRaftVoter
     RemoveRaftVoter""": _rule(_whole(rights.ALTER_CLUSTER)),
     """Envelope Vote BeginQuorumEpoch EndQuorumEpoch FetchSnapshot UpdateRaftVoter AlterPartition AllocateProducerIds
     BrokerRegistration BrokerHeartbeat ControllerRegistration AssignReplicasToDirs InitializeShareGroupState
-    ReadShareGroupState WriteShareGroupState DeleteShareGroupState
+    ReadShareGroupState WriteShareGroupState DeleteShareGroupState UpdateMirror
     ReadShareGroupStateSummary""": _rule(_whole(rights.CLUSTER_ACTION)),
 }
 ACCESS_RULES: Final = {name: rule for names, rule in _TABLE.items() for name in names.split()}

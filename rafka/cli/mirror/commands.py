@@ -1,0 +1,357 @@
+"""`rafka mirror`: topics that follow another cluster."""
+
+from collections.abc import Iterable
+
+import click
+
+from rafka.cli.lazy import LazyGroup
+from rafka.cli.mirror.output import show_mirror, show_mirrors, show_rewound, show_stopped, warn
+from rafka.cli.mirror.source import MirrorClusters, OtherCluster, clusters_of, source_settings, with_source
+from rafka.cli.options import F, Seconds, read_pairs, with_broker
+from rafka.cli.terminal.output import show_json, show_listing
+from rafka.client.mirrors import failover as moves
+from rafka.client.mirrors import rewind
+from rafka.client.mirrors.procedure import MirrorProcedure, MirrorSide, Patience, at, status_of
+from rafka.client.mirrors.status import MirrorStatus, alter_mirror, describe_mirrors
+from rafka.client.mirrors.verify import verify as compare
+from rafka.core.config.remote.mirror import COPIES_ACLS, LOGIN_SETTINGS, RATE, SERVERS, TOPIC_PREFIX
+from rafka.core.errors import RafkaError
+from rafka.core.metadata.mirrors.model import MirrorAction
+from rafka.formats.units import counted, without_unit
+from rafka.net.compression import Compression
+
+FIRST_ROUND_POLLS = 200
+
+with_name = click.argument("name")
+with_topics = click.option(
+    "--topic", "topics", multiple=True, metavar="TOPIC", help="Only this topic, by its name here. Repeatable."
+)
+with_timeout = click.option(
+    "--timeout", type=Seconds(), default=120, show_default=True, metavar="SECONDS", help="How long to wait."
+)
+
+
+def with_mirror_settings(command: F) -> F:
+    """Give a command `--rate`, and `--set KEY=VALUE` as `pairs`."""
+    rate = click.option(
+        "--rate", metavar="SIZE", help="The most bytes a second, such as 20MiB; 0 for no limit."
+    )
+    pairs = click.option(
+        "--set", "pairs", multiple=True, metavar="KEY=VALUE", help="A mirror's setting. Repeatable."
+    )
+    return rate(pairs(command))
+
+
+def _settings(rate: str | None, pairs: Iterable[str]) -> dict[str, str | None]:
+    found: dict[str, str | None] = dict(read_pairs(pairs, "--set"))
+    for name in found.keys() & {SERVERS, *LOGIN_SETTINGS}:
+        raise click.UsageError(f"{name} comes from --from, --from-profile or --from-config")
+    if rate is not None:
+        found[RATE] = without_unit(rate)
+    return found
+
+
+def _change(
+    name: str, action: MirrorAction, settings: dict[str, str | None] | None = None, *, is_tried: bool = False
+) -> MirrorProcedure[MirrorStatus]:
+    """Alter a mirror, and describe it. is_tried: wait a while for the brokers' first word with the source."""
+    revision = yield from at(MirrorSide.TARGET, alter_mirror, name, action, settings)
+    status = yield from status_of(name, revision=revision)
+    for _ in range(FIRST_ROUND_POLLS if is_tried and status.state == "mirroring" else 0):
+        if status.synced_revision >= revision or status.own_problems:
+            break
+        yield Patience("the brokers are asking the source")
+        status = yield from status_of(name, revision=revision)
+    return status
+
+
+def _report(status: MirrorStatus, verb: str, *, as_json: bool) -> None:
+    if as_json:
+        show_mirror(status, as_json=True)
+        return
+    click.echo(f"{verb} mirror {status.name}: {counted(len(status.topics), 'topic')}")
+    warn(status.own_problems)
+
+
+def _find_source(clusters: MirrorClusters, name: str) -> None:
+    """Take the mirror's own addresses, if no option has named others."""
+    if clusters.source.servers:
+        return
+    settings = clusters.run(status_of(name)).settings
+    is_secured = settings.get("security.protocol", "PLAINTEXT") != "PLAINTEXT"
+    if SERVERS not in settings or (is_secured and not clusters.source.is_given):
+        raise click.UsageError(
+            "this command connects to the source itself: give --from-profile or --from-config"
+        )
+    clusters.source = clusters.source._replace(servers=settings[SERVERS])
+
+
+@click.group(
+    cls=LazyGroup,
+    elsewhere={},
+    short_help="Follow topics of another cluster, and fail over.",
+    examples=["rafka mirror create east --from east-1:9092", "rafka mirror promote east"],
+)
+def mirror() -> None:
+    """Manage mirrors: read-only topics that follow another Rafka or Apache Kafka cluster, with the same offsets."""
+
+
+@mirror.command(
+    short_help="Begin to mirror another cluster.",
+    examples=[
+        "rafka mirror create east --from east-1:9092",
+        "rafka mirror create east --from east-1:9092 --topic 'orders.*' --prefix east. --rate 20MiB",
+    ],
+)
+@with_name
+@with_source
+@click.option(
+    "--topic", "topics", multiple=True, metavar="REGEX", help="Topics to mirror; by default all. Repeatable."
+)
+@click.option("--prefix", metavar="TEXT", help="Put this before each topic's name.")
+@click.option("--acls", is_flag=True, help="Copy the ACLs of topics, groups and transactional ids.")
+@with_mirror_settings
+@with_broker
+def create(  # noqa: PLR0913 – options
+    *,
+    name: str,
+    source: OtherCluster,
+    topics: tuple[str, ...],
+    prefix: str | None,
+    acls: bool,
+    rate: str | None,
+    pairs: tuple[str, ...],
+    bootstrap: str,
+    as_json: bool,
+) -> None:
+    """Create the mirror NAME. The brokers copy the source's topics, their settings and the offsets of its groups.
+
+    The brokers keep the login in their metadata. It needs Read and DescribeConfigs on topics, and Describe on groups.
+    """
+    given = {"topics.include": ",".join(topics), TOPIC_PREFIX: prefix, COPIES_ACLS: "true" if acls else None}
+    settings = (
+        source_settings(source) | {key: text for key, text in given.items() if text} | _settings(rate, pairs)
+    )
+    with clusters_of(bootstrap) as clusters:
+        status = clusters.run(_change(name, MirrorAction.CREATE, settings, is_tried=True))
+    _report(status, "created", as_json=as_json)
+
+
+@mirror.command(
+    short_help="Change a mirror's settings or login.", examples=["rafka mirror alter east --rate 50MiB"]
+)
+@with_name
+@with_source
+@with_mirror_settings
+@click.option("--delete", "deleted", multiple=True, metavar="KEY", help="Reset a setting. Repeatable.")
+@with_broker
+def alter(
+    *,
+    name: str,
+    source: OtherCluster,
+    rate: str | None,
+    pairs: tuple[str, ...],
+    deleted: tuple[str, ...],
+    bootstrap: str,
+    as_json: bool,
+) -> None:
+    """Change the settings of the mirror NAME. The options for the other cluster replace its whole login."""
+    settings = dict.fromkeys(deleted) | _settings(rate, pairs)
+    with clusters_of(bootstrap) as clusters:
+        if source.is_given:
+            servers = source.servers or clusters.run(status_of(name)).settings.get(SERVERS, "")
+            settings |= source_settings(source._replace(servers=servers))
+        if not settings:
+            raise click.UsageError("nothing to change: give --set, --delete, --rate or another login")
+        status = clusters.run(_change(name, MirrorAction.ALTER, settings, is_tried=True))
+    _report(status, "altered", as_json=as_json)
+
+
+@mirror.command("list", short_help="List the mirrors, with their lag.", examples=["rafka mirror list"])
+@with_broker
+def list_(*, bootstrap: str, as_json: bool) -> None:
+    """List the mirrors. The lag is in offsets, and in seconds since the slowest partition last had everything."""
+    with clusters_of(bootstrap) as clusters:
+        found = clusters.run(at(MirrorSide.TARGET, describe_mirrors))
+    show_mirrors([one for one in found if one.revision >= 0], as_json=as_json)
+
+
+@mirror.command(
+    short_help="Show a mirror's partitions and problems.", examples=["rafka mirror describe east"]
+)
+@with_name
+@with_broker
+def describe(*, name: str, bootstrap: str, as_json: bool) -> None:
+    """Show the settings of the mirror NAME, the lag of each partition, and all that keeps records from arriving."""
+    with clusters_of(bootstrap) as clusters:
+        show_mirror(clusters.run(status_of(name)), as_json=as_json)
+
+
+@mirror.command(short_help="Stop copying for a while.", examples=["rafka mirror pause east"])
+@with_name
+@with_broker
+def pause(*, name: str, bootstrap: str, as_json: bool) -> None:
+    """Pause the mirror NAME. Its topics stay read-only."""
+    with clusters_of(bootstrap) as clusters:
+        _report(clusters.run(_change(name, MirrorAction.PAUSE)), "paused", as_json=as_json)
+
+
+@mirror.command(
+    short_help="Go on copying.", examples=["rafka mirror resume east", "rafka mirror resume east --truncate"]
+)
+@with_name
+@click.option("--truncate", is_flag=True, help="Save and cut off the records that the source has lost.")
+@with_timeout
+@with_broker
+def resume(*, name: str, truncate: bool, timeout: float, bootstrap: str, as_json: bool) -> None:
+    """Resume the mirror NAME, and clear its reports of records that it has missed."""
+    with clusters_of(bootstrap) as clusters:
+        status = clusters.run(_change(name, MirrorAction.RESUME))
+        if truncate:
+            show_rewound(name, clusters.run(rewind.truncate(name, Compression()), timeout), as_json=as_json)
+            return
+    _report(status, "resumed", as_json=as_json)
+
+
+@mirror.command(
+    short_help="Delete a mirror.",
+    examples=["rafka mirror delete east", "rafka mirror delete east --with-topics"],
+)
+@with_name
+@click.option(
+    "--with-topics", "has_topics", is_flag=True, help="Delete the topics that are still mirrored too."
+)
+@with_broker
+def delete(*, name: str, has_topics: bool, bootstrap: str, as_json: bool) -> None:
+    """Delete the mirror NAME and its login. Topics that were promoted or failed over stay."""
+    action = MirrorAction.DELETE_WITH_TOPICS if has_topics else MirrorAction.DELETE
+    with clusters_of(bootstrap) as clusters:
+        clusters.run(at(MirrorSide.TARGET, alter_mirror, name, action))
+    if as_json:
+        show_json({"mirror": name, "deleted": True})
+    else:
+        click.echo(f"deleted mirror {name}")
+
+
+@mirror.command(
+    short_help="Move the writes here, without a loss.",
+    examples=["rafka mirror promote east", "rafka mirror promote east --topic orders"],
+)
+@with_name
+@with_topics
+@with_source
+@click.option(
+    "--still-for",
+    type=Seconds(),
+    default=5,
+    show_default=True,
+    metavar="SECONDS",
+    help="How long the topics of Apache Kafka must take no writes.",
+)
+@with_timeout
+@with_broker
+def promote(
+    *,
+    name: str,
+    topics: tuple[str, ...],
+    source: OtherCluster,
+    still_for: float,
+    timeout: float,
+    bootstrap: str,
+    as_json: bool,
+) -> None:
+    """Make the source's topics read-only, wait until NAME has copied everything, and let its topics take writes.
+
+    Apache Kafka has no read-only topics: stop its producers first. If the command gives up, nothing has changed.
+    """
+    with clusters_of(bootstrap, source) as clusters:
+        _find_source(clusters, name)
+        done = clusters.run(moves.promote(name, topics, int(still_for * 1000)), timeout)
+    show_stopped(name, done.topics, {"source_is_read_only": done.is_fenced}, as_json=as_json)
+    if done.is_fenced and not as_json:
+        click.echo(
+            "they are read-only at the source; `rafka mirror reverse` there makes them follow this cluster"
+        )
+    if done.missed:
+        places = ", ".join(f"{place} from offset {missed.start}" for place, missed in done.missed.items())
+        raise RafkaError(f"the source has taken writes meanwhile, which are not here: {places}")
+
+
+@mirror.command(short_help="Take writes now: the source is gone.", examples=["rafka mirror failover east"])
+@with_name
+@with_topics
+@with_timeout
+@with_broker
+def failover(*, name: str, topics: tuple[str, ...], timeout: float, bootstrap: str, as_json: bool) -> None:
+    """Stop the mirror NAME, abort the transactions that are open in its topics, and let them take writes.
+
+    Records that were not copied yet stay at the source, until `rafka mirror reverse` there saves them.
+    """
+    with clusters_of(bootstrap) as clusters:
+        before = clusters.run(status_of(name))
+        stopped = clusters.run(moves.fail_over(name, topics), timeout)
+    seen = {(topic.name, one.index): one.source_end_offset for topic, one in before.followed}
+    lag = sum(
+        max(seen.get((topic.name, one.index), 0) - one.cut_offset, 0)
+        for topic in stopped
+        for one in topic.partitions
+    )
+    show_stopped(name, stopped, {"known_lag": lag}, as_json=as_json)
+    if lag:
+        warn([f"the source had at least {lag} offsets more"])
+
+
+@mirror.command(
+    short_help="Follow the cluster that took over.", examples=["rafka mirror reverse east --from west-1:9092"]
+)
+@with_name
+@with_topics
+@with_source
+@with_mirror_settings
+@with_timeout
+@with_broker
+def reverse(
+    *,
+    name: str,
+    topics: tuple[str, ...],
+    source: OtherCluster,
+    rate: str | None,
+    pairs: tuple[str, ...],
+    timeout: float,
+    bootstrap: str,
+    as_json: bool,
+) -> None:
+    """At the former source of the mirror NAME: follow the topics that the other cluster has taken over.
+
+    Records that never reached that cluster are saved in TOPIC.unmirrored, and then cut off. To fail back, promote.
+    """
+    settings = source_settings(source) | _settings(rate, pairs)
+    with clusters_of(bootstrap, source) as clusters:
+        done = clusters.run(rewind.reverse(name, settings, topics, Compression()), timeout)
+    show_rewound(name, done, as_json=as_json)
+
+
+@mirror.command(short_help="Compare a mirror with its source.", examples=["rafka mirror verify east"])
+@with_name
+@with_topics
+@with_source
+@with_broker
+def verify(
+    *, name: str, topics: tuple[str, ...], source: OtherCluster, bootstrap: str, as_json: bool
+) -> None:
+    """Read the topics of the mirror NAME at both clusters, and name the first difference in each partition.
+
+    The exit code is 1 if there is one.
+    """
+    with clusters_of(bootstrap, source) as clusters:
+        _find_source(clusters, name)
+        found = clusters.run(compare(name, topics, Compression()))
+    rows = [
+        (*one.place, one.start, one.end, one.offset if one.difference else None, one.difference or None)
+        for one in found
+    ]
+    show_listing(
+        ("topic", "partition", "start", "end", "differs_at", "difference"), rows, as_json=as_json, keys=2
+    )
+    if wrong := [one for one in found if one.difference]:
+        raise RafkaError(f"{wrong[0].place} differs at offset {wrong[0].offset}: {wrong[0].difference}")

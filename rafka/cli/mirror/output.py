@@ -1,0 +1,103 @@
+"""What the commands about mirrors print."""
+
+from collections.abc import Iterable, Sequence
+
+import click
+
+from rafka.cli.terminal.output import show_json, show_listing, show_plain, show_table
+from rafka.cli.terminal.text import printable
+from rafka.client.mirrors.rewind import Rewinding
+from rafka.client.mirrors.status import MirrorPartitionStatus, MirrorStatus, MirrorTopicStatus
+from rafka.core.config.remote.mirror import SERVERS
+from rafka.core.config.topic import MIRRORING
+
+PARTITION_COLUMNS = ("topic", "partition", "state", "end", "source_end", "lag", "lag_seconds", "cut")
+
+
+def warn(sentences: Iterable[str]) -> None:
+    """Print warnings."""
+    for one in sentences:
+        click.echo(f"warning: {printable(one)}", err=True)
+
+
+def _known(number: int) -> int | None:
+    return None if number < 0 else number
+
+
+def _seconds(ms: int) -> float | None:
+    return None if ms < 0 else round(ms / 1000, 1)
+
+
+def show_mirrors(mirrors: Sequence[MirrorStatus], *, as_json: bool) -> None:
+    """Print a line for each mirror."""
+    rows = []
+    for one in mirrors:
+        followed = [partition for _, partition in one.followed]
+        lags = [partition.lag for partition in followed]
+        lag = sum(lags) if min(lags, default=0) >= 0 else None
+        age = _seconds(max((partition.lag_ms for partition in followed), default=-1))
+        count = len(one.problems) + len(one.notices)
+        rows.append((one.name, one.state, one.settings.get(SERVERS), len(one.topics), lag, age, count))
+    show_listing(
+        ("mirror", "state", "source", "topics", "lag", "lag_seconds", "problems"), rows, as_json=as_json
+    )
+
+
+def _row(topic: MirrorTopicStatus, one: MirrorPartitionStatus) -> tuple[object, ...]:
+    state = "failing" if topic.state == MIRRORING and one.problem else topic.state
+    ends = _known(one.end_offset), _known(one.source_end_offset)
+    return topic.name, one.index, state, *ends, _known(one.lag), _seconds(one.lag_ms), _known(one.cut_offset)
+
+
+def show_mirror(status: MirrorStatus, *, as_json: bool) -> None:
+    """Print a mirror with its settings, partitions and problems."""
+    rows = [_row(topic, one) for topic in status.topics for one in topic.partitions]
+    if as_json:
+        partitions = [dict(zip(PARTITION_COLUMNS, row, strict=True)) for row in rows]
+        about = {"mirror": status.name, "state": status.state, "settings": dict(status.settings)}
+        show_json(about | {"partitions": partitions, "problems": status.problems, "notices": status.notices})
+        return
+    pairs = {"mirror": status.name, "state": status.state, **status.settings}
+    show_plain([[name, printable(text)] for name, text in pairs.items()])
+    if rows:
+        click.echo()
+        show_table(PARTITION_COLUMNS, rows, keys=2)
+    for line in (*status.problems, *status.notices):
+        click.echo(f"problem: {printable(line)}")
+
+
+def show_stopped(
+    name: str, topics: Sequence[MirrorTopicStatus], more: dict[str, object], *, as_json: bool
+) -> None:
+    """Print the outcome of a promotion or failover."""
+    places = [(topic.name, one) for topic in topics for one in topic.partitions]
+    aborted = [(topic, one.index, *pair) for topic, one in places for pair in one.aborted.items()]
+    columns = ("topic", "partition", "producer_id", "first_offset")
+    if as_json:
+        cuts = [{"topic": topic, "partition": one.index, "cut": one.cut_offset} for topic, one in places]
+        transactions = [dict(zip(columns, row, strict=True)) for row in aborted]
+        show_json({"mirror": name, "partitions": cuts, "aborted": transactions, **more})
+        return
+    click.echo(f"taking writes: {', '.join(one.name for one in topics) or 'no topic'}")
+    if aborted:
+        click.echo(
+            "These transactions were open, and are aborted. Their parts in other partitions may be committed:"
+        )
+        show_table(columns, aborted, keys=3)
+
+
+def show_rewound(name: str, done: Rewinding, *, as_json: bool) -> None:
+    """Print the outcome of a reversal or truncation."""
+    if as_json:
+        cuts = [
+            {"topic": topic, "partition": index, "cut": offset}
+            for (topic, index), offset in done.cuts.items()
+        ]
+        show_json({"mirror": name, "partitions": cuts, "saved": done.saved, "groups_moved_back": done.groups})
+        return
+    topics = ", ".join(dict.fromkeys(place.topic for place in done.cuts))
+    click.echo(f"following the source again: {topics}" if topics else "no partition had to be cut")
+    for topic, count in done.saved.items():
+        click.echo(f"saved {count} records that the source lacks in {topic}")
+    for group in done.groups:
+        click.echo(f"moved the group {printable(group)} back to the cut")

@@ -1,0 +1,184 @@
+"""The other cluster of a mirror: the options that name it, its login as the brokers store it, and procedures."""
+
+import sys
+import time
+from collections.abc import Iterator, Mapping
+from contextlib import ExitStack, contextmanager
+from typing import TYPE_CHECKING, NamedTuple, TypeVar
+
+import click
+
+from rafka.cli.network import credentials
+from rafka.cli.network.pool import ConnectionPool
+from rafka.cli.network.scripts import explained_errors, perform
+from rafka.cli.options import F, read_bootstrap, suggested
+from rafka.cli.settings.client import ClientFile, read_command_config
+from rafka.client.mirrors.procedure import MirrorProcedure, MirrorSide, Patience, Visit
+from rafka.core.config.remote.mirror import LOGIN_SETTINGS, SERVERS
+from rafka.core.errors import ConfigError, RafkaError
+
+if TYPE_CHECKING:
+    from rafka.client.security.settings import ClientSecurity
+
+T = TypeVar("T")
+NOTICE_AFTER_S = 2.0
+
+
+class OtherCluster(NamedTuple):
+    """servers: empty if no option names them."""
+
+    servers: str = ""
+    security: "ClientSecurity | None" = None
+    is_given: bool = False
+
+
+def _remember(ctx: click.Context, param: click.Parameter, text: str | None) -> None:
+    ctx.meta[f"rafka.{param.name}"] = text
+
+
+def _chosen(ctx: click.Context, param: click.Parameter, text: str | None) -> OtherCluster:
+    """Combine the three options. The environment's credentials are this cluster's, and never go to the other."""
+    profile, path = ctx.meta.get("rafka.from_profile"), ctx.meta.get("rafka.from_config")
+    if ctx.resilient_parsing:
+        return OtherCluster()
+    if profile and path:
+        raise click.UsageError("give --from-profile or --from-config, not both")
+    file = ClientFile()
+    if profile:
+        from rafka.cli.profile import store
+
+        file = store.read(profile)
+    elif path:
+        file = read_command_config(path, lambda sentence: click.echo(f"warning: {sentence}", err=True))
+    security = None
+    if file.security:
+        from rafka.client.security.settings import ClientSecurity
+
+        try:
+            security = ClientSecurity(file.security)
+        except ConfigError as error:
+            raise RafkaError(f"{file.path}: {error}") from error
+    servers = text or file.servers
+    return OtherCluster(
+        read_bootstrap(ctx, param, servers) if servers else "", security, bool(text or file.path)
+    )
+
+
+def with_source(command: F) -> F:
+    """Give a command `--from`, `--from-profile` and `--from-config`, as `source`."""
+    early = {"is_eager": True, "expose_value": False, "callback": _remember}
+    config = click.option(
+        "--from-config",
+        type=click.Path(),
+        metavar="FILE",
+        help="Client properties for the other cluster's TLS and SASL.",
+        **early,  # type: ignore[arg-type]
+    )
+    profile = click.option(
+        "--from-profile",
+        metavar="NAME",
+        shell_complete=suggested("profiles"),
+        help="The other cluster's profile.",
+        **early,  # type: ignore[arg-type]
+    )
+    servers = click.option(
+        "--from", "source", metavar="HOST:PORT", callback=_chosen, help="Brokers of the other cluster."
+    )
+    return servers(profile(config(command)))
+
+
+def source_settings(source: OtherCluster) -> dict[str, str | None]:
+    """Return the settings with which brokers reach a cluster, with the content of its files. Raises RafkaError."""
+    if not source.servers:
+        raise click.UsageError("name the other cluster with --from, --from-profile or --from-config")
+    found: dict[str, str | None] = {**dict.fromkeys(LOGIN_SETTINGS), SERVERS: source.servers}
+    if (security := source.security) is None:
+        return found
+    if security.needs_token or security.is_set("sasl.tokenauth"):
+        raise RafkaError("a mirror logs in by password or certificate, because a token would expire")
+    found |= {name: text for name, text in security.properties.items() if name in LOGIN_SETTINGS}
+    found["security.protocol"] = security.protocol
+    found["sasl.mechanism"] = security.mechanism or None
+    return found | (_stores_as_text(security.properties) if security.uses_tls else {})
+
+
+def _stores_as_text(properties: Mapping[str, str]) -> dict[str, str | None]:
+    from cryptography.hazmat.primitives.serialization import Encoding, NoEncryption, PrivateFormat
+
+    from rafka.tls.contexts import pem_text
+    from rafka.tls.stores import authorities_of, key_entry_of, read_stores
+
+    stores = read_stores(properties)
+    found: dict[str, str | None] = {}
+    if stores.trust is not None:
+        found["ssl.truststore.certificates"] = pem_text(
+            one.encoded for one in authorities_of(stores, properties)
+        )
+    if (pair := key_entry_of(stores, properties)) is not None:
+        found["ssl.keystore.key"] = pair.key.private_bytes(
+            Encoding.PEM, PrivateFormat.PKCS8, NoEncryption()
+        ).decode()
+        found["ssl.keystore.certificate.chain"] = pem_text(one.encoded for one in pair.chain)
+    return found
+
+
+class MirrorClusters:
+    """The connections to a mirror's two clusters. The source's are opened when a procedure first needs them."""
+
+    def __init__(self, target: ConnectionPool, source: OtherCluster, stack: ExitStack) -> None:
+        self.target = target
+        self.source = source
+        self._stack = stack
+        self._pool: ConnectionPool | None = None
+
+    def run(self, procedure: MirrorProcedure[T], timeout_s: float = 120) -> T:
+        """Drive a procedure. It hears of a timeout and of Ctrl-C, so that it can undo its work. Raises RafkaError."""
+        began, told = time.monotonic(), ""
+        outcome: object = None
+        with explained_errors():
+            while True:
+                try:
+                    step = (
+                        procedure.throw(outcome)
+                        if isinstance(outcome, RafkaError)
+                        else procedure.send(outcome)
+                    )
+                except StopIteration as end:
+                    result: T = end.value
+                    return result
+                waited_s = time.monotonic() - began
+                try:
+                    if isinstance(step, Patience) and waited_s > timeout_s:
+                        outcome = RafkaError(f"gave up after {timeout_s:.0f} s: {step.why}")
+                    elif isinstance(step, Patience):
+                        if waited_s + step.ms / 1000 > NOTICE_AFTER_S and step.why[:12] != told:
+                            told = step.why[:12]
+                            sys.stderr.write(f"waiting: {step.why}\n")
+                        outcome = None
+                        time.sleep(step.ms / 1000)
+                    else:
+                        outcome = self._visit(step)
+                except RafkaError as error:
+                    outcome = error
+                except KeyboardInterrupt:
+                    outcome = RafkaError("interrupted")
+
+    def _visit(self, visit: Visit) -> object:
+        if visit.side is MirrorSide.TARGET:
+            return perform(self.target, visit.script)
+        try:
+            with credentials.using(self.source.security):
+                if self._pool is None:
+                    self._pool = self._stack.enter_context(ConnectionPool(self.source.servers, []))
+                return perform(self._pool, visit.script)
+        except RafkaError as error:
+            raise RafkaError(f"the cluster at {self.source.servers}: {error}") from error
+
+
+@contextmanager
+def clusters_of(bootstrap: str, source: OtherCluster | None = None) -> Iterator[MirrorClusters]:
+    """Connect to the cluster that has a mirror. Raises RafkaError."""
+    with ExitStack() as stack:
+        yield MirrorClusters(
+            stack.enter_context(ConnectionPool(bootstrap, [])), source or OtherCluster(), stack
+        )

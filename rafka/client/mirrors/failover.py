@@ -1,0 +1,193 @@
+"""The two ways in which mirrored topics begin to take writes: `fail_over` at once, and `promote` without a loss."""
+
+from collections.abc import Sequence
+
+from rafka.client.errors import ClientError
+from rafka.client.mirrors.procedure import (
+    READ_COMMITTED,
+    MirrorProcedure,
+    MirrorSide,
+    Patience,
+    at,
+    cluster_id,
+    freeze,
+    offsets_of,
+    set_read_only,
+    status_of,
+)
+from rafka.client.mirrors.status import MirrorStatus, MirrorTopicStatus, alter_mirror, has_mirrors
+from rafka.client.offsets import LATEST, TopicPartition
+from rafka.core.api.alter_mirror_request import AlteredMirrorTopic
+from rafka.core.config.remote.mirror import SOURCE_CLUSTER, TOPIC_PREFIX
+from rafka.core.config.topic import MIRRORING, STOPPING
+from rafka.core.errors import RafkaError
+from rafka.core.metadata.mirrors.model import MirrorAction, MirrorFact
+from rafka.core.shape import value
+
+TARGET, SOURCE = MirrorSide.TARGET, MirrorSide.SOURCE
+SourceEnds = dict[TopicPartition, int]
+"""By this cluster's names."""
+
+
+@value
+class Promotion:
+    """is_fenced: the source's topics are read-only now. missed: the offsets that the source has taken since."""
+
+    topics: list[MirrorTopicStatus]
+    is_fenced: bool
+    missed: dict[TopicPartition, range]
+
+
+def chosen(status: MirrorStatus, names: Sequence[str], *states: str) -> list[MirrorTopicStatus]:
+    """Return the named topics of a mirror, or all, as far as they are in some states. Raises ClientError."""
+    if unknown := set(names).difference(one.name for one in status.topics):
+        raise ClientError(f"{min(unknown)} is no topic of the mirror {status.name}")
+    return [
+        one
+        for one in status.topics
+        if (not names or one.name in names) and (not states or one.state in states)
+    ]
+
+
+def fail_over(name: str, topics: Sequence[str] = ()) -> MirrorProcedure[list[MirrorTopicStatus]]:
+    """Stop following the source, and return the topics once they take writes. topics: none for the whole mirror."""
+    wanted = [AlteredMirrorTopic(name=one) for one in topics]
+    revision = yield from at(TARGET, alter_mirror, name, MirrorAction.FAILOVER, None, wanted)
+    while True:
+        status = yield from status_of(name, revision=revision)
+        stopping = chosen(status, topics, STOPPING)
+        uncut = [
+            f"{topic.name}-{one.index}"
+            for topic in stopping
+            for one in topic.partitions
+            if one.cut_offset < 0
+        ]
+        if uncut:
+            yield Patience(
+                f"{uncut[0]} lacks a leader, or enough replicas in sync; the failover goes on by itself"
+            )
+        elif status.is_agreed:
+            return chosen(status, topics)
+        else:
+            yield Patience("a broker does not know yet that the topics take writes")
+
+
+def need_source(status: MirrorStatus) -> MirrorProcedure[None]:
+    """Raise ClientError unless the procedure's source is the mirror's."""
+    found, known = (yield from at(SOURCE, cluster_id)), status.settings.get(SOURCE_CLUSTER)
+    if known is None and status.topics:
+        known = status.topics[0].origins[-1]
+    if found != known:
+        raise ClientError(
+            f"the mirror {status.name} follows the cluster {known or '(none yet)'}, not {found}"
+        )
+
+
+def promote(name: str, topics: Sequence[str] = (), still_ms: int = 5_000) -> MirrorProcedure[Promotion]:
+    """Stop the writes at the source, wait until all has been copied, and fail over.
+
+    Apache Kafka cannot stop writes, so its ends must stand still for `still_ms`. If the procedure ends before the
+    failover, the source takes writes again.
+    """
+    status = yield from status_of(name)
+    if not chosen(status, topics, MIRRORING):
+        return Promotion((yield from fail_over(name, topics)), is_fenced=False, missed={})
+    _need_health(status, topics)
+    yield from need_source(status)
+    is_fenced, frozen = (yield from at(SOURCE, lambda _: has_mirrors())), list[str]()
+    try:
+        yield from _catch_up(name, topics, (yield from _source_ends(status, topics)))
+        ends = None
+        while ends is None:
+            if is_fenced:
+                yield from freeze(SOURCE, _source_names(status, topics), frozen)
+            status, ends = yield from _drain(status, topics, 0 if is_fenced else still_ms)
+    except RafkaError:
+        if frozen:
+            yield from at(SOURCE, set_read_only, dict.fromkeys(frozen, False))
+        raise
+    promoted = yield from fail_over(name, topics)
+    cuts = {
+        TopicPartition(topic.name, one.index): one.cut_offset
+        for topic in promoted
+        for one in topic.partitions
+    }
+    later = yield from _source_ends(status, topics)
+    missed = {
+        place: range(cuts.get(place, 0), end) for place, end in later.items() if end > cuts.get(place, 0)
+    }
+    return Promotion(promoted, is_fenced, missed)
+
+
+def _need_health(status: MirrorStatus, topics: Sequence[str]) -> None:
+    if status.state != MIRRORING:
+        raise ClientError(f"the mirror {status.name} is {status.state}: resume it, or fail over")
+    for topic in chosen(status, topics, MIRRORING):
+        for one in topic.partitions:
+            if MirrorFact.DIVERGED in one.facts:
+                raise ClientError(f"{topic.name}-{one.index}: {one.problem}")
+
+
+def _source_names(status: MirrorStatus, topics: Sequence[str]) -> list[str]:
+    prefix = status.settings.get(TOPIC_PREFIX, "")
+    return [one.name.removeprefix(prefix) for one in chosen(status, topics, MIRRORING)]
+
+
+def _source_ends(
+    status: MirrorStatus, topics: Sequence[str], *, is_stable: bool = False
+) -> MirrorProcedure[SourceEnds]:
+    """Return where the source's logs end, or else where their first open transactions begin."""
+    names, prefix = _source_names(status, topics), status.settings.get(TOPIC_PREFIX, "")
+    if is_stable:
+        found = yield from at(SOURCE, offsets_of, names, LATEST, READ_COMMITTED)
+    else:
+        found = yield from at(SOURCE, offsets_of, names, replica_id=0)
+    return {TopicPartition(prefix + place.topic, place.partition): end for place, end in found.items()}
+
+
+def _catch_up(name: str, topics: Sequence[str], ends: SourceEnds) -> MirrorProcedure[None]:
+    """Wait until the mirror has reached some ends, or all that the source still shows."""
+    while True:
+        status = yield from status_of(name)
+        _need_health(status, topics)
+        own = {TopicPartition(topic.name, one.index): one for topic, one in status.followed}
+        for place, end in ends.items():
+            one = own.get(place)
+            if one is None or one.problem or (one.end_offset < end and one.lag):
+                why = (
+                    "it is not mirrored yet"
+                    if one is None
+                    else one.problem or f"{end - one.end_offset} records lag"
+                )
+                yield Patience(f"{place}: {why}")
+                break
+        else:
+            return
+
+
+def _drain(
+    status: MirrorStatus, topics: Sequence[str], still_ms: int
+) -> MirrorProcedure[tuple[MirrorStatus, SourceEnds | None]]:
+    """Try to have the source's last records, offsets and settings copied. Return its ends; None if it was not done."""
+    name, ends = status.name, (yield from _source_ends(status, topics))
+    stable = yield from _source_ends(status, topics, is_stable=True)
+    if unstable := [place for place, end in ends.items() if stable.get(place) != end]:
+        yield Patience(f"{unstable[0]} has an open transaction or unacknowledged records at the source")
+        return status, None
+    yield from _catch_up(name, topics, ends)
+    if still_ms:
+        yield Patience("checking that the source's producers have stopped", still_ms)
+    revision = yield from at(TARGET, alter_mirror, name, MirrorAction.ALTER)
+    while (status := (yield from status_of(name, revision=revision))).synced_revision < revision:
+        _need_health(status, topics)
+        yield Patience(next(iter(status.own_problems), "the last offsets and settings are being copied"))
+    if status.own_problems and not topics:
+        raise ClientError(
+            f"{status.own_problems[0]}; exclude what is not to move, or name the topics to promote"
+        )
+    own = {TopicPartition(topic.name, one.index): one.end_offset for topic, one in status.followed}
+    later = yield from _source_ends(status, topics)
+    if moved := [place for place, end in later.items() if not ends.get(place) == end == own.get(place)]:
+        yield Patience(f"{moved[0]} still takes writes at the source: stop its producers")
+        return status, None
+    return status, ends

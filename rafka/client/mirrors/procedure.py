@@ -1,0 +1,179 @@
+"""Procedures: work on both clusters of a mirror, written as generators like the scripts that they are made of.
+
+A procedure yields a `Visit` or `Patience`. Its driver runs a visit's script at that cluster, with retries, and sends
+the result. It throws an error into the procedure if a visit fails for good, or if the procedure has waited too long.
+"""
+
+from collections.abc import Callable, Generator, Iterable, Mapping
+from enum import Enum
+from typing import Any, Concatenate, Final, ParamSpec, TypeAlias, TypeVar, cast
+
+from rafka.client.errors import ClientError, Unanswered, check
+from rafka.client.mirrors.status import MirrorStatus, describe_mirrors
+from rafka.client.network.discovery import fetch_metadata
+from rafka.client.network.topology import Topology
+from rafka.client.offsets import LATEST, TopicPartition, ask_leaders
+from rafka.client.script import RequestStep, Steps, call
+from rafka.core.api.describe_configs_request import DescribeConfigsRequest, DescribeConfigsResource
+from rafka.core.api.describe_configs_response import DescribeConfigsResponse
+from rafka.core.api.incremental_alter_configs_request import (
+    AlterableConfig,
+    AlterConfigsResource,
+    IncrementalAlterConfigsRequest,
+)
+from rafka.core.api.incremental_alter_configs_response import IncrementalAlterConfigsResponse
+from rafka.core.config.topic import READ_ONLY
+from rafka.core.metadata.image import TOPIC
+from rafka.core.shape import value
+
+T = TypeVar("T")
+P = ParamSpec("P")
+POLL_MS: Final = 50
+READ_COMMITTED: Final = 1
+_SET, _DELETE = 0, 1
+
+
+class MirrorSide(Enum):
+    """The cluster that has the mirror, and the one that it follows."""
+
+    TARGET = 0
+    SOURCE = 1
+
+
+@value
+class Visit:
+    """Run a script at one cluster. It may be run again after a failure."""
+
+    side: MirrorSide
+    script: Callable[[Topology], Steps[Any]]
+
+
+@value
+class Patience:
+    """Wait. why: what has yet to happen, for the user and for the error at a timeout."""
+
+    why: str
+    ms: int = POLL_MS
+
+
+MirrorProcedure: TypeAlias = Generator[Visit | Patience, Any, T]
+
+
+def at(
+    side: MirrorSide, script: Callable[Concatenate[Topology, P], Steps[T]], *args: P.args, **named: P.kwargs
+) -> MirrorProcedure[T]:
+    """Run a script at one cluster, and return its result."""
+    return cast("T", (yield Visit(side, lambda topology: script(topology, *args, **named))))
+
+
+def status_of(
+    name: str, side: MirrorSide = MirrorSide.TARGET, revision: int = -1
+) -> MirrorProcedure[MirrorStatus]:
+    """Describe a mirror, as of a revision or later. Raises ClientError if there is none."""
+    while True:
+        found = yield from at(side, describe_mirrors, name)
+        if found and found[0].revision >= revision:
+            return found[0]
+        if revision < 0:
+            where = "" if side is MirrorSide.TARGET else " at the other cluster"
+            raise ClientError(f"there is no mirror {name}{where}: `rafka mirror list` shows the mirrors")
+        yield Patience("the brokers do not have the change yet")
+
+
+# ---- scripts for either cluster ----------------------------------------------------------------
+
+
+def cluster_id(topology: Topology) -> Steps[str]:
+    """Return the cluster's id."""
+    return (yield from fetch_metadata([], topology)).cluster_id or ""
+
+
+def partitions_of(topology: Topology, topics: Iterable[str]) -> Steps[list[TopicPartition]]:
+    """Learn the leaders of topics, and return their partitions. Raises BrokerError if one is missing."""
+    answer = yield from fetch_metadata(list(topics), topology)
+    for topic in answer.topics:
+        check(topic.error_code, topic.name or "")
+    return [
+        TopicPartition(topic.name or "", at) for topic in answer.topics for at in range(len(topic.partitions))
+    ]
+
+
+def offsets_of(
+    topology: Topology,
+    topics: Iterable[str],
+    timestamp: int = LATEST,
+    isolation: int = 0,
+    *,
+    replica_id: int = -1,
+) -> Steps[dict[TopicPartition, int]]:
+    """Return an offset of each partition of topics. With a replica's id, the latest includes uncommitted records."""
+    wanted = dict.fromkeys((yield from partitions_of(topology, topics)), timestamp)
+    found, errors = yield from ask_leaders(topology, wanted, isolation, replica_id)
+    if errors:
+        raise errors[0]
+    return {place: one.offset for place, one in found.items()}
+
+
+def settings_of(
+    _topology: Topology, topics: Iterable[str], names: Iterable[str]
+) -> Steps[dict[str, dict[str, str]]]:
+    """Return some settings of topics."""
+    return _settings_in((yield from call(_settings_request(topics, names), DescribeConfigsResponse)))
+
+
+def _settings_request(topics: Iterable[str], names: Iterable[str]) -> DescribeConfigsRequest:
+    keys = list(names)
+    return DescribeConfigsRequest(
+        resources=[
+            DescribeConfigsResource(resource_type=TOPIC, resource_name=one, configuration_keys=keys)
+            for one in topics
+        ]
+    )
+
+
+def _settings_in(response: DescribeConfigsResponse) -> dict[str, dict[str, str]]:
+    for result in response.results:
+        check(result.error_code, result.resource_name, result.error_message)
+    return {
+        one.resource_name: {each.name: each.value or "" for each in one.configs} for one in response.results
+    }
+
+
+def set_read_only(_topology: Topology, topics: Mapping[str, bool]) -> Steps[None]:
+    """Make topics read-only, or writable again."""
+    resources = [
+        AlterConfigsResource(
+            resource_type=TOPIC,
+            resource_name=name,
+            configs=[
+                AlterableConfig(name=READ_ONLY, config_operation=_SET if is_on else _DELETE, value="true")
+            ],
+        )
+        for name, is_on in topics.items()
+    ]
+    answer = yield from call(
+        IncrementalAlterConfigsRequest(resources=resources), IncrementalAlterConfigsResponse
+    )
+    for one in answer.responses:
+        check(one.error_code, one.resource_name, one.error_message)
+
+
+def _is_read_only_everywhere(topology: Topology, topics: list[str]) -> Steps[bool]:
+    yield from fetch_metadata([], topology)
+    replies = yield [RequestStep(_settings_request(topics, [READ_ONLY]), node) for node in topology.addresses]
+    for reply in replies:
+        if isinstance(reply, ClientError):
+            raise reply
+    if not replies:
+        raise Unanswered("the cluster's metadata lists no brokers yet")
+    return all(own.get(READ_ONLY) == "true" for reply in replies for own in _settings_in(reply).values())
+
+
+def freeze(side: MirrorSide, topics: list[str], frozen: list[str]) -> MirrorProcedure[None]:
+    """Make topics read-only, and wait until every broker obeys. frozen: gets those that took writes before."""
+    known = yield from at(side, settings_of, topics, [READ_ONLY])
+    if writable := [name for name in topics if known[name].get(READ_ONLY) != "true"]:
+        frozen += writable
+        yield from at(side, set_read_only, dict.fromkeys(writable, True))
+    while not (yield from at(side, _is_read_only_everywhere, topics)):
+        yield Patience("a broker does not know yet that the topics are read-only")

@@ -1,0 +1,30 @@
+"""The script with which procedures read a partition's batches."""
+
+from typing import Final
+
+from rafka.client.batches.fetch import FetchedBatch, FetchPosition, batches_in, fetch_partition
+from rafka.client.errors import ClientError, Unanswered
+from rafka.client.mirrors.procedure import partitions_of
+from rafka.client.network.topology import Topology
+from rafka.client.offsets import TopicPartition
+from rafka.client.script import Steps
+
+FETCH_BYTES: Final = 8 << 20
+
+
+def read_from(
+    topology: Topology, place: TopicPartition, offset: int, isolation: int
+) -> Steps[list[FetchedBatch]]:
+    """Return some batches from an offset below the partition's end on; none if the offset is outside its log."""
+    if topology.leader(*place) < 0:
+        yield from partitions_of(topology, [place.topic])
+    position = FetchPosition(place, topology.topic_id(place.topic), offset)
+    try:
+        data = yield from fetch_partition(topology, position, FETCH_BYTES, isolation)
+        batches = [] if data is None else batches_in(data.records, offset, data.aborted_transactions)
+        if data is not None and not batches:
+            raise Unanswered(f"{place}: the leader does not show the offset {offset} yet")
+    except ClientError:
+        topology.topics.pop(place.topic, None)  # the next attempt looks for the leader
+        raise
+    return batches

@@ -1,0 +1,303 @@
+"""The two ways in which topics give up records to follow a source: `reverse` after a failover, and `truncate`.
+
+Both first save those records in a topic of their own, and move the groups that have read them back to the cut.
+"""
+
+from collections.abc import Mapping, Sequence
+from typing import Final
+
+from rafka.client.batches.fetch import FetchedBatch
+from rafka.client.batches.produce import produce_request
+from rafka.client.errors import BrokerError, ClientError, check
+from rafka.client.group.requests import commit_request, offset_fetch_request, read_offsets
+from rafka.client.mirrors.failover import chosen
+from rafka.client.mirrors.procedure import (
+    READ_COMMITTED,
+    MirrorProcedure,
+    MirrorSide,
+    Patience,
+    at,
+    cluster_id,
+    freeze,
+    offsets_of,
+    partitions_of,
+    settings_of,
+    status_of,
+)
+from rafka.client.mirrors.reading import read_from
+from rafka.client.mirrors.status import MirrorTopicStatus, alter_mirror, describe_mirrors
+from rafka.client.network.discovery import fetch_metadata
+from rafka.client.network.topology import TopicLeaders, Topology
+from rafka.client.offsets import EARLIEST, LATEST, Position, TopicPartition
+from rafka.client.script import Steps, call
+from rafka.core.api.alter_mirror_request import AlteredMirrorTopic
+from rafka.core.api.create_topics_request import CreatableTopic, CreatableTopicConfig, CreateTopicsRequest
+from rafka.core.api.create_topics_response import CreateTopicsResponse
+from rafka.core.api.list_groups_request import ListGroupsRequest
+from rafka.core.api.list_groups_response import ListGroupsResponse
+from rafka.core.api.offset_commit_response import OffsetCommitResponse
+from rafka.core.api.offset_fetch_response import OffsetFetchResponse
+from rafka.core.api.produce_response import ProduceResponse
+from rafka.core.config.remote.mirror import SOURCE_CLUSTER, TOPIC_PREFIX
+from rafka.core.config.security.encryption import ENCRYPTION_KEY
+from rafka.core.config.setting import INT32_MAX, INT64_MAX
+from rafka.core.config.topic import MIRRORING, STOPPED, STOPPING
+from rafka.core.errors import ErrorCode
+from rafka.core.metadata.mirrors.model import MirrorAction, MirrorFact
+from rafka.core.record.builder import Record, build_batch
+from rafka.core.record.compression import Codecs
+from rafka.core.shape import field, value
+
+TARGET, SOURCE = MirrorSide.TARGET, MirrorSide.SOURCE
+SAVED_SUFFIX: Final = ".unmirrored"
+SAVED_HEADER: Final = "rafka.unmirrored.from"
+"""Has the partition and offset that a saved record had: `0:1234`."""
+TIMEOUT_MS: Final = 30_000
+BATCH_BYTES: Final = 1 << 20
+_SELECTING: Final = ("topics.include", "topics.exclude", "groups.include", "groups.exclude")
+
+
+@value
+class PartitionCut:
+    """aborted: the transactions below the offset that the source's history aborts; their first offsets by producer."""
+
+    offset: int
+    aborted: Mapping[int, int] = field(factory=dict)
+
+    def loses(self, batch: FetchedBatch) -> bool:
+        """Whether a batch's records will be gone, or hidden."""
+        header = batch.header
+        is_aborted = header.is_transactional and header.base_offset >= self.aborted.get(
+            header.producer_id, INT64_MAX
+        )
+        return header.last_offset >= self.offset or is_aborted
+
+
+@value
+class Rewinding:
+    """cuts: where each partition was cut. saved: the records that were saved, by topic. groups: those moved back."""
+
+    cuts: dict[TopicPartition, int]
+    saved: dict[str, int]
+    groups: list[str]
+
+
+def reverse(
+    name: str, settings: Mapping[str, str | None], topics: Sequence[str], codecs: Codecs
+) -> MirrorProcedure[Rewinding]:
+    """Make the topics that have failed over to the source follow it. The target is their former source.
+
+    settings: of this cluster's mirror, which has the name of the other's, and is created if it is missing.
+    """
+    theirs = yield from status_of(name, SOURCE)
+    own_id, source_id = (yield from at(TARGET, cluster_id)), (yield from at(SOURCE, cluster_id))
+    if theirs.settings.get(TOPIC_PREFIX):
+        raise ClientError("a mirror with a prefix cannot be reversed")
+    if busy := chosen(theirs, topics, STOPPING, *([MIRRORING] if topics else [])):
+        raise ClientError(
+            f"{busy[0].name} is still {busy[0].state} at the other cluster: promote it, or fail over"
+        )
+    if not (stopped := chosen(theirs, topics, STOPPED)):
+        raise ClientError(
+            f"no topic of the mirror {name} has been promoted or failed over at the other cluster"
+        )
+    existing = [one for one in (yield from at(TARGET, describe_mirrors, name)) if one.revision >= 0]
+    done = {topic.source_topic_id for one in existing for topic in chosen(one, (), MIRRORING)}
+    stopped = [one for one in stopped if one.topic_id not in done]
+    known = yield from at(TARGET, _topics, [one.name for one in stopped])
+    cuts = {
+        place: cut for one in stopped for place, cut in _cuts_of(one, known.get(one.name), own_id).items()
+    }
+    wanted = {**settings, SOURCE_CLUSTER: source_id}
+    if existing:
+        yield from at(TARGET, alter_mirror, name, MirrorAction.ALTER, wanted)
+    else:
+        is_whole = not topics and theirs.state == STOPPED
+        selection = {key: theirs.settings[key] for key in _SELECTING if key in theirs.settings}
+        selection |= {} if is_whole else {"topics.include": ""}
+        yield from at(TARGET, alter_mirror, name, MirrorAction.CREATE, selection | wanted)
+    if stopped:
+        yield from freeze(TARGET, [one.name for one in stopped], [])
+    rewound = [
+        AlteredMirrorTopic(name=one.name, source_topic_id=one.topic_id, origins=[source_id])
+        for one in stopped
+    ]
+    return (yield from _rewind(name, rewound, cuts, codecs))
+
+
+def _topics(topology: Topology, names: list[str]) -> Steps[dict[str, TopicLeaders]]:
+    yield from partitions_of(topology, names)
+    return {name: topology.topics[name] for name in names}
+
+
+def _cuts_of(
+    theirs: MirrorTopicStatus, own: TopicLeaders | None, own_id: str
+) -> dict[TopicPartition, PartitionCut]:
+    """Return where a topic's history parts from that of its former mirror. A later partition shares nothing."""
+    if own is None or theirs.origins[-1] != own_id or theirs.source_topic_id != own.topic_id:
+        raise ClientError(f"the other cluster's {theirs.name} was not mirrored from this cluster's")
+    cuts = {one.index: PartitionCut(max(one.cut_offset, 0), one.aborted) for one in theirs.partitions}
+    return {
+        TopicPartition(own.name, index): cuts.get(index, PartitionCut(0)) for index in sorted(own.leaders)
+    }
+
+
+def truncate(name: str, codecs: Codecs) -> MirrorProcedure[Rewinding]:
+    """Cut the partitions whose source has lost records, so that they follow it again."""
+    cuts = {
+        TopicPartition(topic.name, one.index): PartitionCut(one.facts[MirrorFact.DIVERGED][0])
+        for topic, one in (yield from status_of(name)).followed
+        if MirrorFact.DIVERGED in one.facts
+    }
+    topics = [AlteredMirrorTopic(name=one) for one in dict.fromkeys(place.topic for place in cuts)]
+    return (yield from _rewind(name, topics, cuts, codecs))
+
+
+def _rewind(
+    name: str, topics: list[AlteredMirrorTopic], cuts: Mapping[TopicPartition, PartitionCut], codecs: Codecs
+) -> MirrorProcedure[Rewinding]:
+    if not topics:
+        return Rewinding({}, {}, [])
+    names = [one.name for one in topics]
+    while True:
+        ends = yield from at(TARGET, offsets_of, names, replica_id=0)
+        committed = yield from at(TARGET, offsets_of, names)
+        if all(committed[place] == ends[place] for place in cuts):
+            break
+        yield Patience("the last records are not replicated yet")
+    groups = yield from at(TARGET, _move_groups_back, cuts)
+    saved = yield from _save(cuts, ends, codecs)
+    for topic in topics:
+        places = sorted(place for place in ends if place.topic == topic.name)
+        topic.offsets = [cuts[place].offset if place in cuts else -1 for place in places]
+    revision = yield from at(TARGET, alter_mirror, name, MirrorAction.REWIND, None, topics)
+    while True:
+        followed = (yield from status_of(name, revision=revision)).followed
+        waiting = [f"{topic.name}-{one.index}" for topic, one in followed if MirrorFact.REWIND in one.facts]
+        if not waiting:
+            return Rewinding({place: cut.offset for place, cut in cuts.items()}, saved, groups)
+        yield Patience(
+            f"{waiting[0]} lacks a leader, or enough replicas in sync; the truncation goes on by itself"
+        )
+
+
+def _move_groups_back(topology: Topology, cuts: Mapping[TopicPartition, PartitionCut]) -> Steps[list[str]]:
+    """Commit the cuts for the groups that are beyond them: those offsets will hold other records."""
+    yield from fetch_metadata({place.topic for place in cuts}, topology)
+    moved = []
+    for node in sorted(topology.addresses):
+        listed = yield from call(ListGroupsRequest(), ListGroupsResponse, node=node)
+        check(listed.error_code, "the groups")
+        for group in (one.group_id for one in listed.groups if one.group_type != "share"):
+            response = yield from call(
+                offset_fetch_request(topology, group, None), OffsetFetchResponse, node=node
+            )
+            found = read_offsets(topology, response, group)
+            back = {
+                at: Position(cut.offset)
+                for at, cut in cuts.items()
+                if at in found and found[at].offset > cut.offset
+            }
+            if not back:
+                continue
+            answer = yield from call(
+                commit_request(topology, group, back, "", -1), OffsetCommitResponse, node=node
+            )
+            for code in (one.error_code for topic in answer.topics for one in topic.partitions):
+                if code == ErrorCode.UNKNOWN_MEMBER_ID:
+                    raise ClientError(
+                        f"the group {group} has read records that are to be cut off: stop its consumers"
+                    )
+                check(code, f"the offsets of group {group}")
+            moved.append(group)
+    return moved
+
+
+# ---- saving ------------------------------------------------------------------------------------
+
+
+def _save(
+    cuts: Mapping[TopicPartition, PartitionCut], ends: Mapping[TopicPartition, int], codecs: Codecs
+) -> MirrorProcedure[dict[str, int]]:
+    """Copy what the cuts lose. Aborted records are left out, unless they follow a transaction that is still open."""
+    names = list(dict.fromkeys(place.topic for place in cuts))
+    starts = yield from at(TARGET, offsets_of, names, EARLIEST)
+    stable = yield from at(TARGET, offsets_of, names, LATEST, READ_COMMITTED)
+    counts: dict[str, int] = {}
+    for place, cut in cuts.items():
+        offset = max(starts[place], min([cut.offset, *cut.aborted.values()]))
+        while offset < ends[place]:
+            batches = yield from at(TARGET, read_from, place, offset, int(offset < stable[place]))
+            if not batches:
+                raise ClientError(f"{place} has lost the offset {offset} meanwhile: try again")
+            lost = [
+                Record(
+                    key, value, (*headers, (SAVED_HEADER, f"{place.partition}:{number}".encode())), timestamp
+                )
+                for batch in filter(cut.loses, batches)
+                for key, value, headers, timestamp, number in batch.rows(codecs, offset, ends[place])
+            ]
+            if lost and place.topic + SAVED_SUFFIX not in counts:
+                yield from at(TARGET, _create_saved, place.topic)
+            for some in _in_batches(lost):
+                yield from at(TARGET, _produce, place, build_batch(some, timestamp=0))
+                counts[place.topic + SAVED_SUFFIX] = counts.get(place.topic + SAVED_SUFFIX, 0) + len(some)
+            offset = batches[-1].header.last_offset + 1
+    return counts
+
+
+def _in_batches(records: list[Record]) -> list[list[Record]]:
+    batches: list[list[Record]] = []
+    room = 0
+    for one in records:
+        if room <= 0:
+            batches.append([])
+            room = BATCH_BYTES
+        batches[-1].append(one)
+        room -= (
+            len(one.key or b"")
+            + len(one.value or b"")
+            + sum(len(text or b"") + 32 for _, text in one.headers)
+        )
+    return batches
+
+
+def _create_saved(topology: Topology, topic: str) -> Steps[None]:
+    """Create the topic for a topic's saved records: as well replicated and encrypted, and without retention."""
+    (described,) = (yield from fetch_metadata([topic], topology)).topics
+    check(described.error_code, topic)
+    key = (yield from settings_of(topology, [topic], [ENCRYPTION_KEY]))[topic].get(ENCRYPTION_KEY)
+    configs = {"cleanup.policy": "delete", "retention.ms": "-1", "retention.bytes": "-1"}
+    configs |= {"max.message.bytes": str(INT32_MAX), "message.timestamp.type": "CreateTime"}
+    configs |= {f"message.timestamp.{side}.max.ms": str(INT64_MAX) for side in ("before", "after")}
+    wanted = CreatableTopic(
+        name=topic + SAVED_SUFFIX,
+        num_partitions=len(described.partitions),
+        replication_factor=len(described.partitions[0].replica_nodes),
+        configs=[
+            CreatableTopicConfig(name=name, value=text)
+            for name, text in (configs | ({ENCRYPTION_KEY: key} if key else {})).items()
+        ],
+    )
+    request = CreateTopicsRequest(topics=[wanted], timeout_ms=TIMEOUT_MS)
+    (result,) = (yield from call(request, CreateTopicsResponse)).topics
+    if result.error_code != ErrorCode.TOPIC_ALREADY_EXISTS:
+        check(result.error_code, wanted.name, result.error_message)
+
+
+def _produce(topology: Topology, origin: TopicPartition, batch: bytearray) -> Steps[None]:
+    name = origin.topic + SAVED_SUFFIX
+    yield from fetch_metadata([name], topology)
+    count = len(topology.topics[name].leaders)
+    place = TopicPartition(name, origin.partition % max(count, 1))
+    if topology.leader(*place) not in topology.addresses:
+        raise BrokerError(ErrorCode.LEADER_NOT_AVAILABLE, str(place))
+    request = produce_request({place: batch}, topology.topic_id, timeout_ms=TIMEOUT_MS)
+    response = yield from call(request, ProduceResponse, node=topology.leader(*place))
+    for result in response.responses[0].partition_responses:
+        is_early = result.error_code in (ErrorCode.UNKNOWN_TOPIC_ID, ErrorCode.UNKNOWN_TOPIC_OR_PARTITION)
+        check(
+            ErrorCode.LEADER_NOT_AVAILABLE if is_early else result.error_code,
+            str(place),
+            result.error_message,
+        )

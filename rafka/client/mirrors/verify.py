@@ -1,0 +1,182 @@
+"""Reads a mirror's topics at both clusters, and compares the batches that both should have, byte for byte.
+
+Each cluster compacts by itself. So in a compacted topic, a record that only one has is a difference only if no later
+record of its key follows it, and if it is no tombstone.
+"""
+
+from collections import deque
+from collections.abc import Sequence
+
+from rafka.client.batches.fetch import FetchedBatch
+from rafka.client.mirrors.failover import chosen, need_source
+from rafka.client.mirrors.procedure import (
+    READ_COMMITTED,
+    MirrorProcedure,
+    MirrorSide,
+    at,
+    offsets_of,
+    partitions_of,
+    settings_of,
+    status_of,
+)
+from rafka.client.mirrors.reading import read_from
+from rafka.client.mirrors.status import MirrorTopicStatus
+from rafka.client.network.topology import Topology
+from rafka.client.offsets import EARLIEST, LATEST, TopicPartition
+from rafka.client.script import Steps
+from rafka.core.config.remote.mirror import TOPIC_PREFIX
+from rafka.core.config.setting import INT64_MAX
+from rafka.core.config.topic import MIRRORING
+from rafka.core.record.compression import Codecs
+from rafka.core.shape import field, mutable, value
+from rafka.core.types import Uuid
+
+TARGET, SOURCE = MirrorSide.TARGET, MirrorSide.SOURCE
+_ONLY = {TARGET: "only the mirror has it", SOURCE: "only the source has it"}
+
+
+@value
+class PartitionComparison:
+    """The offsets from `start` to before `end` were compared. offset: of the first difference; -1: there is none."""
+
+    place: TopicPartition
+    start: int
+    end: int
+    offset: int = -1
+    difference: str = ""
+
+
+class _Outrun(Exception):
+    """Retention has deleted the offset that was to be read."""
+
+
+@mutable
+class _BatchCursor:
+    """Reads one side's batches, up to `end`."""
+
+    side: MirrorSide
+    place: TopicPartition
+    offset: int
+    end: int
+    _batches: deque[FetchedBatch] = field(factory=deque)
+
+    def peek(self) -> MirrorProcedure[FetchedBatch | None]:
+        if not self._batches and self.offset < self.end:
+            self._batches += yield from at(self.side, read_from, self.place, self.offset, READ_COMMITTED)
+            if not self._batches:
+                raise _Outrun
+            self.offset = self._batches[-1].header.last_offset + 1
+        return self._batches[0] if self._batches and self._batches[0].header.base_offset < self.end else None
+
+    def skip(self) -> None:
+        self._batches.popleft()
+
+
+def verify(name: str, topics: Sequence[str], codecs: Codecs) -> MirrorProcedure[list[PartitionComparison]]:
+    """Compare the named topics of a mirror, or all. One that has failed over is compared up to its cut."""
+    status = yield from status_of(name)
+    yield from need_source(status)
+    found: list[PartitionComparison] = []
+    for topic in chosen(status, topics):
+        source = topic.name.removeprefix(status.settings.get(TOPIC_PREFIX, ""))
+        if (yield from at(SOURCE, _topic_id, source)) != topic.source_topic_id:
+            found.append(
+                PartitionComparison(TopicPartition(topic.name, 0), 0, 0, 0, "the source has another topic")
+            )
+            continue
+        while True:
+            try:
+                found += yield from _compare_topic(topic, source, codecs)
+                break
+            except _Outrun:
+                continue
+    return found
+
+
+def _topic_id(topology: Topology, name: str) -> Steps[Uuid]:
+    yield from partitions_of(topology, [name])
+    return topology.topic_id(name)
+
+
+def _compare_topic(
+    topic: MirrorTopicStatus, source: str, codecs: Codecs
+) -> MirrorProcedure[list[PartitionComparison]]:
+    names, starts, ends, is_compacted = {TARGET: topic.name, SOURCE: source}, {}, {}, False
+    for side, name in names.items():  # the source last, so that its end is never the older one
+        ends[side] = yield from at(side, offsets_of, [name], LATEST, READ_COMMITTED)
+        starts[side] = yield from at(side, offsets_of, [name], EARLIEST)
+        policy = (yield from at(side, settings_of, [name], ["cleanup.policy"]))[name]["cleanup.policy"]
+        is_compacted = is_compacted or "compact" in policy
+    source_end = yield from at(SOURCE, offsets_of, [source])
+    found = []
+    for one in topic.partitions:
+        own, theirs = (TopicPartition(name, one.index) for name in names.values())
+        limit = (
+            ends[TARGET][own] if topic.state == MIRRORING else min(ends[TARGET][own], max(one.cut_offset, 0))
+        )
+        start = max(starts[TARGET][own], starts[SOURCE].get(theirs, 0))
+        end = max(start, min(limit, ends[SOURCE].get(theirs, 0)))
+        cursors = _BatchCursor(TARGET, own, start, end), _BatchCursor(SOURCE, theirs, start, end)
+        later_ends = ends[TARGET][own], ends[SOURCE].get(theirs, 0)
+        offset, why = yield from (
+            _compacted(*cursors, later_ends, codecs) if is_compacted else _exact(*cursors)
+        )
+        if not why and limit > source_end.get(theirs, 0):
+            offset, why = source_end.get(theirs, 0), _ONLY[TARGET]
+        found.append(PartitionComparison(own, start, end, offset, why))
+    return found
+
+
+def _base_of(batch: FetchedBatch | None) -> int:
+    return INT64_MAX if batch is None else batch.header.base_offset
+
+
+def _exact(own: _BatchCursor, theirs: _BatchCursor) -> MirrorProcedure[tuple[int, str]]:
+    while True:
+        ours, other = (yield from own.peek()), (yield from theirs.peek())
+        if ours is None and other is None:
+            return -1, ""
+        if ours is None or other is None or _base_of(ours) != _base_of(other):
+            return min(_base_of(ours), _base_of(other)), _ONLY[
+                TARGET if _base_of(ours) < _base_of(other) else SOURCE
+            ]
+        if bytes(ours.data) != bytes(other.data):
+            return _base_of(ours), "the batches differ"
+        own.skip()
+        theirs.skip()
+
+
+def _compacted(
+    own: _BatchCursor, theirs: _BatchCursor, later_ends: tuple[int, int], codecs: Codecs
+) -> MirrorProcedure[tuple[int, str]]:
+    lonely: dict[bytes | None, tuple[int, str]] = {}
+    """The newest record of each key, if only one side has it."""
+    start = own.offset
+    while True:
+        batches = (yield from own.peek()), (yield from theirs.peek())
+        base = min(map(_base_of, batches))
+        if base == INT64_MAX:
+            break
+        rows = []
+        for cursor, batch in zip((own, theirs), batches, strict=True):
+            is_due = batch is not None and _base_of(batch) == base
+            rows.append(
+                {row[4]: row for row in batch.rows(codecs, start, INT64_MAX)} if batch and is_due else {}
+            )
+            if is_due:
+                cursor.skip()
+        if batches[0] and batches[1] and bytes(batches[0].data) == bytes(batches[1].data):
+            rows[0] = rows[1] = rows[0] | rows[1]  # a failover may have aborted it on one side
+        for offset, row in sorted((rows[0] | rows[1]).items()):
+            lonely.pop(row[0], None)
+            if rows[0].get(offset, row) != row:
+                return offset, "the records differ"
+            if row[1] is not None and not (offset in rows[0] and offset in rows[1]):
+                lonely[row[0]] = offset, _ONLY[TARGET if offset in rows[0] else SOURCE]
+    for cursor, end in zip((own, theirs), later_ends, strict=True):
+        cursor.end = end
+        while lonely and (batch := (yield from cursor.peek())) is not None:
+            for row in batch.rows(codecs, start, INT64_MAX):
+                lonely.pop(row[0], None)
+            cursor.skip()
+    return min(lonely.values(), default=(-1, ""))

@@ -1,0 +1,94 @@
+"""The settings of a mirror. Where the prototype of KIP-1279 has a name, it is that one."""
+
+import re
+from typing import Final
+
+from rafka.core.config.quorum import address_of
+from rafka.core.config.security.listeners import PLAINTEXT, PROTOCOLS
+from rafka.core.config.setting import ConfigType, Setting, entries, table
+from rafka.core.regex.pattern import Pattern, PatternError
+
+SERVERS: Final = "bootstrap.servers"
+SOURCE_CLUSTER: Final = "source.cluster.id"
+TOPIC_PREFIX: Final = "topic.prefix"
+RATE: Final = "bytes.per.second"
+COPIES_ACLS: Final = "acls.enable"
+
+
+def _check_servers(text: str) -> str | None:
+    wrong = [one for one in entries(text) if address_of(one) is None]
+    return f"{wrong[0]} is not HOST:PORT" if wrong else None
+
+
+def _check_patterns(text: str) -> str | None:
+    for one in entries(text):
+        try:
+            Pattern(one)
+        except PatternError as error:
+            return f"{one} is no regular expression: {error}"
+    return None
+
+
+def _check_prefix(text: str) -> str | None:
+    is_valid = re.fullmatch(r"(?!__)[A-Za-z0-9._-]{0,64}", text)
+    return None if is_valid else "up to 64 characters of a topic's name, and not __ at the start"
+
+
+def _patterns(name: str, default: str, text: str) -> Setting:
+    return Setting(name, ConfigType.LIST, default, text, check=_check_patterns)
+
+
+LOGIN_SETTINGS: Final = table(
+    Setting("security.protocol", ConfigType.STRING, PLAINTEXT, "The source's protocol.", choices=PROTOCOLS),
+    Setting(
+        "sasl.mechanism",
+        ConfigType.STRING,
+        None,
+        "The mechanism of the login.",
+        choices=("PLAIN", "SCRAM-SHA-256", "SCRAM-SHA-512"),
+    ),
+    Setting("sasl.username", ConfigType.STRING, None, "The user at the source."),
+    Setting("sasl.password", ConfigType.PASSWORD, None, "Its password."),
+    Setting("ssl.truststore.certificates", ConfigType.PASSWORD, None, "The trusted certificates, as PEM."),
+    Setting("ssl.keystore.key", ConfigType.PASSWORD, None, "The mirror's private key, as PEM."),
+    Setting("ssl.keystore.certificate.chain", ConfigType.PASSWORD, None, "Its certificates, as PEM."),
+    Setting(
+        "ssl.endpoint.identification.algorithm", ConfigType.STRING, None, "Empty: names are not checked."
+    ),
+)
+"""They name no file, so a mirror needs nothing on the brokers' disks, and cannot make them read anything."""
+
+MIRROR_SETTINGS: Final = LOGIN_SETTINGS | table(
+    Setting(SERVERS, ConfigType.LIST, "", "Brokers of the source.", check=_check_servers),
+    Setting(SOURCE_CLUSTER, ConfigType.STRING, "", "The source's cluster id; by default the first one seen."),
+    _patterns("topics.include", ".*", "The topics to begin mirroring, as regular expressions."),
+    _patterns("topics.exclude", "", "The exceptions to `topics.include`."),
+    _patterns("groups.include", ".*", "The groups whose offsets follow."),
+    _patterns("groups.exclude", "", "The exceptions to `groups.include`."),
+    _patterns("topic.properties.exclude", "", "Further topic settings that do not follow the source."),
+    Setting(TOPIC_PREFIX, ConfigType.STRING, "", "Put before each topic's name.", check=_check_prefix),
+    Setting(COPIES_ACLS, ConfigType.BOOLEAN, "false", "Whether the source's ACLs follow."),
+    Setting(
+        "replication.factor",
+        ConfigType.SHORT,
+        "0",
+        "The replicas of new topics; 0: as at the source, but at least the default here and at most all brokers.",
+        low=0,
+    ),
+    Setting(RATE, ConfigType.LONG, "0", "The most that all brokers together fetch; 0: no limit.", low=0),
+    Setting(
+        "fetch.max.bytes",
+        ConfigType.INT,
+        str(32 << 20),
+        "The most that one broker fetches from another in a round trip.",
+        low=1,
+        high=64 << 20,
+    ),
+    Setting(
+        "refresh.interval.ms",
+        ConfigType.INT,
+        "1000",
+        "How often topics, partitions and group offsets are compared. Settings and ACLs: a tenth as often.",
+        low=50,
+    ),
+)

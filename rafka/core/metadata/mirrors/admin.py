@@ -1,0 +1,282 @@
+"""AlterMirror: an administrator creates, alters, pauses, resumes, deletes, fails over or rewinds a mirror.
+
+Every change gives the mirror a new revision. An action that has already happened succeeds again, since a request may
+be repeated after its response was lost. Rewinding is the exception: it names offsets, and each time truncates to them.
+"""
+
+import re
+from collections.abc import Mapping
+from typing import Final
+
+from rafka.core.api.alter_mirror_request import AlteredMirrorTopic, AlterMirrorRequest
+from rafka.core.api.alter_mirror_response import AlterMirrorResponse
+from rafka.core.config.remote.mirror import (
+    COPIES_ACLS,
+    LOGIN_SETTINGS,
+    MIRROR_SETTINGS,
+    SERVERS,
+    SOURCE_CLUSTER,
+    TOPIC_PREFIX,
+)
+from rafka.core.config.topic import (
+    MIRROR_NAME,
+    MIRROR_STATE,
+    MIRRORING,
+    READ_ONLY,
+    STOPPED,
+    STOPPING,
+)
+from rafka.core.errors import ErrorCode
+from rafka.core.grouping import repeated
+from rafka.core.message import Message
+from rafka.core.message.wire import STRING_LENGTH_MAX
+from rafka.core.metadata.capabilities import MIRRORS, capability_refusal
+from rafka.core.metadata.configs.records import config_changes
+from rafka.core.metadata.configs.topic_configs import parsed
+from rafka.core.metadata.decision import ControllerContext, ControllerResult, Refusal
+from rafka.core.metadata.image import MIRROR, RECOVERING, TOPIC, Image, TopicImage
+from rafka.core.metadata.mirrors.acls import acl_changes
+from rafka.core.metadata.mirrors.guards import may_be_mirrored
+from rafka.core.metadata.mirrors.model import (
+    PAUSED,
+    REVISION,
+    STATE,
+    MirrorAction,
+    MirrorFact,
+    fact,
+    fact_record,
+    topic_marks,
+    topics_of,
+)
+from rafka.core.metadata.mirrors.records import with_epoch, without_facts
+from rafka.core.metadata.topics.names import BROKERS_TOPICS
+from rafka.core.stored.partition_change_record import PartitionChangeRecord
+from rafka.core.stored.remove_topic_record import RemoveTopicRecord
+from rafka.core.types import ZERO_UUID
+
+MIRRORS_MAX: Final = 100
+FAILOVER_EPOCHS: Final = 1_000
+"""A failover skips this many leader epochs. The old source goes on counting, and must not reach the same ones."""
+
+
+class _Refused(Exception):
+    """Ends the decision of a request."""
+
+    def __init__(self, why: str, code: ErrorCode = ErrorCode.INVALID_REQUEST) -> None:
+        self.refusal = Refusal(code, why)
+
+
+def alter_mirror(request: AlterMirrorRequest, context: ControllerContext) -> ControllerResult:
+    """Answer an AlterMirror."""
+    before = context.image.mirror_configs.get(request.name, {})
+    after = dict(before)
+    try:
+        records = _decide(request, after, context)
+    except _Refused as refused:
+        why = refused.refusal
+        return ControllerResult(AlterMirrorResponse(error_code=why.code, error_message=why.message), [])
+    revision = max(context.image.offset, int(before.get(REVISION, 0))) + 1
+    if after:
+        after[REVISION] = str(revision)
+    return ControllerResult(
+        AlterMirrorResponse(revision=revision),
+        [*config_changes(MIRROR, request.name, before, after), *records],
+    )
+
+
+def _decide(request: AlterMirrorRequest, own: dict[str, str], context: ControllerContext) -> list[Message]:
+    """Change the mirror's entry `own`, and return the other records. Raises _Refused."""
+    name, image = request.name, context.image
+    if not own and request.action != MirrorAction.CREATE:
+        raise _Refused(f"There is no mirror {name}.", ErrorCode.RESOURCE_NOT_FOUND)
+    if repeated([one.name for one in request.topics]):
+        raise _Refused("A topic is named twice.")
+    match request.action:
+        case MirrorAction.CREATE:
+            _create(request, own, context)
+        case MirrorAction.ALTER:
+            _alter(request, own, context)
+        case MirrorAction.PAUSE | MirrorAction.RESUME if own[STATE] == STOPPED:
+            raise _Refused(f"The mirror {name} has failed over: its topics take writes of their own.")
+        case MirrorAction.PAUSE:
+            own[STATE] = PAUSED
+        case MirrorAction.RESUME:
+            own[STATE] = MIRRORING
+            return _without_notices(name, image)
+        case MirrorAction.DELETE | MirrorAction.DELETE_WITH_TOPICS:
+            own.clear()
+            return _delete(request, context)
+        case MirrorAction.FAILOVER:
+            own[STATE] = own[STATE] if request.topics else STOPPED
+            return [one for topic in _failed_over(request, image) for one in _fail_over(topic, image)]
+        case MirrorAction.REWIND:
+            own[STATE] = MIRRORING
+            return [one for wanted in request.topics for one in _rewind(name, wanted, image)]
+        case _:
+            raise _Refused(f"Unknown action {request.action}.")
+    return []
+
+
+# ---- settings ----------------------------------------------------------------------------------
+
+
+def _create(request: AlterMirrorRequest, own: dict[str, str], context: ControllerContext) -> None:
+    if not re.fullmatch(r"[A-Za-z0-9][A-Za-z0-9._-]{0,63}", request.name):
+        raise _Refused("A mirror's name has 1 to 64 ASCII letters, digits, '.', '_' or '-'.")
+    if refusal := capability_refusal(MIRRORS, context):
+        raise _Refused(refusal.message or "", refusal.code)
+    wanted = _checked(_parsed(request), context) | {STATE: MIRRORING}
+    if own:
+        known = {SOURCE_CLUSTER: own.get(SOURCE_CLUSTER), REVISION: own[REVISION]}
+        if known | own != known | wanted:
+            raise _Refused(f"The mirror {request.name} exists already.", ErrorCode.DUPLICATE_RESOURCE)
+    elif len(context.image.mirror_configs) >= MIRRORS_MAX:
+        raise _Refused(f"A cluster has at most {MIRRORS_MAX} mirrors.", ErrorCode.POLICY_VIOLATION)
+    own |= wanted
+
+
+def _alter(request: AlterMirrorRequest, own: dict[str, str], context: ControllerContext) -> None:
+    before, given = dict(own), _parsed(request)
+    for one in request.settings:
+        own.pop(one.name, None)
+    own |= given
+    for name in (TOPIC_PREFIX, SOURCE_CLUSTER):
+        if own.get(name, "") != before.get(name, "") and (name == TOPIC_PREFIX or before.get(name)):
+            raise _Refused(f"{name} cannot change: create another mirror.", ErrorCode.INVALID_CONFIG)
+    is_rerouted = any(own.get(name) != before.get(name) for name in (SERVERS, *LOGIN_SETTINGS))
+    kept = [name for name in ("sasl.password", "ssl.keystore.key") if name in own and name not in given]
+    if is_rerouted and kept:  # or whoever may alter a mirror could have its secret sent to any server
+        raise _Refused(f"Give {kept[0]} again with a new address or login.", ErrorCode.INVALID_CONFIG)
+    _checked(own, context)
+
+
+def _parsed(request: AlterMirrorRequest) -> dict[str, str]:
+    """Return the canonical values that a request sets."""
+    for one in request.settings:
+        if one.value is None and one.name not in MIRROR_SETTINGS:
+            raise _Refused(f"Unknown mirror config name: {one.name}", ErrorCode.INVALID_CONFIG)
+        if len((one.value or "").encode()) > STRING_LENGTH_MAX:
+            raise _Refused(
+                f"{one.name} may have {STRING_LENGTH_MAX} bytes at most.", ErrorCode.INVALID_CONFIG
+            )
+    given = {one.name: one.value for one in request.settings if one.value is not None}
+    found = parsed(given, MIRROR_SETTINGS, "mirror")
+    if isinstance(found, Refusal):
+        raise _Refused(found.message or "", found.code)
+    return found
+
+
+def _checked(own: dict[str, str], context: ControllerContext) -> dict[str, str]:
+    if wrong := _wrong_together(own, context):
+        raise _Refused(wrong, ErrorCode.INVALID_CONFIG)
+    return own
+
+
+def _wrong_together(own: Mapping[str, str], context: ControllerContext) -> str | None:
+    protocol = own.get("security.protocol", "PLAINTEXT")
+    if not own.get(SERVERS):
+        return f"A mirror needs {SERVERS}."
+    if own.get(SOURCE_CLUSTER) == context.cluster_id:
+        return "The source has this cluster's id."
+    if own.get(COPIES_ACLS) == "true" and not context.settings.authorization.is_enabled:
+        return f"{COPIES_ACLS} needs an authorizer in this cluster."
+    for name in LOGIN_SETTINGS:
+        kind = name.partition(".")[0].upper()
+        if name in own and kind in ("SASL", "SSL") and kind not in protocol.split("_"):
+            return f"{protocol} does not use {name}."
+        if kind == "SASL" and kind in protocol and not own.get(name):
+            return f"{protocol} needs {name}."
+    return None
+
+
+# ---- topics ------------------------------------------------------------------------------------
+
+
+def _without_notices(name: str, image: Image) -> list[Message]:
+    return [
+        record
+        for topic in topics_of(image, name, MIRRORING)
+        for one in topic.partitions
+        for record in without_facts(image, topic.name, one.index, MirrorFact.SKIPPED, MirrorFact.THINNED)
+    ]
+
+
+def _delete(request: AlterMirrorRequest, context: ControllerContext) -> list[Message]:
+    image = context.image
+    if stopping := topics_of(image, request.name, STOPPING):
+        raise _Refused(f"The failover of {stopping[0].name} has not ended.")
+    topics = topics_of(image, request.name, MIRRORING)
+    if topics and request.action == MirrorAction.DELETE:
+        raise _Refused(
+            f"{topics[0].name} is still mirrored: promote it, fail over, or delete the topics too."
+        )
+    if topics and not context.settings.delete_topic_enable:
+        raise _Refused("Topic deletion is disabled.", ErrorCode.TOPIC_DELETION_DISABLED)
+    records: list[Message] = [RemoveTopicRecord(topic_id=one.topic_id) for one in topics]
+    is_in_use = bool(topics_of(image, request.name, STOPPED))
+    return records if is_in_use else records + acl_changes(request.name, (), image)
+
+
+def _failed_over(request: AlterMirrorRequest, image: Image) -> list[TopicImage]:
+    named = {one.name for one in request.topics}
+    for name in sorted(named):
+        if image.own_config(name).get(MIRROR_NAME) != request.name:
+            raise _Refused(f"{name} is no topic of the mirror {request.name}.")
+    return [one for one in topics_of(image, request.name, MIRRORING) if not named or one.name in named]
+
+
+def _fail_over(topic: TopicImage, image: Image) -> list[Message]:
+    """Return the records that begin a topic's failover. Its leaders do the rest (`node/mirrors/handover.py`)."""
+    if any(fact(image, topic.name, one.index, MirrorFact.REWIND) for one in topic.partitions):
+        raise _Refused(f"The replicas of {topic.name} are still being truncated.")
+    epoch = max(one.leader_epoch for one in topic.partitions) + FAILOVER_EPOCHS
+    return [
+        *config_changes(TOPIC, topic.name, {}, {MIRROR_STATE: STOPPING}),
+        fact_record(topic.name, 0, MirrorFact.EPOCH, [epoch]),
+        *(with_epoch(topic, one, epoch) for one in topic.partitions),
+    ]
+
+
+def _rewind(mirror: str, wanted: AlteredMirrorTopic, image: Image) -> list[Message]:
+    """Return the records that cut a topic's partitions, and make it follow the source from there."""
+    topic, own = image.topic(wanted.name), image.own_config(wanted.name)
+    if topic is None:
+        raise _Refused(f"There is no topic {wanted.name}.", ErrorCode.UNKNOWN_TOPIC_OR_PARTITION)
+    if len(wanted.offsets) != len(topic.partitions):
+        raise _Refused(f"{topic.name} has {len(topic.partitions)} partitions, and each needs an offset.")
+    records: list[Message] = []
+    if own.get(MIRROR_STATE, STOPPED) == STOPPED:
+        records += _adopt(mirror, wanted, image)
+    elif (own[MIRROR_NAME], own[MIRROR_STATE]) != (mirror, MIRRORING):
+        raise _Refused(f"{topic.name} is {own[MIRROR_STATE]} in the mirror {own[MIRROR_NAME]}.")
+    for one, offset in zip(topic.partitions, wanted.offsets, strict=True):
+        if offset < 0:
+            continue
+        records += without_facts(image, topic.name, one.index, *MirrorFact)
+        records.append(fact_record(topic.name, one.index, MirrorFact.REWIND, [offset]))
+        # As after an unclean election, a follower that hears of it late may lose committed records.
+        records.append(
+            PartitionChangeRecord(
+                topic_id=topic.topic_id, partition_id=one.index, leader_recovery_state=RECOVERING
+            )
+        )
+        records.append(with_epoch(topic, one, one.leader_epoch + 1))
+    return records
+
+
+def _adopt(mirror: str, wanted: AlteredMirrorTopic, image: Image) -> list[Message]:
+    """Return the records that turn a topic with records of its own into a mirrored one."""
+    name, own = wanted.name, image.own_config(wanted.name)
+    if name in BROKERS_TOPICS or not may_be_mirrored(own):
+        raise _Refused(f"{name} is internal or tiered, or has receipts: it cannot be truncated.")
+    if own.get(READ_ONLY) != "true":
+        raise _Refused(f"{name} still takes writes, which would be lost: set {READ_ONLY}=true first.")
+    is_named = (
+        all(re.fullmatch(r"[^\s,]{1,255}", one) for one in wanted.origins) and len(wanted.origins) < 100
+    )
+    if wanted.source_topic_id == ZERO_UUID or min(wanted.offsets) < 0 or not is_named:
+        raise _Refused(f"{name} needs a source, and an offset for every partition.")
+    after = {key: text for key, text in own.items() if key != READ_ONLY}
+    return config_changes(
+        TOPIC, name, own, after | topic_marks(mirror, wanted.source_topic_id, wanted.origins)
+    )

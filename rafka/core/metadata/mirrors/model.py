@@ -1,0 +1,187 @@
+"""What the metadata holds about mirrors. All of it is ConfigRecords, which nodes of every version carry along.
+
+    a mirror        its settings, state and revision, under the resource type MIRROR
+    a topic         the settings `mirror.*`, which only the controller writes
+    a partition     facts: lists of numbers, under names that no table of topic settings has
+
+A topic is `mirroring`, `stopping` from a failover until each partition has its CUT, and then `stopped`: an ordinary
+topic that remembers where it came from.
+"""
+
+from collections.abc import Iterable, Mapping
+from enum import IntEnum, StrEnum
+from typing import Final
+
+from rafka.core.config.remote.mirror import (
+    COPIES_ACLS,
+    MIRROR_SETTINGS,
+    RATE,
+    SERVERS,
+    SOURCE_CLUSTER,
+    TOPIC_PREFIX,
+)
+from rafka.core.config.setting import entries
+from rafka.core.config.topic import (
+    MIRROR_NAME,
+    MIRROR_ORIGINS,
+    MIRROR_SOURCE,
+    MIRROR_STATE,
+    MIRRORING,
+    TOPIC_SETTINGS,
+)
+from rafka.core.metadata.image import TOPIC, Image, TopicImage
+from rafka.core.metadata.opaque_records import config_key
+from rafka.core.regex.pattern import Pattern
+from rafka.core.shape import value
+from rafka.core.stored.config_record import ConfigRecord
+from rafka.core.types import Uuid
+
+PAUSED: Final = "paused"
+STATE: Final = "state"
+REVISION: Final = "revision"
+EPOCHS_AHEAD: Final = 10
+"""A mirrored partition's leader epoch is raised this far above the source's, so elections there rarely stall it."""
+_FOLLOWED: Final = (
+    *("cleanup.", "compression.", "confluent.", "delete.retention.", "errors.", "index.", "max.", "message."),
+    *("min.cleanable.", "min.compaction.", "retention.", "segment."),
+)
+"""The beginnings of the topic settings that follow a source. The others describe a cluster's own brokers."""
+
+
+class MirrorAction(IntEnum):
+    """The actions of AlterMirror."""
+
+    CREATE = 0
+    ALTER = 1
+    PAUSE = 2
+    RESUME = 3
+    DELETE = 4
+    DELETE_WITH_TOPICS = 5
+    FAILOVER = 6
+    REWIND = 7
+
+
+class MirrorFact(StrEnum):
+    """The kinds of fact about a partition."""
+
+    EPOCH = "epoch"
+    """The first leader epoch of a failover. The first partition has it for the whole topic."""
+    CUT = "cut"
+    """The offset at which copied records end; then the producer and first offset of each aborted transaction."""
+    REWIND = "rewind"
+    """The offset to which the replicas are being truncated."""
+    DIVERGED = "diverged"
+    """The start and end of the records that the source no longer has, or has replaced. Copying has stopped."""
+    SKIPPED = "skipped"
+    """The start and end of the last records that the source deleted before they were copied."""
+    THINNED = "thinned"
+    """The start and end of the last offsets that came compacted so late that tombstones may have been among them."""
+
+
+@value
+class NameFilter:
+    """Selects the names that match one of `include` and none of `exclude`."""
+
+    include: tuple[Pattern, ...]
+    exclude: tuple[Pattern, ...]
+
+    def selects(self, name: str) -> bool:
+        """Return whether a name is selected."""
+        return _matches(self.include, name) and not _matches(self.exclude, name)
+
+
+class Mirror:
+    """A mirror as recorded. given: its entry in `Image.mirror_configs`."""
+
+    def __init__(self, name: str, given: Mapping[str, str]) -> None:
+        self.name = name
+        self.given = dict(given)
+        self.state = given.get(STATE, PAUSED)
+        self.revision = int(given.get(REVISION, -1))
+        values = {key: one.default or "" for key, one in MIRROR_SETTINGS.items()} | self.given
+        self.servers = entries(values[SERVERS])
+        self.source_cluster_id = values[SOURCE_CLUSTER]
+        self.prefix = values[TOPIC_PREFIX]
+        self.topics = NameFilter(_compiled(values["topics.include"]), _compiled(values["topics.exclude"]))
+        self.groups = NameFilter(_compiled(values["groups.include"]), _compiled(values["groups.exclude"]))
+        self.copies_acls = values[COPIES_ACLS] == "true"
+        self.replication_factor = int(values["replication.factor"])
+        self.bytes_per_second = int(values[RATE])
+        self.fetch_bytes_max = int(values["fetch.max.bytes"])
+        self.interval_ms = int(values["refresh.interval.ms"])
+        excluded = _compiled(values["topic.properties.exclude"])
+        self.followed_settings = tuple(
+            one for one in TOPIC_SETTINGS if one.startswith(_FOLLOWED) and not _matches(excluded, one)
+        )
+
+
+def _compiled(text: str) -> tuple[Pattern, ...]:
+    return tuple(map(Pattern, entries(text)))
+
+
+def _matches(patterns: Iterable[Pattern], name: str) -> bool:
+    return any(one.fullmatch(name) for one in patterns)
+
+
+def mirror_of(image: Image, name: str) -> Mirror | None:
+    """Return a mirror by its name."""
+    given = image.mirror_configs.get(name)
+    return None if given is None else Mirror(name, given)
+
+
+# ---- topics ------------------------------------------------------------------------------------
+
+
+def topics_of(image: Image, mirror: str, *states: str) -> list[TopicImage]:
+    """Return a mirror's topics that are in one of some states."""
+    return [
+        image.topics[name]
+        for name, own in sorted(image.topic_configs.items())
+        if own.get(MIRROR_NAME) == mirror and own.get(MIRROR_STATE) in states
+    ]
+
+
+def source_id(image: Image, topic: str) -> Uuid:
+    """Return the id of the topic that a topic follows or has followed."""
+    return Uuid(bytes.fromhex(image.own_config(topic)[MIRROR_SOURCE]))
+
+
+def topic_marks(mirror: str, source: Uuid, origins: Iterable[str]) -> dict[str, str]:
+    """Return the settings that make a topic follow another."""
+    return {
+        MIRROR_NAME: mirror,
+        MIRROR_STATE: MIRRORING,
+        MIRROR_SOURCE: source.hex(),
+        MIRROR_ORIGINS: ",".join(origins),
+    }
+
+
+def is_epoch_due(own_epoch: int, source_epoch: int) -> bool:
+    """Return whether a leader epoch must be raised, because the source's next election would pass it."""
+    return own_epoch <= source_epoch
+
+
+# ---- partitions --------------------------------------------------------------------------------
+
+
+def fact(image: Image, topic: str, index: int, kind: MirrorFact) -> tuple[int, ...]:
+    """Return the numbers of a fact; none if the partition has no such fact."""
+    record = image.carried.get(config_key(TOPIC, topic, f"rafka.mirror.{kind}.{index}"))
+    return (
+        tuple(map(int, record.value.split(","))) if isinstance(record, ConfigRecord) and record.value else ()
+    )
+
+
+def fact_record(topic: str, index: int, kind: MirrorFact, numbers: Iterable[int] = ()) -> ConfigRecord:
+    """Return the record of a fact. Without numbers it removes the fact."""
+    text = ",".join(map(str, numbers)) or None
+    return ConfigRecord(
+        resource_type=TOPIC, resource_name=topic, name=f"rafka.mirror.{kind}.{index}", value=text
+    )
+
+
+def is_halted(image: Image, topic: str, index: int) -> bool:
+    """Return whether a partition's log holds records of another history than the source's."""
+    return bool(
+        fact(image, topic, index, MirrorFact.DIVERGED) or fact(image, topic, index, MirrorFact.REWIND)
+    )

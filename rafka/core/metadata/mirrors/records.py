@@ -1,0 +1,19 @@
+"""The records that both of the controller's requests about mirrors write."""
+
+from rafka.core.message import Message
+from rafka.core.metadata.image import Image, PartitionImage, TopicImage
+from rafka.core.metadata.mirrors.model import MirrorFact, fact, fact_record
+from rafka.core.metadata.snapshot import whole_partition
+from rafka.core.shape import evolve
+
+
+def with_epoch(topic: TopicImage, partition: PartitionImage, leader_epoch: int) -> Message:
+    """Return the record that raises a leader epoch. Only a whole PartitionRecord can name one."""
+    assert leader_epoch > partition.leader_epoch
+    raised = evolve(partition, leader_epoch=leader_epoch, partition_epoch=partition.partition_epoch + 1)
+    return whole_partition(topic, raised)
+
+
+def without_facts(image: Image, topic: str, index: int, *kinds: MirrorFact) -> list[Message]:
+    """Return the records that remove some kinds of fact from a partition."""
+    return [fact_record(topic, index, kind) for kind in kinds if fact(image, topic, index, kind)]

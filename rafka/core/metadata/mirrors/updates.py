@@ -1,0 +1,220 @@
+"""UpdateMirror: a broker tells the controller what it has seen at a mirror's source, or done to a partition.
+
+Topics and ACLs count only under the revision for which they were read. A fact that ends a step counts only from the
+present leader epoch. Whatever is stale is dropped without an error: its sender sees the change and begins again.
+"""
+
+from collections.abc import Iterable
+from typing import Final
+
+from rafka.core.api.create_topics_request import CreatableTopic, CreatableTopicConfig
+from rafka.core.api.update_mirror_request import ReportedMirrorFact, SourceTopic, UpdateMirrorRequest
+from rafka.core.api.update_mirror_response import RefusedSourceTopic, UpdateMirrorResponse
+from rafka.core.config.remote.mirror import SOURCE_CLUSTER
+from rafka.core.config.setting import INT32_MAX
+from rafka.core.config.topic import MIRROR_NAME, MIRROR_STATE, MIRRORING, STOPPED, STOPPING
+from rafka.core.errors import ErrorCode
+from rafka.core.grouping import grouped
+from rafka.core.message import Message
+from rafka.core.metadata.acls import refusal_of_acl
+from rafka.core.metadata.configs.racks import refusal_of_racks
+from rafka.core.metadata.configs.records import config_changes
+from rafka.core.metadata.configs.topic_configs import checked
+from rafka.core.metadata.decision import ControllerContext, ControllerResult, Refusal
+from rafka.core.metadata.image import MIRROR, TOPIC, Image, PartitionImage, TopicImage
+from rafka.core.metadata.mirrors.acls import acl_changes
+from rafka.core.metadata.mirrors.model import (
+    EPOCHS_AHEAD,
+    Mirror,
+    MirrorFact,
+    fact,
+    fact_record,
+    is_epoch_due,
+    mirror_of,
+    source_id,
+    topic_marks,
+)
+from rafka.core.metadata.mirrors.records import with_epoch
+from rafka.core.metadata.topics.creation import (
+    PARTITIONS_MAX,
+    TopicPlan,
+    check_collision,
+    default_factor,
+    new_partitions,
+    partition_record,
+    plan_topic,
+)
+from rafka.core.metadata.topics.placement import place
+from rafka.core.security.acl.wire import acl_of
+from rafka.core.shape import evolve
+
+NUMBERS_MAX: Final = 1_001
+"""Of one fact: it must fit into a record."""
+_EPOCH_MAX: Final = INT32_MAX // 2
+
+
+def update_mirror(request: UpdateMirrorRequest, context: ControllerContext) -> ControllerResult:
+    """Answer an UpdateMirror."""
+    mirror = mirror_of(context.image, request.name)
+    response = UpdateMirrorResponse()
+    if mirror is None:
+        return ControllerResult(response, [])
+    if not request.source_cluster_id:
+        return ControllerResult(response, _facts(mirror, request.facts, context.image))
+    is_current = (mirror.revision, mirror.state) == (request.revision, MIRRORING)
+    if not is_current or mirror.source_cluster_id not in ("", request.source_cluster_id):
+        return ControllerResult(response, [])
+    known = {SOURCE_CLUSTER: mirror.source_cluster_id}
+    records = config_changes(MIRROR, mirror.name, known, {SOURCE_CLUSTER: request.source_cluster_id})
+    planned: dict[str, str] = {}
+    for wanted in {one.name: one for one in request.topics}.values():
+        outcome = _follow(mirror, wanted, planned, context)
+        if isinstance(outcome, Refusal):
+            response.refusals.append(RefusedSourceTopic(name=wanted.name, reason=outcome.message or ""))
+            continue
+        records += outcome
+        if len(records) > PARTITIONS_MAX:  # the broker asks for the rest again
+            break
+    if request.acls is not None and mirror.copies_acls:
+        acls = [acl_of(one) for one in request.acls]
+        for acl in acls:
+            if refusal := refusal_of_acl(acl, context.image, ""):  # a denial must not be left out
+                response.error_message = f"the ACL '{acl}' is invalid here: {refusal.message}"[:1000]
+                return ControllerResult(response, records)
+        records += acl_changes(mirror.name, acls, context.image)
+    return ControllerResult(response, records)
+
+
+# ---- topics ------------------------------------------------------------------------------------
+
+
+def _follow(
+    mirror: Mirror, wanted: SourceTopic, planned: dict[str, str], context: ControllerContext
+) -> list[Message] | Refusal:
+    """Return the records that create a topic like the source's, or bring it up to date."""
+    image, name = context.image, mirror.prefix + wanted.name
+    if not 0 < len(wanted.leader_epochs) <= PARTITIONS_MAX or max(wanted.leader_epochs) > _EPOCH_MAX:
+        return Refusal(
+            ErrorCode.INVALID_REQUEST, "It has too many partitions, or an impossible leader epoch."
+        )
+    topic, own = image.topic(name), image.own_config(name)
+    if topic is None:
+        return [] if wanted.settings is None else _create(mirror, wanted, planned, context)
+    is_followed = (own.get(MIRROR_NAME), own.get(MIRROR_STATE)) == (mirror.name, MIRRORING)
+    if not is_followed or source_id(image, name) != wanted.topic_id:
+        return []
+    records = [
+        with_epoch(topic, one, epoch + EPOCHS_AHEAD)
+        for one, epoch in zip(topic.partitions, wanted.leader_epochs, strict=False)
+        if is_epoch_due(one.leader_epoch, epoch)
+    ]
+    if (missing := len(wanted.leader_epochs) - len(topic.partitions)) > 0:
+        first = topic.partitions[0]
+        placed = place(missing, len(first.replicas) - len(first.removing_replicas), image, context.entropy)
+        if isinstance(placed, Refusal):
+            return placed
+        if refusal := refusal_of_racks(placed, own, image):
+            return refusal
+        added = _ahead(new_partitions(len(topic.partitions), placed, own, context), wanted)
+        records += (partition_record(topic.topic_id, one) for one in added)
+    if wanted.settings is not None:
+        kept = {key: text for key, text in own.items() if key not in mirror.followed_settings}
+        after = checked(name, kept | _followed(mirror, wanted), context)
+        if isinstance(after, Refusal):
+            return after
+        records += config_changes(TOPIC, name, own, after)
+    return records
+
+
+def _create(
+    mirror: Mirror, wanted: SourceTopic, planned: dict[str, str], context: ControllerContext
+) -> list[Message] | Refusal:
+    name = mirror.prefix + wanted.name
+    alike = max(default_factor(name, context), min(wanted.replication_factor, len(context.image.brokers)))
+    topic = CreatableTopic(
+        name=name,
+        num_partitions=len(wanted.leader_epochs),
+        replication_factor=mirror.replication_factor or alike,
+        configs=[
+            CreatableTopicConfig(name=key, value=text) for key, text in _followed(mirror, wanted).items()
+        ],
+    )
+    plan = check_collision(planned, plan_topic(topic, context))
+    if isinstance(plan, Refusal):
+        return plan
+    image = TopicImage(name, plan.topic.topic_id, _ahead(plan.topic.partitions, wanted))
+    return TopicPlan(
+        image, {**plan.configs, **topic_marks(mirror.name, wanted.topic_id, wanted.origins)}
+    ).records()
+
+
+def _followed(mirror: Mirror, wanted: SourceTopic) -> dict[str, str]:
+    return {one.name: one.value for one in wanted.settings or () if one.name in mirror.followed_settings}
+
+
+def _ahead(partitions: Iterable[PartitionImage], wanted: SourceTopic) -> list[PartitionImage]:
+    epochs = wanted.leader_epochs
+    return [evolve(one, leader_epoch=max(epochs[one.index], 0) + EPOCHS_AHEAD) for one in partitions]
+
+
+# ---- partitions --------------------------------------------------------------------------------
+
+
+def _facts(mirror: Mirror, reported: list[ReportedMirrorFact], image: Image) -> list[Message]:
+    records: list[Message] = []
+    for topic_id, facts in grouped((one.topic_id, one) for one in reported).items():
+        topic = image.topic_by_id(topic_id)
+        own = {} if topic is None else image.own_config(topic.name)
+        if topic is None or own.get(MIRROR_NAME) != mirror.name:
+            continue
+        valid = {
+            (one.partition_index, one.kind): one
+            for one in facts
+            if 0 <= one.partition_index < len(topic.partitions) and 0 < len(one.numbers) <= NUMBERS_MAX
+        }
+        if own[MIRROR_STATE] == STOPPING:
+            records += _cuts(topic, valid.values(), image)
+        elif own[MIRROR_STATE] == MIRRORING:
+            records += (record for one in valid.values() for record in _finding(topic, one, image))
+    return records
+
+
+def _is_from_leader(topic: TopicImage, reported: ReportedMirrorFact) -> bool:
+    return reported.leader_epoch == topic.partitions[reported.partition_index].leader_epoch
+
+
+def _cuts(topic: TopicImage, reported: Iterable[ReportedMirrorFact], image: Image) -> list[Message]:
+    """Record where partitions were cut. With the last one the topic begins to take writes."""
+    missing = {
+        one.index for one in topic.partitions if not fact(image, topic.name, one.index, MirrorFact.CUT)
+    }
+    records: list[Message] = []
+    for one in reported:
+        if one.kind == MirrorFact.CUT and one.partition_index in missing and _is_from_leader(topic, one):
+            missing.remove(one.partition_index)
+            records.append(fact_record(topic.name, one.partition_index, MirrorFact.CUT, one.numbers))
+    return records if missing else records + config_changes(TOPIC, topic.name, {}, {MIRROR_STATE: STOPPED})
+
+
+def _finding(topic: TopicImage, reported: ReportedMirrorFact, image: Image) -> list[Message]:
+    """Return the records for a fact about a partition that is being mirrored."""
+    index, numbers = reported.partition_index, tuple(reported.numbers)
+    if reported.kind == MirrorFact.REWIND:
+        if (
+            not _is_from_leader(topic, reported)
+            or fact(image, topic.name, index, MirrorFact.REWIND) != numbers
+        ):
+            return []
+        # The new epoch keeps new records from a follower that still knows of the rewind, and would cut them off.
+        raised = with_epoch(topic, topic.partitions[index], reported.leader_epoch + 1)
+        return [fact_record(topic.name, index, MirrorFact.REWIND), raised]
+    is_notice = reported.kind in (MirrorFact.SKIPPED, MirrorFact.THINNED)
+    is_valid = is_notice or (reported.kind == MirrorFact.DIVERGED and _is_from_leader(topic, reported))
+    if not is_valid or len(numbers) != 2:
+        return []
+    kind = MirrorFact(reported.kind)
+    return (
+        []
+        if fact(image, topic.name, index, kind) == numbers
+        else [fact_record(topic.name, index, kind, numbers)]
+    )

@@ -1,0 +1,281 @@
+"""The leader of a mirrored partition as a follower of the source: it appends the source's batches unchanged.
+
+It reads as a consumer, so it gets only what the source has committed. Each fetch carries the epoch of the last record,
+and the source says whether its log still begins with this one (KIP-595). If not, copying stops: only an operator may
+decide to lose committed records. The next fetch leaves while the last response is being replicated, but no further one.
+
+The log starts where the source's does. If that is beyond its end, a marker that resets the producers (`marker.py`)
+takes the last missing offset. It reaches the followers like any batch, and is deleted with all that lies before it.
+"""
+
+from collections.abc import Callable
+from typing import Final
+
+from rafka.core.api.fetch_response import PartitionData
+from rafka.core.errors import CorruptRecord, ErrorCode
+from rafka.core.log.segment import RELATIVE_OFFSET_MAX
+from rafka.core.metadata.mirrors.model import MirrorFact, fact
+from rafka.core.node.context import NodeContext
+from rafka.core.node.mirrors.reports import FactReporter
+from rafka.core.record.batch import HEADER_BYTES, Batch, Header, check, patch, size_at
+from rafka.core.record.marker import PRODUCER_RESET, build_marker
+from rafka.core.replication.follower import NO_EPOCH
+from rafka.core.replication.partition import NO_NODE, Partition
+from rafka.core.script import run
+from rafka.core.shape import mutable
+from rafka.core.types import Now, Uuid
+
+BACKOFF_NS: Final = 200_000_000
+BATCH_BYTES: Final = 16 << 10
+"""This many bytes cost as much of a turn's share as a batch does."""
+_NOTHING: Final = b""
+
+
+@mutable(repr=False)
+class PartitionCopier:
+    """Copies one partition while this broker leads it. wake: asks for a `step`.
+
+    source_start, source_end: the source's log start offset and high watermark, as last seen; the end is -1 at first.
+    caught_up_ns: the last time at which the source had nothing that is not committed here.
+    """
+
+    node: NodeContext
+    partition: Partition
+    source_id: Uuid
+    reporter: FactReporter
+    wake: Callable[["PartitionCopier"], None]
+    caught_up_ns: int
+    leader_id: int = NO_NODE
+    leader_epoch: int = NO_EPOCH
+    source_start: int = 0
+    source_end: int = -1
+    problem: str = ""
+    retry_at: int = 0
+    appended_ns: int = 0
+    _is_new: bool = False
+    """Whether the log is yet to begin, so that it misses nothing by starting where the source does."""
+    _is_late: bool = False
+    """Whether the log is catching up after more than delete.retention.ms without an append."""
+    _is_trimming: bool = False
+    _trim_at: int = 0
+    _unread: memoryview | bytes = _NOTHING
+    _end: int = 0
+    """The log end offset that the fetch in flight, or `_unread`, continues. A full disk may take batches back."""
+    _awaited: int = 0
+    """The offset that must be committed before the next fetch."""
+    _skip_to: int = 0
+    _goal: tuple[int, int] | None = None
+    """An end of the source that is not committed here yet, and when it was seen."""
+
+    def __attrs_post_init__(self) -> None:
+        log = self.partition.log
+        log.epochs.truncate(log.log_end_offset)  # an epoch without records is this cluster's own
+        self._is_new = log.log_end_offset == 0
+
+    # ---- fetching ------------------------------------------------------------------------------------
+
+    def is_ready(self, now: Now) -> bool:
+        """Whether the partition may be in a fetch."""
+        partition = self.partition
+        return (
+            not self._unread
+            and partition.high_watermark >= min(self._awaited, partition.log.log_end_offset)
+            and now.mono >= self.retry_at
+            and partition.following is None
+        )
+
+    def position(self) -> tuple[int, int, int]:
+        """Begin a fetch: return its offset, the epoch of the record before it, and the source's leader epoch."""
+        log = self.partition.log
+        end = self._end = log.log_end_offset
+        epoch = log.epochs.at(end - 1) if end > max(log.log_start_offset, self.source_start) else NO_EPOCH
+        return max(end, self.source_start), epoch, self.leader_epoch
+
+    def received(self, data: PartitionData, now: Now) -> None:
+        """Take the partition's part of a response without an error."""
+        log = self.partition.log
+        if self._end != log.log_end_offset:
+            return
+        asked = max(self._end, self.source_start)
+        self.source_start = max(self.source_start, data.log_start_offset)
+        self.source_end = data.high_watermark
+        self.wake(self)
+        if (parted := data.diverging_epoch).end_offset >= 0:
+            if self.source_start < self._end:
+                self.diverged(min(parted.end_offset, max(log.epoch_end(parted.epoch)[1], 0)), now)
+            return
+        self.problem = ""
+        self._is_new = self._is_new and asked > self._end
+        self._awaited = self._end
+        records = data.records if isinstance(data.records, bytes | bytearray | memoryview) else _NOTHING
+        if len(records) >= HEADER_BYTES:
+            self._unread = memoryview(records)
+            self._skip_to = min(asked, size_at(records, 0)[0])
+        elif data.high_watermark == asked:
+            self._skip_to = asked
+
+    def out_of_range(self, start: int, end: int, now: Now) -> None:
+        """Take the source's start and end offsets, after it has refused the position."""
+        own_end = self.partition.log.log_end_offset
+        if end < max(own_end, self.source_start):
+            self.diverged(min(end, own_end), now)
+        elif start >= own_end and start > self.source_start:
+            self.source_start, self.retry_at, self.problem = start, 0, ""
+            self.wake(self)
+
+    def confirmed(self, now: Now) -> None:
+        """Note that a response has shown the source's end, also by leaving the partition out."""
+        if self.problem or self.source_end < 0:
+            return
+        if self.partition.high_watermark >= self.source_end:
+            self.caught_up_ns, self._goal = now.mono, None
+        elif self._goal is None:
+            self._goal = self.source_end, now.mono
+
+    def fail(self, problem: str, now: Now) -> None:
+        """Drop what has been fetched, and try again in a while."""
+        self.problem, self.retry_at, self._unread = problem, now.mono + BACKOFF_NS, _NOTHING
+
+    def diverged(self, offset: int, now: Now) -> None:
+        """Report that the source no longer has the records from `offset` on. The recorded fact ends this copier."""
+        log = self.partition.log
+        if not self.problem.startswith("the histories"):
+            self.node.out.note(
+                "error", "mirror diverged", log=log.directory, offset=offset, end=log.log_end_offset
+            )
+        self.fail(f"the histories part at offset {offset}", now)
+        self.reporter.report(self.partition, MirrorFact.DIVERGED, (offset, log.log_end_offset))
+
+    # ---- appending -----------------------------------------------------------------------------------
+
+    @property
+    def has_work(self) -> bool:
+        """Whether `step` has something left to do, now or later."""
+        log = self.partition.log
+        return (
+            bool(self._unread)
+            or self._skip_to > log.log_end_offset
+            or self.source_start > log.log_start_offset
+        )
+
+    def step(self, share: int, now: Now) -> int:
+        """Do as much work as is possible now and a turn's share allows. Return what is left of the share."""
+        partition, log = self.partition, self.partition.log
+        if partition.following is not None or self.node.partitions.of_log(log) is None:
+            return share
+        self._trim(now)
+        if self._end != log.log_end_offset:
+            self._unread, self._skip_to = _NOTHING, 0
+        elif log.refuses(now) is not None or log.lacks_key:
+            self.problem = "this broker's disk is full or fails, or it lacks the topic's key"
+        elif self._skip_to > self._end:
+            self._skip(now)
+        elif self._unread:
+            return self._append_unread(share, now)
+        return share
+
+    def _append_unread(self, share: int, now: Now) -> int:
+        data, batches, at = memoryview(self._unread), list[Batch](), 0
+        end, epoch = self._end, self.partition.log.epochs.latest
+        while share > 0:
+            if len(data) - at < HEADER_BYTES or size_at(data, at)[1] > len(data) - at:
+                at = len(data)  # the response ends inside a batch
+                break
+            try:
+                header = check(data, at)
+            except CorruptRecord as error:
+                self.fail(f"the source's batch after offset {end} cannot be read: {error.reason}", now)
+                break
+            if not self._may_follow(header, end, epoch, now):
+                break
+            batches.append((data[at : at + header.size_bytes], header))
+            at += header.size_bytes
+            share -= 1 + header.size_bytes // BATCH_BYTES
+            end, epoch = header.last_offset + 1, header.leader_epoch
+        if self._unread:
+            self._unread = data[at:] if at < len(data) else _NOTHING
+        if batches:
+            self._notice_thinning(batches, now)
+            self._append(batches, now)
+            self._is_new = False
+        return share
+
+    def _may_follow(self, header: Header, end: int, epoch: int, now: Now) -> bool:
+        """Whether a batch can be appended after one that ends at `end` in `epoch`."""
+        if header.base_offset < end or header.leader_epoch < epoch:
+            self.diverged(min(header.base_offset, self._end), now)
+        elif header.last_offset - end > RELATIVE_OFFSET_MAX:
+            self.fail(f"the source has no record between the offsets {end} and {header.base_offset}", now)
+        else:
+            return (
+                header.leader_epoch <= self.partition.leader_epoch
+            )  # or the controller is about to raise it
+        return False
+
+    def _append(self, batches: list[Batch], now: Now) -> None:
+        partition = self.partition
+        partition.log.append_as_follower(batches, now, is_leader=True)
+        partition.wake_watchers()
+        self.node.partitions.copied(partition)
+        self._end, self.appended_ns = partition.log.log_end_offset, now.mono
+        partition.acks.wait(self._end, self)
+
+    def committed(self, _now: Now, /) -> None:
+        """See `CommitWaiter`."""
+        if self._goal is not None and self.partition.high_watermark >= self._goal[0]:
+            self.caught_up_ns, self._goal = self._goal[1], None
+        self.wake(self)
+
+    def lost(self, _code: ErrorCode, _now: Now, /) -> None:
+        """See `CommitWaiter`."""
+        self.wake(self)
+
+    # ---- records that the source no longer has -------------------------------------------------------
+
+    def _trim(self, now: Now) -> None:
+        log = self.partition.log
+        start = min(self.source_start, self.partition.high_watermark)
+        if start > log.log_start_offset and not self._is_trimming and now.mono >= self._trim_at:
+            self._is_trimming = True
+            run(log.delete_before(start, now), self.node.out, self._trimmed)
+
+    def _trimmed(self, refusal: ErrorCode | None, now: Now) -> None:
+        self._is_trimming = False
+        self._trim_at = 0 if refusal is None else now.mono + 5 * BACKOFF_NS
+        self.wake(self)
+
+    def _skip(self, now: Now) -> None:
+        """Move the log's end towards the source's start, once the loss is on record."""
+        partition, log, end = self.partition, self.partition.log, self._end
+        if not self._is_new:
+            known = fact(self.node.image, partition.topic, partition.index, MirrorFact.SKIPPED)
+            is_known = bool(known) and known[0] <= end < known[1]
+            if not is_known or known[1] < self.source_start:
+                start = known[0] if is_known else end
+                self.reporter.report(partition, MirrorFact.SKIPPED, (start, self.source_start))
+            if not is_known:
+                return
+        if log.log_start_offset < end and log.transactions is not None and log.transactions.open:
+            return  # the marker would show their records as committed
+        offset = min(self._skip_to - 1, end + RELATIVE_OFFSET_MAX)
+        level, name = ("info", "mirror begins") if self._is_new else ("error", "mirror skipped records")
+        self.node.out.note(level, name, log=log.directory, offset=offset + 1, after=end)
+        marker = memoryview(build_marker(PRODUCER_RESET, now.wall))
+        patch(marker, offset, max(log.epochs.latest, 0))
+        self._append([(marker, Header(marker))], now)
+
+    def _notice_thinning(self, batches: list[Batch], now: Now) -> None:
+        """Report gaps that arrive after a wait in which the source's cleaner may have removed tombstones."""
+        log, end = self.partition.log, batches[-1][1].last_offset + 1
+        if not log.config.cleanup_compact or log.log_start_offset == log.log_end_offset:
+            return
+        since_ms = log.segments[-1].modified_ms
+        since_ms = since_ms if since_ms >= 0 else log.segments[-1].max_timestamp
+        is_late = now.wall - since_ms > log.config.delete_retention_ms
+        self._is_late = is_late or (self._is_late and self._goal is not None)
+        if self._is_late and sum(header.count for _, header in batches) < end - self._end:
+            self._is_late = False
+            self.node.out.note(
+                "warning", "mirror may have missed tombstones", log=log.directory, offset=self._end
+            )
+            self.reporter.report(self.partition, MirrorFact.THINNED, (self._end, self.source_end))

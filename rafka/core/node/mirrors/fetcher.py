@@ -1,0 +1,194 @@
+"""Fetches a mirror's partitions from one broker of the source, with one request in flight, in a session (KIP-227).
+
+Over a long link the size of a response decides the throughput, so one partition may fill it. Over a thin one a large
+response would time out. So the size doubles while full responses come quickly, and halves when one is slow.
+"""
+
+from collections.abc import Callable
+from typing import Final
+
+from rafka.core.api.fetch_request import FetchPartition, FetchRequest, FetchTopic, ForgottenTopic
+from rafka.core.api.fetch_response import FetchResponse, PartitionData
+from rafka.core.api.list_offsets_request import ListOffsetsPartition, ListOffsetsRequest, ListOffsetsTopic
+from rafka.core.api.list_offsets_response import ListOffsetsResponse
+from rafka.core.config.setting import INT32_MAX
+from rafka.core.errors import ErrorCode, code_of
+from rafka.core.events import Answered, PeerEvent
+from rafka.core.grouping import grouped
+from rafka.core.machine import Address
+from rafka.core.node.mirrors.copier import BACKOFF_NS, PartitionCopier
+from rafka.core.node.mirrors.source import SourceCluster
+from rafka.core.shape import field, mutable
+from rafka.core.types import Now, TopicIdPartition
+
+WAIT_MS: Final = 500
+SOON_MS: Final = 10
+"""The wait while a partition is left out whose last records are being replicated."""
+TIMEOUT_MS: Final = 30_000
+FIRST_BYTES: Final = 1 << 20
+LEAST_BYTES: Final = 64 << 10
+QUICK_MS, SLOW_MS = 2_000, 6_000
+IDS_FROM: Final = 13
+EARLIEST, LATEST = -2, -1
+MS: Final = 1_000_000
+
+
+@mutable(repr=False)
+class SourceFetcher:
+    """on_answer: takes the number of bytes that a response has brought. copiers: by the source's topic id."""
+
+    source: SourceCluster
+    address: Address
+    on_answer: Callable[[int, Now], None]
+    copiers: dict[TopicIdPartition, PartitionCopier] = field(factory=dict)
+    _asked: dict[TopicIdPartition, PartitionCopier] = field(factory=dict)
+    _told: dict[TopicIdPartition, tuple[int, int, int, int]] = field(factory=dict)
+    """The session's content: each partition's position and limit."""
+    _session_id: int = 0
+    _session_epoch: int = 0
+    _rest_until: int = 0
+    _size_bytes: int = FIRST_BYTES
+    _asked_ns: int = 0
+
+    def fetch(self, bytes_max: int, now: Now) -> None:
+        """Send a Fetch, unless one is in flight or no partition is ready."""
+        if self._asked or now.mono < self._rest_until:
+            return
+        asked = self._asked = {key: one for key, one in self.copiers.items() if one.is_ready(now)}
+        if not asked:
+            return
+        if any(key in self._told and (one.problem or one.source_end < 0) for key, one in asked.items()):
+            self._session_epoch, self._told = 0, {}  # the session would not repeat what it has said
+        recent_ns = now.mono - WAIT_MS * MS
+        is_hurried = any(one.appended_ns > recent_ns for key, one in self.copiers.items() if key not in asked)
+        told = {key: (*one.position(), bytes_max) for key, one in asked.items()}
+        changed = grouped(
+            (key[0], _wanted(key[1], *at)) for key, at in told.items() if self._told.get(key) != at
+        )
+        gone = grouped(key for key in self._told if key not in told)
+        self._told, self._asked_ns = told, now.mono
+        self._size_bytes = min(self._size_bytes, bytes_max)
+        request = FetchRequest(
+            max_wait_ms=SOON_MS if is_hurried else WAIT_MS,
+            min_bytes=1,
+            max_bytes=self._size_bytes,
+            session_id=self._session_id,
+            session_epoch=self._session_epoch,
+            topics=[FetchTopic(topic_id=key, partitions=some) for key, some in changed.items()],
+            forgotten_topics_data=[
+                ForgottenTopic(topic_id=key, partitions=some) for key, some in gone.items()
+            ],
+        )
+        self.source.send(self, self.address, "fetch", request, TIMEOUT_MS)
+
+    def answered(self, event: PeerEvent, now: Now) -> None:
+        """Hand a response to the copiers that this fetcher still has."""
+        asked = {key: one for key, one in self._asked.items() if self.copiers.get(key) is one}
+        self._asked, size_bytes = {}, 0
+        response = event.body if isinstance(event, Answered) and event.api_version >= IDS_FROM else None
+        if not isinstance(response, FetchResponse):
+            why = "it must be Kafka 3.1 or later" if isinstance(event, Answered) else event.reason
+            self._begin_session(0)
+            for copier in asked.values():
+                copier.fail(f"cannot fetch from {self.address[0]}:{self.address[1]}: {why}", now)
+            self.source.refresh(now)
+        elif response.error_code:
+            self._rest_until = 0 if self._session_epoch else now.mono + BACKOFF_NS
+            self._begin_session(0)
+        else:
+            size_bytes = self._take(response, asked, now)
+        took_ms = (now.mono - self._asked_ns) // MS
+        if took_ms > SLOW_MS:
+            self._size_bytes = max(self._size_bytes // 2, LEAST_BYTES)
+        elif took_ms < QUICK_MS and 2 * size_bytes >= self._size_bytes:
+            self._size_bytes *= 2
+        self.on_answer(size_bytes, now)
+
+    def _begin_session(self, session_id: int) -> None:
+        self._session_id, self._session_epoch = session_id, 1 if session_id else 0
+        if not session_id:
+            self._told = {}
+
+    def _take(self, response: FetchResponse, asked: dict[TopicIdPartition, PartitionCopier], now: Now) -> int:
+        if response.session_id == self._session_id and 0 < self._session_epoch < INT32_MAX:
+            self._session_epoch += 1
+        else:
+            self._begin_session(response.session_id)
+        self._rest_until = now.mono + response.throttle_time_ms * MS
+        size_bytes = 0
+        for topic in response.responses:
+            for data in topic.partitions:
+                key = topic.topic_id, data.partition_index
+                if (copier := asked.get(key)) is None:
+                    continue
+                if data.error_code:
+                    self._refused(copier, data, now)
+                    continue
+                copier.received(data, now)
+                if isinstance(data.records, bytes | bytearray | memoryview) and data.records:
+                    size_bytes += len(data.records)
+                    self.copiers[key] = self.copiers.pop(key)  # a full fetch lists the others first
+        for copier in asked.values() if not response.throttle_time_ms else ():
+            copier.confirmed(now)
+        return size_bytes
+
+    def _refused(self, copier: PartitionCopier, data: PartitionData, now: Now) -> None:
+        copier.fail(f"the source answers {code_of(data.error_code).name}", now)
+        topic = self.source.by_id.get(copier.source_id)
+        if data.error_code == ErrorCode.OFFSET_OUT_OF_RANGE and topic is not None:
+            _RangeLookup(self, copier, topic.name or "", copier.partition.log.log_end_offset).ask(EARLIEST)
+        else:
+            self.source.refresh(now)
+
+
+def _wanted(index: int, offset: int, last_epoch: int, leader_epoch: int, bytes_max: int) -> FetchPartition:
+    return FetchPartition(
+        partition=index,
+        current_leader_epoch=leader_epoch,
+        fetch_offset=offset,
+        last_fetched_epoch=last_epoch,
+        partition_max_bytes=bytes_max,
+    )
+
+
+@mutable(repr=False)
+class _RangeLookup:
+    """Asks for the start and then the end of a partition at the source. own_end: of the log here, when it began."""
+
+    fetcher: SourceFetcher
+    copier: PartitionCopier
+    topic: str
+    own_end: int
+    start: int = -1
+
+    def ask(self, timestamp: int) -> None:
+        copier = self.copier
+        wanted = ListOffsetsPartition(
+            partition_index=copier.partition.index,
+            current_leader_epoch=copier.leader_epoch,
+            timestamp=timestamp,
+        )
+        request = ListOffsetsRequest(
+            replica_id=-1, topics=[ListOffsetsTopic(name=self.topic, partitions=[wanted])]
+        )
+        self.fetcher.source.send(self, self.fetcher.address, "offsets", request)
+
+    def answered(self, event: PeerEvent, now: Now) -> None:
+        copier, response = self.copier, event.body if isinstance(event, Answered) else None
+        topics = response.topics if isinstance(response, ListOffsetsResponse) else []
+        found = [
+            one.offset
+            for topic in topics
+            for one in topic.partitions
+            if not one.error_code and one.offset >= 0
+        ]
+        is_wanted = self.fetcher.copiers.get((copier.source_id, copier.partition.index)) is copier
+        if not (
+            found and is_wanted and copier.problem and copier.partition.log.log_end_offset == self.own_end
+        ):
+            return
+        if self.start < 0:
+            self.start = found[0]
+            self.ask(LATEST)
+        else:
+            copier.out_of_range(self.start, found[0], now)

@@ -1,0 +1,237 @@
+"""Copies the offsets that groups have committed at a mirror's source, with their leader epochs and metadata.
+
+    ListGroups ──▶ OffsetFetch ──▶ ListOffsets and OffsetFetch here ──▶ OffsetCommit here
+
+An offset is never copied beyond the high watermark here, nor below the group's offset here. A group that has members
+here keeps its own: its coordinator refuses the commit.
+"""
+
+from collections.abc import Iterator
+from typing import Final
+
+from rafka.core.api.find_coordinator_request import FindCoordinatorRequest
+from rafka.core.api.list_groups_request import ListGroupsRequest
+from rafka.core.api.list_groups_response import ListGroupsResponse
+from rafka.core.api.list_offsets_request import ListOffsetsPartition, ListOffsetsRequest, ListOffsetsTopic
+from rafka.core.api.list_offsets_response import ListOffsetsResponse
+from rafka.core.api.offset_commit_request import (
+    OffsetCommitRequest,
+    OffsetCommitRequestPartition,
+    OffsetCommitRequestTopic,
+)
+from rafka.core.api.offset_commit_response import OffsetCommitResponse
+from rafka.core.api.offset_fetch_request import OffsetFetchRequest, OffsetFetchRequestGroup
+from rafka.core.api.offset_fetch_response import OffsetFetchResponse, OffsetFetchResponseTopics
+from rafka.core.config.topic import MIRRORING
+from rafka.core.errors import ErrorCode
+from rafka.core.grouping import grouped
+from rafka.core.message import Message
+from rafka.core.metadata.image import TopicImage
+from rafka.core.metadata.mirrors.model import is_halted, source_id, topics_of
+from rafka.core.metadata.topics.names import CONSUMER_OFFSETS
+from rafka.core.node.context import NodeContext
+from rafka.core.node.mirrors.rounds import Receiver, Rounds, StageOutcomes
+from rafka.core.node.mirrors.source import SourceCluster
+from rafka.core.tenant.names import prefix_of
+from rafka.core.types import Now, Uuid
+
+RENEW_NS: Final = 600_000_000_000
+"""Unchanged offsets are committed again this often, so that they do not expire here."""
+GROUPS_A_REQUEST: Final = 200
+COMMITS_A_ROUND: Final = 500
+LATEST: Final = -1
+_HAS_MEMBERS: Final = (
+    ErrorCode.UNKNOWN_MEMBER_ID,
+    ErrorCode.ILLEGAL_GENERATION,
+    ErrorCode.REBALANCE_IN_PROGRESS,
+)
+
+_Place = tuple[str, Uuid, int]
+"""A group, and a partition by this cluster's topic id."""
+_Commit = tuple[int, int, str]
+"""Offset, leader epoch and metadata."""
+
+
+class GroupRounds(Rounds):
+    """The rounds of the one broker that follows a mirror's groups."""
+
+    def __init__(self, node: NodeContext, source: SourceCluster) -> None:
+        super().__init__(node, source, "groups")
+        self._copied: dict[_Place, _Commit] = {}
+        """The source's commits that need no more copying."""
+        self._renew_at = 0
+        self._wanted: dict[_Place, _Commit] = {}
+        self._has_more = False
+
+    def first_stage(self, now: Now) -> None:
+        """Ask each broker of the source for its groups."""
+        source = self.source
+        if now.mono >= self._renew_at:
+            self._copied, self._renew_at = {}, now.mono + RENEW_NS
+        if source.problem or not source.brokers:
+            self.finish(now, has_more=True)
+            return
+        brokers = source.brokers.values() if source.mirror.groups.include else ()
+        self.ask([(one, ListGroupsRequest()) for one in brokers], self._fetch, now)
+
+    def _fetch(self, outcomes: StageOutcomes, now: Now) -> None:
+        requests: list[tuple[Receiver, Message]] = []
+        for to, _, response in outcomes:
+            if not isinstance(response, ListGroupsResponse) or response.error_code:
+                self.failed(
+                    "groups", response.error_code if isinstance(response, ListGroupsResponse) else response
+                )
+                continue
+            names = [
+                one.group_id for one in response.groups if "share" not in (one.group_type, one.protocol_type)
+            ]
+            selected = [one for one in names if self.source.mirror.groups.selects(one) and not prefix_of(one)]
+            requests += ((to, one) for one in _offset_fetches(selected))
+        self.ask(requests, self._compare, now)
+
+    def _compare(self, outcomes: StageOutcomes, now: Now) -> None:
+        """Ask this cluster about the partitions and groups whose offsets have changed at the source."""
+        image, source = self.node.image, self.source
+        mirrored = {
+            source_id(image, one.name): one for one in topics_of(image, source.mirror.name, MIRRORING)
+        }
+        self._wanted = {}
+        for group, topic in self._topics_in(outcomes):
+            own = mirrored.get(
+                source.topics[topic.name].topic_id if topic.name in source.topics else topic.topic_id
+            )
+            for one in topic.partitions if own is not None else ():
+                assert own is not None
+                place = group, own.topic_id, one.partition_index
+                commit = one.committed_offset, one.committed_leader_epoch, one.metadata or ""
+                is_valid = not one.error_code and commit[0] >= 0 and 0 <= place[2] < len(own.partitions)
+                if (
+                    is_valid
+                    and self._copied.get(place) != commit
+                    and not is_halted(image, own.name, place[2])
+                ):
+                    self._wanted[place] = commit
+        groups = list(dict.fromkeys(place[0] for place in self._wanted))
+        if groups and image.topic(CONSUMER_OFFSETS) is None:
+            self._has_more = True
+            self.ask(
+                [(image.node_id, FindCoordinatorRequest(coordinator_keys=groups[:1]))], self._committed, now
+            )
+            return
+        by_node = grouped((self.node.brokers.coordinator_of(CONSUMER_OFFSETS, one), one) for one in groups)
+        fetches = [(node_id, one) for node_id, some in by_node.items() for one in _offset_fetches(some)]
+        self.ask([*self._end_lookups(), *fetches], self._commit, now)
+
+    def _topics_in(self, outcomes: StageOutcomes) -> Iterator[tuple[str, OffsetFetchResponseTopics]]:
+        for _, request, response in outcomes:
+            if not isinstance(request, OffsetFetchRequest):
+                continue
+            if not isinstance(response, OffsetFetchResponse):
+                self.failed("offsets", response)
+                continue
+            for group in response.groups:
+                if group.error_code not in (ErrorCode.NONE, ErrorCode.GROUP_ID_NOT_FOUND):
+                    self.failed(f"the offsets of {group.group_id}", group.error_code)
+                yield from ((group.group_id, topic) for topic in group.topics)
+
+    def _end_lookups(self) -> Iterator[tuple[Receiver, Message]]:
+        by_id = self.node.image.topics_by_id
+        places = dict.fromkeys(place[1:] for place in self._wanted)
+        by_leader = grouped(
+            (by_id[key].partitions[index].leader, (by_id[key].name, index)) for key, index in places
+        )
+        for leader, some in by_leader.items():
+            parts = grouped(
+                (name, ListOffsetsPartition(partition_index=at, timestamp=LATEST)) for name, at in some
+            )
+            topics = [ListOffsetsTopic(name=name, partitions=wanted) for name, wanted in parts.items()]
+            yield leader, ListOffsetsRequest(replica_id=-1, topics=topics)
+
+    def _commit(self, outcomes: StageOutcomes, now: Now) -> None:
+        image, ends = self.node.image, _ends_in(outcomes)
+        own = {
+            (group, topic.topic_id, one.partition_index): one.committed_offset
+            for group, topic in self._topics_in(outcomes)
+            for one in topic.partitions
+        }
+        responses = [one for _, _, one in outcomes if isinstance(one, OffsetFetchResponse)]
+        known = {group.group_id for one in responses for group in one.groups if not group.error_code}
+        commits: list[tuple[str, tuple[Uuid, OffsetCommitRequestPartition]]] = []
+        for place, commit in self._wanted.items():
+            (group, topic_id, index), topic = place, image.topic_by_id(place[1])
+            if topic is None or group not in known or not self._is_copied(topic, index):
+                continue
+            if (end := ends.get((topic.name, index))) is None:
+                self.failed("offsets", f"the end of {topic.name}-{index} is not known")
+                continue
+            offset, epoch = commit[:2] if commit[0] <= end[0] else end
+            if commit[0] < own.get(place, -1):
+                self._copied[place] = commit
+            elif offset == commit[0] or offset > own.get(place, -1):
+                entry = OffsetCommitRequestPartition(
+                    partition_index=index,
+                    committed_offset=offset,
+                    committed_leader_epoch=min(epoch, topic.partitions[index].leader_epoch),
+                    committed_metadata=commit[2],
+                )
+                commits.append((group, (topic_id, entry)))
+        by_group = list(grouped(commits).items())
+        self._has_more = len(by_group) > COMMITS_A_ROUND
+        self.ask([self._commit_request(*one) for one in by_group[:COMMITS_A_ROUND]], self._committed, now)
+
+    def _is_copied(self, topic: TopicImage, index: int) -> bool:
+        image = self.node.image
+        return image.log_config(topic.name).is_mirrored and not is_halted(image, topic.name, index)
+
+    def _commit_request(
+        self, group: str, entries: list[tuple[Uuid, OffsetCommitRequestPartition]]
+    ) -> tuple[Receiver, Message]:
+        topics = [
+            OffsetCommitRequestTopic(
+                name=self.node.image.topics_by_id[key].name, topic_id=key, partitions=some
+            )
+            for key, some in grouped(entries).items()
+        ]
+        coordinator = self.node.brokers.coordinator_of(CONSUMER_OFFSETS, group)
+        return coordinator, OffsetCommitRequest(group_id=group, topics=topics)
+
+    def _committed(self, outcomes: StageOutcomes, now: Now) -> None:
+        for _, request, response in outcomes:
+            if not isinstance(request, OffsetCommitRequest):
+                continue
+            if not isinstance(response, OffsetCommitResponse):
+                self.failed("offsets", response)
+                continue
+            codes = [
+                one.error_code for topic in response.topics for one in topic.partitions if one.error_code
+            ]
+            if codes and codes[0] not in _HAS_MEMBERS:
+                self.failed(f"the offsets of {request.group_id}", codes[0])
+                continue
+            for topic in request.topics:
+                for one in topic.partitions:
+                    place = request.group_id, topic.topic_id, one.partition_index
+                    if one.committed_offset == self._wanted[place][0]:
+                        self._copied[place] = self._wanted[place]
+        has_more, self._has_more = self._has_more, False
+        self.finish(now, has_more=has_more)
+
+
+def _offset_fetches(groups: list[str]) -> Iterator[Message]:
+    for at in range(0, len(groups), GROUPS_A_REQUEST):
+        wanted = [
+            OffsetFetchRequestGroup(group_id=one, topics=None) for one in groups[at : at + GROUPS_A_REQUEST]
+        ]
+        yield OffsetFetchRequest(groups=wanted)
+
+
+def _ends_in(outcomes: StageOutcomes) -> dict[tuple[str, int], tuple[int, int]]:
+    """Return each partition's high watermark, and the epoch of the record before it."""
+    return {
+        (topic.name, one.partition_index): (one.offset, one.leader_epoch)
+        for _, _, response in outcomes
+        if isinstance(response, ListOffsetsResponse)
+        for topic in response.topics
+        for one in topic.partitions
+        if not one.error_code
+    }

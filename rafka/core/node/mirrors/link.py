@@ -1,0 +1,218 @@
+"""One broker's work for one mirror: the partitions that it leads and, on one broker, the metadata and the groups."""
+
+from typing import Final
+from zlib import crc32
+
+from rafka.core.config.topic import MIRROR_STATE, MIRRORING, STOPPING
+from rafka.core.machine import Address
+from rafka.core.metadata.image import TopicImage
+from rafka.core.metadata.mirrors.model import Mirror, MirrorFact, fact, source_id, topics_of
+from rafka.core.node.context import NodeContext
+from rafka.core.node.mirrors.copier import BACKOFF_NS, PartitionCopier
+from rafka.core.node.mirrors.fetcher import SourceFetcher
+from rafka.core.node.mirrors.group_rounds import GroupRounds
+from rafka.core.node.mirrors.handover import Handover
+from rafka.core.node.mirrors.reports import FactReporter
+from rafka.core.node.mirrors.rounds import Rounds
+from rafka.core.node.mirrors.source import SourceCluster
+from rafka.core.node.mirrors.topic_rounds import TopicRounds
+from rafka.core.replication.partition import NO_NODE, Partition
+from rafka.core.types import MonoNs, Now
+
+BATCHES_A_TURN: Final = 400
+SECOND_NS: Final = 1_000_000_000
+FETCHES_A_SECOND: Final = 8
+"""Under a limit on bandwidth, a fetch takes this share of a second's bytes."""
+
+
+class MirrorLink:
+    """rounds: none unless this is the broker that follows the metadata. fetched_bytes: since the node began."""
+
+    def __init__(self, node: NodeContext, mirror: Mirror) -> None:
+        self.node = node
+        self.source = SourceCluster(node.out, mirror, node.control.controller.cluster_id, self._assign)
+        self.copiers: dict[Partition, PartitionCopier] = {}
+        self.rounds: tuple[Rounds, ...] = ()
+        self.fetched_bytes = 0
+        self._reporter = FactReporter(node, mirror.name)
+        self._handovers: dict[Partition, Handover] = {}
+        self._fetchers: dict[Address, SourceFetcher] = {}
+        self._busy: dict[PartitionCopier, None] = {}
+        """The copiers that have work besides fetching."""
+        self._is_lost = False
+        """Whether some partition's leader at the source is unknown."""
+        self._bytes_per_second = 0
+        """This broker's share of the limit."""
+        self._spent_until = 0
+
+    def end(self) -> None:
+        """Stop all work."""
+        self._end_rounds()
+        self.copiers, self._handovers = {}, {}
+        self._distribute({})
+
+    def leave(self, partition: Partition) -> None:
+        """Forget a partition whose leader has changed."""
+        self._handovers.pop(partition, None)
+        if (copier := self.copiers.pop(partition, None)) is not None:
+            for fetcher in self._fetchers.values():
+                fetcher.copiers.pop((copier.source_id, partition.index), None)
+
+    def _end_rounds(self) -> None:
+        for one in self.rounds:
+            one.end()
+        self.rounds = ()
+
+    def count_problems(self) -> int:
+        """Count what keeps this broker from copying, and the reports of missed records in the partitions it leads."""
+        image, mirror = self.node.image, self.source.mirror
+        kinds = MirrorFact.DIVERGED, MirrorFact.SKIPPED, MirrorFact.THINNED
+        reported = sum(
+            any(fact(image, topic.name, one.index, kind) for kind in kinds)
+            for topic in topics_of(image, mirror.name, MIRRORING)
+            for one in topic.partitions
+            if one.leader == image.node_id
+        )
+        failing = sum(bool(one.problem) for one in self.copiers.values()) if mirror.state == MIRRORING else 0
+        return reported + failing + sum(len(one.problems) for one in self.rounds)
+
+    # ---- this cluster's metadata ---------------------------------------------------------------------
+
+    def follow(self, mirror: Mirror, now: Now) -> None:
+        """Bring the work in line with the image, and with the partitions that this broker leads."""
+        node, image = self.node, self.node.image
+        is_syncing = mirror.state == MIRRORING and self._is_chosen(mirror)
+        if mirror.revision != self.source.mirror.revision or not is_syncing:
+            self._end_rounds()
+        self.source.mirror = mirror
+        if is_syncing and not self.rounds:
+            self.rounds = TopicRounds(node, self.source), GroupRounds(node, self.source)
+        topics = topics_of(image, mirror.name, MIRRORING, STOPPING)
+        copiers, handovers, self.copiers, self._handovers = self.copiers, self._handovers, {}, {}
+        for topic in topics:
+            for partition in (node.partitions.by_id(topic.topic_id) or {}).values():
+                if partition.following is None and not node.is_opening(partition):
+                    self._lead(topic, partition, copiers.get(partition), handovers.get(partition), now)
+        leaders = {one.leader for topic in topics for one in topic.partitions} - {NO_NODE}
+        self._bytes_per_second = -(-mirror.bytes_per_second // max(len(leaders), 1))
+        self._assign(now)
+
+    def _is_chosen(self, mirror: Mirror) -> bool:
+        """Whether this broker follows the metadata. For a moment two may, which is harmless."""
+        image = self.node.image
+        active = [one.node_id for one in image.brokers.values() if one.is_active]
+        return image.node_id == max(
+            active, key=lambda one: crc32(f"{one} {mirror.name}".encode()), default=None
+        )
+
+    def _lead(
+        self,
+        topic: TopicImage,
+        partition: Partition,
+        copier: PartitionCopier | None,
+        handover: Handover | None,
+        now: Now,
+    ) -> None:
+        image, name, index = self.node.image, topic.name, partition.index
+        is_stopping = image.own_config(name)[MIRROR_STATE] == STOPPING
+        if is_stopping and fact(image, name, index, MirrorFact.CUT):
+            return
+        if is_stopping or fact(image, name, index, MirrorFact.REWIND):
+            if handover is None or handover.leader_epoch != partition.leader_epoch:
+                handover = Handover(self.node, partition, self._reporter, partition.leader_epoch)
+            self._handovers[partition] = handover
+        elif not fact(image, name, index, MirrorFact.DIVERGED):
+            self.copiers[partition] = copier or PartitionCopier(
+                self.node, partition, source_id(image, name), self._reporter, self._wake, now.mono
+            )
+
+    # ---- the source's metadata -----------------------------------------------------------------------
+
+    def _assign(self, now: Now) -> None:
+        """Give each partition to the fetcher of its leader at the source."""
+        source = self.source
+        led: dict[Address, list[PartitionCopier]] = {}
+        self._is_lost = False
+        for copier in self.copiers.values() if source.mirror.state == MIRRORING else ():
+            found = self._leader_of(copier)
+            if isinstance(found, str):
+                copier.problem, self._is_lost = found, True
+            else:
+                led.setdefault(found, []).append(copier)
+        self._distribute(led)
+        self._pump_soon(now)
+
+    def _leader_of(self, copier: PartitionCopier) -> Address | str:
+        """Return where to fetch a partition, or why that is unknown."""
+        source, index = self.source, copier.partition.index
+        topic = source.by_id.get(copier.source_id)
+        if not source.cluster_id:
+            return source.problem
+        if topic is None:
+            return source.absence_of(
+                copier.partition.topic.removeprefix(source.mirror.prefix), copier.source_id
+            )
+        if index >= len(topic.partitions):
+            return "the source has no such partition"
+        found = topic.partitions[index]
+        if found.leader_epoch >= copier.leader_epoch:  # a broker may report a former leader (KIP-320)
+            copier.leader_id, copier.leader_epoch = found.leader_id, found.leader_epoch
+        if copier.leader_epoch < copier.partition.log.epochs.latest:
+            return f"the source's leader epoch {copier.leader_epoch} is older than the copied records"
+        return source.brokers.get(copier.leader_id, "it has no leader at the source")
+
+    def _distribute(self, led: dict[Address, list[PartitionCopier]]) -> None:
+        for address in led:
+            if address not in self._fetchers:
+                self._fetchers[address] = SourceFetcher(self.source, address, self._fetched)
+        for address, fetcher in self._fetchers.items():
+            wanted = {(one.source_id, one.partition.index): one for one in led.get(address, ())}
+            fetcher.copiers = {key: one for key, one in fetcher.copiers.items() if key in wanted} | wanted
+
+    # ---- copying -------------------------------------------------------------------------------------
+
+    def _wake(self, copier: PartitionCopier) -> None:
+        self._busy[copier] = None
+        self.node.out.alarms.set(self._pump, MonoNs(0))
+
+    def _pump_soon(self, _now: Now) -> None:
+        self.node.out.alarms.set(self._pump, MonoNs(0))
+
+    def _fetched(self, size_bytes: int, now: Now) -> None:
+        self.fetched_bytes += size_bytes
+        if self._bytes_per_second:
+            began = max(self._spent_until, now.mono - SECOND_NS // FETCHES_A_SECOND)
+            self._spent_until = began + size_bytes * SECOND_NS // self._bytes_per_second
+        self._pump_soon(now)
+
+    def _pump(self, now: Now) -> None:
+        """Append a turn's share of what has been fetched, and fetch more. Whatever must wait is tried again later."""
+        node = self.node
+        for handover in self._handovers.values():
+            if handover.is_due:
+                handover.step(now)
+        share = BATCHES_A_TURN
+        for copier in list(self._busy):
+            if share <= 0:
+                break
+            del self._busy[copier]
+            if self.copiers.get(copier.partition) is copier:
+                share = copier.step(share, now)
+                if copier.has_work:
+                    self._busy[copier] = None
+        at = now.mono + BACKOFF_NS
+        if self._is_lost:
+            self.source.refresh(now)
+        if self._bytes_per_second and now.mono < self._spent_until:
+            at = min(at, self._spent_until)
+        else:
+            self._fetch(now)
+        if self.copiers or self._handovers:
+            node.out.alarms.set(self._pump, MonoNs(0 if share <= 0 else at))
+
+    def _fetch(self, now: Now) -> None:
+        bytes_max = self.source.mirror.fetch_bytes_max
+        if self._bytes_per_second:
+            bytes_max = max(1, min(bytes_max, self._bytes_per_second // FETCHES_A_SECOND))
+        for fetcher in self._fetchers.values():
+            fetcher.fetch(bytes_max, now)

@@ -1,0 +1,144 @@
+"""The mirrors of one broker, and DescribeMirrors. docs/decisions/0094-mirror-as-a-follower.md has the design."""
+
+from rafka.core.api.describe_mirrors_request import DescribeMirrorsRequest
+from rafka.core.api.describe_mirrors_response import (
+    DescribedMirror,
+    DescribedMirrorFact,
+    DescribedMirrorPartition,
+    DescribedMirrorSetting,
+    DescribedMirrorTopic,
+    DescribeMirrorsResponse,
+)
+from rafka.core.client_identity import ClientIdentity
+from rafka.core.config.remote.mirror import MIRROR_SETTINGS
+from rafka.core.config.setting import entries
+from rafka.core.config.topic import MIRROR_NAME, MIRROR_ORIGINS, MIRROR_STATE
+from rafka.core.effects import Reply
+from rafka.core.events import Requested
+from rafka.core.metadata.image import TopicImage
+from rafka.core.metadata.mirrors.model import Mirror, MirrorFact, fact, source_id
+from rafka.core.node.context import NodeContext
+from rafka.core.node.mirrors.link import MirrorLink
+from rafka.core.replication.partition import Partition
+from rafka.core.types import MonoNs, Now
+
+MS = 1_000_000
+PROBLEMS_MAX = 100
+
+
+class MirrorService:
+    """Keeps one `MirrorLink` for each mirror in the image, while the node serves."""
+
+    def __init__(self, node: NodeContext) -> None:
+        self.node = node
+        self.links: dict[str, MirrorLink] = {}
+        self._is_serving = False
+
+    def on_begin(self, now: Now) -> None:
+        """Begin to work."""
+        self._is_serving = True
+        self._follow(now)
+
+    def on_end(self, now: Now) -> None:
+        """Stop."""
+        self._is_serving = False
+        self._follow(now)
+
+    def on_metadata(self, _topics: list[str], now: Now) -> None:
+        """Follow the change at once: no batch may be copied after a failover has begun."""
+        self._follow(now)
+
+    def on_leadership(self, partition: Partition) -> None:
+        """Drop what was fetched for a partition, and look at it again in this turn or the next."""
+        for link in self.links.values():
+            link.leave(partition)
+        if partition.log.config.is_mirrored:
+            self.node.out.alarms.set(self._follow, MonoNs(0))
+
+    def _follow(self, now: Now) -> None:
+        node = self.node
+        node.out.alarms.clear(self._follow)
+        wanted = node.image.mirror_configs if self._is_serving else {}
+        for name in [name for name in self.links if name not in wanted]:
+            self.links.pop(name).end()
+        for name, given in sorted(wanted.items()):
+            link = self.links.get(name)
+            mirror = link.source.mirror if link and link.source.mirror.given == given else Mirror(name, given)
+            if link is None or link.source.mirror.source_cluster_id not in ("", mirror.source_cluster_id):
+                if link is not None:  # it was deleted, and created again for another source
+                    link.end()
+                link = self.links[name] = MirrorLink(node, mirror)
+            link.follow(mirror, now)
+        if self.links and node.partitions.unopened:
+            node.out.alarms.set(self._follow, MonoNs(now.mono + 50 * MS))
+
+    # ---- DescribeMirrors -----------------------------------------------------------------------------
+
+    def handle(self, event: Requested, _client: ClientIdentity, now: Now) -> None:
+        """Answer with the metadata, and with this broker's part of the work."""
+        assert isinstance(event.body, DescribeMirrorsRequest)
+        self.node.out.effects.append(
+            Reply(event.conn, event.correlation, self._describe(event.body.name, now))
+        )
+
+    def _describe(self, wanted: str, now: Now) -> DescribeMirrorsResponse:
+        """Describe one mirror; "": all."""
+        image = self.node.image
+        return DescribeMirrorsResponse(
+            metadata_offset=image.offset,
+            mirrors=[_described(link) for name, link in sorted(self.links.items()) if wanted in ("", name)],
+            topics=[
+                self._topic(image.topics[name], now)
+                for name, own in sorted(image.topic_configs.items())
+                if MIRROR_NAME in own and wanted in ("", own[MIRROR_NAME])
+            ],
+        )
+
+    def _topic(self, topic: TopicImage, now: Now) -> DescribedMirrorTopic:
+        own = self.node.image.own_config(topic.name)
+        link = self.links.get(own[MIRROR_NAME])
+        return DescribedMirrorTopic(
+            name=topic.name,
+            topic_id=topic.topic_id,
+            mirror=own[MIRROR_NAME],
+            state=own[MIRROR_STATE],
+            source_topic_id=source_id(self.node.image, topic.name),
+            origins=list(entries(own.get(MIRROR_ORIGINS, ""))),
+            partitions=[self._partition(link, topic.name, one.index, now) for one in topic.partitions],
+        )
+
+    def _partition(
+        self, link: MirrorLink | None, topic: str, index: int, now: Now
+    ) -> DescribedMirrorPartition:
+        facts = [(kind, fact(self.node.image, topic, index, kind)) for kind in MirrorFact]
+        described = DescribedMirrorPartition(
+            facts=[
+                DescribedMirrorFact(kind=kind.value, numbers=list(numbers))
+                for kind, numbers in facts
+                if numbers
+            ]
+        )
+        partition = self.node.partitions.find(topic, index)
+        if partition is not None and partition.following is None:
+            described.end_offset = partition.high_watermark
+            if link is not None and (copier := link.copiers.get(partition)) is not None:
+                described.source_end_offset, described.problem = copier.source_end, copier.problem
+                described.lag_ms = max(now.mono - copier.caught_up_ns, 0) // MS
+        return described
+
+
+def _described(link: MirrorLink) -> DescribedMirror:
+    mirror = link.source.mirror
+    is_synced = bool(link.rounds) and all(one.is_complete for one in link.rounds)
+    return DescribedMirror(
+        name=mirror.name,
+        state=mirror.state,
+        revision=mirror.revision,
+        settings=[
+            DescribedMirrorSetting(name=name, value=MIRROR_SETTINGS[name].shown(text))
+            for name, text in sorted(mirror.given.items())
+            if name in MIRROR_SETTINGS
+        ],
+        synced_revision=mirror.revision if is_synced else -1,
+        problems=[problem for one in link.rounds for problem in one.problems[:PROBLEMS_MAX]],
+    )

@@ -1,0 +1,240 @@
+"""Keeps a mirror's topics, partitions, leader epochs, settings and ACLs like the source's.
+
+    Metadata ──▶ DescribeConfigs, DescribeAcls ──▶ UpdateMirror, if anything differs
+
+A setting follows if the source's topic overrides it, or if its value there differs from the default here: after a
+failover the topic must keep its records for as long as it did at the source. A topic whose records have come through
+this cluster is never mirrored back, so mirrors cannot loop.
+"""
+
+from typing import Final
+
+from rafka.core.api.describe_acls_request import DescribeAclsRequest
+from rafka.core.api.describe_acls_response import DescribeAclsResponse
+from rafka.core.api.describe_configs_request import DescribeConfigsRequest, DescribeConfigsResource
+from rafka.core.api.describe_configs_response import DescribeConfigsResponse, DescribeConfigsResult
+from rafka.core.api.metadata_response import MetadataResponseTopic
+from rafka.core.api.update_mirror_request import (
+    SourceAcl,
+    SourceTopic,
+    SourceTopicSetting,
+    UpdateMirrorRequest,
+)
+from rafka.core.api.update_mirror_response import UpdateMirrorResponse
+from rafka.core.config import resolve
+from rafka.core.config.setting import entries
+from rafka.core.config.topic import MIRROR_NAME, MIRROR_ORIGINS, MIRROR_STATE, MIRRORING, TOPIC_SETTINGS
+from rafka.core.errors import ConfigError, ErrorCode, code_of
+from rafka.core.message import Message
+from rafka.core.metadata.image import TOPIC
+from rafka.core.metadata.mirrors.model import is_epoch_due, source_id
+from rafka.core.metadata.topics.names import BROKERS_TOPICS
+from rafka.core.node.context import NodeContext
+from rafka.core.node.mirrors.rounds import Receiver, Rounds, StageOutcomes
+from rafka.core.node.mirrors.source import SourceCluster, all_topics
+from rafka.core.security.acl.model import WILDCARD, Acl, AclFilter, PatternType, ResourceType
+from rafka.core.security.acl.wire import acl_fields, acl_of, filter_fields
+from rafka.core.tenant.names import prefix_of, prefix_of_principal
+from rafka.core.types import Now, Uuid
+
+FULL_EVERY: Final = 10
+"""Every so many rounds compare the settings and ACLs too, and try again what was refused."""
+TOPICS_A_ROUND: Final = 200
+"""The most topics whose settings one round reads."""
+
+
+class TopicRounds(Rounds):
+    """The rounds of the one broker that follows a mirror's metadata."""
+
+    def __init__(self, node: NodeContext, source: SourceCluster) -> None:
+        super().__init__(node, source, "metadata")
+        self._count = 0
+        self._compared: set[Uuid] = set()
+        """The topics whose settings have been read since the last full round began."""
+        self._has_acls = False
+        self._has_more = False
+        self._refusals: dict[str, str] = {}
+        """By the source's name of a topic; "" for the ACLs."""
+
+    def first_stage(self, now: Now) -> None:
+        """Ask for the source's topics."""
+        self._count += not self._has_more
+        if self._count % FULL_EVERY == 0 and not self._has_more:
+            self._compared.clear()
+            self._has_acls = False
+        self._has_more = False
+        self.ask([(self.source.address, all_topics())], self._describe, now)
+
+    def _describe(self, outcomes: StageOutcomes, now: Now) -> None:
+        source = self.source
+        source.learn(outcomes[0][2], now)
+        if source.problem:
+            self.failed("metadata", source.problem)
+            self._end(now)
+            return
+        wanted = {name: one for name, one in source.topics.items() if self._is_wanted(name, one)}
+        self._refusals = {name: why for name, why in self._refusals.items() if name in wanted or not name}
+        names = [name for name, one in wanted.items() if one.topic_id not in self._compared]
+        names.sort(key=lambda name: source.mirror.prefix + name in self.node.image.topics)
+        self._has_more = len(names) > TOPICS_A_ROUND
+        resources = [
+            DescribeConfigsResource(resource_type=TOPIC, resource_name=name, configuration_keys=None)
+            for name in names[:TOPICS_A_ROUND]
+        ]
+        requests: list[tuple[Receiver, Message]] = []
+        if resources:
+            requests.append((source.address, DescribeConfigsRequest(resources=resources)))
+        if source.mirror.copies_acls and not self._has_acls:
+            requests.append((source.address, DescribeAclsRequest(**filter_fields(AclFilter()))))
+        self.ask(requests, self._update, now)
+
+    def _is_wanted(self, name: str, topic: MetadataResponseTopic) -> bool:
+        """Whether a topic of the source is mirrored, or ought to be."""
+        mirror = self.source.mirror
+        if self.node.image.own_config(mirror.prefix + name).get(MIRROR_NAME) == mirror.name:
+            return self._is_followed(name, topic)
+        is_brokers = topic.is_internal or name in BROKERS_TOPICS or bool(prefix_of(name))
+        return not is_brokers and mirror.topics.selects(name)
+
+    def _is_followed(self, name: str, topic: MetadataResponseTopic) -> bool:
+        image, mirror = self.node.image, self.source.mirror
+        own = image.own_config(mirror.prefix + name)
+        is_mirrored = (own.get(MIRROR_NAME), own.get(MIRROR_STATE)) == (mirror.name, MIRRORING)
+        return is_mirrored and source_id(image, mirror.prefix + name) == topic.topic_id
+
+    def _update(self, outcomes: StageOutcomes, now: Now) -> None:
+        source, mirror = self.source, self.source.mirror
+        request = UpdateMirrorRequest(
+            name=mirror.name, revision=mirror.revision, source_cluster_id=source.cluster_id
+        )
+        topics = {
+            name: _described(name, one) for name, one in source.topics.items() if self._has_grown(name, one)
+        }
+        for _, _, response in outcomes:
+            if isinstance(response, DescribeConfigsResponse):
+                for result in response.results:
+                    if (found := self._with_settings(result)) is not None:
+                        topics[found.name] = found
+            elif isinstance(response, DescribeAclsResponse):
+                request.acls = self._acls(response)
+            else:
+                self.failed("settings", response)
+        request.topics = list(topics.values())
+        if request.topics or request.acls is not None or not mirror.source_cluster_id:
+            self.ask([(self.node.image.node_id, request)], self._updated, now)
+        else:
+            self._end(now)
+
+    def _has_grown(self, name: str, topic: MetadataResponseTopic) -> bool:
+        if not self._is_followed(name, topic):
+            return False
+        own = self.node.image.topics[self.source.mirror.prefix + name].partitions
+        pairs = zip(own, topic.partitions, strict=False)
+        return len(own) < len(topic.partitions) or any(
+            is_epoch_due(a.leader_epoch, b.leader_epoch) for a, b in pairs
+        )
+
+    def _with_settings(self, result: DescribeConfigsResult) -> SourceTopic | None:
+        """Return a topic with its settings, if it is new here or they differ."""
+        image, source, name = self.node.image, self.source, result.resource_name
+        topic, local = source.topics.get(name), source.mirror.prefix + name
+        if topic is None or result.error_code == ErrorCode.UNKNOWN_TOPIC_OR_PARTITION:
+            return None
+        self._compared.add(topic.topic_id)
+        self._refusals.pop(name, None)
+        if result.error_code:
+            self._refusals[name] = f"the source does not show its settings: {code_of(result.error_code).name}"
+            return None
+        origins = [
+            one
+            for entry in result.configs
+            if entry.name == MIRROR_ORIGINS
+            for one in entries(entry.value or "")
+        ]
+        settings = self._followed_settings(result)
+        if self._is_followed(name, topic):
+            own = image.own_config(local)
+            if all(own.get(key) == settings.get(key) for key in source.mirror.followed_settings):
+                return None
+        elif source.own_id in origins:
+            return None
+        elif local in image.topics:
+            self._refusals[name] = f"this cluster has a topic {local} of its own"
+            return None
+        found = _described(name, topic)
+        found.origins = [*origins, source.cluster_id]
+        found.settings = [SourceTopicSetting(name=key, value=text) for key, text in settings.items()]
+        return found
+
+    def _followed_settings(self, result: DescribeConfigsResult) -> dict[str, str]:
+        defaults = resolve.topic_defaults(self.node.image.layers())
+        found = {}
+        for entry in result.configs:
+            if entry.name in self.source.mirror.followed_settings and entry.value is not None:
+                try:
+                    text = TOPIC_SETTINGS[entry.name].parse(entry.value)
+                except ConfigError:
+                    text = entry.value  # the controller says what is wrong with it
+                if entry.config_source == resolve.TOPIC or text != defaults[entry.name][0]:
+                    found[entry.name] = text
+        return found
+
+    def _acls(self, response: DescribeAclsResponse) -> list[SourceAcl] | None:
+        if response.error_code:
+            self._has_acls = True
+            self._refusals[""] = f"the source does not show them: {code_of(response.error_code).name}"
+            return None
+        self._refusals.pop("", None)
+        acls = [
+            self._translated(acl_of(one, resource))
+            for resource in response.resources
+            for one in resource.acls
+        ]
+        return [SourceAcl(**acl_fields(one)) for one in acls if one is not None]
+
+    def _translated(self, acl: Acl) -> Acl | None:
+        """Return an ACL with this cluster's names; None if it concerns nothing that is mirrored."""
+        mirror = self.source.mirror
+        is_named = acl.pattern_type == PatternType.LITERAL and acl.name != WILDCARD
+        if prefix_of_principal(acl.principal):
+            return None
+        if acl.resource_type == ResourceType.GROUP:
+            return None if is_named and not mirror.groups.selects(acl.name) else acl
+        if acl.resource_type != ResourceType.TOPIC:
+            return acl if acl.resource_type == ResourceType.TRANSACTIONAL_ID else None
+        if is_named and not mirror.topics.selects(acl.name):
+            return None
+        if mirror.prefix and acl.pattern_type == PatternType.LITERAL and not is_named:
+            return acl._replace(name=mirror.prefix, pattern_type=PatternType.PREFIXED)
+        return acl._replace(name=mirror.prefix + acl.name)
+
+    def _updated(self, outcomes: StageOutcomes, now: Now) -> None:
+        _, request, response = outcomes[0]
+        assert isinstance(request, UpdateMirrorRequest)
+        if isinstance(response, UpdateMirrorResponse) and not response.error_code:
+            refused = {one.name: one.reason for one in response.refusals}
+            self._refusals |= refused | ({"": response.error_message} if response.error_message else {})
+            self._has_acls = self._has_acls or request.acls is not None
+            changed = [one for one in request.topics if one.name not in refused]
+            self._has_more = self._has_more or bool(changed)  # the next round sees whether all of it was done
+        else:
+            changed = request.topics
+            self.failed(
+                "the controller",
+                response.error_code if isinstance(response, UpdateMirrorResponse) else response,
+            )
+        self._compared.difference_update(one.topic_id for one in changed)
+        self._end(now)
+
+    def _end(self, now: Now) -> None:
+        refusals = [f"{name or 'ACLs'}: {why}" for name, why in self._refusals.items()]
+        self.finish(now, has_more=self._has_more, refusals=refusals)
+
+
+def _described(name: str, topic: MetadataResponseTopic) -> SourceTopic:
+    return SourceTopic(
+        name=name,
+        topic_id=topic.topic_id,
+        replication_factor=len(topic.partitions[0].replica_nodes),
+        leader_epochs=[one.leader_epoch for one in topic.partitions],
+    )

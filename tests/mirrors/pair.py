@@ -1,0 +1,199 @@
+"""Clusters of real brokers in one simulated world, and an operator who waits for each step."""
+
+from rafka.client import ClientEnvironment, make_admin, make_producer
+from rafka.client.batches.produce import produce_request
+from rafka.client.errors import ClientError, TimedOut
+from rafka.client.mirrors.procedure import MirrorSide, Patience, offsets_of, partitions_of
+from rafka.client.mirrors.reading import read_from
+from rafka.client.mirrors.status import alter_mirror, describe_mirrors
+from rafka.client.offsets import EARLIEST, LATEST, TopicPartition
+from rafka.client.script import call
+from rafka.core.api.produce_response import ProduceResponse
+from rafka.core.errors import ErrorCode
+from rafka.core.metadata.mirrors.model import MirrorAction
+from rafka.core.node.startup import Stage
+from rafka.core.record.builder import Record, build_batch
+from rafka.net.compression import Compression
+from rafka.sim.clients.library_driver import WALL_MS, LibraryClient
+from rafka.sim.random_streams import RandomStream
+from rafka.sim.world.cluster import PORT, cluster
+from rafka.sim.world.world import World
+
+CODECS = Compression()
+SETTINGS = {
+    "auto.create.topics.enable": "false",
+    "offsets.topic.num.partitions": "1",
+    "transaction.state.log.num.partitions": "1",
+    "log.cleaner.backoff.ms": "200",
+    "log.cleaner.delete.retention.ms": "3600000",
+}
+
+
+class Site:
+    """One cluster. Its methods return once their work is done."""
+
+    def __init__(self, world, name):
+        self.world, self.name, self.hosts = world, name, world.clusters[name]
+        self.servers = [f"{host.address}:{PORT}" for host in self.hosts]
+        self.clients = 0
+
+    def run(self, make, user, **settings):
+        """Run `user(machine, client)`, a generator of pending results, and return its result."""
+        self.clients += 1
+        name, results = f"{self.name}-client-{self.clients}", []
+        chance = RandomStream(self.world.seed, name)
+        machine = make(
+            self.servers, {"request_timeout_ms": 1000} | settings, ClientEnvironment(entropy=chance)
+        )
+
+        def steps():
+            try:
+                results.append((yield from user(machine, client)))
+            except ClientError as error:
+                results.append(error)
+
+        client = LibraryClient(name, machine, steps, self.world, chance)
+        self.world.join(client)
+        self.world.run(lambda: results)
+        if isinstance(results[0], ClientError):
+            raise results[0]
+        return results[0]
+
+    def admin(self, method, *args, **named):
+        def user(machine, client):
+            yield (pending := getattr(machine, method)(*args, client.now, **named))
+            return pending.result()
+
+        return self.run(make_admin, user)
+
+    def script(self, script, *args, **named):
+        return self.admin("perform", lambda at: script(at.topology, *args, **named), about="a script")
+
+    def follow(self, source, name="m", **settings):
+        given = {key.replace("_", "."): text for key, text in settings.items()}
+        given = {"bootstrap.servers": ",".join(source.servers), "refresh.interval.ms": "200"} | given
+        self.script(alter_mirror, name, MirrorAction.CREATE, given)
+
+    def status(self, name="m"):
+        return self.script(describe_mirrors, name)[0]
+
+    def drive(self, procedure, source=None, patience_ms=20_000):
+        """Run a procedure with this cluster as its target."""
+        outcome, until_ns = None, self.world.time_ns + patience_ms * 1_000_000
+        while True:
+            try:
+                step = (
+                    procedure.throw(outcome) if isinstance(outcome, ClientError) else procedure.send(outcome)
+                )
+            except StopIteration as end:
+                return end.value
+            if isinstance(step, Patience):
+                self.world.pass_time(step.ms)
+                outcome = TimedOut(step.why) if self.world.time_ns > until_ns else None
+                continue
+            try:
+                outcome = (self if step.side is MirrorSide.TARGET else source).script(step.script)
+            except ClientError as error:
+                outcome = error
+
+    def write(self, topic, *values, index=0, acks=-1, timestamp_ms=0, **header):
+        """Append one batch of values or (key, value) pairs; return its offset, or the error."""
+        records = [Record(*one) if isinstance(one, tuple) else Record(None, one) for one in values]
+        batch = build_batch(records, timestamp=WALL_MS + timestamp_ms, **header)
+
+        def script(topology):
+            yield from partitions_of(topology, [topic])
+            batches = {TopicPartition(topic, index): batch}
+            request = produce_request(batches, topology.topic_id, timeout_ms=500, acks=acks)
+            response = yield from call(request, ProduceResponse, node=topology.leader(topic, index))
+            (result,) = response.responses[0].partition_responses
+            return ErrorCode(result.error_code) if result.error_code else result.base_offset
+
+        return self.script(script)
+
+    def transact(self, transactional_id, topic, value, end):
+        """Write a value in a transaction. end: "commit", "abort", or None to leave it open."""
+
+        def user(machine, client):
+            yield machine.transactions.ready(client.now)
+            transaction = machine.transactions.begin()
+            yield (pending := machine.send(topic, value, client.now, partition=0))
+            pending.result()
+            if end:
+                yield (pending := getattr(machine.transactions, end)(transaction))
+                assert (pending.error is None) == (end == "commit")
+
+        self.run(make_producer, user, transactional_id=transactional_id)
+
+    def range(self, topic, index=0, isolation=0):
+        place = TopicPartition(topic, index)
+        return tuple(self.script(offsets_of, [topic], one, isolation)[place] for one in (EARLIEST, LATEST))
+
+    def batches(self, topic, index=0, isolation=0):
+        (offset, end), found = self.range(topic, index, isolation), []
+        while offset < end:
+            found += self.script(read_from, TopicPartition(topic, index), offset, isolation)
+            offset = found[-1].header.last_offset + 1
+        return found
+
+    def stored(self, topic, index=0):
+        return [bytes(one.data) for one in self.batches(topic, index)]
+
+    def values(self, topic, index=0):
+        """Return what a read_committed consumer sees."""
+        return [row[1] for one in self.batches(topic, index, 1) for row in one.rows(CODECS, 0, 1 << 62)]
+
+    def nodes(self):
+        return [host.process.machine.core for host in self.hosts if host.is_up]
+
+    def logs(self, topic, index=0):
+        return [found.log for node in self.nodes() if (found := node.partitions.find(topic, index))]
+
+    def leader(self, topic, index=0):
+        return self.hosts[self.nodes()[0].image.topics[topic].partitions[index].leader - 1]
+
+    def until(self, condition, limit_ms=30_000):
+        for _ in range(limit_ms // 100):
+            if condition():
+                return
+            self.world.pass_time(100)
+        assert condition(), f"not within {limit_ms} ms: {self.script(describe_mirrors)}"
+
+    def has(self, topic, end, index=0):
+        """Wait until every replica has a partition up to an offset, and the cluster has had time to commit it."""
+        count = len(self.nodes())
+        self.until(lambda: [one.durable_offset for one in self.logs(topic, index)] == [end] * count)
+        self.until(lambda: self.range(topic, index)[1] == end)
+
+    def serve(self):
+        """Start the hosts that are down, and wait for all."""
+        for host in self.hosts:
+            if host.process is None or not host.process.is_alive:
+                host.start()
+        self.until(lambda: [one.startup.stage for one in self.nodes()] == [Stage.SERVING] * len(self.hosts))
+
+
+def sites(*sizes, seed=1, **settings):
+    """Return clusters with these numbers of nodes. Every node has every partition."""
+    boots = {}
+    for name, size in zip(("east", "west", "north"), sizes, strict=False):
+        factors = ("default", "offsets.topic", "transaction.state.log")
+        own = {f"{one}.replication.factor": str(size) for one in factors}
+        own |= {"transaction.state.log.min.isr": "1"} | {
+            key.replace("_", "."): one for key, one in settings.items()
+        }
+        boots[name] = cluster([f"{name}-{at + 1}" for at in range(size)], SETTINGS | own, f"{name}-cluster")
+    world = World(seed, boots)
+    found = [Site(world, name) for name in boots]
+    for one in found:
+        world.sites.place(one.name, [host.name for host in one.hosts])
+        one.serve()
+    return found
+
+
+def cut(one, other):
+    """Cut two clusters off from each other, until `mend` is called."""
+    world = one.world
+    paths = [*world.sites.paths(one.name, other.name), *world.sites.paths(other.name, one.name)]
+    made = world.links.cut(paths)
+    return lambda: world.links.heal(made)

@@ -1,0 +1,125 @@
+"""`rafka mirror` between real brokers, over TLS and a login, with librdkafka's clients."""
+
+import json
+
+import confluent_kafka
+import pytest
+
+from rafka import testing
+from rafka.core.config.properties import write_properties
+from tests.cli.command import CommandLine, in_process
+from tests.clients.support import until
+
+
+class Operator:
+    """The commands of one secure broker's administrator. said: all that they have printed."""
+
+    def __init__(self, broker, path):
+        self.broker, self.path, self.said = broker, path, ""
+        path.write_text(write_properties(broker.client_settings(style="java")))
+
+    def __call__(self, *words, code=0):
+        done = in_process(*words, "-b", self.broker.bootstrap, "--command-config", self.path)
+        self.said += done.stdout + done.stderr
+        assert done.returncode == code, done.stdout + done.stderr
+        return done
+
+    def json(self, *words):
+        return json.loads(self(*words, "--json").stdout)
+
+    def consume(self, count):
+        """Read as the group `billing`, and commit."""
+        settings = self.broker.client_settings() | {"group.id": "billing", "auto.offset.reset": "earliest"}
+        consumer = confluent_kafka.Consumer(settings | {"enable.auto.commit": False})
+        try:
+            consumer.subscribe(["orders"])
+            records = [consumer.poll(60) for _ in range(count)]
+            consumer.commit(records[-1], asynchronous=False)
+        finally:
+            consumer.close()
+        return [one.value() for one in records]
+
+
+@pytest.fixture
+def operators(tmp_path):
+    with testing.broker(secure=True, topics={"orders": 1}) as east, testing.broker(secure=True) as west:
+        yield Operator(east, tmp_path / "east.properties"), Operator(west, tmp_path / "west.properties")
+
+
+def test_a_consumer_goes_on_across_a_failover_and_back(operators, tmp_path):
+    east, west = operators
+    east.broker.create_user("copier", "only-the-brokers-know")
+    for right in ("read,describe-configs orders", "describe group:*"):
+        east("acl", "add", "--for", "copier", *right.split())
+    login = tmp_path / "copier.properties"
+    login.write_text(write_properties(east.broker.client_settings("copier", style="java")))
+    for value in "abc":
+        east.broker.produce("orders", value)
+    assert east.consume(1) == [b"a"]
+    assert west("mirror", "create", "dr", "--from-config", login).stdout == "created mirror dr: 1 topic\n"
+    until(lambda: west.broker.committed("billing") == {("orders", 0): 1}, "the group has followed")
+    until(
+        lambda: west.json("mirror", "describe", "dr")["partitions"][0]["end"] == 3,
+        "the records have followed",
+    )
+    assert west.json("mirror", "verify", "dr", "--from-config", login)[0]["end"] == 3
+    assert "--from-config" in west("mirror", "verify", "dr", code=2).stderr
+    assert "paused" in west("mirror", "pause", "dr").stdout
+    assert [one["state"] for one in west.json("mirror", "list")] == ["paused"]
+    east.broker.produce("orders", "never copied")
+
+    assert west.json("mirror", "failover", "dr")["partitions"] == [
+        {"topic": "orders", "partition": 0, "cut": 3}
+    ]
+    west.broker.produce("orders", "d")
+    assert west.consume(3) == [b"b", b"c", b"d"]
+
+    assert east.json("mirror", "reverse", "dr", "--from-config", west.path)["saved"] == {
+        "orders.unmirrored": 1
+    }
+    assert "read-only at the source" in east("mirror", "promote", "dr", "--from-config", west.path).stdout
+    east.broker.produce("orders", "e")
+    assert east.consume(1) == [b"e"]
+    west("mirror", "delete", "dr")
+    assert west.json("mirror", "list") == []
+    assert "only-the-brokers-know" not in east.said + west.said
+
+
+def test_a_refused_login_is_shown_and_acls_follow_once_it_is_mended(operators, tmp_path):
+    east, west = operators
+    wrong = east.broker.client_settings() | {"sasl.password": "not-this-one"}
+    (tmp_path / "wrong.properties").write_text(write_properties(wrong))
+    created = west("mirror", "create", "dr", "--from-config", tmp_path / "wrong.properties", "--acls")
+    assert "login refused" in created.stderr
+    for words in ("read orders", "alter cluster"):
+        east("acl", "add", "--for", "ann", *words.split())
+    west("acl", "add", "--for", "bob", "read", "orders")
+    west("mirror", "alter", "dr", "--from-config", east.path, "--set", "refresh.interval.ms=50")
+
+    def acls():
+        return sorted((one["principal"], one["operation"]) for one in west.json("acl", "list"))
+
+    until(lambda: acls() == [("User:ann", "read"), ("User:bob", "read")], "the topic's ACL has followed")
+    east("acl", "remove", "--for", "ann", "read", "orders")
+    until(lambda: acls() == [("User:bob", "read")], "its removal has followed")
+    assert "not-this-one" not in west.said
+
+
+def test_mistakes_are_refused_in_words():
+    with testing.broker() as broker:
+        cli = CommandLine(broker.bootstrap)
+        for line, code, words in (
+            ("create m", 2, "--from"),
+            ("describe m", 1, "there is no mirror m"),
+            ("failover m", 1, "there is no mirror m"),
+            (f"create a/b --from {broker.bootstrap}", 1, "A mirror's name"),
+            (f"create m --from {broker.bootstrap} --topic (", 1, "no regular expression"),
+            (f"create m --from {broker.bootstrap} --rate fast", 1, "bytes.per.second"),
+            (f"create m --from {broker.bootstrap} --set topic.include=a", 1, "topics.include"),
+            (f"create m --from {broker.bootstrap} --acls", 1, "needs an authorizer"),
+            (f"create m --from {broker.bootstrap}", 0, "the source has this cluster's id"),
+            (f"create m --from {broker.bootstrap} --prefix p.", 1, "exists already"),
+            ("alter m --set topic.prefix=p.", 1, "cannot change"),
+            ("failover m --topic t", 1, "no topic of the mirror"),
+        ):
+            assert words in cli(f"mirror {line}", code).output
