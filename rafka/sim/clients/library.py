@@ -314,7 +314,7 @@ class LibraryReader:
         ledger, key = self.shared.ledger, str(place)
         pairs = [(r.offset, (r.value or b"").partition(b"\0")[0].decode()) for r in records]
         asked, first = self.positions.get(place, 0), records[0].offset
-        if first < asked and not ledger.may_lose(key):
+        if first < asked and not ledger.may_rewind(key, asked):
             raise Violation("LB2", f"{key}: {self.name} is given {first}, and had all up to {asked}")
         if first < asked:
             ledger.count("library: rewound after a loss")

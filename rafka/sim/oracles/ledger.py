@@ -203,6 +203,11 @@ class Ledger:
         """Return whether a partition may lose records in this run, so that offsets can be reused."""
         return not self.fsync or self.lies or self.book(key).is_gone or self.is_damaged(key)
 
+    def may_rewind(self, key: str, position: int) -> bool:
+        """Return whether a consumer at this position may be given earlier records again."""
+        del position
+        return self.may_lose(key)
+
     def may_repeat(self, book: PartitionLedger, offset: int) -> bool:
         """Return whether a record's retry may be stored: a log that was emptied and lost data knows no producer."""
         del offset

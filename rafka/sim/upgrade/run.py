@@ -97,6 +97,10 @@ class _OutsideLedger(Ledger):
         del book
         return wanted
 
+    def may_rewind(self, key: str, position: int) -> bool:
+        """Allow a reset behind a deletion: the next leader may not have heard of it, and starts earlier."""
+        return self.deletes or position < self.book(key).may_delete
+
     def may_repeat(self, book: PartitionLedger, offset: int) -> bool:
         """Allow a retry where records are deleted: a replica that began behind them does not know their producer."""
         return self.deletes or offset < book.may_delete
