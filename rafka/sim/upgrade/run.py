@@ -103,7 +103,10 @@ class _OutsideLedger(Ledger):
 
     def may_repeat(self, book: PartitionLedger, offset: int) -> bool:
         """Allow a retry where records are deleted: a replica that began behind them does not know their producer."""
-        return self.deletes or offset < book.may_delete
+        if not self.deletes and offset >= book.may_delete:
+            return False
+        self.excuse("a retry of a deleted record", 1)
+        return True
 
 
 class ClusterUpgradeRun(_TwoReleases, ReplicatedRun):
