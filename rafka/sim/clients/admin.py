@@ -105,7 +105,7 @@ class ScriptedAdmin:
         if count > PARTITIONS_MAX:
             return
         counts = {name: count}
-        if self.shared.guards_internal_topics and self._mistakes.happens(0.5):  # as a tool for all topics
+        if self.shared.is_current and self._mistakes.happens(0.5):  # as a tool for all topics
             counts |= dict.fromkeys((CONSUMER_OFFSETS, *OTHER_INTERNAL), INTERNAL_PARTITIONS)
         topics = [CreatePartitionsTopic(name=key, count=one, assignments=None) for key, one in counts.items()]
         granted = yield from self._call(CreatePartitionsRequest(topics=topics, timeout_ms=TIMEOUT_MS))

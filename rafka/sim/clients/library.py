@@ -559,7 +559,7 @@ class LibraryAdmin:
             yield Wait(50)
         again = self.machine.describe_topic(self._own, self.client.now)
         yield again  # a delayed first CreateTopics attempt may have recreated the topic
-        if again.error is None and again.result().topic_id == found.topic_id:
+        if again.error is None and again.result().topic_id == found.topic_id and self.shared.is_current:
             raise Violation("LB1", f"{self._own} was deleted ({deleted.error}), and is listed")
 
     def _described(self) -> Generator[UserStep, None, Pending[TopicDescription]]:

@@ -48,8 +48,8 @@ class SharedState:
     """The bootstrap servers."""
     topics: dict[str, WorkloadTopic] = attrs.field(factory=dict)
     is_over: bool = False
-    guards_internal_topics: bool = True
-    """Whether all nodes refuse to give a coordinator's topic more partitions, so that clients may try it."""
+    is_current: bool = True
+    """Whether no node runs the previous release, which lets internal topics grow and may serve stale metadata."""
     rest_ms: int = 0
     """The producers' extra pause, which lets lagging replicas catch up."""
     history: list[dict[str, Any]] = attrs.field(factory=list)

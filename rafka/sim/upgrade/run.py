@@ -51,7 +51,7 @@ class _TwoReleases(Run):
         return boot
 
     def _begin_rollout(self) -> None:
-        self.shared.guards_internal_topics = False  # the previous release obeys, and loses its groups
+        self.shared.is_current = False
         self._rollout = Rollout(self.nemesis, self.ledger, self.chance.fork("rollout"))
         self._rollout.begin()
 
