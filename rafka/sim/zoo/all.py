@@ -57,7 +57,7 @@ ABSENT: dict[str, str] = {
     "V01": "network partitions are healed before progress is required, so no disruption lasts for ever.",
     "V03": "retries are up to the clients, and the simulated clients randomize their backoff.",
     "V04": "a follower behind the leader's log start offset restarts from that offset.",
-    "V05, V06": "U01 to U03 cover what two versions do to each other.",
+    "V05, V06": "UG01 to UG03 cover what two versions do to each other.",
     **raft.ABSENT,
 }
 OPEN: dict[str, str] = {

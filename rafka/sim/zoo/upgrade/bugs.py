@@ -12,12 +12,12 @@ from rafka.sim.zoo.registry import Plant, family
 BUGS, bug = family("upgrades", "upgrade", groups=0, producers=1, readers=1)
 
 
-@bug("U01", "apache/kafka#18424", "a data directory is marked for the journal before `finalize`", "UP1")
+@bug("UG01", "apache/kafka#18424", "a data directory is marked for the journal before `finalize`", "UP1")
 def _marks_early(plant: Plant) -> None:
     plant.replace_result(upgrade_marker, "previous_release", lambda *_: 0)
 
 
-@bug("U02", "strimzi#10735", "the previous release is stored in a feature record, which it rejects", "UP1")
+@bug("UG02", "strimzi#10735", "the previous release is stored in a feature record, which it rejects", "UP1")
 def _writes_a_feature_record(plant: Plant) -> None:
     def as_feature(_record: Any, level: int) -> FeatureLevelRecord:
         return FeatureLevelRecord(name=RELEASE_FEATURE, feature_level=level)
@@ -25,6 +25,6 @@ def _writes_a_feature_record(plant: Plant) -> None:
     plant.replace_result(releases, "release_record", as_feature)
 
 
-@bug("U03", "here", "an upgrade is finalized while a node has the previous release", "UP2", nodes=3)
+@bug("UG03", "here", "an upgrade is finalized while a node has the previous release", "UP2", nodes=3)
 def _finalizes_early(plant: Plant) -> None:
     plant.replace_result(update_features, "finalization_refusal", lambda *_: None)
