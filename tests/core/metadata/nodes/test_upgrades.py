@@ -2,6 +2,7 @@
 
 import pytest
 
+from rafka.core.api.alter_mirror_request import AlterMirrorRequest
 from rafka.core.api.describe_upgrade_request import DescribeUpgradeRequest
 from rafka.core.api.update_features_request import FeatureUpdateKey, UpdateFeaturesRequest
 from rafka.core.errors import ErrorCode
@@ -15,6 +16,7 @@ from rafka.core.metadata.features import (
     is_unfinalized,
     versions_request,
 )
+from rafka.core.metadata.mirrors.model import MirrorAction
 from rafka.core.metadata.nodes import upgrades
 from rafka.core.metadata.nodes.releases import previous_release
 from rafka.core.stored.config_record import ConfigRecord
@@ -89,6 +91,13 @@ def test_what_would_close_the_way_back_waits_for_finalize():
     assert finalize(cluster) is None
     assert alter(cluster, retention_ms="7") is None
     assert (described(cluster).previous_release, RELEASE_FEATURE in cluster.image.features) == (0, False)
+
+
+def test_a_mirror_waits_for_finalize():
+    cluster, create = upgraded(), AlterMirrorRequest(name="m", action=MirrorAction.CREATE)
+    assert "run `rafka upgrade finalize` first" in cluster.ask(create).error_message
+    finalize(cluster)
+    assert "bootstrap.servers" in cluster.ask(create).error_message
 
 
 def test_elections_store_no_candidates_that_the_previous_release_would_pass_over():
