@@ -155,7 +155,8 @@ class ClusterUpgradeRun(_TwoReleases, ReplicatedRun):
     def _await_convergence(self) -> None:
         self._await_health()
         image = self._nodes()[0].image
-        for name in self.shared.topics:
+        for name, known in self.shared.topics.items():
+            known.partitions = len(image.topics[name].partitions)  # a response may have been lost
             for one in image.topics[name].partitions:
                 self._compare_disks(key_of(name, one.index), name, one)
 
