@@ -16,7 +16,7 @@ from rafka.cli.feature import update_levels
 from rafka.cli.network.connection import BrokerConnection
 from rafka.cli.network.retry import RetryTimer, persist
 from rafka.cli.network.scripts import run
-from rafka.cli.options import with_broker
+from rafka.cli.options import Seconds, with_broker
 from rafka.cli.terminal.output import show_json, show_rows
 from rafka.core.errors import RafkaError
 from rafka.core.metadata.features import FIRST_RELEASE, RELEASE, release_text
@@ -26,7 +26,7 @@ from rafka.core.shape import value
 _wait = click.option(
     "--wait",
     "wait_s",
-    type=click.FloatRange(min=0),
+    type=Seconds(),
     default=0,
     metavar="SECONDS",
     help="Wait this long for the cluster to be in sync, as after a restart.",

@@ -10,7 +10,7 @@ from rafka.core.errors import CorruptRecord
 from rafka.core.record.batch import HEADER_BYTES, LOG_APPEND_TIME, Header
 from rafka.core.record.compression import NONE, Codecs
 from rafka.core.record.varint import read_varint
-from rafka.core.shape import value as value_class
+from rafka.core.shape import value
 from rafka.core.types import Buffer
 
 Headers = tuple[tuple[str, bytes | None], ...]
@@ -25,7 +25,7 @@ NULL = 1
 """The varint of -1, the length of a null field."""
 
 
-@value_class
+@value
 class RecordTails:
     """Records as three columns. A tail is a record's key, value and headers, as a batch encodes them."""
 
