@@ -83,6 +83,9 @@ OURS: dict[str, list[Json]] = {
         {"name": "MissingStart", "type": "int64", "tag": 10_001, "versions": "2+", "ignorable": True},
         {"name": "MissingEnd", "type": "int64", "tag": 10_002, "versions": "2+", "ignorable": True},
     ],
+    "ListOffsetsPartitionResponse": [
+        {"name": "ProducerSnapshot", "type": "bytes", "tag": 10_000, "versions": "6+", "ignorable": True}
+    ],
     "SaslAuthenticateResponse": [
         {"name": "RevokedAtMs", "type": "int64", "tag": 10_000, "versions": "2+", "ignorable": True}
     ],

@@ -30,6 +30,7 @@ class Family(Enum):
     SHARE_STATE = auto()
     LAG = auto()
     MIRRORS = auto()
+    EXTENTS = auto()
     SESSIONS = auto()
     CONTROLLER = auto()
     QUORUM_ADMIN = auto()
@@ -131,6 +132,9 @@ _TABLE: Final = {
     },
     Family.MIRRORS: {
         "DescribeMirrors": CONCURRENT,
+    },
+    Family.EXTENTS: {
+        "UpdateExtents": CONCURRENT,
     },
     Family.SESSIONS: {
         "DescribeUser": CONCURRENT,

@@ -311,6 +311,31 @@ SETTING_DIFFERENCES = Metric(
     "Security settings that the nodes which need them do not share.",
 )
 
+REMOTE_BYTES = Metric(
+    "rafka_remote_bytes", GAUGE, "Bytes in the object store, of the partitions that this broker leads."
+)
+REMOTE_SEGMENTS = Metric("rafka_remote_segments", GAUGE, "The objects that hold those bytes.")
+UPLOAD_LAG_BYTES = Metric(
+    "rafka_remote_upload_lag_bytes", GAUGE, "Bytes that wait behind an upload that is due."
+)
+UPLOAD_LAG_SECONDS = Metric(
+    "rafka_remote_upload_lag_seconds", GAUGE, "How long the oldest upload that is due has been waiting."
+)
+UNLISTED_PARTITIONS = Metric(
+    "rafka_remote_unlisted_partitions",
+    GAUGE,
+    "Tiered partitions whose leader still waits for its list of objects.",
+)
+DELETION_BACKLOG = Metric("rafka_remote_deletion_backlog", GAUGE, "Objects that wait for their deletion.")
+REMOTE_CACHE_BYTES = Metric(
+    "rafka_remote_cache_bytes", GAUGE, "Memory for records that were read from the store."
+)
+DAMAGED_READS = Metric(
+    "rafka_remote_damaged_reads_total",
+    COUNTER,
+    "Reads that met a missing or damaged object, or could not decrypt it.",
+)
+
 RECEIPT_DOCUMENTS = Metric(
     "rafka_receipt_documents_total", COUNTER, "Heads, receipts and other documents given."
 )

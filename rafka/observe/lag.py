@@ -92,5 +92,5 @@ def _records(node: Node, at: ReadOffset, isr: tuple[int, ...], measured: OffsetL
     topic, index, offset = at
     partition = node.partitions.find(topic, index)
     if partition is not None and (node.image.node_id in isr or measured is None):
-        return max(0, partition.high_watermark - max(offset, partition.log.log_start_offset))
+        return max(0, partition.high_watermark - max(offset, partition.log.earliest_offset))
     return None if measured is None else measured.records

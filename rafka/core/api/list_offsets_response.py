@@ -8,7 +8,14 @@ from rafka.core.message.base import Message, Schema
 
 
 class ListOffsetsPartitionResponse(Message):
-    __slots__ = ("partition_index", "error_code", "timestamp", "offset", "leader_epoch")
+    __slots__ = (
+        "partition_index",
+        "error_code",
+        "timestamp",
+        "offset",
+        "leader_epoch",
+        "producer_snapshot",
+    )
     VERSIONS = range(1, 12)
     FLEXIBLE_FROM = 6
     SCHEMA: ClassVar[Schema] = (
@@ -17,6 +24,7 @@ class ListOffsetsPartitionResponse(Message):
         ("timestamp", "int64", None, "1+", "", "", -1, False),
         ("offset", "int64", None, "1+", "", "", -1, False),
         ("leader_epoch", "int32", None, "4+", "", "", -1, False),
+        ("producer_snapshot", "bytes", None, "6+", "", "10000:6+", b"", True),
     )
 
     def __init__(
@@ -27,12 +35,14 @@ class ListOffsetsPartitionResponse(Message):
         timestamp: int = -1,
         offset: int = -1,
         leader_epoch: int = -1,
+        producer_snapshot: bytes = b"",
     ) -> None:
         self.partition_index: int = partition_index
         self.error_code: int = error_code
         self.timestamp: int = timestamp
         self.offset: int = offset
         self.leader_epoch: int = leader_epoch
+        self.producer_snapshot: bytes = producer_snapshot
 
 
 class ListOffsetsTopicResponse(Message):

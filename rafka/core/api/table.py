@@ -102,4 +102,5 @@ ROWS: tuple[tuple[int, str, int, int, int, tuple[str, ...], bool], ...] = (
     (10004, "UpdateMirror", 0, 0, 0, ("broker", "controller"), False),
     (10005, "DescribeMirrors", 0, 0, 0, ("broker",), False),
     (10010, "DescribeUpgrade", 0, 0, 0, ("broker",), False),
+    (10020, "UpdateExtents", 0, 0, 0, ("broker",), False),
 )

@@ -15,6 +15,7 @@ from rafka.core.config.observability import OBSERVABILITY_ROWS
 from rafka.core.config.quorum import ROWS, address_of
 from rafka.core.config.remote.racks import RACK_ROWS
 from rafka.core.config.remote.store import STORE_ROWS
+from rafka.core.config.remote.tiering import TIERING_ROWS
 from rafka.core.config.security.audit import AUDIT_ROWS
 from rafka.core.config.security.authorization import AUTHORIZATION_ROWS
 from rafka.core.config.security.encryption import ENCRYPTION_ROWS
@@ -466,6 +467,7 @@ BROKER_SETTINGS: dict[str, Setting] = table(
     *COORDINATOR_ROWS,
     *OBSERVABILITY_ROWS,
     *STORE_ROWS,
+    *TIERING_ROWS,
     *QUOTA_ROWS,
     *AUDIT_ROWS,
     *ROWS,

@@ -45,7 +45,7 @@ _APPLIED_ELSEWHERE = """
     cleanup_delete compression_gzip_level compression_lz4_level compression_zstd_level delete_retention_ms
     file_delete_delay_ms flush_fsync follower_quota leader_quota min_cleanable_dirty_ratio min_compaction_lag_ms
     min_insync_racks preferred_leader_rack
-    min_insync_replicas receipts retention_bytes retention_ms unpack_bytes_max
+    min_insync_replicas receipts retention_bytes retention_ms tiering unpack_bytes_max
 """
 """These concern no append, or only code that no shortcut bypasses."""
 CLASSIFIED = frozenset((_OBEYED + _APPLIED_ELSEWHERE).split()).union(*SHORTCUTS.values())
@@ -68,6 +68,22 @@ class Hold:
 
 
 RECEIPTS_HOLD = Hold("receipts", needs_originals=True)
+TIER_HOLD = Hold("tier")
+
+
+@value
+class Tiering:
+    """The settings of a tiered topic. retention_ms, retention_bytes: of the whole log; -1: no limit.
+
+    copies: whether segments are still uploaded. lag_ms, lag_bytes: a closed one waits until it is so old, or so much
+    has followed it; -1: that does not end its wait.
+    """
+
+    retention_ms: int
+    retention_bytes: int
+    copies: bool = True
+    lag_ms: int = 0
+    lag_bytes: int = -1
 
 
 @value
@@ -119,6 +135,8 @@ class LogConfig:
     encryption_key_ids: tuple[str, ...] = ()
     """The first encrypts new batches. Empty: the log is plain."""
     receipts: bool = False
+    tiering: Tiering | None = None
+    """If it is set, `retention_ms` and `retention_bytes` concern only the local files."""
     unpack_bytes_max: int = UNPACK_BYTES
     """The broker's UNPACK_LIMIT. No client can change it, so bounds on memory follow it and no topic setting."""
     is_reading_cheap: bool = False
@@ -141,7 +159,8 @@ class LogConfig:
     @property
     def holds(self) -> tuple[Hold, ...]:
         """The holds that these settings demand, as they stand until their owners move them, also after a restart."""
-        return (RECEIPTS_HOLD,) if self.receipts else ()
+        receipts = (RECEIPTS_HOLD,) if self.receipts else ()
+        return receipts if self.tiering is None else (*receipts, TIER_HOLD)
 
     def __attrs_post_init__(self) -> None:
         modes = ("full", "auto") if self.is_reading_cheap else ("full",)

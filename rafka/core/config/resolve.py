@@ -22,6 +22,7 @@ from rafka.core.config.log import (
     LogConfig,
 )
 from rafka.core.config.remote.racks import LEADER_RACK, MIN_RACKS, limited
+from rafka.core.config.remote.tiering import local_retention, tiering_of
 from rafka.core.config.security.encryption import KEY_IDS
 from rafka.core.config.setting import Setting, entries
 from rafka.core.config.throttled import (
@@ -167,6 +168,7 @@ def log_config(own: Mapping[str, str], layers: Layers) -> LogConfig:
     deletes, compacts = policies(values["cleanup.policy"])
     is_mirrored = values[MIRROR_STATE] in (MIRRORING, STOPPING)
     checks_keys, checks_values = (values[name] == "true" for name in SCHEMA_VALIDATION)
+    tiering = tiering_of(values)
     # A segment's indexes are loaded whole.
     index_bytes_max = max(INDEX_BYTES, int(layers.static.get("log.index.size.max.bytes", 0)))
 
@@ -183,10 +185,13 @@ def log_config(own: Mapping[str, str], layers: Layers) -> LogConfig:
         segment_jitter_ms=number("segment.jitter.ms"),
         segment_index_bytes=min(number("segment.index.bytes"), index_bytes_max),
         index_interval_bytes=number("index.interval.bytes"),
-        retention_ms=number("retention.ms"),
-        retention_bytes=max(number("retention.bytes"), -1),
-        cleanup_delete=deletes and not is_mirrored,
-        cleanup_compact=compacts,
+        retention_ms=number("retention.ms") if tiering is None else local_retention(values, "ms"),
+        retention_bytes=max(number("retention.bytes"), -1)
+        if tiering is None
+        else local_retention(values, "bytes"),
+        cleanup_delete=(deletes or tiering is not None) and not is_mirrored,
+        cleanup_compact=compacts and tiering is None,
+        tiering=tiering,
         delete_retention_ms=number("delete.retention.ms"),
         min_compaction_lag_ms=number("min.compaction.lag.ms"),
         max_compaction_lag_ms=number("max.compaction.lag.ms"),

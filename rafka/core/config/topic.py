@@ -16,6 +16,7 @@ from collections.abc import Mapping
 
 from rafka.core.config.log import DECOMPRESSED_BYTES_MAX, SEGMENT_BYTES_MIN
 from rafka.core.config.remote.racks import TOPIC_RACK_ROWS
+from rafka.core.config.remote.tiering import check_tiering
 from rafka.core.config.security.encryption import TOPIC_ENCRYPTION_ROWS
 from rafka.core.config.setting import INT32_MAX, INT64_MAX, ConfigType, Setting, entries, table
 from rafka.core.config.throttled import (
@@ -42,7 +43,6 @@ MIRROR_MARKS = {
 """The settings that only the controller writes, with their documentation."""
 SHOWN_IF_SET = frozenset((RECEIPTS, READ_ONLY, *MIRROR_MARKS))
 """Tools that copy a topic's settings to Apache Kafka must not meet these on an ordinary topic."""
-_NOT_TIERED = "No effect: it applies only with remote.storage.enable=true."
 SCHEMA_VALIDATION = {f"confluent.{side}.schema.validation": side for side in ("key", "value")}
 CODECS = ("uncompressed", "zstd", "lz4", "snappy", "gzip", "producer")
 
@@ -179,7 +179,7 @@ TOPIC_SETTINGS: dict[str, Setting] = table(
         "local.retention.bytes",
         ConfigType.LONG,
         "-2",
-        f"How much of a tiered log stays on local disks. {_NOT_TIERED}",
+        "How much of a tiered partition stays on local disks; -2: retention.bytes; -1: all.",
         low=-2,
         synonyms=("log.local.retention.bytes",),
     ),
@@ -187,7 +187,7 @@ TOPIC_SETTINGS: dict[str, Setting] = table(
         "local.retention.ms",
         ConfigType.LONG,
         "-2",
-        f"How long a tiered log stays on local disks. {_NOT_TIERED}",
+        "How long a tiered partition's records stay on local disks; -2: retention.ms; -1: always.",
         low=-2,
         synonyms=("log.local.retention.ms",),
     ),
@@ -303,7 +303,7 @@ TOPIC_SETTINGS: dict[str, Setting] = table(
         "remote.copy.lag.bytes",
         ConfigType.LONG,
         "-1",
-        f"How much of a log may be missing in tiered storage. {_NOT_TIERED}",
+        "A tiered segment is uploaded once this many bytes have followed it; -1: local.retention.bytes.",
         low=-1,
         synonyms=("log.remote.copy.lag.bytes",),
     ),
@@ -311,7 +311,7 @@ TOPIC_SETTINGS: dict[str, Setting] = table(
         "remote.copy.lag.ms",
         ConfigType.LONG,
         "0",
-        f"How long a segment waits before it is copied to tiered storage. {_NOT_TIERED}",
+        "A tiered segment is uploaded once its records are this old; -1: local.retention.ms.",
         low=-1,
         synonyms=("log.remote.copy.lag.ms",),
     ),
@@ -319,20 +319,19 @@ TOPIC_SETTINGS: dict[str, Setting] = table(
         "remote.log.copy.disable",
         ConfigType.BOOLEAN,
         "false",
-        f"Whether tiered data becomes read-only. {_NOT_TIERED}",
+        "Whether a tiered topic uploads no more. What it has uploaded can still be read.",
     ),
     Setting(
         "remote.log.delete.on.disable",
         ConfigType.BOOLEAN,
         "false",
-        f"Whether tiered data is deleted when tiering is switched off. {_NOT_TIERED}",
+        "Allows switching remote.storage.enable off, which deletes the records in the object store.",
     ),
     Setting(
         "remote.storage.enable",
         ConfigType.BOOLEAN,
         "false",
-        "Whether old segments move to tiered storage.",
-        fixed="this broker has no tiered storage",
+        "Whether old segments move to the object store at remote.storage.url.",
     ),
     Setting(
         "retention.bytes",
@@ -399,6 +398,7 @@ def check_together(own: Mapping[str, str], effective: Mapping[str, str]) -> None
     own: the topic's overrides; effective: overrides and defaults. Both canonical.
     Raises: ConfigError for conflicting values.
     """
+    check_tiering(effective)
     least, most = effective["min.compaction.lag.ms"], effective["max.compaction.lag.ms"]
     if int(least) > int(most):
         why = (

@@ -33,9 +33,9 @@ _REFUSED = {
     "a node gets its own token by a client secret or from a file": """
     sasl.oauthbearer.assertion.
     """,
-    "this broker has no tiered storage": """
-    remote.log. remote.fetch. remote.list.
-    follower.fetch.last.tiered.offset.enable=false remote.log.storage.system.enable=false
+    "uploads and reads of the object store have no quota": """
+    remote.log.manager.copy.max.bytes.per.second=9223372036854775807
+    remote.log.manager.fetch.max.bytes.per.second=9223372036854775807
     """,
     "this broker loads no classes": """
     principal.builder.class=org.apache.kafka.common.security.authenticator.DefaultKafkaPrincipalBuilder
@@ -120,6 +120,12 @@ _HARMLESS = {
     "metrics are served for Prometheus instead, see metrics.listen": """
     kafka.metrics.polling.interval.secs kafka.metrics.reporters metric.reporters metrics.num.samples
     metrics.recording.level metrics.sample.window.ms
+    """,
+    "tiered storage is built in, see remote.storage.url": """
+    follower.fetch.last.tiered.offset.enable remote.fetch.max.wait.ms remote.list. remote.log.index.
+    remote.log.manager.copy.quota. remote.log.manager.fetch.quota. remote.log.manager.expiration.thread.pool.size
+    remote.log.manager.follower.thread.pool.size remote.log.manager.thread.pool.size remote.log.manager.task.retry.
+    remote.log.metadata. remote.log.reader. remote.log.storage.manager. rlmm.config. rsm.config.
     """,
     "a quota is a token bucket that holds one window, see quota.window.size.seconds": """
     quota.window.num

@@ -11,8 +11,8 @@ point into the log's files. They hold while `generation` stays the same and the 
 so a caller that keeps one beyond the turn checks both before it uses it. A slice is sent from its file, unless
 `needs_load` says that `load` must turn it into bytes.
 
-Old segments may leave the disk for a `Tier` (`drop_local`). All reads but `replay` reach them there. A read that starts
-below `local_start_offset` fails like any other, but never sets `is_damaged`.
+A tiered log has older records in the object store, from `earliest_offset` up to `log_start_offset`. The reads that
+`tiered/reads.py` implements reach them, and Fetch asks `remote` itself. A failure there never sets `is_damaged`.
 
 A read that cannot succeed returns an error code (`replay` raises instead):
 
@@ -29,14 +29,22 @@ from operator import lt
 
 from rafka.core.log import appender, file_deletion, log_start, retention, shutdown, truncation, writer
 from rafka.core.log.compaction import swap
-from rafka.core.log.read import batch_scan, batches, offsets, replay, timestamps, verification
+from rafka.core.log.read import batches, offsets, replay, verification
 from rafka.core.log.read.batch_scan import BatchScan, ScannedBatch
 from rafka.core.log.read.batches import ON_LOOP_BYTES, HashedBatch
 from rafka.core.log.read.index_cache import IndexCache
 from rafka.core.log.recovery import loader
-from rafka.core.log.state import LogState, Tier
+from rafka.core.log.state import LogState
+from rafka.core.log.tiered import reads as tiered
 
-__all__ = ["ON_LOOP_BYTES", "BatchScan", "HashedBatch", "IndexCache", "Log", "ScannedBatch", "Tier"]
+__all__ = [
+    "ON_LOOP_BYTES",
+    "BatchScan",
+    "HashedBatch",
+    "IndexCache",
+    "Log",
+    "ScannedBatch",
+]
 
 
 class Log(LogState):
@@ -67,32 +75,39 @@ class Log(LogState):
     verify = verification.verify
 
     # Reads into memory. `load` and `recall` take slices; the others take offsets.
-    load = batches.load
+    load = tiered.load
     recall = batches.recall
-    read_batch_at = batch_scan.read_batch_at
-    read_batches = batches.read_batches
+    read_batch_at = tiered.read_batch_at
+    read_batches = tiered.read_batches
     hash_batches = batches.hash_batches
     replay = replay.replay
     pause = batches.pause
 
     # Reads of headers.
-    scan_batches = batch_scan.scan_batches
+    scan_batches = tiered.scan_batches
     each_header = batches.each_header
     checked_header = batches.checked_header
 
     # Reads by time.
-    offset_for_timestamp = timestamps.offset_for_timestamp
-    max_timestamp = timestamps.max_timestamp
-    batch_header = timestamps.batch_header
-    batch_timestamp = timestamps.batch_timestamp
+    offset_for_timestamp = tiered.offset_for_timestamp
+    max_timestamp = tiered.max_timestamp
+    batch_header = batches.batch_header
+    batch_timestamp = batches.batch_timestamp
 
     # Removal at the start and at the end.
     retain = retention.retain
     expired_offset = retention.expired_offset
+    last_append_ms = retention.last_append_ms
+    time_left_ms = tiered.time_left_ms
+    bytes_left = tiered.bytes_left
     delete_before = log_start.delete_before
-    drop_local = log_start.drop_local
+    skip_to = log_start.skip_to
     truncate_to = truncation.truncate_to
     restart_at = truncation.restart_at
+
+    # The object store.
+    is_remote = tiered.is_remote
+    excerpt = tiered.excerpt
 
     # Compaction, which `compaction/cleaner.py` drives.
     closed_segments = swap.closed_segments
@@ -103,22 +118,13 @@ class Log(LogState):
     release = shutdown.release
     destroy = shutdown.destroy
 
-    def time_left_ms(self, offset: int, wall_ms: int) -> int | None:
-        """Return the time until retention reaches an offset; None: no time limit."""
-        return retention.time_left_ms(self.segments, offset, self.config, wall_ms)
-
-    def bytes_left(self, offset: int) -> int | None:
-        """Return the growth after which retention reaches an offset; None: no size limit."""
-        return retention.bytes_left(self.segments, offset, self.config)
-
     def check(self) -> None:
         """Assert every invariant; the simulator calls it after each event."""
-        assert self.local_start_offset <= self.durable_offset <= self.written_offset <= self.log_end_offset
+        assert self.log_start_offset <= self.durable_offset <= self.written_offset <= self.log_end_offset
         assert self.synced_offset <= self.syncing_offset
         assert self.journalled_offset <= self.framed_offset <= self.written_offset
         bases = [segment.base_offset for segment in self.segments]
         assert all(map(lt, bases, bases[1:])), "segments are in order"
         assert self.active is None or self.active is self.segments[-1]
-        assert self.tiered_offset <= self.log_start_offset or self.tiered_offset in bases
         if self.log_start_offset < self.log_end_offset:
             assert bases[0] <= self.log_start_offset, "the segments cover the log start offset"

@@ -5,20 +5,18 @@ batch must be recognised even if the original is deleted. Whichever unlinks surv
 last checkpointed offset, and recovery removes the files below it. If the disk is too full for the checkpoint, the
 indexes of the segments below the offset are removed first. Source: KIP-107.
 
-The checkpoint is that of the local files, so `drop_local` raises it too. What lies below it is for a tier to remember.
+In a tiered log it is the start of the local files. The list of extents says what remains below it.
 """
-
-from collections.abc import Callable
-from itertools import pairwise
 
 from rafka.core.effects import Rename, Sync, SyncDir, Unlink
 from rafka.core.errors import DISK_FULL, ErrorCode, StorageError
 from rafka.core.log import file_deletion
-from rafka.core.log.directory import ensure
+from rafka.core.log.directory import ensure, make
 from rafka.core.log.formats.checkpoint import LOG_START, log_start_text, prepare, replace
 from rafka.core.log.formats.index import INDEX, TIME_INDEX
 from rafka.core.log.formats.producer_snapshot import SNAPSHOT, snapshot_of
-from rafka.core.log.state import LogState, Tier
+from rafka.core.log.recovery import recovery_point
+from rafka.core.log.state import LogState
 from rafka.core.script import Script
 from rafka.core.types import NO_ANSWER, File, MonoNs, Now
 
@@ -37,53 +35,54 @@ def delete_before(log: LogState, offset: int, now: Now) -> Script[ErrorCode | No
         return None
     if offset > log.removable_offset:
         return ErrorCode.REQUEST_TIMED_OUT
-    refused = yield from _update(log, offset, _raise_start)
+    refused = yield from _update(log, offset)
     if refused is None:
         drop_segments(log, now)
     return refused
 
 
-def drop_local(log: LogState, offset: int, tier: Tier, now: Now) -> Script[ErrorCode | None]:
-    """Delete the files of the closed segments below `offset`, and read them from `tier` from then on.
+def skip_to(log: LogState, offset: int) -> Script[bool]:
+    """Let a log that has never had a record begin at `offset`, durably. It refuses appends meanwhile.
 
-    The caller checks `offset` against the last stable offset. It stops at a hold. Epochs, producers and aborted
-    transactions stay in memory. A compacted log stays local: INVALID_CONFIG.
+    It is for a leader whose records are all in the object store. Unlike a truncation it delays no change of role.
     """
-    if log.config.cleanup_compact:
-        return ErrorCode.INVALID_CONFIG
-    if log.is_offline or log.is_truncating or log.is_swapping or log.replays:
-        return ErrorCode.KAFKA_STORAGE_ERROR
-    end, limit = 0, min(offset, log.removable_offset)
-    for segment, following in pairwise(log.segments):
-        if segment.is_kept and following.base_offset <= min(limit, log.recoverable_offset() - 1):
-            end = following.base_offset
-        else:
-            break
-    if end <= log.local_start_offset:
-        return None
-    log.invalidate_lookups()  # ends a cleaning that began under an earlier policy
-    refused = yield from _update(log, end, _save_start)
-    if refused is None and end > log.local_start_offset:
-        _delete_files(log, log.segment_index(end), now)
-        log.tier, log.tiered_offset = tier, end
-        log.invalidate_lookups()
-    return refused
+    if log.log_end_offset or log.is_offline or log.is_truncating or log.start_checkpoint.updates:
+        return False
+    log.start_checkpoint.updates += 1
+    try:
+        if not log.has_directory:
+            if (failed := (yield from make(log.directory, log.identity[0]))) is not None:
+                ensure(failed)
+            log.mark_directory_created()
+        yield from recovery_point.wait_for_save(log)
+        recovery_point.abandon(log, 0)
+        yield from _save_start(log, offset)
+    except StorageError as error:
+        log.out.note("error", "log start not raised", log=log.directory, reason=str(error))
+        return False
+    finally:
+        log.start_checkpoint.updates -= 1
+    file_deletion.delete_later(
+        log, [File(f"{log.directory}/{name}") for one in log.segments for name in log.names_of(one)]
+    )
+    log.clear(offset, {})
+    log.invalidate_lookups()
+    log.mark_durable()
+    return True
 
 
-def _update(
-    log: LogState, offset: int, checkpoint: Callable[[LogState, int], Script[None]]
-) -> Script[ErrorCode | None]:
+def _update(log: LogState, offset: int) -> Script[ErrorCode | None]:
     """Make a restart independent of the files below `offset`."""
     log.start_checkpoint.updates += 1  # truncation waits meanwhile
     try:
         try:
             yield from save_producers(log, offset)
-            yield from checkpoint(log, offset)
+            yield from _raise_start(log, offset)
         except StorageError as error:
             if error.errno not in DISK_FULL or not (yield from _make_room(log, offset)):
                 raise
             yield from save_producers(log, offset)
-            yield from checkpoint(log, offset)
+            yield from _raise_start(log, offset)
     except StorageError as error:
         log.out.note("error", "log start not raised", log=log.directory, reason=str(error))
         return ErrorCode.KAFKA_STORAGE_ERROR
@@ -102,7 +101,7 @@ def save_producers(log: LogState, offset: int) -> Script[None]:
     # If all records are deleted, the next segment may start at `offset`, and recovery then drops the earlier ones.
     is_all = offset == log.durable_offset
     base_offset = offset if is_all else log.segments[first].base_offset
-    if not is_all and (first == 0 or offset <= log.tiered_offset):
+    if not is_all and first == 0:
         return
     if not is_all and log.points.snapshot[0] == base_offset:  # a link names it, so it stays as it is
         ensure((yield Sync(log.file(base_offset, SNAPSHOT), NO_ANSWER)))
@@ -175,9 +174,8 @@ def drop_segments(log: LogState, now: Now) -> None:
 
 
 def _delete_files(log: LogState, count: int, now: Now) -> None:
-    """Schedule the deletion of the local files of the first `count` segments."""
-    local = [one for one in log.segments[:count] if log.is_local(one.base_offset)]
-    files = [File(f"{log.directory}/{name}") for one in local for name in log.names_of(one)]
+    """Schedule the deletion of the files of the first `count` segments."""
+    files = [File(f"{log.directory}/{name}") for one in log.segments[:count] for name in log.names_of(one)]
     newest = log.file(log.points.snapshot[0], SNAPSHOT)  # the last link names it; the next save deletes it
     file_deletion.schedule(log, [file for file in files if file != newest], now)
     log.out.alarms.set(log.tick, MonoNs(0))

@@ -96,6 +96,12 @@ def bytes_left(segments: Sequence[Segment], offset: int, config: LogConfig) -> i
     )
 
 
+def last_append_ms(log: LogState) -> int:
+    """Return the time of the last append to a log that is not empty; after a restart, of its newest record."""
+    last = log.segments[-1]
+    return last.modified_ms if last.modified_ms >= 0 else last.max_timestamp
+
+
 def latest_ms(segment: Segment, wall_ms: int) -> int:
     """Return the time of a segment's newest record; without timestamps, of its last append as far as is known."""
     if segment.max_timestamp >= 0:

@@ -1,6 +1,6 @@
 """The state of one partition's log, and the changes to it that several modules share.
 
-    log_start_offset <= local_start_offset <= durable_offset <= written_offset <= log_end_offset
+    earliest_offset <= log_start_offset <= durable_offset <= written_offset <= log_end_offset
 
 The modules that `log.py` lists are functions over this state. The fields that an append or a tail read touches are
 direct attributes; the others are grouped by the module that owns them. A node may have 100,000 logs, so their
@@ -9,8 +9,8 @@ containers are those that are small when empty: no deques, no sets.
 
 from abc import abstractmethod
 from bisect import bisect_right
-from collections.abc import Callable
 from operator import attrgetter
+from typing import TYPE_CHECKING
 
 from rafka.core.config import LogConfig
 from rafka.core.config.log import Hold
@@ -31,15 +31,15 @@ from rafka.core.log.transactions import LogTransactions
 from rafka.core.machine import Outbox
 from rafka.core.record.batch import Batch
 from rafka.core.record.encryption import NO_KEYS
-from rafka.core.script import Script, StartedScript
+from rafka.core.script import StartedScript
 from rafka.core.shape import mutable, value
 from rafka.core.types import NO_ANSWER, Buffer, File, Now, Token, Uuid
 
+if TYPE_CHECKING:
+    from rafka.core.log.tiered.chunk import RemoteLog
+
 NEVER = 1 << 63
 _BASE_OFFSET = attrgetter("base_offset")
-
-Tier = Callable[[File, int, int], Script[bytes]]
-"""Reads (file, position, length) from its copy of a segment's `.log`, index or `.chain`. Raises StorageError."""
 
 
 class PendingWrite:
@@ -188,14 +188,14 @@ class LogState:
         "index_cache": "Shared by the logs of a node.",
         # ---- content ---------------------------------------------------------------------------------
         "seed": "The chain of the empty log.",
-        "segments": "In offset order, including those that only the tier has.",
-        "tier": "Has the files of the segments below tiered_offset.",
-        "tiered_offset": "The base offset of the first local segment, once others have left for the tier.",
+        "segments": "In offset order.",
+        "remote": "The records in the object store, while this replica leads and knows them.",
+        "remote_start": "Records below it are deleted from the object store too; -1: unknown.",
         "tail": "The locations of the newest batches.",
         "epochs": "The start offset of each leader epoch.",
         "producers": "The state of idempotent producers.",
         "transactions": "None until the first transactional batch.",
-        "log_start_offset": "Records below it are deleted.",
+        "log_start_offset": "Records below it are deleted from this replica.",
         "durable_offset": "Records below it may be acknowledged.",
         "written_offset": "Records below it are in the files.",
         "log_end_offset": "The offset of the next record.",
@@ -269,13 +269,14 @@ class LogState:
         self.index_cache = IndexCache() if index_cache is None else index_cache
         self.seed = seed(*identity)
         self.segments: list[Segment] = []
-        self.tier: Tier | None = None
+        self.remote: RemoteLog | None = None
+        self.remote_start = -1
         self.tail = Tail()
         self.epochs = Epochs()
         self.producers = Producers()
         self.transactions: LogTransactions | None = None
         self.log_start_offset = self.durable_offset = self.written_offset = self.log_end_offset = 0
-        self.tiered_offset = self.altered_offset = self.generation = 0
+        self.altered_offset = self.generation = 0
         self.active: Segment | None = None
         self.roll_limits: RollLimits | None = None
         self.retry_at = 0
@@ -325,25 +326,22 @@ class LogState:
     # ---- queries -------------------------------------------------------------------------------------
 
     @property
-    def local_start_offset(self) -> int:
-        """The first offset in local files. The tier has the records from log_start_offset up to here."""
-        return max(self.log_start_offset, self.tiered_offset)
-
-    def is_local(self, offset: int) -> bool:
-        """Return whether an offset lies above all that has left for the tier."""
-        return offset >= self.tiered_offset
+    def earliest_offset(self) -> int:
+        """The first offset that clients can read, in the object store or here; -1: not known yet."""
+        start = self.log_start_offset
+        return start if self.config.tiering is None or not start else min(self.remote_start, start)
 
     def needs_load(self, offset: int) -> bool:
         """Return whether slices from `offset` on cannot be sent from a file, so that `load` must give their bytes.
 
         A slice that the disk fails to read ends the connection, with the responses for all its other partitions.
         """
-        return offset < self.tiered_offset or self.is_damaged or bool(self.config.encryption_key_ids)
+        return offset < self.log_start_offset or self.is_damaged or bool(self.config.encryption_key_ids)
 
     @property
     def size_bytes(self) -> int:
         """The size of the local segments."""
-        return sum(one.size_bytes for one in self.segments if self.is_local(one.base_offset))
+        return sum(one.size_bytes for one in self.segments)
 
     @property
     def segment_count(self) -> int:
@@ -421,7 +419,8 @@ class LogState:
         """Return an error if appends must be refused: the log is offline or held, or the disk was just full."""
         if self.is_offline or self.rollback_token or now.mono < self.retry_at:
             return ErrorCode.KAFKA_STORAGE_ERROR
-        return None
+        is_skipping = not self.log_end_offset and self.start_checkpoint.updates
+        return ErrorCode.KAFKA_STORAGE_ERROR if is_skipping else None
 
     def epoch_end(self, epoch: int) -> tuple[int, int]:
         """Return (the largest epoch <= `epoch`, its end offset); (-1, -1) when unknown. Source: KIP-101."""
@@ -509,6 +508,10 @@ class LogState:
         moved = Hold(initial.name, keep_from, compact_to, initial.needs_originals)
         self.holds = (*[one for one in self.holds if one.name != moved.name], moved)
 
+    def attach_remote(self, remote: "RemoteLog | None", start: int) -> None:
+        """Say who reads the records in the object store, if anyone, and where they start; -1: unknown."""
+        self.remote, self.remote_start = remote, start
+
     def leave_journal(self) -> bool:
         """Return whether the journal has nothing of this directory, so that segments may change. Else ask for that."""
         return self.journal is None or self.journal.release(self.directory)
@@ -564,7 +567,6 @@ class LogState:
     def clear(self, offset: int, states: dict[int, ProducerStateEntry]) -> None:
         """Become an empty log at `offset` with the given producer state; `mark_durable` must follow."""
         self.segments.clear()
-        self.tiered_offset = 0
         self.tail.truncate(0)
         if self.transactions is not None:
             self.transactions = LogTransactions()

@@ -16,6 +16,7 @@ from rafka.core.log.compaction import swap
 from rafka.core.log.directory import ensure, make
 from rafka.core.log.formats.chain import NO_PRODUCERS, UNKNOWN
 from rafka.core.log.formats.checkpoint import CLEANED_UP_TO, LOG_START, log_start_text, replace
+from rafka.core.log.formats.producer_snapshot import states_in
 from rafka.core.log.formats.txn_index import TXN_INDEX
 from rafka.core.log.producers import ProducerStateEntry
 from rafka.core.log.read import index_loader, offsets, search
@@ -41,7 +42,7 @@ def truncate_to(
     No write may be queued, in flight or in the journal, and the log takes no append until the script ends.
     """
     assert log.leave_journal()
-    assert offset >= log.local_start_offset
+    assert offset >= log.log_start_offset
     assert not log.queue
     assert not log.in_flight
     log.is_truncating = True  # set before the first read, so that no other removal starts
@@ -51,11 +52,13 @@ def truncate_to(
         log.is_truncating = False
 
 
-def restart_at(log: LogState, offset: int, copies: str | None = None) -> Script[ErrorCode | None]:
+def restart_at(
+    log: LogState, offset: int, copies: str | None = None, producers: bytes = b""
+) -> Script[ErrorCode | None]:
     """Empty the log and start it at `offset`, because the leader's records do not continue it.
 
     No write may be queued, in flight or in the journal, and the log takes no append until the script ends. A crash
-    leaves the old log, a prefix of it, or an empty log at `offset`.
+    leaves the old log, a prefix of it, or an empty log at `offset`. producers: a snapshot of their state there.
     """
     assert log.leave_journal()
     assert not log.queue
@@ -63,7 +66,7 @@ def restart_at(log: LogState, offset: int, copies: str | None = None) -> Script[
     log.is_truncating = True
     retry_at, log.retry_at = log.retry_at, NEVER
     try:
-        refused = yield from _while_online(log, _restart(log, offset, copies))
+        refused = yield from _while_online(log, _restart(log, offset, copies, states_in(producers) or {}))
     except StorageError as error:
         return _go_offline(log, error)
     finally:
@@ -86,8 +89,6 @@ def _truncate_to(
         if offset >= log.log_end_offset:
             log.epochs.truncate(log.log_end_offset)  # drops an epoch without records
             return None
-        if not log.is_local(offset):  # it left for the tier during the wait
-            return ErrorCode.OFFSET_OUT_OF_RANGE
         found = offsets.find(log, offset) or (yield from offsets.lookup(log, offset))
         if isinstance(found, ErrorCode):
             return found
@@ -156,13 +157,15 @@ def _truncate(log: LogState, location: BatchLocation, offset: int, copies: str |
             yield from log_start.save_producers(log, end)
 
 
-def _restart(log: LogState, offset: int, copies: str | None) -> Script[None]:
+def _restart(
+    log: LogState, offset: int, copies: str | None, states: dict[int, ProducerStateEntry]
+) -> Script[None]:
     yield from _wait_for_segment_changes(log)
     yield from recovery_point.wait_for_save(log)
     recovery_point.abandon(log, 0)
-    gone = [one for one in log.segments if log.is_local(one.base_offset)]
+    gone = list(log.segments)
     is_above = offset > log.log_end_offset
-    log.clear(offset, {})
+    log.clear(offset, states)
     log.invalidate_lookups()
     log.mark_durable()
     log.points.snapshot = (NO_PRODUCERS, 0)
@@ -177,6 +180,8 @@ def _restart(log: LogState, offset: int, copies: str | None) -> Script[None]:
         yield from file_deletion.delete_pending(log)  # those files would be part of a log that starts earlier
         yield from cut_files.remove_segments(log, gone, copies)
     yield from log.removals.truncate(log.directory, offset, log.attempt)
+    if states:
+        yield from log_start.save_producers(log, offset)
     start = File(f"{log.directory}/{LOG_START}")
     yield from replace(start, log_start_text(log.directory, offset), log.attempt())
     log.start_checkpoint.offset = offset

@@ -13,6 +13,8 @@ from typing import Final
 
 from rafka.core.api import APIS
 from rafka.core.config.remote.racks import CLUSTER_WIDE, LEADER_RACK
+from rafka.core.config.remote.store import STORE_URL
+from rafka.core.config.remote.tiering import is_tiered
 from rafka.core.config.security.encryption import KEY_IDS
 from rafka.core.config.security.topic_bounds import BOUND_SETTINGS
 from rafka.core.config.topic import MIRROR_STATE, READ_ONLY, SCHEMA_VALIDATION
@@ -25,6 +27,7 @@ from rafka.core.metadata.features import (
     LATE_0_1,
     RELEASE,
     RELEASE_FEATURE,
+    STORE_FEATURE,
     TRANSACTION_FEATURE,
     Range,
     release_of,
@@ -33,6 +36,7 @@ from rafka.core.metadata.features import (
 from rafka.core.metadata.image import Image
 from rafka.core.metadata.nodes.releases import previous_release
 from rafka.core.metadata.opaque_records import CONFIG, USER
+from rafka.core.metadata.topics.names import REMOTE_EXTENTS
 from rafka.core.security.acl.model import USER_GROUP, AclPermission
 from rafka.core.shape import value
 from rafka.core.tenant.image import TENANT
@@ -85,6 +89,8 @@ class Capability:
         """What gives it to a node."""
         if self.feature == ENCRYPTION_FEATURE:
             return "run Rafka with the settings for encryption on it"
+        if self.feature == STORE_FEATURE:
+            return f"run Rafka {release_text(RELEASE)} or later with {STORE_URL} on it"
         return f"upgrade it to Rafka {release_text(RELEASE)} or later"
 
     def refusal(self, node_id: int) -> Refusal:
@@ -135,6 +141,10 @@ def _has_mirrors(image: Image) -> bool:
 
 def _is_mirrored(own: Mapping[str, str]) -> bool:
     return MIRROR_STATE in own or own.get(READ_ONLY) == "true"
+
+
+def _has_extents(image: Image) -> bool:
+    return REMOTE_EXTENTS in image.topics
 
 
 def _has_receipts(own: Mapping[str, str]) -> bool:
@@ -194,6 +204,10 @@ MIRRORS: Final = Capability(
     is_on_topic=_is_mirrored,
     apis=("AlterMirror", "UpdateMirror", "DescribeMirrors"),
 )
+TIERING: Final = Capability(
+    "tiered topics", 200, is_required=_has_extents, is_on_topic=is_tiered, apis=("UpdateExtents",)
+)
+OBJECT_STORE: Final = Capability("the object store", 1, STORE_FEATURE, _has_extents, is_tiered)
 
 CAPABILITIES: Final[tuple[Capability, ...]] = (
     *(ACLS, QUOTAS, SCRAM, TOKENS),
@@ -202,6 +216,7 @@ CAPABILITIES: Final[tuple[Capability, ...]] = (
     UPGRADES,
     RACKS,
     MIRRORS,
+    *(TIERING, OBJECT_STORE),
 )
 BY_API: Final = {name: one for one in CAPABILITIES for name in one.apis}
 

@@ -45,6 +45,8 @@ _METADATA_OF_0_1: Final = (25, 33)
 """Their range of metadata.version. Apache Kafka's begins at 7 or below."""
 ENCRYPTION_FEATURE: Final = "rafka.encryption"
 """Only a node that is set up for encryption registers it."""
+STORE_FEATURE: Final = "rafka.store"
+"""Only a node that has an object store registers it."""
 LEVEL_MIN: Final = 25
 """4.0-IV3: the first level that needs nothing older than Kafka 4."""
 LEVEL_MAX: Final = 33

@@ -115,6 +115,7 @@ LAG: Final = Channel("lag", INTER_BROKER, ("DescribeLag", "DescribeConfigs"), ti
 MIRRORED_OFFSETS: Final = Channel(
     "mirrored-offsets", INTER_BROKER, ("ListOffsets", "OffsetFetch", "OffsetCommit"), timeout_ms=10_000
 )
+EXTENTS: Final = Channel("extents", INTER_BROKER, ("UpdateExtents",), timeout_ms=10_000, backoff_ms=10)
 BUSY_CHANNELS: Final = (REPLICA_FETCH, RAFT_FETCH, TRANSACTION_PARTITIONS, TRANSACTION_MARKERS, SHARE_STATE)
 """Clients wait for these all the time, so they may move to UCX. For the others it is not worth its memory."""
 PARTITION_LAG: Final = 120

@@ -26,6 +26,11 @@ class ScriptPool:
         """Whether every script has finished."""
         return not self._active and not self._waiting
 
+    @property
+    def has_room(self) -> bool:
+        """Whether another script would start at once."""
+        return self._active < self.limit
+
     def add(self, script: Script[T], on_done: Callable[[T, Now], None] | None = None) -> None:
         """Run a script as soon as there is room. It has left the pool when `on_done` takes its result."""
         self.add_each(iter((script,)), on_done)

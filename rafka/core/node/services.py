@@ -20,6 +20,8 @@ from rafka.core.client_identity import ANONYMOUS, ClientIdentity
 from rafka.core.config.loggers import REQUEST_LOGGER, LoggerLevels
 from rafka.core.config.observability import LAG_INTERVAL_ROW, LOGGER_LEVELS, number_of
 from rafka.core.config.quorum import TRANSPORT, UCX
+from rafka.core.config.remote.store import STORE_URL
+from rafka.core.config.remote.tiering import is_tiered
 from rafka.core.config.resolve import broker_number
 from rafka.core.config.security.audit import is_audited
 from rafka.core.config.security.tenants import TENANT_LISTENERS
@@ -29,6 +31,7 @@ from rafka.core.config.topic import RECEIPTS
 from rafka.core.events import Requested
 from rafka.core.metadata.image import BROKER_LOGGER, Image
 from rafka.core.metadata.opaque_records import QUOTA
+from rafka.core.metadata.topics.names import REMOTE_EXTENTS
 from rafka.core.node.channels import PARTITION_LAG
 from rafka.core.node.context import NodeContext
 from rafka.core.node.routing.router import CheckChain, RequestHandler
@@ -47,6 +50,7 @@ if TYPE_CHECKING:
     from rafka.core.node.receipts.service import ReceiptService
     from rafka.core.node.share.handler import ShareFetchHandler
     from rafka.core.node.tenants.manager import TenantManager
+    from rafka.core.node.tiering.service import TieringService
 
 
 @value
@@ -85,6 +89,10 @@ def _has_previous_release(image: Image, _topics: list[str]) -> bool:
     from rafka.core.metadata.nodes.releases import previous_release
 
     return previous_release(image) > 0
+
+
+def _has_tiering(image: Image, topics: list[str]) -> bool:
+    return REMOTE_EXTENTS in image.topics or any(is_tiered(image.own_config(one)) for one in topics)
 
 
 def _logs_requests(settings: Settings) -> bool:
@@ -157,6 +165,12 @@ SERVICES: Final = {
         "share.routes:ShareRoutes", if_set=lambda _: True, families=(Family.SHARE_STATE,)
     ),
     "shares": ServiceRow("share.handler:ShareFetchHandler", families=(Family.SHARE_FETCH,)),
+    "extents": ServiceRow(
+        "tiering.routes:ExtentRoutes",
+        if_set=lambda settings: STORE_URL in settings.given,
+        families=(Family.EXTENTS,),
+    ),
+    "tiering": ServiceRow("tiering.service:TieringService", if_changed=_has_tiering, uses=("extents",)),
     "telemetry": ServiceRow("config.telemetry:TelemetryHandler", families=(Family.TELEMETRY,)),
 }
 
@@ -174,6 +188,7 @@ class VisibleServices(TypedDict):
     shares: "ShareFetchHandler | None"
     telemetry: "TelemetryHandler | None"
     tenants: "TenantManager | None"
+    tiering: "TieringService | None"
 
 
 def services_of(node: NodeContext) -> VisibleServices:

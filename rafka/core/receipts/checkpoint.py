@@ -90,11 +90,11 @@ def save(log: Log, tree: HashTree, kept: KeptHashes, incidents: Sequence[TreeInc
 
 def needed_from(log: Log, tree: HashTree) -> Script[tuple[int, int]]:
     """Return the `first` and `first_offset` for the records that remain. They rise only to free a file."""
-    if log.log_start_offset <= max(tree.first_offset, tree.layout.start):
+    if log.earliest_offset <= max(tree.first_offset, tree.layout.start):
         return tree.first, tree.first_offset
     try:
         index = (
-            tree.size if log.log_start_offset >= tree.end else (yield from tree.find(log.log_start_offset))[0]
+            tree.size if log.earliest_offset >= tree.end else (yield from tree.find(log.earliest_offset))[0]
         )
         first = index - index % WIDTH
         if full_tiles(first) // tree.layout.file_tiles > full_tiles(tree.first) // tree.layout.file_tiles:

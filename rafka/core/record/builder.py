@@ -88,6 +88,15 @@ def build_batch(  # noqa: PLR0913 – a batch header has that many fields
     return batch
 
 
+def empty_batch(start: int, end: int) -> bytearray:
+    """Build a batch without records, like those that compaction leaves. It takes a reader past its offsets."""
+    batch = bytearray(HEADER_BYTES)
+    numbers = (end - start - 1, -1, -1, -1, -1, -1, 0)
+    _header.pack_into(batch, 0, start, HEADER_BYTES - LENGTH_OVERHEAD, -1, MAGIC, 0, NONE, *numbers)
+    batch[17:CRC_STARTS] = crc32c(memoryview(batch)[CRC_STARTS:]).to_bytes(4, "big")
+    return batch
+
+
 def records_of(batch: Buffer, codecs: Codecs | None = None) -> list[Record]:
     """Read the records of one checked batch; the decompressed size is bounded.
 

@@ -51,9 +51,13 @@ class TruncateTo:
 
 @value
 class RestartAt:
-    """Empty the log and start it at `offset`; None: at the leader's log start offset."""
+    """Empty the log and start it at `offset`; None: at the leader's log start offset.
+
+    producers: a snapshot of their state there, which the leader of a tiered log gives.
+    """
 
     offset: int | None
+    producers: bytes = b""
 
 
 @value
@@ -213,7 +217,7 @@ class FollowerState:
         if not self._may_lose(offset):
             return self._reject_truncation(offset)
         self.high_watermark = min(self.high_watermark, offset)
-        if offset < log.local_start_offset:
+        if offset < log.log_start_offset:
             return RestartAt(leaders_start)
         return TruncateTo(offset)
 

@@ -200,6 +200,15 @@ class Partition:
         self.replicas = 0
         return waiters
 
+    def skipped(self) -> None:
+        """Continue after `Log.skip_to`. The offsets that it has passed are committed."""
+        start = self.log.log_start_offset
+        if self.role is not None:
+            self.role.high_watermark = start
+        if self.leading is not None:
+            self.log.lead(self.leader_epoch)
+            self.leading.start_offset = start
+
     def _set_role(self, role: LeaderState | FollowerState | None) -> None:
         self.changed()
         self.role = role
@@ -254,6 +263,8 @@ class Partition:
         if self.following is not None:
             return ErrorCode.NOT_LEADER_OR_FOLLOWER
         refusal, config = self.log.refuses(now), self.log.config
+        if config.tiering is not None and not self.log.log_end_offset and self.log.remote is None:
+            return ErrorCode.NOT_LEADER_OR_FOLLOWER  # it may have to continue records in the object store
         may_lack = self.replicas < config.min_insync_replicas or config.min_insync_racks > 1
         if refusal is None and acks == -1 and may_lack:
             is_enough = self.leading is None or self.leading.has_enough

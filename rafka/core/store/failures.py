@@ -28,3 +28,8 @@ class StoreFailure(IntEnum):
 def failure_of(answer: DiskEvent) -> StoreFailure | None:
     """Return the kind of failure in the answer to a `StoreEffect`; None if it succeeded."""
     return StoreFailure(answer.errno) if isinstance(answer, Failed) else None
+
+
+def backoff_ns(failures: int) -> int:
+    """Return the pause after so many failures in a row: 0, then from 100 ms, doubling up to 6.4 s."""
+    return 50_000_000 << min(failures, 7) if failures else 0

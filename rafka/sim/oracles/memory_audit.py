@@ -153,4 +153,5 @@ def check_readers(node: Node, partition: Partition) -> None:
                     if fetch.request.isolation_level == 1
                     else partition.high_watermark
                 )
-                assert entry.wanted.fetch_offset >= end, "a parked fetch has data available"
+                offset = entry.wanted.fetch_offset
+                assert offset >= end or partition.log.is_remote(offset), "a parked fetch has data available"

@@ -311,7 +311,7 @@ class ReceiptClients(WorkloadClients):
                 yield from route.ask(DeleteRecordsRequest(topics=[wanted], timeout_ms=500))
             elif knobs.nodes > 1 and not self._shared.rest_ms:
                 nodes = sorted(range(1, knobs.nodes + 1), key=lambda _: chance.draw())[: knobs.replicas]
-                for request in _moves(chance.one_of(*_TOPICS), nodes):
+                for request in moves(chance.one_of(*_TOPICS), nodes):
                     yield from route.ask(request)
 
     def _switch(self, route: BrokerRoute, state: str) -> WorkloadSubscript:
@@ -322,7 +322,8 @@ class ReceiptClients(WorkloadClients):
         return response if response and not response.responses[0].error_code else None
 
 
-def _moves(topic: str, replicas: list[int]) -> list[Message]:
+def moves(topic: str, replicas: list[int]) -> list[Message]:
+    """Return the requests that move a topic's first partition, and its leader."""
     moved = ReassignableTopic(name=topic, partitions=[ReassignablePartition(replicas=replicas)])
     return [
         AlterPartitionReassignmentsRequest(timeout_ms=500, topics=[moved]),

@@ -39,6 +39,7 @@ TABLE: dict[str, tuple[str, str]] = {
     "topologies": ("rafka.streams.simulation.workload", "the stream engine, with every kind of operator"),
     "stretch": ("rafka.sim.stretch.workload", "two sites and a witness, and the loss of a site"),
     "upgrade": ("rafka.sim.upgrade.workload", "upgrades from the previous release, and rollbacks to it"),
+    "tiering": ("rafka.sim.tiering.workload", "tiered topics, with an object store that fails"),
 }
 """The module and a line of help, by the name of the workload's profile."""
 

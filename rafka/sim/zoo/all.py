@@ -20,6 +20,7 @@ from rafka.sim.zoo import (
 from rafka.sim.zoo.geo import sites
 from rafka.sim.zoo.journal import bugs as journal
 from rafka.sim.zoo.registry import Bug, Bugs
+from rafka.sim.zoo.remote import tiering
 from rafka.sim.zoo.upgrade import bugs as upgrade
 
 FAMILIES: tuple[Bugs, ...] = (
@@ -33,6 +34,7 @@ FAMILIES: tuple[Bugs, ...] = (
     streams.BUGS,
     share_groups.BUGS,
     receipts.BUGS,
+    tiering.BUGS,
     protocol.BUGS,
     native.BUGS,
     raft.BUGS,

@@ -143,8 +143,7 @@ def test_a_topics_synonyms_are_broker_settings():
         ("retention.ms", "-2"),
         ("segment.bytes", "1000"),
         ("flush", "never"),
-        ("remote.storage.enable", "true"),
-        ("remote.storage.enable", "true"),
+        ("remote.storage.enable", "maybe"),
     ],
 )
 def test_topic_values_that_cannot_be(name, bad):

@@ -3,11 +3,10 @@
 import pytest
 
 from rafka.core.config import LogConfig
-from rafka.core.config.log import RECEIPTS_HOLD, Hold
+from rafka.core.config.log import RECEIPTS_HOLD, TIER_HOLD, Hold, Tiering
 from rafka.core.errors import ErrorCode
 from rafka.core.log.state import NEVER
 from tests.core.log.keyed import Keyed, small
-from tests.core.log.test_drop_local import Tiered
 
 BACKUP = Hold("backup", compact_to=NEVER)
 
@@ -36,10 +35,15 @@ def test_a_hold_that_the_settings_do_not_demand_keeps_nothing():
     assert (limits(world.log), world.log.lacks_originals) == ((NEVER, NEVER), False)
 
 
-def test_held_records_are_neither_deleted_nor_left_to_a_tier():
-    world = Tiered(receipts=True)
-    assert world.drop(30) == 0
-    world.log.move_hold(RECEIPTS_HOLD, keep_from=12, compact_to=0)
-    assert 0 < world.drop(30) <= 12
+@pytest.mark.parametrize(
+    ("hold", "settings"), [(RECEIPTS_HOLD, {"receipts": True}), (TIER_HOLD, {"tiering": Tiering(-1, -1)})]
+)
+def test_held_records_are_not_deleted(hold, settings):
+    world = Keyed(small(cleanup_compact=False, **settings))
+    for offset in range(30):
+        world.append((b"k", b"%d" % offset))
+        world.settle()
+    assert world.script(world.log.delete_before(1, world.now)) is ErrorCode.REQUEST_TIMED_OUT
+    world.log.move_hold(hold, keep_from=12, compact_to=0)
     assert world.script(world.log.delete_before(13, world.now)) is ErrorCode.REQUEST_TIMED_OUT
     assert world.script(world.log.delete_before(12, world.now)) is None

@@ -129,4 +129,7 @@ def test_rows_name_apis_that_exist_and_no_other_row_has():
 
 def test_every_row_is_in_the_table_and_this_version_has_it():
     assert [one for one in vars(capabilities).values() if isinstance(one, Capability)] == list(CAPABILITIES)
-    assert [one for one in CAPABILITIES if not one.is_in(ADVERTISED_FEATURES)] == [capabilities.ENCRYPTION]
+    assert [one for one in CAPABILITIES if not one.is_in(ADVERTISED_FEATURES)] == [
+        capabilities.ENCRYPTION,
+        capabilities.OBJECT_STORE,
+    ]

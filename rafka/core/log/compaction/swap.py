@@ -41,8 +41,6 @@ class CleaningAborted(Exception):
 
 def closed_segments(log: LogState) -> list[Segment]:
     """Return the segments that may be replaced: rolled, synced, out of the journal, and with all files saved."""
-    if log.tiered_offset > log.log_start_offset:  # a tombstone must outlast the older values in the tier
-        return []
     newest = max(0, log.segment_index(log.written_offset - 1))
     if log.journal is not None and log.directory in log.journal.held:
         newest = min(newest, max(0, log.segment_index(log.journal.held[log.directory])))

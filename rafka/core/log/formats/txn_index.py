@@ -26,8 +26,8 @@ class AbortIndex:
 
     __slots__ = ("data",)
 
-    def __init__(self) -> None:
-        self.data = bytearray()
+    def __init__(self, entries: bytes = b"") -> None:
+        self.data = bytearray(entries)
 
     def add(self, producer_id: int, first_offset: int, last_offset: int, last_stable_offset: int) -> None:
         """Append an entry."""
@@ -43,6 +43,17 @@ class AbortIndex:
             if stable >= end:
                 break
         return found
+
+    def reaching(self, start: int, end: int) -> bytes:
+        """Return the entries of the same transactions."""
+        found = bytearray()
+        for position in range(self.position_of(start), len(self.data), _entry.size):
+            _, _, first, _, stable = _entry.unpack_from(self.data, position)
+            if first < end:
+                found += self.data[position : position + _entry.size]
+            if stable >= end:
+                break
+        return bytes(found)
 
     def entries(self, start: int, end: int) -> bytes:
         """Return the entries of the markers from `start` to before `end`."""

@@ -1,8 +1,10 @@
 """A scan of batch headers, for readers that choose single batches and still send them as slices of the file."""
 
+from collections.abc import Sequence
 from typing import NamedTuple
 
 from rafka.core.errors import CorruptRecord, ErrorCode
+from rafka.core.log.formats.txn_index import AbortedRange
 from rafka.core.log.read import index_loader, search, segment_reader
 from rafka.core.log.state import LogState
 from rafka.core.record.batch import Header, check
@@ -22,21 +24,25 @@ class ScannedBatch(NamedTuple):
 
 
 class BatchScan(NamedTuple):
-    """All batches with data records before `end_offset`. Their positions hold in one generation of the log."""
+    """All batches with data records before `end_offset`. Their positions hold in one generation of the log.
+
+    aborted: the aborted transactions among batches from the object store, which the log does not know.
+    """
 
     batches: list[ScannedBatch]
     end_offset: int
     generation: int
+    aborted: Sequence[AbortedRange] = ()
 
 
 def scan_batches(log: LogState, offset: int, end: int) -> Script[BatchScan | ErrorCode]:
     """List the batches with offsets in [offset, end), up to the end of one segment. The errors are `lookup`'s."""
-    return (yield from search.with_retries(log, offset, lambda: _scan(log, offset, end)))
+    return (yield from search.with_retries(log, lambda: _scan(log, offset, end)))
 
 
 def read_batch_at(log: LogState, offset: int) -> Script[memoryview | ErrorCode | None]:
     """Read, check and decrypt the batch that holds an offset; None if it was deleted or compacted away."""
-    return (yield from search.with_retries(log, offset, lambda: _read(log, offset)))
+    return (yield from search.with_retries(log, lambda: _read(log, offset)))
 
 
 def _scan(log: LogState, offset: int, end: int) -> Script[BatchScan]:

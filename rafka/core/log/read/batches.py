@@ -33,10 +33,8 @@ def load(
 
     After a failure `into` has the batches before it. Unless it `decrypts`, it appends the slices unchecked.
     """
-    first = _segment_with(log, slices[0]) if slices else None
-    offset = log.local_start_offset if first is None else first.base_offset
     attempt = partial(_read, log, generation, slices, into, decrypts=decrypts)
-    return (yield from search.with_retries(log, offset, attempt))
+    return (yield from search.with_retries(log, attempt))
 
 
 def _segment_with(log: LogState, piece: FileSlice) -> Segment | None:
@@ -92,7 +90,27 @@ def pause(log: LogState) -> Script[None]:
 
 def read_batches(log: LogState, offset: int, size_bytes: int) -> Script[list[Batch] | ErrorCode]:
     """Read about `size_bytes` of batches, markers too, from the first that ends after `offset`; at least one."""
-    return (yield from search.with_retries(log, offset, partial(_batches_at, log, offset, size_bytes)))
+    return (yield from search.with_retries(log, partial(_batches_at, log, offset, size_bytes)))
+
+
+def batch_timestamp(log: LogState, offset: int) -> Script[int | ErrorCode]:
+    """Read the max_timestamp of the batch that holds `offset`."""
+    found = yield from batch_header(log, offset)
+    return found if isinstance(found, ErrorCode) else found.max_timestamp
+
+
+def batch_header(log: LogState, offset: int) -> Script[Header | ErrorCode]:
+    """Read the header of the batch that holds `offset`, or of the next one after a gap."""
+
+    def attempt() -> Script[Header | ErrorCode]:
+        place = yield from offsets.lookup_once(log, offset)
+        if isinstance(place, ErrorCode):
+            return place
+        segment = log.segment_of(place.base_offset)
+        found = yield from search.find_header(log, segment, place.position, lambda _: True)
+        return ErrorCode.OFFSET_OUT_OF_RANGE if found is None else found[1]
+
+    return (yield from search.with_retries(log, attempt))
 
 
 def checked_header(log: LogState, offset: int) -> Script[Header | ErrorCode]:
@@ -102,7 +120,7 @@ def checked_header(log: LogState, offset: int) -> Script[Header | ErrorCode]:
         data = yield from _bytes_at(log, offset, 1)
         return data if isinstance(data, ErrorCode) else check(data)
 
-    return (yield from search.with_retries(log, offset, attempt))
+    return (yield from search.with_retries(log, attempt))
 
 
 def hash_batches(log: LogState, offset: int, *, is_urgent: bool) -> Script[list[HashedBatch] | ErrorCode]:
@@ -125,7 +143,7 @@ def hash_batches(log: LogState, offset: int, *, is_urgent: bool) -> Script[list[
             return batches
         return [(header, leaf_hash(batch), batch) for batch, header in batches]
 
-    return (yield from search.with_retries(log, offset, attempt))
+    return (yield from search.with_retries(log, attempt))
 
 
 def each_header(log: LogState, offset: int, take: Callable[[Header], None]) -> Script[ErrorCode | None]:
@@ -147,7 +165,7 @@ def each_header(log: LogState, offset: int, take: Callable[[Header], None]) -> S
                     yield from index_loader.load(log, segment)
                 yield from search.find_header(log, segment, segment.near(start), visit)
 
-    return (yield from search.with_retries(log, offset, attempt))
+    return (yield from search.with_retries(log, attempt))
 
 
 def _slice_at(log: LogState, offset: int, size_bytes: int) -> Script[FileSlice | ErrorCode]:

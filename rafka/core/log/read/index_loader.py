@@ -9,10 +9,10 @@ from array import array
 from collections.abc import Iterable
 from errno import ENOENT
 
-from rafka.core.effects import SyncDir, Unlink
+from rafka.core.effects import Read, SyncDir, Unlink
 from rafka.core.errors import CorruptRecord
 from rafka.core.events import Failed
-from rafka.core.log.directory import ensure
+from rafka.core.log.directory import data_of, ensure
 from rafka.core.log.formats.chain import CHAIN, LINK_BYTES, ChainLink, decode
 from rafka.core.log.formats.index import (
     INDEX,
@@ -87,20 +87,18 @@ def _content(log: LogState, segment: Segment, suffix: str, size_bytes: int) -> S
     if size_bytes == 0:
         return b""
     generation, file = log.generation, log.file(segment.base_offset, suffix)
-    loaded = yield from segment_reader.load_file(log, segment, file, 0, size_bytes)
+    loaded = yield Read(file, 0, size_bytes)
     if generation != log.generation:
         raise Moved
     if isinstance(loaded, Failed) and (loaded.errno == ENOENT or suffix != CHAIN):
         return b""
-    return segment_reader.bytes_of(loaded)
+    return data_of(loaded)
 
 
 def _rebuild(log: LogState, segment: Segment) -> Script[None]:
     """Rebuild the saved part of the indexes and links from the batches."""
     link = segment.saved
     assert link is not None
-    if not log.is_local(segment.base_offset):
-        raise CorruptRecord(0, f"the tier has a wrong index of {segment.file}")
     log.out.note("warning", "indexes made anew", file=segment.file)
     made = Segment(log.directory, segment.base_offset, segment.start)
     next_offset = segment.base_offset
@@ -118,7 +116,7 @@ def _rebuild(log: LogState, segment: Segment) -> Script[None]:
         yield SyncDir(log.directory)  # only a wait; the result does not matter
     if not log.segments or log.segment_of(segment.base_offset) is not segment:
         raise Moved  # its file names belong to another segment now
-    if segment.saved is not link or not log.is_local(segment.base_offset):
+    if segment.saved is not link:
         return
     segment.forget_saved()  # entries that were already loaded are replaced too
     segment.dense = None  # the new index may have other entries

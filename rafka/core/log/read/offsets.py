@@ -38,7 +38,7 @@ def lookup(log: LogState, offset: int) -> Script[BatchLocation | ErrorCode]:
 
     The errors are OFFSET_OUT_OF_RANGE, KAFKA_STORAGE_ERROR (a read failed) and CORRUPT_MESSAGE.
     """
-    return (yield from search.with_retries(log, offset, lambda: lookup_once(log, offset)))
+    return (yield from search.with_retries(log, lambda: lookup_once(log, offset)))
 
 
 def lookup_once(log: LogState, offset: int) -> Script[BatchLocation | ErrorCode]:

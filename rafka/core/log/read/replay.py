@@ -22,7 +22,6 @@ def replay(
     All batches must have been written. The first ones may lie below the log start offset.
     step_bytes: after this many, the next batch waits for a later turn.
     """
-    assert log.local_start_offset == log.log_start_offset, "a log that is replayed stays local"
     yield from swap.wait_for_swap(log)
     log.replays += 1  # keeps the cleaner from removing segments that are still to be read
     generation = log.generation

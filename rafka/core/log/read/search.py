@@ -23,25 +23,20 @@ UNREADABLE = 3
 """The number of consecutive searches with a disk error after which a log counts as damaged."""
 
 
-def with_retries(log: LogState, offset: int, attempt: Callable[[], Script[T]]) -> Script[T | ErrorCode]:
-    """Run a search, again if its segment changes meanwhile, and turn its exceptions into error codes.
-
-    offset: where it starts. If that is in the tier, the outcome says nothing about the local files.
-    """
+def with_retries(log: LogState, attempt: Callable[[], Script[T]]) -> Script[T | ErrorCode]:
+    """Run a search, again if its segment changes meanwhile, and turn its exceptions into error codes."""
     for _ in range(ATTEMPTS):
         try:
             found = yield from attempt()
         except Moved:
             continue
         except StorageError:
-            if log.is_local(offset):
-                log.failed_searches += 1
-                if log.failed_searches >= UNREADABLE:
-                    log.mark_damaged()
+            log.failed_searches += 1
+            if log.failed_searches >= UNREADABLE:
+                log.mark_damaged()
             return ErrorCode.KAFKA_STORAGE_ERROR
         except CorruptRecord:
-            if log.is_local(offset):
-                log.mark_damaged()
+            log.mark_damaged()
             return ErrorCode.CORRUPT_MESSAGE
         except DecryptionError as error:
             if log.decryption_error != str(error):
@@ -50,8 +45,7 @@ def with_retries(log: LogState, offset: int, attempt: Callable[[], Script[T]]) -
             return (
                 ErrorCode.KAFKA_STORAGE_ERROR if isinstance(error, MissingKey) else ErrorCode.CORRUPT_MESSAGE
             )
-        if log.is_local(offset):
-            log.failed_searches = 0
+        log.failed_searches = 0
         return found
     return ErrorCode.KAFKA_STORAGE_ERROR
 

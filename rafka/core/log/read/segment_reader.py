@@ -5,13 +5,11 @@ from contextlib import suppress
 
 from rafka.core.effects import Read
 from rafka.core.errors import CorruptRecord
-from rafka.core.events import DiskEvent
 from rafka.core.log.directory import data_of
 from rafka.core.log.segment import Segment
 from rafka.core.log.state import LogState
 from rafka.core.record.batch import HEADER_BYTES, Batch, Header, check, size_at
 from rafka.core.script import Script
-from rafka.core.types import File
 
 CHECK_BYTES = 128 << 10
 """The bytes checked per read; a single batch may be larger."""
@@ -30,26 +28,11 @@ def read(log: LogState, segment: Segment, position: int, length: int) -> Script[
     while segment.is_moving:
         yield Read(segment.file, 0, 1)  # only waits for the rename; the result does not matter
     generation, file = log.generation, segment.file
-    loaded = yield from load_file(log, segment, file, position, length)
+    loaded = yield Read(file, position, length)
     is_here = bool(log.segments) and log.segment_of(segment.base_offset) is segment
     if not is_here or generation != log.generation or segment.file != file:
         raise Moved
-    return bytes_of(loaded)
-
-
-def load_file(
-    log: LogState, segment: Segment, file: File, position: int, length: int
-) -> Script[DiskEvent | bytes]:
-    """Read from any file of a segment: the disk's answer, or the tier's bytes. Raises the tier's StorageError."""
-    if log.is_local(segment.base_offset):
-        return (yield Read(file, position, length))
-    assert log.tier is not None
-    return (yield from log.tier(file, position, length))
-
-
-def bytes_of(loaded: DiskEvent | bytes) -> bytes:
-    """Return the data in a result of `load_file`. Raises StorageError."""
-    return loaded if isinstance(loaded, bytes) else data_of(loaded)
+    return data_of(loaded)
 
 
 def written_end(log: LogState, segment: Segment) -> int:

@@ -95,7 +95,7 @@ class TimeScan:
 
     def first_in(self, batch: Batch, timestamp: int) -> Script[TimestampAndOffset | None]:
         """Find the first record of a batch at or after `timestamp`."""
-        steps = _search(self.keyring.decrypt(batch), self.codecs, self.start_offset, timestamp)
+        steps = search_batch(self.keyring.decrypt(batch), self.codecs, self.start_offset, timestamp)
         return (yield from self._budget.run(steps, self.pause))[0]
 
     @property
@@ -114,11 +114,11 @@ class TimeScan:
 
     def largest_in(self, batch: Batch, start_offset: int) -> Script[int]:
         """Return the largest timestamp of a batch's records from `start_offset` on."""
-        steps = _search(self.keyring.decrypt(batch), self.codecs, start_offset, INT64_MAX + 1)
+        steps = search_batch(self.keyring.decrypt(batch), self.codecs, start_offset, INT64_MAX + 1)
         return (yield from self._budget.run(steps, self.pause))[1]
 
 
-def _search(
+def search_batch(
     batch: Batch, codecs: Codecs, start_offset: int, timestamp: int
 ) -> CpuSteps[tuple[TimestampAndOffset | None, int]]:
     """Return the first record at or after both `start_offset` and `timestamp`, and the largest timestamp seen."""

@@ -8,7 +8,7 @@ from functools import partial
 
 from rafka.core.errors import ErrorCode
 from rafka.core.log.formats.chain import TIMES_VALIDATED
-from rafka.core.log.read import index_loader, offsets, search, segment_reader
+from rafka.core.log.read import index_loader, search, segment_reader
 from rafka.core.log.read.time_scan import SPAN_BYTES, TimeScan, TimestampAndOffset
 from rafka.core.log.segment import Segment
 from rafka.core.log.state import LogState
@@ -21,41 +21,17 @@ def offset_for_timestamp(
     log: LogState, timestamp: int, codecs: Codecs
 ) -> Script[TimestampAndOffset | ErrorCode | None]:
     """Find the first record whose timestamp is `timestamp` or later; None: there is none."""
-    return (
-        yield from search.with_retries(
-            log, log.log_start_offset, lambda: _first_since(log, timestamp, codecs)
-        )
-    )
+    return (yield from search.with_retries(log, lambda: _first_since(log, timestamp, codecs)))
 
 
 def max_timestamp(log: LogState, codecs: Codecs) -> Script[TimestampAndOffset | ErrorCode | None]:
     """Find the first of the records with the largest timestamp; None: the log is empty."""
-    return (yield from search.with_retries(log, log.log_start_offset, lambda: _latest(log, codecs)))
-
-
-def batch_timestamp(log: LogState, offset: int) -> Script[int | ErrorCode]:
-    """Read the max_timestamp of the batch that holds `offset`."""
-    found = yield from batch_header(log, offset)
-    return found if isinstance(found, ErrorCode) else found.max_timestamp
-
-
-def batch_header(log: LogState, offset: int) -> Script[Header | ErrorCode]:
-    """Read the header of the batch that holds `offset`, or of the next one after a gap."""
-
-    def attempt() -> Script[Header | ErrorCode]:
-        place = yield from offsets.lookup_once(log, offset)
-        if isinstance(place, ErrorCode):
-            return place
-        segment = log.segment_of(place.base_offset)
-        found = yield from search.find_header(log, segment, place.position, lambda _: True)
-        return ErrorCode.OFFSET_OUT_OF_RANGE if found is None else found[1]
-
-    return (yield from search.with_retries(log, offset, attempt))
+    return (yield from search.with_retries(log, lambda: _latest(log, codecs)))
 
 
 def _first_since(log: LogState, timestamp: int, codecs: Codecs) -> Script[TimestampAndOffset | None]:
     for segment in list(log.segments):
-        scan = yield from _time_scan(log, segment, codecs)
+        scan = yield from time_scan(log, segment, codecs)
         found = None
         if segment.spans is not None:
             found = yield from scan.first_since(timestamp)
@@ -68,7 +44,7 @@ def _first_since(log: LogState, timestamp: int, codecs: Codecs) -> Script[Timest
     return None
 
 
-def _time_scan(log: LogState, segment: Segment, codecs: Codecs) -> Script[TimeScan]:
+def time_scan(log: LogState, segment: Segment, codecs: Codecs) -> Script[TimeScan]:
     """Decide whether the headers of a segment are trusted. If they are not, bring its spans up to date."""
     read, pause = partial(_span_at, log, segment), partial(segment_reader.read, log, segment, 0, 1)
     scan = TimeScan(segment, read, pause, codecs, log.log_start_offset, log.keyring)
@@ -107,7 +83,7 @@ def _since(log: LogState, scan: TimeScan, position: int, timestamp: int) -> Scri
 def _latest(log: LogState, codecs: Codecs) -> Script[TimestampAndOffset | None]:
     scans = []
     for segment in list(log.segments):
-        scans.append((yield from _time_scan(log, segment, codecs)))  # noqa: PERF401  # it yields
+        scans.append((yield from time_scan(log, segment, codecs)))  # noqa: PERF401  # it yields
     best: TimestampAndOffset | None = None
     for scan in sorted(scans, key=lambda scan: -scan.segment.time_bound):
         if best is not None and (best[0], -best[1]) >= (

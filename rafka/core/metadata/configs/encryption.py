@@ -8,6 +8,7 @@ topic's settings. A broker that registers later compares those ids with its keys
 from collections.abc import Mapping
 from typing import Final
 
+from rafka.core.config.remote.store import STORE_URL
 from rafka.core.config.security.encryption import (
     ALLOW_MISSING,
     ENCRYPTION_KEY,
@@ -24,7 +25,7 @@ from rafka.core.errors import ErrorCode
 from rafka.core.grouping import grouped
 from rafka.core.message import Message
 from rafka.core.metadata.decision import ControllerContext, Refusal
-from rafka.core.metadata.features import ADVERTISED_FEATURES, ENCRYPTION_FEATURE, Range
+from rafka.core.metadata.features import ADVERTISED_FEATURES, ENCRYPTION_FEATURE, STORE_FEATURE, Range
 from rafka.core.metadata.image import TOPIC, Image
 from rafka.core.metadata.topics.names import INTERNAL_TOPICS
 from rafka.core.record.encryption import NO_KEYS, Keyring
@@ -50,6 +51,8 @@ def registered_features(settings: Settings) -> Mapping[str, Range]:
         from rafka.core.metadata.configs.protections import protection_features
 
         features |= protection_features(settings)
+    if STORE_URL in settings.given:
+        features[STORE_FEATURE] = (0, 1)
     if not uses_encryption(settings.given):
         return features
     keys = (_KEY_FEATURE + key_id for key_id in keyring_of(settings).ids.values())

@@ -17,6 +17,7 @@ from rafka.core.metadata.decision import ControllerContext, Refusal
 def checked(topic: str, given: Mapping[str, str], context: ControllerContext) -> dict[str, str] | Refusal:
     """Validate a topic's overrides and return their canonical values."""
     from rafka.core.metadata.capabilities import topic_refusal
+    from rafka.core.metadata.configs.tiering import refusal_of_tiering
 
     own = parsed(given, TOPIC_SETTINGS, "topic")
     own = own if isinstance(own, Refusal) else bounded_configs(topic, own, context.image)
@@ -31,7 +32,8 @@ def checked(topic: str, given: Mapping[str, str], context: ControllerContext) ->
         check_together(own, effective(own, context.image.layers()))
     except ConfigError as error:
         return refused(error)
-    refusal = refusal_of_receipts(topic, own) or topic_refusal(topic, own, context)
+    refusal = refusal_of_receipts(topic, own) or refusal_of_tiering(topic, own, context)
+    refusal = refusal or topic_refusal(topic, own, context)
     return refusal or with_encryption(topic, own, context)
 
 

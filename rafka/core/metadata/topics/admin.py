@@ -34,7 +34,7 @@ from rafka.core.metadata.topics.creation import (
     refusal_of_fenced,
     refusal_of_replicas,
 )
-from rafka.core.metadata.topics.names import AUDIT_TOPIC, CLUSTER_METADATA, is_internal
+from rafka.core.metadata.topics.names import AUDIT_TOPIC, CLUSTER_METADATA, REMOTE_EXTENTS, is_internal
 from rafka.core.metadata.topics.placement import place
 from rafka.core.record.schema_id import SCHEMAS_TOPIC
 from rafka.core.stored.remove_topic_record import RemoveTopicRecord
@@ -77,6 +77,11 @@ def _planned(topic: CreatableTopic, context: ControllerContext) -> TopicPlan | R
         return Refusal(
             ErrorCode.INVALID_REQUEST, f"Creation of internal topic {CLUSTER_METADATA} is prohibited."
         )
+    if topic.name == REMOTE_EXTENTS:
+        from rafka.core.metadata.topics.extents_topic import extents_topic
+
+        wanted = extents_topic(context)
+        return wanted if isinstance(wanted, Refusal) else plan_topic(wanted, context)
     return plan_topic(audit_topic(context) if topic.name == AUDIT_TOPIC else topic, context)
 
 
@@ -124,6 +129,10 @@ def delete_topics(request: DeleteTopicsRequest, context: ControllerContext) -> C
     records: list[Message] = []
     for topic in chosen:
         protected = refusal_of_deletion(topic.name, context)
+        if topic.name == REMOTE_EXTENTS:
+            from rafka.core.metadata.topics.extents_topic import refusal_while_tiered
+
+            protected = refusal_while_tiered(context)
         if protected is None and context.may_mutate(len(topic.partitions)):
             results.append(DeletableTopicResult(name=topic.name, topic_id=topic.topic_id))
             records.append(RemoveTopicRecord(topic_id=topic.topic_id))

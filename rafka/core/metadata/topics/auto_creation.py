@@ -18,6 +18,7 @@ from rafka.core.metadata.topics.names import (
     CLUSTER_METADATA,
     CONSUMER_OFFSETS,
     OTHER_INTERNAL,
+    REMOTE_EXTENTS,
     SHARE_GROUP_STATE,
     TRANSACTION_STATE,
     wrong_with,
@@ -49,7 +50,7 @@ def has_coordinator(name: str, image: Image) -> bool:
 
 def plan_automatic(name: str, context: ControllerContext) -> TopicPlan | Refusal:
     """Plan an automatically created topic."""
-    if name in (CLUSTER_METADATA, AUDIT_TOPIC) or (
+    if name in (CLUSTER_METADATA, AUDIT_TOPIC, REMOTE_EXTENTS) or (
         name in OTHER_INTERNAL and not has_coordinator(name, context.image)
     ):
         return Refusal(ErrorCode.UNKNOWN_TOPIC_OR_PARTITION)

@@ -16,9 +16,10 @@ CLUSTER_METADATA: Final = "__cluster_metadata"
 TRANSACTION_STATE: Final = "__transaction_state"
 SHARE_GROUP_STATE: Final = "__share_group_state"
 AUDIT_TOPIC: Final = "__rafka_audit"
+REMOTE_EXTENTS: Final = "__remote_extents"
 OTHER_INTERNAL: Final = (TRANSACTION_STATE, SHARE_GROUP_STATE)
 """The internal topics of the coordinators that depend on a feature. Not every broker can host them."""
-INTERNAL_TOPICS: Final = frozenset((CONSUMER_OFFSETS, AUDIT_TOPIC, *OTHER_INTERNAL))
+INTERNAL_TOPICS: Final = frozenset((CONSUMER_OFFSETS, AUDIT_TOPIC, REMOTE_EXTENTS, *OTHER_INTERNAL))
 USAGE_TOPIC: Final = "__tenant_usage"
 BROKERS_TOPICS: Final = INTERNAL_TOPICS | {USAGE_TOPIC}
 """The topics that brokers create for their own records."""

@@ -105,7 +105,11 @@ class LagReader:
             partition = self._led(topic, index)
             if partition is None:
                 continue
-            start, end = max(offset, partition.log.log_start_offset), partition.high_watermark
+            start, end = max(offset, partition.log.earliest_offset), partition.high_watermark
+            if partition.log.is_remote(start):
+                if (lag := self._remote_lag(partition, offset, now)) is not None:
+                    lags[topic, index, offset] = lag
+                continue
             header = yield from self._first_unread(partition, start, end)
             if isinstance(header, ErrorCode):
                 continue
@@ -116,6 +120,19 @@ class LagReader:
                 retention_ms = self._retention_ms(partition, header.last_offset, now)
             lags[topic, index, offset] = OffsetLag(max(0, end - start), start - offset, age_ms, retention_ms)
         return lags
+
+    def _remote_lag(self, partition: Partition, offset: int, now: Now) -> OffsetLag | None:
+        """Return the lag at an offset in the object store, without a read: its time is interpolated in its extent."""
+        log = partition.log
+        start = max(offset, log.earliest_offset)
+        extent = None if log.remote is None else log.remote.extents.after(start)
+        if extent is None:
+            return None
+        share = max(0, start - extent.start_offset) / (extent.end_offset - extent.start_offset)
+        written_ms = extent.first_timestamp + int(share * (extent.max_timestamp - extent.first_timestamp))
+        age_ms = -1 if extent.first_timestamp < 0 else max(0, now.wall - written_ms)
+        retention_ms = self._retention_ms(partition, start, now)
+        return OffsetLag(max(0, partition.high_watermark - start), start - offset, age_ms, retention_ms)
 
     def _first_unread(self, partition: Partition, offset: int, end: int) -> Script[Header | ErrorCode | None]:
         log, skipped = partition.log, 0
@@ -146,6 +163,8 @@ class LagReader:
     def _bytes_per_ms(self, partition: Partition, now: Now) -> float:
         """Return a log's growth over the last one or two windows; 0 at the first call."""
         segments, key = partition.log.summaries(), (partition.topic_id, partition.index)
+        if not segments:
+            return 0
         end = _LogEnd(now.mono, segments[-1].base_offset, segments[-1].size_bytes)
         older, newer = self._ends.get(key, (end, end))
         if now.mono - newer.at_ns >= RATE_WINDOW_NS:

@@ -269,9 +269,7 @@ class PartitionCopier:
         log, end = self.partition.log, batches[-1][1].last_offset + 1
         if not log.config.cleanup_compact or log.log_start_offset == log.log_end_offset:
             return
-        since_ms = log.segments[-1].modified_ms
-        since_ms = since_ms if since_ms >= 0 else log.segments[-1].max_timestamp
-        is_late = now.wall - since_ms > log.config.delete_retention_ms
+        is_late = now.wall - log.last_append_ms() > log.config.delete_retention_ms
         self._is_late = is_late or (self._is_late and self._goal is not None)
         if self._is_late and sum(header.count for _, header in batches) < end - self._end:
             self._is_late = False

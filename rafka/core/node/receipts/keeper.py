@@ -168,11 +168,11 @@ class TreeKeeper:
     @property
     def incidents(self) -> list[TreeIncident]:
         """What has happened to this tree, at offsets that are not deleted."""
-        return lasting(self._incidents, self.log.log_start_offset)
+        return lasting(self._incidents, self.log.earliest_offset)
 
     def remember(self, incident: TreeIncident) -> None:
         """Keep an incident, also across a restart."""
-        self._incidents = lasting([*self._incidents, incident], self.log.log_start_offset)
+        self._incidents = lasting([*self._incidents, incident], self.log.earliest_offset)
 
     def adopt(self, copied: CopiedLeaves) -> None:
         """Add another replica's leaves."""
@@ -354,7 +354,7 @@ class TreeKeeper:
     def _is_save_due(self, tree: HashTree, now: Now) -> bool:
         log, following = self.log, self.partition.following
         if tree.end <= self.hold.keep_from:
-            return log.log_start_offset > self._pruned_for
+            return log.earliest_offset > self._pruned_for
         if now.mono >= self._save_at or len(tree.unsaved) >= SAVE_TILES:
             return True
         wanted = max(self.save_until, 0 if following is None else following.log_start_offset)
@@ -377,7 +377,7 @@ class TreeKeeper:
 
     def _save(self, tree: HashTree, kept: KeptHashes) -> Script[None]:
         """Save the tree, or its replacement, and use it from then on."""
-        log, former, log_start = self.log, self.tree, self.log.log_start_offset
+        log, former, log_start = self.log, self.tree, self.log.earliest_offset
         if kept.count and kept.end <= log_start:
             kept = KeptHashes(kept.number + 1, 0, kept.end, kept.complete_to)
         before = (former, tree.first, self.kept.number)

@@ -171,10 +171,8 @@ class Prover:
         log, start = self.keeper.log, self.keeper.start
         if not 0 <= offset < log.log_end_offset:
             why = f"There is no record at offset {offset}: the partition ends at {log.log_end_offset}."
-        elif offset < log.log_start_offset:
-            why = (
-                f"The record at offset {offset} was deleted: the partition starts at {log.log_start_offset}."
-            )
+        elif offset < log.earliest_offset:
+            why = f"The record at offset {offset} was deleted: the partition starts at {log.earliest_offset}."
         elif start is not None and offset < start:
             why = (
                 f"The record at offset {offset} is older than the partition's tree, which starts at {start}."

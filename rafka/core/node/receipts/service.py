@@ -16,6 +16,7 @@ from rafka.core.api.describe_producers_response import (
     TopicResponse,
 )
 from rafka.core.client_identity import ClientIdentity
+from rafka.core.config.log import RECEIPTS_HOLD
 from rafka.core.effects import Reply
 from rafka.core.errors import ErrorCode, RafkaError
 from rafka.core.events import Requested
@@ -232,7 +233,7 @@ class ReceiptService:
                     continue
                 offset = partition.high_watermark if asked.offset == LATEST else asked.offset
                 topics[-1].partitions[at] = replaced(asked, offset=offset)
-                if partition.log.removable_offset < offset <= partition.high_watermark:
+                if partition.log.hold(RECEIPTS_HOLD).keep_from < offset <= partition.high_watermark:
                     offsets.append((partition, offset))
         if not offsets:
             return False

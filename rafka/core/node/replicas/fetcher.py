@@ -488,13 +488,14 @@ class ReplicaFetcher:
                 wanted = _FetchEntry(partition, following)
                 self._list_offsets(_OffsetLookup(self, wanted, is_restart=True), now)
                 return
-            self.out.note("warning", "log begins anew", log=partition.log.directory, offset=outcome.offset)
+            level = "warning" if partition.log.config.tiering is None else "info"
+            self.out.note(level, "log begins anew", log=partition.log.directory, offset=outcome.offset)
             truncation = Truncation(partition, is_restart=True, given=given)
-            start = partition.log.local_start_offset
+            start = partition.log.log_start_offset
             is_cut = outcome.offset <= start < partition.log.log_end_offset
             copies = announce_cut(self.out, partition, start) if is_cut else None
             run(
-                partition.log.restart_at(outcome.offset, copies),
+                partition.log.restart_at(outcome.offset, copies, outcome.producers),
                 self.out,
                 bind(self.on_truncated, truncation),
             )
@@ -543,6 +544,8 @@ class ReplicaFetcher:
             wanted.partition.once_committed = max(wanted.partition.once_committed, following.high_watermark)
             is_restart = ends.is_restart
             outcome = RestartAt(ends.start) if is_restart else following.out_of_range(ends.start, ends.end)
+            if outcome == RestartAt(ends.start):
+                outcome = RestartAt(ends.start, bytes(results[0].producer_snapshot))
             self._act(wanted.partition, outcome, now)
 
     # ---- session and backoff -------------------------------------------------------------------------

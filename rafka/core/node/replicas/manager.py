@@ -15,6 +15,7 @@ Source: Kafka's `ReplicaManager`, `TopicDelta`.
 from collections.abc import Callable
 from zlib import crc32
 
+from rafka.core.config.log import TIER_HOLD
 from rafka.core.config.settings import Settings
 from rafka.core.log.log import Log
 from rafka.core.log.truncation import NOT_COPIED
@@ -210,7 +211,7 @@ class ReplicaManager:
         else:
             self._failed.pop(partition, None)
             self.out.note("warning", "log cut for its mirror", log=log.directory, offset=offset)
-            is_restart = offset < log.local_start_offset
+            is_restart = offset < log.log_start_offset
             script = log.restart_at(offset) if is_restart else log.truncate_to(offset)
             run(script, self.out, bind(self._truncated, Truncation(partition, is_restart=is_restart)))
         return [LeadershipChange(partition, is_leader=False, waiters=waiters)] if was_leader else []
@@ -426,6 +427,10 @@ class ReplicaManager:
         is_due = partition.log.log_start_offset < start <= following.high_watermark
         if is_due and following.is_ready and partition not in self._raising:
             self._raising[partition] = None
+            if (
+                partition.log.config.tiering is not None
+            ):  # the leader deletes only what it no longer needs to upload
+                partition.log.move_hold(TIER_HOLD, keep_from=start, compact_to=0)
             run(partition.log.delete_before(start, now), self.out, bind(self._start_raised, partition))
 
     def tick(self, now: Now) -> None:
@@ -499,6 +504,8 @@ class ReplicaManager:
 
     def _start_raised(self, partition: Partition, _result: object, _now: Now) -> None:
         self._raising.pop(partition, None)
+        if partition.log.holds and partition.log.remote is None:
+            partition.log.move_hold(TIER_HOLD, keep_from=0, compact_to=0)
 
     def _apply_deferred(self, partition: Partition, now: Now) -> list[LeadershipChange]:
         """Apply the role change that was deferred while a partition's log was busy."""

@@ -145,7 +145,7 @@ class FetchAttempt:
     def drop_stale_slices(self) -> None:
         """Withdraw the records whose files were truncated, replaced or deleted. The client asks for them again."""
         for row in self.rows:
-            if row.size_bytes and row.partition is not None:
+            if row.size_bytes and row.partition is not None and isinstance(row.data.records, list):
                 log = row.partition.log
                 if log.generation != row.generation or log.log_start_offset > row.entry.wanted.fetch_offset:
                     row.data.records, row.size_bytes = b"", 0

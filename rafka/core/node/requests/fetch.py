@@ -3,6 +3,7 @@
 Records are never read here: a response is a list of slices of segment files. The positions of the newest batches are in
 memory. For older ones a script reads batch headers from the nearest index entry, and the fetch continues when all its
 scripts are done. Consumers of encrypted logs, and native sessions, get bytes through `loaded_replies.py`.
+`remote_reads.py` serves the records that are only in the object store.
 
 Limits apply in the request's order of partitions: `partition_max_bytes` each, and `max_bytes` (at most fetch.max.bytes)
 in total. The first partition with data returns at least one whole batch, so that no client is stuck.
@@ -54,6 +55,7 @@ from rafka.core.node.requests.fetch_results import (
     fetch_response,
     records_size,
     refused_partition,
+    show_remote_start,
     topic_entry,
     with_diverging_epoch,
 )
@@ -306,6 +308,10 @@ class FetchHandler:
             elif entry.is_caught_up(partition) and self.nearest is None:
                 entry.rest(partition, None)
                 continue
+            elif wanted.fetch_offset < partition.log.log_start_offset and partition.log.config.tiering:
+                from rafka.core.node.requests.remote_reads import read_remote
+
+                data = read_remote(fetch, partition, wanted, min(room, LOADED_BYTES_MAX), taken)
             elif fetch.is_native or partition.log.needs_load(wanted.fetch_offset):
                 data = self._read_into_memory(fetch, entry, partition, min(room, LOADED_BYTES_MAX), taken)
             else:
@@ -421,8 +427,6 @@ class FetchHandler:
             if partition.is_unproven(wanted.last_fetched_epoch, wanted.fetch_offset):
                 refusal = ErrorCode.OFFSET_OUT_OF_RANGE
         refusal = refusal or _refusal(partition, wanted)
-        if refusal is None and not partition.log.is_local(wanted.fetch_offset):
-            refusal = ErrorCode.OFFSET_MOVED_TO_TIERED_STORAGE
         if refusal is not None:
             return refused_partition(wanted.partition, refusal)
         if wanted.fetch_offset < max(leading.high_watermark, partition.log.removals.offset):
@@ -488,6 +492,8 @@ class FetchHandler:
                 log_start_offset=data.log_start_offset,
                 has_parted=has_parted,
             )
+            if row.partition is not None and row.partition.log.config.tiering is not None:
+                show_remote_start(row.partition, data, fetch.replica_id)
             if told or data.preferred_read_replica != NO_NODE:
                 topic_entry(topics, entry.key).partitions.append(data)
             if not (size_bytes or data.error_code or has_parted) and entry.session is not None:

@@ -58,6 +58,12 @@ def empty_partition(partition: Partition, wanted: FetchPartition) -> PartitionDa
     return data
 
 
+def show_remote_start(partition: Partition, data: PartitionData, replica_id: int) -> None:
+    """Tell a consumer the start of a whole tiered log. Sessions and followers go by that of the local files."""
+    if replica_id < 0 and not data.error_code:
+        data.log_start_offset = partition.log.earliest_offset
+
+
 def aborted_transactions(log: Log, offset: int, piece: FileSlice, end: int) -> list[AbortedTransaction]:
     """Return the aborted transactions that reach into the fetched records."""
     found = log.aborted_in(offset, piece, end)
@@ -90,7 +96,7 @@ def records_size(data: PartitionData) -> int:
     """Return the bytes of a partition's records."""
     records = data.records
     if not isinstance(records, list):
-        return 0
+        return 0 if records is None else len(records)
     size_bytes = 0
     for piece in records:  # cheaper than `sum` over a generator
         if isinstance(piece, FileSlice):

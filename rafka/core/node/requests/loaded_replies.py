@@ -1,6 +1,6 @@
 """Holds a response to Fetch or ShareFetch back until its slices of files are replaced by plain batches in memory.
 
-That is needed where the log says so (`needs_load`: encrypted, in a tier or damaged), and for a native session, which
+That is needed where the log says so (`needs_load`: encrypted, tiered or damaged), and for a native session, which
 turns batches into lines. A session that follows a log's end gets the last write from memory, in the turn of its commit.
 A follower gets the batches of a damaged log as they are stored.
 """

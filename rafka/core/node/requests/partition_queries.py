@@ -48,6 +48,7 @@ from rafka.core.errors import ErrorCode
 from rafka.core.events import DiskEvent, Measured, Requested
 from rafka.core.grouping import repeated
 from rafka.core.log.directory import measure_volume
+from rafka.core.log.formats.producer_snapshot import snapshot_of
 from rafka.core.machine import Outbox, bind
 from rafka.core.message import Message
 from rafka.core.metadata.image import Image
@@ -68,11 +69,11 @@ EARLIEST = -2
 MAX_TIMESTAMP = -3
 """KIP-734: the offset of the record with the largest timestamp."""
 EARLIEST_LOCAL = -4
-"""KIP-405: the earliest that is on this broker's disk; all of them are."""
+"""KIP-405: the earliest that is on this broker's disk."""
 LATEST_TIERED = -5
-"""KIP-1005: the latest in tiered storage; there is none."""
+"""KIP-1005: the latest in the object store."""
 EARLIEST_PENDING_UPLOAD = -6
-"""KIP-1023: the earliest not yet in tiered storage; nothing is on its way there."""
+"""KIP-1023: the earliest not yet in the object store."""
 EPOCHS_FROM = 4
 NOT_AVAILABLE_FROM = 5
 ROOM_FROM = 4
@@ -288,7 +289,11 @@ class PartitionQueries:
         self._fail(deletion, ErrorCode.REQUEST_TIMED_OUT)
 
     def _deleted_everywhere(self, deletion: DelayedDeleteRecords) -> None:
-        deletion.result.low_watermark = deletion.partition.low_watermark
+        partition = deletion.partition
+        low_watermark, start = partition.low_watermark, max(partition.log.earliest_offset, deletion.target)
+        deletion.result.low_watermark = (
+            low_watermark if partition.log.config.tiering is None else min(low_watermark, start)
+        )
         deletion.partial.missing -= 1
         self._answer(deletion.partial)
 
@@ -393,14 +398,24 @@ class PartitionQueries:
             result.error_code = ErrorCode.POLICY_VIOLATION
         elif not 0 <= target <= high_watermark:
             result.error_code = ErrorCode.OFFSET_OUT_OF_RANGE
+        elif config.tiering is not None and partition.log.remote is None:
+            result.error_code = ErrorCode.LEADER_NOT_AVAILABLE
         else:
             partial.missing += 1
-            script = partition.log.delete_before(target, now)
-            run(
-                script,
-                self.out,
-                bind(self._deleted, DelayedDeleteRecords(partial, partition, result, target)),
-            )
+            deletion, request = DelayedDeleteRecords(partial, partition, result, target), partial.event.body
+            assert isinstance(request, DeleteRecordsRequest)
+            if partition.log.remote is None or target <= partition.log.remote_start:
+                self._trimmed(deletion, None, now)
+            else:
+                partition.log.remote.trim(target, request.timeout_ms, bind(self._trimmed, deletion), now)
+
+    def _trimmed(self, deletion: DelayedDeleteRecords, refusal: ErrorCode | None, now: Now) -> None:
+        """Raise the start of the local log, now that the object store's list has no earlier record."""
+        if refusal is not None:
+            self._fail(deletion, refusal)
+        else:
+            script = deletion.partition.log.delete_before(deletion.target, now)
+            run(script, self.out, bind(self._deleted, deletion))
 
     def _answer(self, partial: PartialResponse) -> None:
         """Answer, unless something is still missing."""
@@ -440,6 +455,7 @@ def _blank_offset(index: int) -> ListOffsetsPartitionResponse:
     result.partition_index = index
     result.error_code = 0
     result.timestamp = result.offset = result.leader_epoch = -1
+    result.producer_snapshot = b""
     return result
 
 
@@ -454,6 +470,12 @@ def _refusal(
     timestamp = wanted.timestamp
     if timestamp < EARLIEST_PENDING_UPLOAD or version < LISTED_FROM.get(timestamp, 0):
         return ErrorCode.UNSUPPORTED_VERSION
+    log = partition.log
+    is_local = timestamp == EARLIEST_LOCAL or (
+        timestamp == LATEST and (log.log_end_offset or replica_id >= 0)
+    )
+    if log.config.tiering is not None and log.remote is None and not is_local:
+        return ErrorCode.LEADER_NOT_AVAILABLE  # the list of extents is on its way
     return _not_yet(partition, version) if timestamp == LATEST and replica_id < 0 else None
 
 
@@ -488,10 +510,16 @@ def _special(
         )
     elif timestamp in (EARLIEST, EARLIEST_LOCAL):
         log = partition.log
-        result.offset = log.log_start_offset if timestamp == EARLIEST else log.local_start_offset
+        result.offset = log.earliest_offset if timestamp == EARLIEST else log.log_start_offset
+        if request.replica_id >= 0 and log.config.tiering is not None:
+            result.producer_snapshot = snapshot_of(log.producers.durable(result.offset))
         result.leader_epoch = log.epochs.at(result.offset)
         if result.leader_epoch < 0 and result.offset == log.log_end_offset and not log.config.is_mirrored:
             result.leader_epoch = partition.leader_epoch
+    elif partition.log.remote is not None and len(partition.log.remote.extents):
+        end = partition.log.remote.end_offset
+        result.offset = end - 1 if timestamp == LATEST_TIERED else end
+        result.leader_epoch = partition.log.epochs.at(result.offset)
 
 
 def _epoch_end(

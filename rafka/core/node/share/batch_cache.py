@@ -10,6 +10,7 @@ from typing import Final
 from rafka.core.errors import ErrorCode
 from rafka.core.grouping import grouped
 from rafka.core.log.log import BatchScan, ScannedBatch
+from rafka.core.log.tiered.reads import is_in_chunk
 from rafka.core.machine import Alarm, Outbox
 from rafka.core.replication.partition import Partition
 from rafka.core.script import StartedScript, run
@@ -48,11 +49,14 @@ class BatchCache:
     def refresh(self, start_offset: int, *, is_read_committed: bool) -> None:
         """Drop the batches that are consumed, deleted or moved. The others can be sent in this turn."""
         log = self.partition.log
-        if (self._generation, self._is_read_committed) != (log.generation, is_read_committed):
+        if self._has_left_disk() or (self._generation, self._is_read_committed) != (
+            log.generation,
+            is_read_committed,
+        ):
             self._generation, self._is_read_committed = log.generation, is_read_committed
             self.batches, self.end_offset = [], 0
             self.cancel()
-        first = max(start_offset, log.log_start_offset)
+        first = max(start_offset, log.earliest_offset)
         self.end_offset = max(self.end_offset, first)
         del self.batches[: bisect_left(self.batches, first, key=LAST_OFFSET)]
         if self.batches and self.batches[0].first_offset < first:
@@ -63,6 +67,18 @@ class BatchCache:
         if self._scan is None and self.end_offset < min(offset, self.readable_end):
             end = min(max(offset, self.end_offset + SCAN_OFFSETS), self.readable_end)
             self._scan = run(self.partition.log.scan_batches(self.end_offset, end), self.out, self._scanned)
+
+    def is_at_hand(self, offset: int) -> bool:
+        """Return whether a scanned batch can be sent without the object store. If not, start to load it.
+
+        A delivery counts even if its records cannot be loaded, so an outage would use up their attempts.
+        """
+        log = self.partition.log
+        if not log.is_remote(offset) or (log.remote is not None and log.remote.reader.has_chunk(offset)):
+            return True
+        if self._scan is None:
+            self._scan = run(log.scan_batches(offset, offset + 1), self.out, self._loaded)
+        return False
 
     def size_from(self, offset: int) -> int:
         """Return the bytes of the known batches from an offset on."""
@@ -76,12 +92,22 @@ class BatchCache:
             self._scan.on_done = None  # it may be loading an index that other readers wait for
             self._scan = None
 
+    def _has_left_disk(self) -> bool:
+        """Return whether local files were deleted whose batches are now to be read from the object store."""
+        log = self.partition.log
+        if log.config.tiering is None:
+            return False
+        first = next((one for one in self.batches if not is_in_chunk(one)), None)
+        return first is not None and log.is_remote(first.first_offset)
+
     def _visible(self, scan: BatchScan) -> list[ScannedBatch]:
         """Leave out the batches of aborted transactions, if the group reads only committed ones."""
         transactions = self.partition.log.transactions
-        if transactions is None or not self._is_read_committed or not scan.batches:
+        if (transactions is None and not scan.aborted) or not self._is_read_committed or not scan.batches:
             return scan.batches
-        found = transactions.aborted.overlapping(scan.batches[0].first_offset, scan.end_offset)
+        found = scan.aborted
+        if transactions is not None and not is_in_chunk(scan.batches[0]):
+            found = transactions.aborted.overlapping(scan.batches[0].first_offset, scan.end_offset)
         aborted = grouped((producer_id, range(first, marker)) for producer_id, first, marker in found)
         return [
             one
@@ -89,11 +115,24 @@ class BatchCache:
             if not any(one.first_offset in span for span in aborted.get(one.transaction_owner, ()))
         ]
 
+    def _is_overtaken(self, scan: BatchScan) -> bool:
+        """Return whether the files of a scan left the disk before its result came, and their aborts with them."""
+        first = scan.batches[0] if scan.batches else None
+        return (
+            first is not None and not is_in_chunk(first) and self.partition.log.is_remote(first.last_offset)
+        )
+
+    def _loaded(self, scan: BatchScan | ErrorCode, now: Now) -> None:
+        self._scan = None
+        if isinstance(scan, ErrorCode):
+            self.error = self.partition.read_refusal(scan)
+        self.on_scanned(now)
+
     def _scanned(self, scan: BatchScan | ErrorCode, now: Now) -> None:
         self._scan = None
         if isinstance(scan, ErrorCode):
             self.error = self.partition.read_refusal(scan)
-        elif scan.generation == self._generation:
+        elif scan.generation == self._generation and not self._is_overtaken(scan):
             self.batches += self._visible(scan)
             self.end_offset = max(self.end_offset, scan.end_offset)
         self.on_scanned(now)

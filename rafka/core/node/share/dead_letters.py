@@ -108,7 +108,7 @@ class DeadLetterWriter(TopicWriter):
                 rows = []  # the letters still name the records
             self._produce(range(first, Header(batch).last_offset + 1), {row[4]: row[:2] for row in rows}, now)
         else:
-            self._produce(range(first, max(first + 1, self.source.log.log_start_offset)), {}, now)
+            self._produce(range(first, max(first + 1, self.source.log.earliest_offset)), {}, now)
 
     def _produce(self, offsets: range, originals: _Originals, now: Now) -> None:
         image = self.context.image

@@ -88,7 +88,7 @@ class SharePartitionLeader:
         if offset is None:
             return 0
         cache.extend_to(max(offset, share.end_offset) + min(max_records, rules.max_record_locks))
-        if offset >= cache.end_offset:
+        if offset >= cache.end_offset or not cache.is_at_hand(offset):
             return 0
         return UNCOUNTED_BYTES if cache.end_offset < cache.readable_end else max(cache.size_from(offset), 1)
 

@@ -98,7 +98,7 @@ def test_the_record_with_the_largest_timestamp(timed):  # KIP-734
     assert place(listed(timed, MAX_TIMESTAMP)) == (2, 9000)
 
 
-def test_there_is_no_tiered_storage(timed):  # KIP-405, KIP-1005, KIP-1023
+def test_a_plain_topic_has_nothing_in_the_object_store(timed):  # KIP-405, KIP-1005, KIP-1023
     assert place(listed(timed, EARLIEST_LOCAL)) == (0, -1)
     assert place(listed(timed, LATEST_TIERED)) == (-1, -1)
     assert place(listed(timed, PENDING_UPLOAD)) == (-1, -1)

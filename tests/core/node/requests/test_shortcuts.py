@@ -25,6 +25,8 @@ CHOSEN = {
     "max.message.bytes": ["150"],
     **{name: [] for name in MIRROR_MARKS},  # likewise; a mirrored topic is read-only
     "min.insync.replicas": ["2"],
+    "preferred.leader.rack": ["a"],
+    "remote.storage.enable": [],  # it needs a store, and tests/core/node/tiering has one
     "retention.bytes": ["1"],
     "segment.jitter.ms": [str(7 * DAY_MS)],
 }

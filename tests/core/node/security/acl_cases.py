@@ -71,7 +71,7 @@ _TABLE = {
     "Cluster.ClusterAction": """WriteTxnMarkers Vote BeginQuorumEpoch EndQuorumEpoch FetchSnapshot UpdateRaftVoter
         Envelope AlterPartition BrokerRegistration BrokerHeartbeat AllocateProducerIds ControllerRegistration
         AssignReplicasToDirs InitializeShareGroupState ReadShareGroupState WriteShareGroupState DeleteShareGroupState
-        UpdateMirror ReadShareGroupStateSummary""",
+        UpdateMirror ReadShareGroupStateSummary UpdateExtents""",
 }
 NEEDED = {api: tuple(rights.split()) for rights, apis in _TABLE.items() for api in apis.split()}
 _FIELDS = {

@@ -109,7 +109,7 @@ _TABLE: Final = {
     """Envelope Vote BeginQuorumEpoch EndQuorumEpoch FetchSnapshot UpdateRaftVoter AlterPartition AllocateProducerIds
     BrokerRegistration BrokerHeartbeat ControllerRegistration AssignReplicasToDirs InitializeShareGroupState
     ReadShareGroupState WriteShareGroupState DeleteShareGroupState UpdateMirror
-    ReadShareGroupStateSummary""": _rule(_whole(rights.CLUSTER_ACTION)),
+    ReadShareGroupStateSummary UpdateExtents""": _rule(_whole(rights.CLUSTER_ACTION)),
 }
 ACCESS_RULES: Final = {name: rule for names, rule in _TABLE.items() for name in names.split()}
 """The rules by API name."""

@@ -1,0 +1,123 @@
+"""The settings of tiered topics: the broker's, and the rules among a topic's own.
+
+Sources: KIP-405, KIP-950, KIP-1241.
+"""
+
+from collections.abc import Mapping
+from typing import Final
+
+from rafka.core.config.log import Tiering
+from rafka.core.config.remote.store import STORE_URL
+from rafka.core.config.setting import ConfigType, Setting, entries
+from rafka.core.errors import ConfigError
+
+IS_TIERED: Final = "remote.storage.enable"
+COPY_DISABLE: Final = "remote.log.copy.disable"
+DELETE_ON_DISABLE: Final = "remote.log.delete.on.disable"
+SYSTEM_ENABLE: Final = "remote.log.storage.system.enable"
+TASK_INTERVAL: Final = "remote.log.manager.task.interval.ms"
+UPLOADS: Final = "remote.log.manager.copier.thread.pool.size"
+CHUNK_BYTES: Final = "remote.log.chunk.bytes"
+CACHE_BYTES: Final = "remote.fetch.cache.bytes"
+ORPHAN_INTERVAL: Final = "remote.log.orphan.check.interval.ms"
+_AS_WHOLE: Final = -2
+"""A local limit that equals the limit of the whole log."""
+
+TIERING_ROWS: Final = (
+    Setting(
+        SYSTEM_ENABLE,
+        ConfigType.BOOLEAN,
+        "false",
+        f"If true, the node does not start without {STORE_URL}, which alone allows tiered topics.",
+    ),
+    Setting(
+        TASK_INTERVAL,
+        ConfigType.LONG,
+        "30000",
+        "How often a leader looks for segments to upload, and for expired ones in the object store.",
+        low=1,
+    ),
+    Setting(UPLOADS, ConfigType.INT, "10", "How many segments a broker uploads at once.", low=1),
+    Setting(
+        CHUNK_BYTES,
+        ConfigType.INT,
+        str(4 << 20),
+        "The size of the parts in which an uploaded segment is checked and read. Rafka's own.",
+        low=1,
+        high=64 << 20,
+    ),
+    Setting(
+        CACHE_BYTES,
+        ConfigType.LONG,
+        str(128 << 20),
+        "The most memory for records that were read from the object store. Rafka's own.",
+        low=1,
+    ),
+    Setting(
+        ORPHAN_INTERVAL,
+        ConfigType.LONG,
+        "21600000",
+        "How often the object store is listed, to delete what failed uploads have left. Rafka's own.",
+        low=1,
+    ),
+)
+
+
+def is_tiered(own: Mapping[str, str]) -> bool:
+    """Return whether a topic with these overrides is tiered."""
+    return own.get(IS_TIERED) == "true"
+
+
+def check_system(given: Mapping[str, str]) -> None:
+    """Raise ConfigError if a broker's settings ask for tiered storage and name no store."""
+    if given.get(SYSTEM_ENABLE) == "true" and STORE_URL not in given:
+        raise ConfigError(SYSTEM_ENABLE, "true", f"set {STORE_URL} to a bucket or a directory")
+
+
+def check_tiering(values: Mapping[str, str]) -> None:
+    """Raise ConfigError if the effective settings of a tiered topic contradict each other."""
+    if not is_tiered(values):
+        return
+    if "compact" in entries(values["cleanup.policy"]):
+        raise ConfigError(IS_TIERED, "true", "a compacted topic cannot be tiered")
+    for unit in ("ms", "bytes"):
+        name, whole = f"local.retention.{unit}", max(int(values[f"retention.{unit}"]), -1)
+        local = local_retention(values, unit)
+        if whole >= 0 and not 0 <= local <= whole:
+            raise ConfigError(name, values[name], f"it must not exceed retention.{unit}, which is {whole}")
+        if values[COPY_DISABLE] == "true" and local != whole:
+            why = f"with {COPY_DISABLE}=true new records stay on the disks; set it to {_AS_WHOLE}"
+            raise ConfigError(name, values[name], why)
+        lag = f"remote.copy.lag.{unit}"
+        if 0 <= local < int(values[lag]):
+            raise ConfigError(lag, values[lag], f"it must not exceed {name}, which is {local}")
+
+
+def local_retention(values: Mapping[str, str], unit: str) -> int:
+    """Return the limit on a tiered log's local part, in "ms" or "bytes"; -1: none."""
+    local = int(values[f"local.retention.{unit}"])
+    if local == _AS_WHOLE:
+        return _whole_retention(values, unit)
+    return local
+
+
+def tiering_of(values: Mapping[str, str]) -> Tiering | None:
+    """Return what a topic's effective settings say of the object store; None if it is not tiered."""
+    if not is_tiered(values):
+        return None
+
+    def lag(unit: str) -> int:
+        given = int(values[f"remote.copy.lag.{unit}"])
+        return local_retention(values, unit) if given < 0 else given
+
+    return Tiering(
+        _whole_retention(values, "ms"),
+        _whole_retention(values, "bytes"),
+        values[COPY_DISABLE] != "true",
+        lag("ms"),
+        lag("bytes"),
+    )
+
+
+def _whole_retention(values: Mapping[str, str], unit: str) -> int:
+    return max(int(values[f"retention.{unit}"]), -1) if "delete" in entries(values["cleanup.policy"]) else -1

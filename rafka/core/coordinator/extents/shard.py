@@ -1,0 +1,354 @@
+"""The lists of extents of all tiered partitions, in the one partition of `__remote_extents`.
+
+    open    a leader fences the earlier ones, and gets the list with a new version
+    list    the next page of it
+    append  adds an uploaded extent, if the list still has the version in the object's name
+    trim    raises the start. The shard then removes the extents below it
+    cut     lowers the end, after an unclean election
+
+So an object that no list names is garbage for good once its list has passed the version in its name, and deleting it
+needs no clock, grace period or conditional write. That also holds for a deposed shard, whose state is a committed
+prefix. A list has at most one write pending, and its requests are told to try again meanwhile.
+"""
+
+from collections.abc import Callable, Sequence
+from enum import IntEnum
+from typing import Final
+
+from rafka.core.api.update_extents_request import UpdateExtentsRequest
+from rafka.core.api.update_extents_response import UpdateExtentsResponse
+from rafka.core.client_identity import ClientIdentity
+from rafka.core.config.remote.tiering import is_tiered
+from rafka.core.coordinator.extents import records
+from rafka.core.coordinator.extents.records import ListHead, ListKey
+from rafka.core.coordinator.shard import MetadataChange, ShardDecision, ShardPartition, ShardRecord
+from rafka.core.effects import Reply
+from rafka.core.errors import ErrorCode
+from rafka.core.events import Requested
+from rafka.core.metadata.image import Image
+from rafka.core.metadata.topics.names import REMOTE_EXTENTS
+from rafka.core.record.marker import ProducerIdAndEpoch, TransactionMarker
+from rafka.core.shape import field, mutable
+from rafka.core.store.extents import EXTENT_BYTES, Extent, Extents, ObjectId, extents_in
+from rafka.core.types import MonoNs, Now, Offset, Uuid
+
+PAGE_EXTENTS: Final = 5_000
+REMOVALS_MAX: Final = 1_000
+"""The most extents that one decision removes."""
+RETRY_NS: Final = 500_000_000
+BUSY: Final = ErrorCode.COORDINATOR_LOAD_IN_PROGRESS
+STALE: Final = ErrorCode.INVALID_UPDATE_VERSION
+
+
+class ExtentOperation(IntEnum):
+    """What an UpdateExtents asks for."""
+
+    OPEN = 0
+    LIST = 1
+    APPEND = 2
+    TRIM = 3
+    CUT = 4
+
+
+@mutable
+class ExtentList:
+    """A partition's committed list. Its extents include the expired ones that are yet to be removed."""
+
+    head: ListHead = field(factory=ListHead)
+    extents: Extents = field(factory=Extents)
+
+    @property
+    def expired(self) -> int:
+        """How many of the first extents are to be removed."""
+        return len(self.extents) if self.head.is_closed else self.extents.index_of(self.head.start_offset)
+
+
+_Change = tuple[ListHead, list[ShardRecord]]
+"""A list's next head, and the records that go with it."""
+
+
+@mutable(repr=False)
+class ExtentShard:
+    """The `Shard` of `__remote_extents`. on_garbage: takes each object that has lost its last extent."""
+
+    image: Image
+    home: Uuid
+    on_garbage: Callable[[ObjectId], None]
+    lists: dict[ListKey, ExtentList] = field(factory=dict)
+    highest_version: int = 0
+    """The highest that is committed."""
+    _given_version: int = 0
+    _pending: dict[ListKey, None] = field(factory=dict)
+    _untidy: dict[ListKey, None] = field(factory=dict)
+    """The lists that may have to be closed, or have extents to remove."""
+    _tidy_at: MonoNs = MonoNs(0)
+    _has_started: bool = False
+
+    def is_garbage(self, found: ObjectId) -> bool:
+        """Return whether an object is this cluster's, and no list names it or ever will."""
+        own = self.lists.get((found.topic_id, found.partition))
+        passed = self.highest_version + 1 if own is None else own.head.version
+        is_named = own is not None and own.extents.has(found)
+        return found.home == self.home and found.version < passed and not is_named
+
+    # ---- records -------------------------------------------------------------------------------------
+
+    def apply(
+        self, record: ShardRecord, offset: Offset, producer: ProducerIdAndEpoch | None, now: Now
+    ) -> None:
+        """Fold a committed record. One of an unknown kind or size is skipped."""
+        del offset, producer, now
+        key, content = record
+        kind, size_bytes = (key[0] if key else -1, len(key)), None if content is None else len(content)
+        if kind == (records.HEAD, records.HEAD_KEY.size) and size_bytes in (None, records.HEAD_VALUE.size):
+            head = None if content is None else ListHead._make(records.HEAD_VALUE.unpack(content))
+            self._apply_head(records.HEAD_KEY.unpack(key)[1:], head)
+        elif kind == (records.EXTENT, records.EXTENT_KEY.size) and size_bytes in (None, EXTENT_BYTES):
+            _, topic_id, partition, end_offset = records.EXTENT_KEY.unpack(key)
+            self._apply_extent((topic_id, partition), end_offset, extents_in(content or b""))
+        elif kind == (records.HIGHEST_VERSION, 1) and content is not None:
+            self.highest_version = max(self.highest_version, int.from_bytes(content))
+
+    def _apply_head(self, key: ListKey, head: ListHead | None) -> None:
+        """A head is the last record of each decision about its list."""
+        self._pending.pop(key, None)
+        if head is None:
+            self.lists.pop(key, None)
+            return
+        self.lists.setdefault(key, ExtentList()).head = head
+        self.highest_version = max(self.highest_version, head.version)
+        self._untidy[key] = None
+
+    def _apply_extent(self, key: ListKey, end_offset: int, added: list[Extent]) -> None:
+        if added:
+            self.lists.setdefault(key, ExtentList())
+        if (known := self.lists.get(key)) is None:
+            return
+        removed = known.extents.pop(end_offset)
+        for extent in added:
+            known.extents.put(extent)
+        if removed is not None and self._has_started and self.is_garbage(removed.object_id):
+            self.on_garbage(removed.object_id)
+
+    def apply_marker(self, marker: TransactionMarker, now: Now) -> None:
+        """Ignore a marker: no transaction writes here."""
+
+    def write_failed(self, decision: ShardDecision, now: Now) -> None:
+        """Take the next request for the decision's list."""
+        if decision.records:
+            key: ListKey = records.HEAD_KEY.unpack(decision.records[-1][0])[1:]
+            self._pending.pop(key, None)
+            self._untidy[key], self._tidy_at = None, MonoNs(now.mono + RETRY_NS)
+
+    def started(self, now: Now) -> None:
+        """Report garbage from now on. What the log has removed earlier is found by a listing."""
+        del now
+        self._has_started = True
+
+    def ended(self) -> Sequence[Reply]:
+        """No request is parked."""
+        return ()
+
+    # ---- requests ------------------------------------------------------------------------------------
+
+    def handle(self, event: Requested, client: ClientIdentity, now: Now) -> ShardDecision:
+        """Decide an UpdateExtents."""
+        del client, now
+        request = event.body
+        assert isinstance(request, UpdateExtentsRequest)
+        key = request.topic_id, request.partition_index
+        known = self.lists.get(key) or ExtentList()
+        change = self._refusal(key, known, request) or self._change(key, known, request)
+        if isinstance(change, ErrorCode):
+            refusal = UpdateExtentsResponse(error_code=change)
+            return ShardDecision(replies=[Reply(event.conn, event.correlation, refusal)])
+        head, others = change
+        reply = Reply(event.conn, event.correlation, self._response(known, head, request))
+        if request.operation == ExtentOperation.LIST:
+            return ShardDecision(replies=[reply])
+        return ShardDecision(self._written(key, head, others), [reply])
+
+    def _refusal(self, key: ListKey, known: ExtentList, request: UpdateExtentsRequest) -> ErrorCode | None:
+        head, operation = known.head, request.operation
+        if not ExtentOperation.OPEN <= operation <= ExtentOperation.CUT or request.offset < 0:
+            return ErrorCode.INVALID_REQUEST
+        if operation == ExtentOperation.LIST:
+            return STALE if head.is_closed or key not in self.lists else None
+        if not self._is_tiered(key):
+            return ErrorCode.UNKNOWN_TOPIC_ID
+        if key in self._pending or head.is_closed:
+            return BUSY
+        if request.leader_epoch < head.leader_epoch:
+            return ErrorCode.FENCED_LEADER_EPOCH
+        if operation == ExtentOperation.OPEN:
+            return None
+        is_current = operation == ExtentOperation.TRIM or request.list_version == head.version
+        return (
+            None if key in self.lists and request.leader_epoch == head.leader_epoch and is_current else STALE
+        )
+
+    def _change(self, key: ListKey, known: ExtentList, request: UpdateExtentsRequest) -> _Change | ErrorCode:
+        head, offset = known.head, request.offset
+        match request.operation:
+            case ExtentOperation.OPEN:
+                seen = max(head.metadata_offset, self.image.offset)
+                return head._replace(
+                    version=self._next_version(), leader_epoch=request.leader_epoch, metadata_offset=seen
+                ), []
+            case ExtentOperation.APPEND:
+                return self._appended(key, head, request.extents)
+            case ExtentOperation.TRIM if offset > head.end_offset:
+                return head._replace(
+                    start_offset=offset, end_offset=offset, last_epoch=request.last_epoch
+                ), []
+            case ExtentOperation.TRIM:
+                return head._replace(start_offset=max(head.start_offset, offset)), []
+            case ExtentOperation.CUT:
+                return self._cut(key, known, min(offset, head.end_offset))
+            case _:
+                return head, []
+
+    def _appended(self, key: ListKey, head: ListHead, rows: bytes) -> _Change | ErrorCode:
+        """Without a row, or with one that a trim has overtaken, only the version rises."""
+        if len(rows) not in (0, EXTENT_BYTES):
+            return ErrorCode.INVALID_REQUEST
+        added = [one for one in extents_in(rows) if one.end_offset > head.end_offset]
+        if any(
+            (one.home, one.topic_id, one.partition, one.version) != (self.home, *key, head.version)
+            for one in added
+        ):
+            return ErrorCode.INVALID_REQUEST
+        for extent in added:
+            head = head._replace(end_offset=extent.end_offset, last_epoch=extent.last_epoch)
+        return head._replace(version=self._next_version()), [records.extent_record(key, one) for one in added]
+
+    def _cut(self, key: ListKey, known: ExtentList, offset: int) -> _Change:
+        """Remove the extents that end after an offset. If they are too many, the end stays above it."""
+        extents, head = known.extents, known.head
+        kept = extents.index_of(offset)
+        if len(extents) - kept > REMOVALS_MAX:
+            kept = len(extents) - REMOVALS_MAX
+            offset, last_epoch = extents.at(kept - 1).end_offset, extents.at(kept - 1).last_epoch
+        else:
+            last_epoch = -1
+        start = min(head.start_offset, offset)
+        head = head._replace(
+            version=self._next_version(), start_offset=start, end_offset=offset, last_epoch=last_epoch
+        )
+        return head, [records.extent_tombstone(key, extents.at(index)) for index in range(kept, len(extents))]
+
+    def _response(
+        self, known: ExtentList, head: ListHead, request: UpdateExtentsRequest
+    ) -> UpdateExtentsResponse:
+        response = UpdateExtentsResponse(
+            home=self.home,
+            list_version=head.version,
+            start_offset=head.start_offset,
+            end_offset=head.end_offset,
+            last_epoch=head.last_epoch,
+        )
+        if request.operation in (ExtentOperation.OPEN, ExtentOperation.LIST):
+            first = known.extents.index_of(max(request.offset, head.start_offset))
+            response.extents = known.extents.rows(first, first + PAGE_EXTENTS)
+            response.has_more = first + PAGE_EXTENTS < len(known.extents)
+        return response
+
+    def _written(self, key: ListKey, head: ListHead | None, others: list[ShardRecord]) -> list[ShardRecord]:
+        self._pending[key] = None
+        return [*others, records.head_record(key, head)]
+
+    def _next_version(self) -> int:
+        self._given_version = max(self._given_version, self.highest_version) + 1
+        return self._given_version
+
+    def _is_tiered(self, key: ListKey) -> bool:
+        topic = self.image.topic_by_id(Uuid(key[0]))
+        return (
+            topic is not None
+            and 0 <= key[1] < len(topic.partitions)
+            and is_tiered(self.image.own_config(topic.name))
+        )
+
+    # ---- removal -------------------------------------------------------------------------------------
+
+    def metadata_changed(self, change: MetadataChange, now: Now) -> ShardDecision:
+        """Look for lists whose topic is deleted or no longer tiered."""
+        del now
+        if change.deleted_topics:
+            self._untidy |= dict.fromkeys(key for key in self.lists if not self._is_tiered(key))
+        for name in change.changed_topics:
+            topic = self.image.topic(name)
+            if topic is not None and not is_tiered(self.image.own_config(name)):
+                keys = ((topic.topic_id, index) for index in range(len(topic.partitions)))
+                self._untidy |= dict.fromkeys(key for key in keys if key in self.lists)
+        return ShardDecision()
+
+    def deadline(self) -> MonoNs | None:
+        """Return when the next list is tidied."""
+        return self._tidy_at if self._untidy else None
+
+    def tick(self, now: Now) -> ShardDecision:
+        """Tidy one list. One with a write pending comes back with that write's outcome."""
+        del now
+        for _ in range(min(len(self._untidy), REMOVALS_MAX)):
+            key, _ = self._untidy.popitem()
+            known = self.lists.get(key)
+            if known is not None and key not in self._pending and (written := self._tidied(key, known)):
+                return ShardDecision(written)
+        return ShardDecision()
+
+    def _tidied(self, key: ListKey, known: ExtentList) -> list[ShardRecord]:
+        head = known.head
+        if not head.is_closed and self.image.offset >= head.metadata_offset and not self._is_tiered(key):
+            return self._written(key, head._replace(version=self._next_version(), is_closed=True), [])
+        gone = [known.extents.at(index) for index in range(min(known.expired, REMOVALS_MAX))]
+        if gone:
+            return self._written(key, head, [records.extent_tombstone(key, one) for one in gone])
+        if head.is_closed:
+            return self._written(key, None, [records.version_record(self.highest_version)])
+        return []
+
+
+@mutable(repr=False)
+class ExtentCoordinator:
+    """The `Coordinator` of `__remote_extents`."""
+
+    image: Image
+    on_garbage: Callable[[ObjectId], None]
+    topic: str = REMOTE_EXTENTS
+    name: str = "extents"
+    write_timeout_ms: int = 5_000
+
+    def new_shard(self, _partition: ShardPartition, /) -> ExtentShard:
+        """Create an empty shard."""
+        return ExtentShard(self.image, self.image.topics[REMOTE_EXTENTS].topic_id, self.on_garbage)
+
+    def split(self, event: Requested, partition_count: int) -> dict[int, object]:
+        """Give every request to the one shard."""
+        del partition_count
+        return {0: event.body}
+
+    def merge(self, request: object, responses: Sequence[object]) -> object:
+        """Return the one response."""
+        del request
+        return responses[0]
+
+    def needs_stable_read(self, request: object) -> bool:
+        """No request waits: responses show only committed state, and their own write."""
+        del request
+        return False
+
+    def reveals_pending_writes(self, response: object) -> bool:
+        """Likewise."""
+        del response
+        return False
+
+    def unavailable_response(self, event: Requested, code: ErrorCode) -> object:
+        """Return an error."""
+        del event
+        return UpdateExtentsResponse(error_code=code)
+
+    def failed_response(self, response: object, code: ErrorCode) -> object:
+        """Return an error."""
+        del response
+        return UpdateExtentsResponse(error_code=code)

@@ -1,0 +1,122 @@
+"""Prepares a range of a log for the object store.
+
+Every batch is checked first. An uploaded copy soon replaces those of all replicas, so damage must not reach it.
+"""
+
+from rafka.core.errors import CorruptRecord, ErrorCode
+from rafka.core.log.read import offsets, search, segment_reader, timestamps
+from rafka.core.log.read.segment_reader import Moved
+from rafka.core.log.segment import Segment
+from rafka.core.log.state import LogState
+from rafka.core.record.batch import Header
+from rafka.core.record.compression import Codecs
+from rafka.core.record.crc32c import crc32c_from
+from rafka.core.script import Script
+from rafka.core.shape import field, mutable, value
+from rafka.core.store.layout import ChunkEnd, ExtentIndex
+from rafka.core.types import FileSlice
+
+
+@value
+class Excerpt:
+    """Consecutive batches of one segment, with the fields of their `Extent`. Its slice holds like any other."""
+
+    piece: FileSlice
+    index: ExtentIndex
+    start_offset: int
+    end_offset: int
+    first_timestamp: int
+    max_timestamp: int
+    last_epoch: int
+
+
+def checked_excerpt(
+    log: LogState, start: int, end: int, chunk_bytes: int, codecs: Codecs
+) -> Script[Excerpt | ErrorCode]:
+    """Check and index the batches from the one that holds `start` up to `end`, or to the end of its segment.
+
+    end: a batch boundary at or below the last stable offset, so that all transactions in the range are decided.
+    """
+    return (yield from search.with_retries(log, lambda: _excerpt(log, start, end, chunk_bytes, codecs)))
+
+
+def _excerpt(
+    log: LogState, start: int, end: int, chunk_bytes: int, codecs: Codecs
+) -> Script[Excerpt | ErrorCode]:
+    generation = log.generation
+    first = yield from offsets.lookup_once(log, start)
+    if isinstance(first, ErrorCode):
+        return first
+    segment = log.segment_of(start)
+    stop = segment_reader.written_end(log, segment)
+    if end < min(log.end_of(segment), log.written_offset):
+        last = yield from offsets.lookup_once(log, end)
+        if isinstance(last, ErrorCode):
+            return last
+        stop = last.position
+    if stop <= first.position:
+        return ErrorCode.OFFSET_OUT_OF_RANGE
+    checked = first.position
+    while checked < stop:
+        checked = yield from search.checked_end(log, segment, checked)
+    yield from timestamps.time_scan(log, segment, codecs)
+    chunker = _Chunker(log, segment, first.position, chunk_bytes, first.base_offset)
+    yield from segment_reader.each_batch(log, segment, first.position, stop, chunker.take)
+    if log.generation != generation or log.log_start_offset > start:
+        raise Moved
+    return chunker.finish(start)
+
+
+@mutable
+class _Chunker:
+    """Divides the batches from `position` of a segment on into chunks. next_offset: no batch begins below it."""
+
+    log: LogState
+    segment: Segment
+    position: int
+    chunk_bytes: int
+    next_offset: int
+    _chunks: list[ChunkEnd] = field(factory=list)
+    _size_bytes: int = 0
+    _crc: int = 0
+    _first_ms: int = -1
+    _latest_ms: int = -1
+    _epoch: int = -1
+
+    def take(self, header: Header, batch: memoryview) -> None:
+        if header.base_offset < self.next_offset or header.leader_epoch < self._epoch:  # no CRC covers these
+            raise CorruptRecord(self.position + self._size_bytes, "a batch is out of order")
+        if (
+            self._size_bytes > self._chunked
+            and self._size_bytes + len(batch) - self._chunked > self.chunk_bytes
+        ):
+            self._end_chunk()
+        if not self._size_bytes:
+            self._first_ms = header.max_timestamp
+        self._size_bytes += len(batch)
+        self._crc = crc32c_from(self._crc, batch)
+        self._latest_ms = max(self._latest_ms, header.max_timestamp)
+        self.next_offset, self._epoch = header.last_offset + 1, header.leader_epoch
+
+    def finish(self, start: int) -> Excerpt:
+        self._end_chunk()
+        segment, known, end = self.segment, self.log.transactions, self.next_offset
+        aborted = b"" if known is None else known.aborted.reaching(start, end)
+        index = ExtentIndex(segment.spans is not None, self._chunks, aborted)
+        latest = max(one.max_timestamp for one in self._chunks)
+        piece = FileSlice(segment.file, self.position, self._size_bytes)
+        # Retention needs a time also for records without one.
+        latest = segment.modified_ms if latest < 0 else latest
+        return Excerpt(piece, index, start, end, self._first_ms, latest, self._epoch)
+
+    @property
+    def _chunked(self) -> int:
+        return self._chunks[-1].end_position if self._chunks else 0
+
+    def _end_chunk(self) -> None:
+        start, end = self.position + self._chunked, self.position + self._size_bytes
+        spans = (span[2] for span in self.segment.spans or () if span[0] < end and start < span[1])
+        self._chunks.append(
+            ChunkEnd(self.next_offset, self._size_bytes, max([self._latest_ms, *spans]), self._crc)
+        )
+        self._crc, self._latest_ms = 0, -1

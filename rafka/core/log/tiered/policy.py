@@ -1,0 +1,70 @@
+"""What a tiered partition's leader uploads next, and how far retention has reached in the whole log."""
+
+from rafka.core.config.log import Tiering
+from rafka.core.log import retention
+from rafka.core.log.state import LogState
+from rafka.core.log.tiered.reads import whole_log_config
+from rafka.core.store.extents import Extents
+
+EXPIRED_MAX = 1_000
+"""The most extents that one look at retention passes."""
+
+
+def upload_end(log: LogState, tiering: Tiering, start: int, stable: int, wall_ms: int) -> int:
+    """Return the end of the range from `start` on that is due for upload; `start` if there is none.
+
+    A closed segment is due once all its transactions are decided and its lag is over. The active one is due when it has
+    been idle for so long that it would be rolled, or leave the disk. stable: the last stable offset.
+    """
+    if not tiering.copies or start >= stable:
+        return start
+    segment, config = log.segment_of(start), log.config
+    end, age_ms = log.end_of(segment), wall_ms - retention.latest_ms(segment, wall_ms)
+    if segment is log.active:
+        is_due = age_ms > config.segment_ms or 0 <= config.retention_ms < age_ms
+    else:
+        following = sum(one.size_bytes for one in log.segments[log.segment_index(start) + 1 :])
+        is_unlimited = tiering.lag_ms < 0 and tiering.lag_bytes < 0
+        is_due = is_unlimited or 0 <= tiering.lag_ms <= max(age_ms, 0) or 0 <= tiering.lag_bytes <= following
+    return end if is_due and end <= stable else start
+
+
+def expired_offset(log: LogState, extents: Extents, end: int, high_watermark: int, wall_ms: int) -> int:
+    """Return the offset below which the whole log has expired; -1 if none of it has. end: that of the list.
+
+    The rules are those of `log/retention.py`, with the extents as the oldest segments.
+    """
+    reached = -1
+    config = whole_log_config(log.config)
+    spare = extents.size_bytes + bytes_from(log, extents, end) - config.retention_bytes
+    for index in range(min(len(extents), EXPIRED_MAX)):
+        extent = extents.at(index)
+        spare -= extent.size_bytes
+        is_spare = config.retention_bytes >= 0 and spare >= 0
+        if not is_spare and not 0 <= config.retention_ms < wall_ms - extent.max_timestamp:
+            return reached
+        reached = extent.end_offset
+    if len(extents) > EXPIRED_MAX:
+        return reached
+    rest = log.segments[max(log.segment_index(end), 0) :] if end < log.log_end_offset else []
+    count = retention.expired(rest, high_watermark, log.log_end_offset, config, wall_ms)
+    return log.end_of(rest[count - 1]) if count else reached
+
+
+def open_bytes(log: LogState) -> int:
+    """Return the size of the active segment."""
+    return 0 if log.active is None else log.active.size_bytes
+
+
+def bytes_from(log: LogState, extents: Extents, end: int) -> int:
+    """Return the size of the local batches that the store lacks. end: that of the list."""
+    if end >= log.log_end_offset:
+        return 0
+    segments = log.segments[max(log.segment_index(end), 0) :]
+    size_bytes = sum(one.size_bytes for one in segments)
+    base = segments[0].base_offset
+    for index in range(extents.index_of(base), len(extents)):  # those that share the first segment
+        extent = extents.at(index)
+        inside = extent.end_offset - max(base, extent.start_offset)
+        size_bytes -= extent.size_bytes * inside // (extent.end_offset - extent.start_offset)
+    return max(size_bytes, 0)

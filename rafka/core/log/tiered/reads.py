@@ -1,0 +1,191 @@
+"""The reads of `Log` that reach the object store, if their offset lies below the local files of a tiered log.
+
+Only a leader reads there, once it has its list of extents. Until then such a read gives KAFKA_STORAGE_ERROR.
+"""
+
+from collections.abc import Sequence
+from typing import TYPE_CHECKING, Final
+
+from rafka.core.config import LogConfig
+from rafka.core.errors import ErrorCode
+from rafka.core.log import retention
+from rafka.core.log.formats.txn_index import AbortedRange
+from rafka.core.log.read import batch_scan, batches
+from rafka.core.log.read.batch_scan import BatchScan, ScannedBatch
+from rafka.core.log.state import LogState
+from rafka.core.record.batch import Batch
+from rafka.core.record.compression import Codecs
+from rafka.core.script import Script
+from rafka.core.shape import evolve
+from rafka.core.types import File, FileSlice
+
+if TYPE_CHECKING:
+    from rafka.core.log.read.excerpt import Excerpt
+    from rafka.core.log.tiered.chunk import RemoteChunk
+
+_CHUNK: Final = "@"
+"""Begins the `file` of a slice that points into a chunk; an offset in that chunk follows."""
+
+TimeResult = tuple[int, int, int] | ErrorCode | None
+"""The timestamp, offset and leader epoch of a record, if there is one."""
+
+
+def is_remote(log: LogState, offset: int) -> bool:
+    """Return whether a read at an offset is one of the object store."""
+    return log.earliest_offset <= offset < log.log_start_offset
+
+
+def is_in_chunk(batch: ScannedBatch) -> bool:
+    """Return whether a batch was found in the object store."""
+    return batch.file.startswith(_CHUNK)
+
+
+def scan_batches(log: LogState, offset: int, end: int) -> Script[BatchScan | ErrorCode]:
+    """List the batches with offsets in [offset, end), up to the end of one segment or chunk. Errors: `lookup`'s."""
+    offset, generation = max(offset, log.earliest_offset), log.generation
+    if offset >= log.log_start_offset:
+        return (yield from batch_scan.scan_batches(log, offset, end))
+    chunk = yield from _chunk_at(log, offset)
+    if isinstance(chunk, ErrorCode):
+        return chunk
+    if chunk is None:
+        return BatchScan([], offset, generation)
+    file, found, reached = File(f"{_CHUNK}{chunk.end_offset - 1}"), [], offset
+    for position, (_, header) in chunk.batches_from(offset):
+        if header.base_offset >= end:
+            reached = header.base_offset
+            break
+        reached = header.last_offset + 1
+        if header.count and not header.is_control:
+            owner = header.producer_id if header.is_transactional else -1
+            found.append(
+                ScannedBatch(header.base_offset, reached - 1, file, position, header.size_bytes, owner)
+            )
+    aborted: list[AbortedRange] = chunk.aborted.overlapping(offset, reached)
+    return BatchScan(found, reached, generation, aborted)
+
+
+def load(
+    log: LogState, generation: int, slices: Sequence[FileSlice], into: bytearray, *, decrypts: bool = True
+) -> Script[bool | ErrorCode]:
+    """Like `batches.load`, also for slices of the batches that `scan_batches` has found in chunks."""
+    if not any(piece.file.startswith(_CHUNK) for piece in slices):
+        return (yield from batches.load(log, generation, slices, into, decrypts=decrypts))
+    for piece in slices:
+        if not piece.file.startswith(_CHUNK):
+            local = bytearray()
+            result = yield from batches.load(log, generation, [piece], local, decrypts=decrypts)
+            into += local
+            if result is not True:
+                return result
+            continue
+        last = int(piece.file.removeprefix(_CHUNK))
+        chunk = yield from _chunk_at(log, last)
+        if isinstance(chunk, ErrorCode):
+            return chunk
+        if chunk is None or chunk.end_offset != last + 1 or log.generation != generation:
+            return False
+        into += memoryview(chunk.data)[piece.position : piece.position + piece.length]
+    return True
+
+
+def read_batch_at(log: LogState, offset: int) -> Script[memoryview | ErrorCode | None]:
+    """Read, check and decrypt the batch that holds an offset; None if it was deleted or compacted away."""
+    found = None if is_remote(log, offset) else (yield from batch_scan.read_batch_at(log, offset))
+    if found is not None or not is_remote(log, offset):  # it may have left the disk during the read
+        return found
+    chunk = yield from _chunk_at(log, offset)
+    if chunk is None or isinstance(chunk, ErrorCode):
+        return chunk
+    _, (view, header) = next(chunk.batches_from(offset))
+    return view if header.base_offset <= offset and header.count and not header.is_control else None
+
+
+def read_batches(log: LogState, offset: int, size_bytes: int) -> Script[list[Batch] | ErrorCode]:
+    """Read about `size_bytes` of batches, markers too, from the first that ends after `offset`; at least one."""
+    if not is_remote(log, offset):
+        local = yield from batches.read_batches(log, offset, size_bytes)
+        if not (isinstance(local, ErrorCode) and is_remote(log, offset)):
+            return local
+    chunk = yield from _chunk_at(log, offset)
+    if chunk is None or isinstance(chunk, ErrorCode):
+        return chunk or ErrorCode.OFFSET_OUT_OF_RANGE
+    found: list[Batch] = []
+    for _, (view, header) in chunk.batches_from(offset):
+        size_bytes -= len(view)
+        if found and size_bytes < 0:
+            break
+        found.append((memoryview(bytes(view)), header))  # a view would keep the whole chunk
+    return found
+
+
+def offset_for_timestamp(log: LogState, timestamp: int, codecs: Codecs) -> Script[TimeResult]:
+    """Find the first record whose timestamp is `timestamp` or later; None: there is none."""
+    from rafka.core.log.read import timestamps
+
+    while True:
+        start, found = log.log_start_offset, None
+        if log.earliest_offset < start:
+            if log.remote is None:
+                return ErrorCode.KAFKA_STORAGE_ERROR
+            found = yield from log.remote.reader.first_since(timestamp, start, codecs)
+        if found is not None:
+            return found
+        local = yield from timestamps.offset_for_timestamp(log, timestamp, codecs)
+        if (
+            log.config.tiering is None or log.log_start_offset == start
+        ):  # or records have left the disk unseen
+            return local
+
+
+def max_timestamp(log: LogState, codecs: Codecs) -> Script[TimeResult]:
+    """Find the first of the records with the largest timestamp; None: the log is empty."""
+    from rafka.core.log.read import timestamps
+
+    local = yield from timestamps.max_timestamp(log, codecs)
+    if isinstance(local, ErrorCode) or log.earliest_offset == log.log_start_offset:
+        return local
+    if log.remote is None:
+        return ErrorCode.KAFKA_STORAGE_ERROR
+    found = yield from log.remote.reader.latest(0 if local is None else local[0], codecs)
+    return local if found is None else found
+
+
+def time_left_ms(log: LogState, offset: int, wall_ms: int) -> int | None:
+    """Return the time until retention reaches an offset; None: no time limit."""
+    config = whole_log_config(log.config)
+    extent = None if log.remote is None or not is_remote(log, offset) else log.remote.extents.after(offset)
+    if extent is None or config.retention_ms < 0:
+        return retention.time_left_ms(log.segments, offset, config, wall_ms)
+    return max(0, extent.max_timestamp + config.retention_ms - wall_ms)
+
+
+def bytes_left(log: LogState, offset: int) -> int | None:
+    """Return the growth after which retention reaches an offset; None: no size limit."""
+    config = whole_log_config(log.config)
+    if log.remote is None or not is_remote(log, offset) or config.retention_bytes < 0:
+        return retention.bytes_left(log.segments, offset, config)
+    return max(0, config.retention_bytes - log.remote.bytes_after(offset))
+
+
+def excerpt(
+    log: LogState, start: int, end: int, chunk_bytes: int, codecs: Codecs
+) -> "Script[Excerpt | ErrorCode]":
+    """Prepare a range for its upload; see `read/excerpt.py`."""
+    from rafka.core.log.read.excerpt import checked_excerpt
+
+    return checked_excerpt(log, start, end, chunk_bytes, codecs)
+
+
+def whole_log_config(config: LogConfig) -> LogConfig:
+    """Return a configuration with the retention of the whole log, in place of that of its local part."""
+    tiering = config.tiering
+    if tiering is None:
+        return config
+    return evolve(config, retention_ms=tiering.retention_ms, retention_bytes=tiering.retention_bytes)
+
+
+def _chunk_at(log: LogState, offset: int) -> "Script[RemoteChunk | ErrorCode | None]":
+    if log.remote is None:
+        return ErrorCode.KAFKA_STORAGE_ERROR
+    return (yield from log.remote.reader.chunk_at(offset))

@@ -1,0 +1,27 @@
+"""The controller's rules for switching a topic's tiering on and off. Source: KIP-950."""
+
+from collections.abc import Mapping
+
+from rafka.core.config.remote.store import STORE_URL
+from rafka.core.config.remote.tiering import COPY_DISABLE, DELETE_ON_DISABLE, IS_TIERED, is_tiered
+from rafka.core.errors import ErrorCode
+from rafka.core.metadata.decision import ControllerContext, Refusal
+from rafka.core.metadata.topics.extents_topic import refusal_of_configs
+from rafka.core.metadata.topics.names import BROKERS_TOPICS
+
+
+def refusal_of_tiering(topic: str, own: Mapping[str, str], context: ControllerContext) -> Refusal | None:
+    """Return an error if a topic's wanted overrides cannot be served, or would lose records by accident."""
+    was_tiered = is_tiered(context.image.own_config(topic))
+    if is_tiered(own) and topic in BROKERS_TOPICS:
+        why = f"{topic} cannot be tiered: the brokers read it from their disks."
+    elif is_tiered(own) and not was_tiered and STORE_URL not in context.settings.given:
+        why = f"{IS_TIERED}=true needs an object store: start every node with {STORE_URL}."
+    elif was_tiered and not is_tiered(own) and own.get(DELETE_ON_DISABLE) != "true":
+        why = (
+            f"Switching {IS_TIERED} off deletes the records in the object store. To do that, also set "
+            f"{DELETE_ON_DISABLE}=true. To keep them and upload no more, set {COPY_DISABLE}=true instead."
+        )
+    else:
+        return refusal_of_configs(topic, own, context)
+    return Refusal(ErrorCode.INVALID_CONFIG, why)

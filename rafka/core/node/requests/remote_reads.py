@@ -1,0 +1,46 @@
+"""A consumer's fetch below the local files of a tiered log.
+
+It never waits for the object store itself. It gets the batches of a chunk that is in memory; otherwise the chunk is
+loaded, and the partition has no records until then. So a slow store delays no other partition of the same fetch, and
+a fetch that ends leaves its chunk for the next.
+"""
+
+from rafka.core.api.fetch_request import FetchPartition
+from rafka.core.api.fetch_response import AbortedTransaction, PartitionData
+from rafka.core.errors import ErrorCode
+from rafka.core.node.requests.delayed_fetch import DelayedFetch, FetchAttempt
+from rafka.core.node.requests.fetch_results import empty_partition, refused_partition
+from rafka.core.replication.partition import Partition
+
+
+def read_remote(
+    fetch: DelayedFetch, partition: Partition, wanted: FetchPartition, limit: int, taken: FetchAttempt
+) -> PartitionData:
+    """Return a partition's part of the response. limit: the most bytes of the whole response."""
+    log, offset = partition.log, wanted.fetch_offset
+    refusal = partition.epoch_refusal(wanted.current_leader_epoch)
+    if refusal is None and partition.following is not None:
+        refusal = ErrorCode.NOT_LEADER_OR_FOLLOWER
+    if refusal is None and offset < max(log.earliest_offset, 0):
+        refusal = ErrorCode.OFFSET_OUT_OF_RANGE
+    if refusal is not None:
+        return refused_partition(wanted.partition, refusal)
+    data = empty_partition(partition, wanted)
+    if fetch.request.isolation_level == 1:  # read_committed
+        data.aborted_transactions = []
+    if log.remote is None:
+        return data
+    room = min(wanted.partition_max_bytes, limit - taken.size_bytes)
+    chunk = log.remote.reader.peek(offset, taken.at) if room > 0 or not taken.size_bytes else None
+    if isinstance(chunk, ErrorCode):
+        return refused_partition(wanted.partition, chunk)
+    if chunk is not None:
+        records, end = chunk.cut(offset, max(room, 0), at_least_one=not taken.size_bytes)
+        data.records = bytearray(records) if fetch.is_native else records
+        taken.is_urgent = True  # the following records need another fetch
+        if data.aborted_transactions is not None and records:
+            data.aborted_transactions = [
+                AbortedTransaction(producer_id=producer_id, first_offset=first)
+                for producer_id, first, _ in chunk.aborted.overlapping(offset, end)
+            ]
+    return data

@@ -1,0 +1,352 @@
+"""The leader of one tiered partition, for one leader epoch: it uploads, applies retention, and is the `RemoteLog`.
+
+    open the list ──> compare it with the log ──> upload and append, or trim
+          ▲               │ cut                        │ a stale version
+          └───────────────┴────────────────────────────┘
+
+The list decides first, and the local files follow. The hold TIER_HOLD keeps them until an append or a trim is
+committed, and followers delete only what their leader has deleted. One request to the shard is in flight at a time.
+"""
+
+from collections.abc import Callable
+from typing import Final
+
+from rafka.core.api.update_extents_request import UpdateExtentsRequest
+from rafka.core.api.update_extents_response import UpdateExtentsResponse
+from rafka.core.config.log import TIER_HOLD
+from rafka.core.coordinator.extents.shard import ExtentOperation
+from rafka.core.effects import PutObject
+from rafka.core.errors import ErrorCode
+from rafka.core.events import Failed
+from rafka.core.log.tiered import policy
+from rafka.core.machine import Entropy, Outbox, bind
+from rafka.core.message.base import replaced
+from rafka.core.node.script_pool import ScriptPool
+from rafka.core.node.tiering.client import ExtentCall, ExtentClient
+from rafka.core.node.tiering.reader import RemoteReader
+from rafka.core.record.compression import Codecs
+from rafka.core.record.crc32c import crc32c
+from rafka.core.replication.partition import Partition
+from rafka.core.script import Script, run, run_inline, until
+from rafka.core.shape import field, mutable, value
+from rafka.core.store.extents import Extent, Extents
+from rafka.core.store.failures import backoff_ns
+from rafka.core.types import MonoNs, Now
+
+_OnTrimmed = Callable[[ErrorCode | None, Now], None]
+_FAILURES_REPORTED: Final = 4
+"""The number of failed uploads in a row that is logged."""
+
+
+@value
+class ArchiveTools:
+    """What the archivers of a node share. wake: retries a partition's fetches at a time."""
+
+    out: Outbox
+    client: ExtentClient
+    uploads: ScriptPool
+    entropy: Entropy
+    codecs: Codecs
+    chunk_bytes: int
+    wake: Callable[[Partition, MonoNs], None]
+
+
+@value
+class UploadLag:
+    """The closed segments that wait while an upload is due, or the active one if that is due; and since when."""
+
+    size_bytes: int = 0
+    age_ms: int = 0
+
+
+@mutable(repr=False)
+class Archiver:
+    """failures: of uploads, in a row."""
+
+    partition: Partition
+    leader_epoch: int
+    tools: ArchiveTools
+    reader: RemoteReader
+    failures: int = 0
+    _list: UpdateExtentsResponse | None = None
+    """The head of the list, as last committed; None: the list must be opened."""
+    end_offset: int = 0
+    _call: ExtentCall | None = None
+    _uploaded: Extent | None = None
+    """An object that waits for its append."""
+    _has_strays: bool = False
+    """Whether a failed put of this version may yet land. The next version makes it garbage."""
+    _purges: list[tuple[int, int, _OnTrimmed]] = field(factory=list)
+    """The offset, deadline and callback of each DeleteRecords."""
+    _due_ms: int | None = None
+    """Since when the next upload is known to be due."""
+    _retry_at: int = 0
+    _is_uploading: bool = False
+    _is_moving_start: bool = False
+    _is_closed: bool = False
+
+    @property
+    def extents(self) -> Extents:
+        """The committed extents."""
+        return self.reader.extents
+
+    @property
+    def is_current(self) -> bool:
+        """Whether this broker still leads the partition in this epoch, and it is still tiered."""
+        partition = self.partition
+        is_leader = partition.following is None and partition.leader_epoch == self.leader_epoch
+        return is_leader and partition.log.config.tiering is not None and not self._is_closed
+
+    def close(self, now: Now) -> None:
+        """Stop all work. An upload in flight becomes garbage."""
+        self._is_closed, log = True, self.partition.log
+        if self._call is not None:
+            self._call.on_done = None
+        self.tools.out.alarms.clear(self.advance)
+        log.attach_remote(None, -1)
+        log.move_hold(TIER_HOLD, keep_from=0, compact_to=0)
+        self.tools.wake(self.partition, MonoNs(0))
+        purges, self._purges = self._purges, []
+        for _, _, on_done in purges:
+            on_done(ErrorCode.NOT_LEADER_OR_FOLLOWER, now)
+
+    def trim(self, offset: int, timeout_ms: int, on_done: _OnTrimmed, now: Now) -> None:
+        """Delete the records below an offset from the list, durably, and let the local files follow."""
+        self._purges.append((offset, now.mono + max(timeout_ms, 1_000) * 1_000_000, on_done))
+        self.advance(now)
+
+    def bytes_after(self, offset: int) -> int:
+        """Return about the size of the log behind the extent of an offset, with its local part."""
+        extents = self.extents
+        later = max(0, len(extents) - extents.index_of(offset) - 1)
+        return extents.size_bytes * later // max(len(extents), 1) + self.local_only_bytes
+
+    @property
+    def local_only_bytes(self) -> int:
+        """The size of the records that the store lacks."""
+        return policy.bytes_from(self.partition.log, self.extents, self.end_offset)
+
+    def lag(self, wall_ms: int) -> UploadLag:
+        """Return how far the uploads are behind."""
+        log, due = self.partition.log, self._due_range(wall_ms)
+        if due.start == due.stop:
+            return UploadLag()
+        size_bytes = self.local_only_bytes - (policy.open_bytes(log) if due.stop < log.log_end_offset else 0)
+        return UploadLag(max(size_bytes, 0), 0 if self._due_ms is None else max(wall_ms - self._due_ms, 0))
+
+    # ---- the next step -------------------------------------------------------------------------------
+
+    def advance(self, now: Now) -> None:
+        """Begin what is due."""
+        self._end_purges(now)
+        log = self.partition.log
+        if not self.is_current or log.is_offline or self._call is not None or self._is_moving_start:
+            return
+        head = self._list
+        if head is None:
+            self._ask(ExtentOperation.OPEN, bind(self._listed, (None, Extents())))
+        elif log.remote is None and not self._adopt(head, now):
+            return
+        elif (extent := self._uploaded) is not None:
+            self._ask(ExtentOperation.APPEND, bind(self._changed, extent), extents=extent.row)
+        elif (offset := self._wanted_start(now)) > head.start_offset:
+            self._ask(ExtentOperation.TRIM, bind(self._changed, None), offset)
+        elif log.log_start_offset < (
+            offset := min(head.start_offset, log.removable_offset, self.partition.high_watermark)
+        ):
+            self._is_moving_start = True
+            run(log.delete_before(offset, now), self.tools.out, self._start_moved)
+        elif not self._is_uploading and now.mono >= self._retry_at:
+            self._upload_next(now)
+
+    def _wanted_start(self, now: Now) -> int:
+        log, committed = self.partition.log, self.partition.high_watermark
+        expired = policy.expired_offset(log, self.extents, self.end_offset, committed, now.wall)
+        return max([expired, log.remote_start, *(offset for offset, _, _ in self._purges)])
+
+    def _end_purges(self, now: Now) -> None:
+        start = self.partition.log.remote_start
+        ended = [one for one in self._purges if one[0] <= start or one[1] <= now.mono]
+        self._purges = [one for one in self._purges if one not in ended]
+        for offset, _, on_done in ended:
+            on_done(None if offset <= start else ErrorCode.REQUEST_TIMED_OUT, now)
+        times = [at for at in (self._retry_at, *(one[1] for one in self._purges)) if at > now.mono]
+        if times and not self._is_closed:
+            self.tools.out.alarms.set(self.advance, MonoNs(min(times)))
+
+    def _start_moved(self, refusal: ErrorCode | None, now: Now) -> None:
+        self._is_moving_start = False
+        if refusal is None:
+            self.tools.wake(self.partition, MonoNs(0))
+            self.advance(now)
+
+    # ---- the list ------------------------------------------------------------------------------------
+
+    def _ask(
+        self,
+        operation: ExtentOperation,
+        on_done: Callable[[UpdateExtentsResponse, Now], None],
+        offset: int = 0,
+        extents: bytes = b"",
+    ) -> None:
+        partition = self.partition
+        request = UpdateExtentsRequest(
+            operation=operation,
+            topic_id=partition.topic_id,
+            partition_index=partition.index,
+            leader_epoch=self.leader_epoch,
+            list_version=0 if self._list is None else self._list.list_version,
+            offset=offset,
+            last_epoch=partition.log.epochs.at(offset - 1),
+            extents=extents,
+        )
+        self._call = self.tools.client.ask(ExtentCall(request, bind(self._answered, on_done)))
+
+    def _answered(
+        self, on_done: Callable[[UpdateExtentsResponse, Now], None], response: UpdateExtentsResponse, now: Now
+    ) -> None:
+        self._call = None
+        if response.error_code:  # a deposed leader tries again only with the node's next check
+            self._list = self._uploaded = None
+        elif self.is_current:
+            on_done(response, now)
+        if response.error_code != ErrorCode.FENCED_LEADER_EPOCH:
+            self.advance(now)
+
+    def _listed(
+        self, so_far: tuple[UpdateExtentsResponse | None, Extents], page: UpdateExtentsResponse, _now: Now
+    ) -> None:
+        """Take a page of the list. Readers keep the list that they have until the last."""
+        head, extents = so_far[0] or page, so_far[1]
+        if page.list_version != head.list_version:
+            return
+        extents.extend(page.extents)
+        if page.has_more:
+            last = extents.at(len(extents) - 1).end_offset
+            self._ask(ExtentOperation.LIST, bind(self._listed, (head, extents)), last)
+            return
+        self.reader.extents, self._has_strays = extents, False
+        self._take_head(replaced(page, extents=b""))
+
+    def _changed(self, added: Extent | None, head: UpdateExtentsResponse, _now: Now) -> None:
+        if added is not None:
+            self._uploaded = self._due_ms = None
+            if added.end_offset > self.end_offset:
+                self.extents.put(added)
+        self._has_strays = (
+            self._has_strays and self._list is not None and self._list.list_version == head.list_version
+        )
+        self._take_head(head)
+
+    def _take_head(self, head: UpdateExtentsResponse) -> None:
+        self._list, self.end_offset = head, head.end_offset
+        self.extents.drop_below(head.start_offset)
+        log = self.partition.log
+        if log.remote is not None:
+            # The log may have lost its first records before it was tiered.
+            first = self.extents.at(0).start_offset if len(self.extents) else log.log_start_offset
+            log.attach_remote(self, max(head.start_offset, first))
+            log.move_hold(TIER_HOLD, keep_from=head.end_offset, compact_to=0)
+            self.tools.wake(self.partition, MonoNs(0))
+
+    def _adopt(self, head: UpdateExtentsResponse, now: Now) -> bool:
+        """Serve the list if this log continues it. Otherwise begin to move the log's start or the list's end."""
+        log = self.partition.log
+        if head.end_offset and not log.log_end_offset:
+            self._is_moving_start = True
+            run_inline(
+                until(lambda: log.is_offline, log.skip_to(head.end_offset)),
+                self.tools.out,
+                self._skipped,
+                now,
+            )
+            return False
+        if not self._has(head.end_offset, head.last_epoch):
+            kept = (self.extents.at(index) for index in reversed(range(len(self.extents))))
+            ends = (one.end_offset for one in kept if self._has(one.end_offset, one.last_epoch))
+            end = next(ends, min(head.start_offset, log.log_start_offset))
+            fields = {"log": log.directory, "from_offset": end, "to_offset": head.end_offset}
+            self.tools.out.note(
+                "warning", "uploaded records dropped", **fields, reason="the leader's log lacks them"
+            )
+            self._ask(ExtentOperation.CUT, self._was_cut, end)
+            return False
+        log.attach_remote(self, head.start_offset)
+        self._take_head(head)
+        return True
+
+    def _has(self, end_offset: int, epoch: int) -> bool:
+        """Return whether this log has, or has deleted, the record before an offset in an epoch."""
+        log = self.partition.log
+        if end_offset <= log.log_start_offset:
+            return True
+        return end_offset <= log.log_end_offset and epoch in (-1, log.epochs.at(end_offset - 1))
+
+    def _was_cut(self, _head: UpdateExtentsResponse, _now: Now) -> None:
+        self._list = None
+
+    def _skipped(self, has_skipped: bool | None, now: Now) -> None:
+        self._is_moving_start = False
+        if has_skipped:
+            self.partition.skipped()
+            self.tools.out.moved.append(self.partition.log)
+            self.advance(now)
+
+    # ---- uploads -------------------------------------------------------------------------------------
+
+    def _due_range(self, wall_ms: int) -> range:
+        """Return the offsets of the next upload; none if no upload is due."""
+        log, stable = self.partition.log, self.partition.last_stable_offset
+        start, tiering = max(self.end_offset, log.log_start_offset), log.config.tiering
+        return range(
+            start, start if tiering is None else policy.upload_end(log, tiering, start, stable, wall_ms)
+        )
+
+    def _upload_next(self, now: Now) -> None:
+        due = self._due_range(now.wall)
+        self._due_ms = (self._due_ms or now.wall) if due.start < due.stop else None
+        if due.start < due.stop:
+            self._is_uploading = True
+            self.tools.uploads.add(until(lambda: not self.is_current, self._upload(due)), self._put)
+        elif self._has_strays:
+            self._ask(ExtentOperation.APPEND, bind(self._changed, None))
+
+    def _upload(self, due: range) -> Script[Extent | str | None]:
+        """Return the uploaded extent, or why there is none. None: the range is no longer wanted."""
+        log, tools, head = self.partition.log, self.tools, self._list
+        found = yield from log.excerpt(due.start, due.stop, tools.chunk_bytes, tools.codecs)
+        if head is None or due.start < max(self.end_offset, log.log_start_offset):
+            return None
+        if isinstance(found, ErrorCode):
+            return f"the log cannot be read: {found.name}"
+        index = found.index.encode()
+        extent = Extent(
+            start_offset=found.start_offset,
+            end_offset=found.end_offset,
+            size_bytes=found.piece.length,
+            first_timestamp=found.first_timestamp,
+            max_timestamp=found.max_timestamp,
+            last_epoch=found.last_epoch,
+            index_bytes=len(index),
+            index_crc=crc32c(index),
+            home=head.home,
+            topic_id=self.partition.topic_id,
+            partition=self.partition.index,
+            version=head.list_version,
+            nonce=tools.entropy.below(1 << 32),
+        )
+        answer = yield PutObject(extent.object_id.name, [found.piece, index])
+        return answer.text if isinstance(answer, Failed) else extent
+
+    def _put(self, result: Extent | str | None, now: Now) -> None:
+        self._is_uploading = False
+        if isinstance(result, str):
+            self.failures, self._has_strays = self.failures + 1, True
+            self._retry_at = now.mono + backoff_ns(self.failures)
+            if self.failures == _FAILURES_REPORTED:
+                self.tools.out.note(
+                    "warning", "upload failed", log=self.partition.log.directory, reason=result
+                )
+        elif result is not None and self._list is not None and result.version == self._list.list_version:
+            self.failures, self._uploaded = 0, result
+        self.advance(now)

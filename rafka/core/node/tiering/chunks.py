@@ -1,0 +1,180 @@
+"""Reads and checks the chunks of extents, and keeps the most recently used in memory.
+
+A chunk costs one request, and so does an extent's index. Bytes that fail their CRC are asked for again, since they may
+have been damaged on the way; an object that keeps failing is an error for the offsets of that chunk only.
+"""
+
+from collections.abc import Callable
+from typing import Final
+
+from rafka.core.effects import GetObject
+from rafka.core.errors import ErrorCode
+from rafka.core.events import Failed, Loaded
+from rafka.core.log.formats.txn_index import AbortIndex
+from rafka.core.log.log import Log
+from rafka.core.log.tiered.chunk import RemoteChunk
+from rafka.core.machine import Outbox
+from rafka.core.record.batch import ENCRYPTED, Header, patch
+from rafka.core.record.crc32c import crc32c
+from rafka.core.record.encryption import DecryptionError, MissingKey
+from rafka.core.record.stream import CpuBudget, CpuSteps
+from rafka.core.script import Script
+from rafka.core.shape import field, mutable, value
+from rafka.core.store.extents import Extent
+from rafka.core.store.failures import StoreFailure
+from rafka.core.store.layout import ExtentIndex, index_in
+from rafka.core.types import Buffer
+
+READS_MAX: Final = 4
+"""How often the same bytes are read before they count as damaged."""
+BATCH_NS: Final = 1_000
+DECRYPTION_NS: Final = 15_000
+OVERHEAD_BYTES: Final = 1 << 10
+INDEX: Final = -1
+
+ChunkKey = tuple[bytes, Extent, int]
+"""The id of the reading topic, an extent, and the number of its chunk or INDEX."""
+
+
+@value
+class LoadedIndex:
+    """An extent's index, with its aborted transactions ready for searches."""
+
+    index: ExtentIndex
+    aborted: AbortIndex
+
+
+@mutable(repr=False)
+class ChunkCache:
+    """The chunks and indexes of one node, least recently used first. The newest chunk stays, however large."""
+
+    out: Outbox
+    bytes_max: int
+    size_bytes: int = 0
+    damaged_reads: int = 0
+    _entries: dict[ChunkKey, tuple[RemoteChunk | LoadedIndex, int]] = field(factory=dict)
+    _reported: str = ""
+    """The last object whose loss or damage was logged."""
+
+    def index(self, log: Log, extent: Extent) -> LoadedIndex | None:
+        """Return an index if it is in memory."""
+        found = self._use((log.identity[0], extent, INDEX))
+        return found if isinstance(found, LoadedIndex) else None
+
+    def chunk(self, log: Log, extent: Extent, number: int) -> RemoteChunk | None:
+        """Return a chunk if it is in memory."""
+        found = self._use((log.identity[0], extent, number))
+        return found if isinstance(found, RemoteChunk) else None
+
+    def load_index(
+        self, log: Log, extent: Extent, is_live: Callable[[], bool]
+    ) -> Script[LoadedIndex | ErrorCode]:
+        """Return an index. is_live: whether the extent's records are still part of the log."""
+        if (known := self.index(log, extent)) is not None:
+            return known
+        data = yield from self._read(
+            extent, (extent.size_bytes, extent.index_bytes, extent.index_crc), is_live
+        )
+        if isinstance(data, ErrorCode):
+            return data
+        index = index_in(bytes(data))
+        loaded = LoadedIndex(index, AbortIndex(index.aborted))
+        self._keep((log.identity[0], extent, INDEX), loaded)
+        return loaded
+
+    def load_chunk(
+        self, log: Log, extent: Extent, loaded: LoadedIndex, number: int, is_live: Callable[[], bool]
+    ) -> Script[RemoteChunk | ErrorCode]:
+        """Return a chunk."""
+        if (known := self.chunk(log, extent, number)) is not None:
+            return known
+        ends = loaded.index.chunks
+        start = ends[number - 1].end_position if number else 0
+        data = yield from self._read(
+            extent, (start, ends[number].end_position - start, ends[number].crc), is_live
+        )
+        if isinstance(data, ErrorCode):
+            return data
+        is_foreign = extent.topic_id != log.identity[0]
+        try:
+            chunk = yield from CpuBudget().run(
+                _divided(log, data, loaded.aborted, is_foreign=is_foreign), log.pause
+            )
+        except DecryptionError as error:
+            self._report(extent, "cannot decrypt", str(error))
+            return (
+                ErrorCode.KAFKA_STORAGE_ERROR if isinstance(error, MissingKey) else ErrorCode.CORRUPT_MESSAGE
+            )
+        self._keep((log.identity[0], extent, number), chunk)
+        self._keep((log.identity[0], extent, INDEX), loaded)
+        return chunk
+
+    def _read(
+        self, extent: Extent, part: tuple[int, int, int], is_live: Callable[[], bool]
+    ) -> Script[bytes | ErrorCode]:
+        """Read the bytes at a position, with a length and a CRC."""
+        position, length, crc = part
+        for _ in range(READS_MAX):
+            answer = yield GetObject(extent.object_id.name, position, length)
+            if isinstance(answer, Failed):
+                if answer.errno == StoreFailure.NOT_FOUND and is_live():
+                    self._report(extent, "object missing", "the store does not have it")
+                return ErrorCode.KAFKA_STORAGE_ERROR
+            assert isinstance(answer, Loaded)
+            if len(answer.data) == length and crc32c(answer.data) == crc:
+                return answer.data
+        self._report(extent, "object damaged", f"the {length} bytes at position {position} fail their CRC")
+        return ErrorCode.CORRUPT_MESSAGE
+
+    def _report(self, extent: Extent, what: str, reason: str) -> None:
+        name = extent.object_id.name
+        self.damaged_reads += 1
+        if name != self._reported:
+            self._reported = name
+            offsets = {"from_offset": extent.start_offset, "to_offset": extent.end_offset}
+            self.out.note("error", what, object=name, **offsets, reason=reason)
+
+    def _use(self, key: ChunkKey) -> RemoteChunk | LoadedIndex | None:
+        entry = self._entries.pop(key, None)
+        if entry is None:
+            return None
+        self._entries[key] = entry
+        return entry[0]
+
+    def _keep(self, key: ChunkKey, content: RemoteChunk | LoadedIndex) -> None:
+        if isinstance(content, RemoteChunk):
+            size_bytes = OVERHEAD_BYTES + len(content.data) + 16 * len(content.positions)
+        else:
+            size_bytes = OVERHEAD_BYTES + 2 * len(content.index.aborted) + 200 * len(content.index.chunks)
+        self.size_bytes += size_bytes - self._entries.pop(key, (content, 0))[1]
+        self._entries[key] = content, size_bytes
+        while self.size_bytes > self.bytes_max and len(self._entries) > 2:  # a chunk is found by its index
+            self.size_bytes -= self._entries.pop(next(iter(self._entries)))[1]
+
+
+def _divided(log: Log, stored: bytes, aborted: AbortIndex, *, is_foreign: bool) -> CpuSteps[RemoteChunk]:
+    """Find the batches of a chunk whose CRC is right, and decrypt them.
+
+    Those of another topic get epoch 0. A consumer that saw a higher one would take this topic's leaders for deposed.
+    """
+    chunk, view, plain, position = RemoteChunk(aborted), memoryview(stored), bytearray(), 0
+    is_changed = False
+    while position < len(view):
+        header = Header(view, position)
+        end, cost_ns = position + header.size_bytes, BATCH_NS
+        if not is_changed and (is_foreign or header.codec == ENCRYPTED):
+            is_changed = True
+            plain += view[:position]
+        if is_changed:
+            batch: Buffer = log.keyring.decrypt((view[position:end], header))[0]
+            cost_ns += header.size_bytes + DECRYPTION_NS * (header.codec == ENCRYPTED)
+            if is_foreign:
+                batch = bytearray(batch)
+                patch(batch, header.base_offset, 0)
+            plain += batch
+        position = end
+        chunk.end_offsets.append(header.last_offset + 1)
+        chunk.positions.append(len(plain) if is_changed else end)
+        yield cost_ns
+    chunk.data = plain if is_changed else stored
+    return chunk

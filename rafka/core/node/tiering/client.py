@@ -1,0 +1,115 @@
+"""Sends a broker's requests to the shard of `__remote_extents`, a few at a time, and has that topic created.
+
+A request is repeated until the shard decides it or its sender gives it up. So it may take effect twice, or although
+its answer is a refusal: the versions of `coordinator/extents/shard.py` make that harmless.
+"""
+
+from collections import deque
+from collections.abc import Callable
+from typing import Final
+
+from rafka.core.api.create_topics_request import CreatableTopic, CreateTopicsRequest
+from rafka.core.api.create_topics_response import CreateTopicsResponse
+from rafka.core.api.update_extents_request import UpdateExtentsRequest
+from rafka.core.api.update_extents_response import UpdateExtentsResponse
+from rafka.core.coordinator.extents.shard import STALE
+from rafka.core.errors import ErrorCode, code_of
+from rafka.core.events import Answered, PeerEvent
+from rafka.core.metadata.topics.names import REMOTE_EXTENTS
+from rafka.core.node import channels
+from rafka.core.node.broker_client import BrokerClient
+from rafka.core.shape import field, mutable
+from rafka.core.types import MonoNs, Now, Token
+
+IN_FLIGHT_MAX: Final = 64
+_DOUBLINGS_MAX: Final = 6
+_WARNING_NS: Final = 30_000_000_000
+"""The first warning comes after failures of this length, and the others ten times as far apart."""
+_DECIDED: Final = (ErrorCode.NONE, ErrorCode.FENCED_LEADER_EPOCH, ErrorCode.INVALID_REQUEST, STALE)
+
+
+@mutable(repr=False)
+class ExtentCall:
+    """A request, and the method that takes its response. None: the sender has given it up."""
+
+    request: UpdateExtentsRequest
+    on_done: Callable[[UpdateExtentsResponse, Now], None] | None
+
+
+@mutable(repr=False)
+class ExtentClient:
+    """The calls of one broker."""
+
+    brokers: BrokerClient
+    _waiting: deque[ExtentCall] = field(factory=deque)
+    _failed: list[ExtentCall] = field(factory=list)
+    """They wait for the end of the pause, and count as in flight."""
+    _sent: dict[Token, ExtentCall] = field(factory=dict)
+    _creation: Token | None = None
+    _failures: int = 0
+    _warn_at: int = 0
+
+    def ask(self, call: ExtentCall) -> ExtentCall:
+        """Send a request as soon as there is room."""
+        self._waiting.append(call)
+        self.send()
+        return call
+
+    def send(self) -> None:
+        """Send the requests that wait, or else ask for the topic."""
+        image = self.brokers.image
+        topic = image.topic(REMOTE_EXTENTS)
+        while self._waiting and len(self._sent) + len(self._failed) < IN_FLIGHT_MAX:
+            if self._waiting[0].on_done is None:
+                self._waiting.popleft()
+            elif topic is not None and topic.partitions:
+                call, leader = self._waiting.popleft(), topic.partitions[0].leader
+                self._sent[self.brokers.send(self, leader, call.request, channels.EXTENTS)] = call
+            else:
+                if self._creation is None and self._resume not in self.brokers.out.alarms:
+                    request = CreateTopicsRequest(topics=[CreatableTopic(name=REMOTE_EXTENTS)])
+                    self._creation = self.brokers.send(self, image.node_id, request)
+                return
+
+    def answered(self, event: PeerEvent, now: Now) -> None:
+        """Handle the shard's response, or that to the topic's creation."""
+        call, body = self._sent.pop(event.token, None), event.body if isinstance(event, Answered) else None
+        if call is not None and isinstance(body, UpdateExtentsResponse) and body.error_code in _DECIDED:
+            self._failures = 0
+            if call.on_done is not None:
+                call.on_done(body, now)
+        elif call is not None:
+            self._failed.append(call)
+            self._pause(_reason(event), now)
+        else:
+            self._creation = None
+            self._pause(_reason(event), now)
+        self.send()
+
+    def _pause(self, reason: str, now: Now) -> None:
+        out = self.brokers.out
+        if self._resume in out.alarms:
+            return
+        if not self._failures:
+            self._warn_at = now.mono + _WARNING_NS
+        elif now.mono >= self._warn_at:
+            self._warn_at = now.mono + 10 * _WARNING_NS
+            out.note("warning", "extents unavailable", topic=REMOTE_EXTENTS, reason=reason)
+        pause_ms = channels.EXTENTS.backoff_ms << min(self._failures, _DOUBLINGS_MAX)
+        out.alarms.set(self._resume, MonoNs(now.mono + pause_ms * 1_000_000))
+        self._failures += 1
+
+    def _resume(self, _now: Now) -> None:
+        self._waiting += self._failed
+        self._failed = []
+        self.send()
+
+
+def _reason(event: PeerEvent) -> str:
+    if not isinstance(event, Answered):
+        return event.reason
+    if isinstance(event.body, CreateTopicsResponse):
+        reason = "".join(one.error_message or code_of(one.error_code).name for one in event.body.topics)
+        return f"the topic's creation is answered with: {reason}"
+    assert isinstance(event.body, UpdateExtentsResponse)
+    return f"the topic's leader answers {code_of(event.body.error_code).name}"

@@ -1,0 +1,228 @@
+"""Reads of one partition's records in the object store: by offset, ahead of a consumer, and by time."""
+
+from bisect import bisect_right
+from collections.abc import Callable, Iterator
+from functools import partial
+from operator import attrgetter
+from typing import Final
+
+from rafka.core.errors import ErrorCode
+from rafka.core.log.formats.txn_index import AbortIndex
+from rafka.core.log.tiered.chunk import RemoteChunk
+from rafka.core.log.tiered.reads import TimeResult
+from rafka.core.machine import bind
+from rafka.core.node.script_pool import ScriptPool
+from rafka.core.node.tiering.chunks import BATCH_NS, ChunkCache, LoadedIndex
+from rafka.core.record.builder import empty_batch
+from rafka.core.record.compression import Codecs
+from rafka.core.record.stream import CpuBudget, CpuSteps
+from rafka.core.replication.partition import Partition
+from rafka.core.script import Script
+from rafka.core.shape import field, mutable
+from rafka.core.store.extents import Extent, Extents
+from rafka.core.types import MonoNs, Now
+
+RETRY_NS: Final = 500_000_000
+"""How long a chunk that could not be loaded is left alone."""
+CHUNKS_AHEAD: Final = 2
+LOADS_MAX: Final = 64
+"""For one partition, so that clients cannot queue loads without limit."""
+_GAP_MAX: Final = 1 << 30
+_END_OFFSET: Final = attrgetter("end_offset")
+_LATEST: Final = 1 << 63
+
+
+@mutable(repr=False)
+class RemoteReader:
+    """The reads of a `RemoteLog`. loads: the node's pool for fetches; wake: retries a partition's fetches at a time."""
+
+    partition: Partition
+    cache: ChunkCache
+    loads: ScriptPool
+    wake: Callable[[Partition, MonoNs], None]
+    extents: Extents = field(factory=Extents)
+    _loading: dict[int, None] = field(factory=dict)
+    """By the end offset of the chunk, or of the extent while its index is unknown."""
+    _failed: dict[int, tuple[int, ErrorCode | None]] = field(factory=dict)
+    """Likewise: when to try again, and the error that a fetch is yet to get."""
+
+    # ---- by offset -----------------------------------------------------------------------------------
+
+    def peek(self, offset: int, now: Now) -> RemoteChunk | ErrorCode | None:
+        """Return the chunk of an offset if it is in memory. Otherwise load it, and then wake the fetches."""
+        found, end = self._cached(offset)
+        if found is not None:
+            self._read_ahead(end, now)
+            return found
+        retry_at, error = self._failed.get(end, (0, None))
+        if now.mono >= retry_at:
+            self._load(offset, end)
+            return None
+        if error is ErrorCode.KAFKA_STORAGE_ERROR:  # clients ask again at once, and should wait then
+            self._failed[end] = retry_at, None
+        self.wake(self.partition, MonoNs(retry_at))
+        return error
+
+    def has_chunk(self, offset: int) -> bool:
+        """Return whether the chunk of an offset is in memory."""
+        return self._cached(offset)[0] is not None
+
+    def chunk_at(self, offset: int) -> Script[RemoteChunk | ErrorCode | None]:
+        """Return the first chunk that ends after an offset; None if that offset is deleted or local."""
+        log = self.partition.log
+        extent = self.extents.after(offset)
+        if extent is None or not log.is_remote(offset):
+            return self._cached(offset)[0] if log.is_remote(offset) else None
+        found: RemoteChunk | LoadedIndex | ErrorCode = yield from self._index(extent)
+        if isinstance(found, LoadedIndex):
+            found = yield from self._chunk(extent, found, _number(found, offset))
+        assert not isinstance(found, LoadedIndex)
+        return found if log.is_remote(offset) else None
+
+    def _cached(self, offset: int) -> tuple[RemoteChunk | None, int]:
+        """Return the chunk of an offset if it is in memory, and the key of its load."""
+        log, extent = self.partition.log, self.extents.after(offset)
+        if extent is None:
+            end = min(log.log_start_offset, offset + _GAP_MAX)
+            return _gap(offset, end), end
+        loaded = self.cache.index(log, extent)
+        if loaded is None:
+            return None, extent.end_offset
+        number = _number(loaded, offset)
+        return self.cache.chunk(log, extent, number), loaded.index.chunks[number].end_offset
+
+    def _read_ahead(self, offset: int, now: Now) -> None:
+        """Load the next chunks, unless others wait for the pool or would lose their place in the cache."""
+        for _ in range(CHUNKS_AHEAD):
+            if not self.loads.has_room or not self.partition.log.is_remote(offset):
+                return
+            found, end = self._cached(offset)
+            if found is None and now.mono >= self._failed.get(end, (0, None))[0]:
+                self._load(offset, end)
+            offset = end
+
+    def _load(self, offset: int, end: int) -> None:
+        if end not in self._loading and len(self._loading) < LOADS_MAX:
+            self._loading[end] = None
+            self.loads.add(self._load_once(offset, end), bind(self._loaded, (offset, end)))
+
+    def _load_once(self, offset: int, end: int) -> Script[RemoteChunk | LoadedIndex | ErrorCode | None]:
+        """Load only the index if it is unknown, since that tells which loads are for the same chunk."""
+        log, extent = self.partition.log, self.extents.after(offset)
+        if extent is not None and self.cache.index(log, extent) is None and end == extent.end_offset:
+            return (yield from self._index(extent))
+        return (yield from self.chunk_at(offset))
+
+    def _loaded(
+        self, load: tuple[int, int], found: RemoteChunk | LoadedIndex | ErrorCode | None, now: Now
+    ) -> None:
+        offset, end = load
+        del self._loading[end]
+        self._failed = {key: one for key, one in self._failed.items() if now.mono < one[0]}
+        if isinstance(found, ErrorCode):
+            self._failed[end] = now.mono + RETRY_NS, found
+        elif isinstance(found, LoadedIndex):
+            self._load(offset, found.index.chunks[_number(found, offset)].end_offset)
+        self.wake(self.partition, MonoNs(0))
+
+    def _index(self, extent: Extent) -> Script[LoadedIndex | ErrorCode]:
+        return self.cache.load_index(self.partition.log, extent, partial(self._is_live, extent))
+
+    def _chunk(self, extent: Extent, loaded: LoadedIndex, number: int) -> Script[RemoteChunk | ErrorCode]:
+        log = self.partition.log
+        return self.cache.load_chunk(log, extent, loaded, number, partial(self._is_live, extent))
+
+    def _is_live(self, extent: Extent) -> bool:
+        return self.partition.log.remote is not None and self.extents.has(extent.object_id)
+
+    # ---- by time -------------------------------------------------------------------------------------
+
+    def first_since(self, timestamp: int, end: int, codecs: Codecs) -> Script[TimeResult]:
+        """Find the first record at or after a time, in the extents that begin below `end`."""
+        offset = 0
+        while (extent := (yield from self._next(offset, end, timestamp))) is not None:
+            found = yield from self._search(extent, timestamp, codecs)
+            if isinstance(found, ErrorCode) or found[0] is not None:
+                return found if isinstance(found, ErrorCode) else found[0]
+            offset = extent.end_offset
+        return None
+
+    def latest(self, at_least: int, codecs: Codecs) -> Script[TimeResult]:
+        """Find the first of the records with the largest timestamp, if that is `at_least` or more."""
+        end, largest, tried = self.partition.log.log_start_offset, at_least - 1, list[Extent]()
+        while (extent := (yield from self._paced(self._newest(end, largest, tried)))) is not None:
+            found = yield from self._search(extent, extent.max_timestamp, codecs)
+            if not isinstance(found, ErrorCode) and found[0] is None:  # that record is deleted
+                found = yield from self._search(extent, _LATEST, codecs, above=largest)
+            if isinstance(found, ErrorCode):
+                return found
+            largest = max(largest, found[1])
+            tried.append(extent)
+        return None if largest < at_least else (yield from self.first_since(largest, end, codecs))
+
+    def _next(self, offset: int, end: int, timestamp: int) -> Script[Extent | None]:
+        """Return the first extent between two offsets that may have a record as late as a time."""
+
+        def steps() -> CpuSteps[Extent | None]:
+            for extent in self._between(offset, end):
+                if extent.max_timestamp >= timestamp:
+                    return extent
+                yield 5 * BATCH_NS
+            return None
+
+        return self._paced(steps())
+
+    def _newest(self, end: int, above: int, tried: list[Extent]) -> CpuSteps[Extent | None]:
+        best = None
+        for extent in self._between(0, end):
+            if extent.max_timestamp > above and extent not in tried:
+                best, above = extent, extent.max_timestamp
+            yield 5 * BATCH_NS
+        return best
+
+    def _between(self, offset: int, end: int) -> Iterator[Extent]:
+        """Yield the extents between two offsets. The list may change meanwhile."""
+        while (extent := self.extents.after(offset)) is not None and extent.start_offset < end:
+            yield extent
+            offset = extent.end_offset
+
+    def _paced(self, steps: CpuSteps[Extent | None]) -> Script[Extent | None]:
+        return CpuBudget().run(steps, self.partition.log.pause)
+
+    def _search(
+        self, extent: Extent, timestamp: int, codecs: Codecs, above: int | None = None
+    ) -> Script[tuple[TimeResult, int] | ErrorCode]:
+        """Return an extent's first record since a time, and the largest timestamp seen.
+
+        above: look at all records that are later than this, not only at those since the time.
+        """
+        log, least, largest = self.partition.log, timestamp if above is None else above + 1, -1
+        loaded = yield from self._index(extent)
+        if isinstance(loaded, ErrorCode):
+            return loaded
+        for number, end in enumerate(loaded.index.chunks):
+            if end.max_timestamp < least or end.end_offset <= log.earliest_offset:
+                continue
+            chunk = yield from self._chunk(extent, loaded, number)
+            if isinstance(chunk, ErrorCode):
+                return chunk
+            floor = -1 if loaded.index.has_wrong_headers else least
+            steps = chunk.search(codecs, max(log.earliest_offset, extent.start_offset), timestamp, floor)
+            found, seen = yield from CpuBudget().run(steps, log.pause)
+            largest = max(largest, seen)
+            if found is not None:
+                return found, largest
+        return None, largest
+
+
+def _number(loaded: LoadedIndex, offset: int) -> int:
+    return bisect_right(loaded.index.chunks, offset, key=_END_OFFSET)
+
+
+def _gap(start: int, end: int) -> RemoteChunk:
+    """Return a chunk that takes a reader past offsets that an unclean election has lost."""
+    chunk = RemoteChunk(AbortIndex())
+    chunk.data = empty_batch(start, end)
+    chunk.end_offsets.append(end)
+    chunk.positions.append(len(chunk.data))
+    return chunk

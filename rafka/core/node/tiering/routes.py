@@ -1,0 +1,37 @@
+"""A node's entry to the shard of extents, which is imported for its first request or partition."""
+
+from collections.abc import Callable
+from typing import TYPE_CHECKING, Any
+
+from rafka.core.client_identity import ClientIdentity
+from rafka.core.coordinator.shard import Coordinator
+from rafka.core.events import Requested
+from rafka.core.metadata.topics.names import REMOTE_EXTENTS
+from rafka.core.node.context import NodeContext
+from rafka.core.types import Now
+
+if TYPE_CHECKING:
+    from rafka.core.store.extents import ObjectId
+
+
+class ExtentRoutes:
+    """Declares the coordinator, and has the handler of its requests."""
+
+    def __init__(self, node: NodeContext) -> None:
+        self.coordinators = node.coordinators
+        self.on_garbage: Callable[[ObjectId], None] | None = None
+        """Set by the service that deletes objects."""
+        node.coordinators.declare(REMOTE_EXTENTS, self._coordinator)
+
+    def handle(self, event: Requested, client: ClientIdentity, now: Now) -> None:
+        """Pass a request to the shard."""
+        self.coordinators.handle(REMOTE_EXTENTS, event, client, now)
+
+    def _coordinator(self) -> Coordinator[Any]:
+        from rafka.core.coordinator.extents.shard import ExtentCoordinator
+
+        return ExtentCoordinator(self.coordinators.image, self._collect)
+
+    def _collect(self, found: "ObjectId") -> None:
+        if self.on_garbage is not None:
+            self.on_garbage(found)

@@ -1,0 +1,175 @@
+"""Tiered storage on one node: an archiver for each tiered partition that it leads, and the shard of extents.
+
+Sources: KIP-405 and KIP-950 for the behaviour. Objects and metadata are Rafka's own; see `store/extents.py`.
+"""
+
+from typing import Final
+
+from rafka.core.api.update_extents_request import UpdateExtentsRequest
+from rafka.core.api.update_extents_response import UpdateExtentsResponse
+from rafka.core.config.remote.store import STORE_URL
+from rafka.core.config.remote.tiering import CACHE_BYTES, CHUNK_BYTES, ORPHAN_INTERVAL, TASK_INTERVAL, UPLOADS
+from rafka.core.config.setting import INT64_MAX
+from rafka.core.coordinator.extents.shard import ExtentOperation
+from rafka.core.machine import bind
+from rafka.core.metadata.topics.names import REMOTE_EXTENTS
+from rafka.core.node.context import NodeContext
+from rafka.core.node.script_pool import ScriptPool
+from rafka.core.node.tiering.archiver import Archiver, ArchiveTools
+from rafka.core.node.tiering.chunks import ChunkCache
+from rafka.core.node.tiering.client import ExtentCall, ExtentClient
+from rafka.core.node.tiering.collector import Collector
+from rafka.core.node.tiering.reader import RemoteReader
+from rafka.core.node.tiering.routes import ExtentRoutes
+from rafka.core.replication.partition import Partition
+from rafka.core.store.extents import ObjectId
+from rafka.core.sweep import Sweep
+from rafka.core.types import MonoNs, Now
+
+VISIT_NS: Final = 30_000
+MS: Final = 1_000_000
+LOADS_MAX: Final = 16
+
+
+class TieringService:
+    """It is built with the first tiered topic, or with `__remote_extents`."""
+
+    def __init__(self, node: NodeContext, routes: ExtentRoutes) -> None:
+        settings, out = node.settings, node.out
+        self._node = node
+        self._has_store = STORE_URL in settings.given
+        self._interval_ns = settings.number(TASK_INTERVAL) * MS
+        self.archivers: dict[Partition, Archiver] = {}
+        self.cache = ChunkCache(out, settings.number(CACHE_BYTES))
+        self.collector = Collector(out, node.coordinators, settings.number(ORPHAN_INTERVAL) * MS)
+        routes.on_garbage = self._collect
+        chunk_bytes, uploads = settings.number(CHUNK_BYTES), ScriptPool(out, settings.number(UPLOADS))
+        client = ExtentClient(node.brokers)
+        self._tools = ArchiveTools(
+            out, client, uploads, node.entropy, node.codecs, chunk_bytes, self._wake_at
+        )
+        # Loads in flight must not push each other's chunks out of the cache before their fetches have come.
+        self._loads = ScriptPool(out, max(1, min(LOADS_MAX, self.cache.bytes_max // (4 * chunk_bytes))))
+        self._checks = Sweep(out.alarms, self._visit, self._schedule_check)
+        self._changes = Sweep(out.alarms, self._visit, self._changes_visited)
+        self._changed: dict[Partition, None] = {}
+        self._asked: dict[Partition, None] = {}
+        """The followers that have asked for the start of their list."""
+        self._is_serving = False
+
+    # ---- hooks ---------------------------------------------------------------------------------------
+
+    def on_begin(self, now: Now) -> None:
+        """Start the periodic checks."""
+        self._is_serving = self._has_store
+        if self._has_store:
+            self._check(now)
+        else:
+            self._node.out.note("error", "tiered topics unavailable", reason=f"{STORE_URL} is not set")
+
+    def on_end(self, now: Now) -> None:
+        """Stop all work."""
+        self._is_serving = False
+        self._checks.cancel()
+        self._changes.cancel()
+        self.collector.stop()
+        self._node.out.alarms.clear(self._check)
+        while self.archivers:
+            self.archivers.popitem()[1].close(now)
+
+    def on_metadata(self, topics: list[str], now: Now) -> None:
+        """Look at the partitions of new topics and of those with new settings."""
+        node = self._node
+        for name in dict.fromkeys([*topics, *(topic.name for topic, _ in node.image.changes.created)]):
+            for partition in (node.partitions.by_name(name) or {}).values():
+                self.on_leadership(partition)
+        if self._is_serving and REMOTE_EXTENTS in node.image.topics:
+            self._tools.client.send()
+        if node.partitions.unopened:  # sole replicas that are opened later have no event
+            node.out.alarms.set(self._check, MonoNs(now.mono + min(100 * MS, self._interval_ns)))
+
+    def on_leadership(self, partition: Partition) -> None:
+        """Begin or end a partition's archiver. Its old list is not served for another moment."""
+        archiver = self.archivers.get(partition)
+        if archiver is not None and not self._is_current(archiver):
+            self.archivers.pop(partition).close(self._node.router.stages.now)
+        if partition.log.config.tiering is not None:
+            self._changed[partition] = None
+            self._node.out.alarms.set(self._changes_visited, MonoNs(0))
+
+    # ---- checks --------------------------------------------------------------------------------------
+
+    def _changes_visited(self, now: Now) -> None:
+        if self._changed and self._changes.is_idle:
+            changed, self._changed = self._changed, {}
+            self._changes.begin(changed, now)
+
+    def _check(self, now: Now) -> None:
+        if not self._is_serving:
+            return
+        self.collector.check(now)
+        tiered = (one for one in self._node.partitions if one.log.config.tiering is not None)
+        self._checks.begin(dict.fromkeys([*self.archivers, *tiered]), now)
+
+    def _schedule_check(self, now: Now) -> None:
+        pause_ns = min(100 * MS, self._interval_ns) if self._node.partitions.unopened else self._interval_ns
+        self._node.out.alarms.set(self._check, MonoNs(now.mono + pause_ns))
+
+    def _visit(self, partition: Partition, now: Now) -> int:
+        archiver = self.archivers.get(partition)
+        if archiver is not None and not self._is_current(archiver):
+            self.archivers.pop(partition).close(now)
+            archiver = None
+        node, log = self._node, partition.log
+        is_served = (
+            self._is_serving and node.partitions.of_log(log) is partition and not node.is_opening(partition)
+        )
+        if not is_served or log.config.tiering is None:
+            return VISIT_NS
+        if partition.following is None:
+            if archiver is None:
+                reader = RemoteReader(partition, self.cache, self._loads, self._wake_at)
+                archiver = self.archivers[partition] = Archiver(
+                    partition, partition.leader_epoch, self._tools, reader
+                )
+            archiver.advance(now)
+        elif log.config.receipts and partition not in self._asked:
+            self._ask_for_start(partition)
+        return VISIT_NS
+
+    def _is_current(self, archiver: Archiver) -> bool:
+        return (
+            archiver.is_current and self._node.partitions.of_log(archiver.partition.log) is archiver.partition
+        )
+
+    def _ask_for_start(self, partition: Partition) -> None:
+        """Let a follower's hash tree drop the leaves of the records that are deleted from the store."""
+        self._asked[partition] = None
+        request = UpdateExtentsRequest(
+            operation=ExtentOperation.LIST,
+            topic_id=partition.topic_id,
+            partition_index=partition.index,
+            offset=INT64_MAX,
+        )
+        self._tools.client.ask(ExtentCall(request, bind(self._start_known, partition)))
+
+    def _start_known(self, partition: Partition, response: UpdateExtentsResponse, _now: Now) -> None:
+        del self._asked[partition]
+        if not response.error_code and partition.following is not None:
+            partition.log.attach_remote(None, response.start_offset)
+
+    # ---- for the parts -------------------------------------------------------------------------------
+
+    def _collect(self, found: ObjectId) -> None:
+        if self._is_serving:
+            self.collector.add(found)
+
+    def _wake_at(self, partition: Partition, at: MonoNs) -> None:
+        if at:
+            self._node.out.alarms.set(bind(self._wake, partition), at)
+        else:
+            self._wake(partition)
+
+    def _wake(self, partition: Partition, _now: Now | None = None) -> None:
+        partition.changed()
+        self._node.fetches.wake(partition)

@@ -1,0 +1,155 @@
+"""Extents: the parts of a partition that lie in the object store, one object each.
+
+An extent is a row of fixed size, the same in memory, in requests and in `__remote_extents`. Its object is named
+
+    segments/<home>/<topic id>/<partition>/<end offset>-<version>-<nonce>
+
+The home is the id of the cluster's `__remote_extents`. A cluster writes and deletes only in its own home, so clusters
+may share a store. Objects never change, and no name is used twice.
+"""
+
+import re
+from bisect import bisect_right
+from struct import Struct
+from typing import Final, NamedTuple
+
+from rafka.core.types import Buffer
+
+_ROW: Final = Struct(">qqqqqiII16s16siqI")
+_END: Final = Struct(">8xq")
+EXTENT_BYTES: Final = _ROW.size
+_NAME: Final = re.compile(r"segments/([0-9a-f]{32})/([0-9a-f]{32})/(\d+)/(\d{20})-(\d+)-([0-9a-f]{8})")
+
+
+class ObjectId(NamedTuple):
+    """The parts of an object's name. version: that of the partition's list when the upload began."""
+
+    home: bytes
+    topic_id: bytes
+    partition: int
+    end_offset: int
+    version: int
+    nonce: int
+
+    @property
+    def name(self) -> str:
+        """The name in the store."""
+        folder = f"{folder_of(self.home)}/{self.topic_id.hex()}/{self.partition}"
+        return f"{folder}/{self.end_offset:020d}-{self.version}-{self.nonce:08x}"
+
+
+class Extent(NamedTuple):
+    """The batches from `start_offset` to before `end_offset`. `layout.py` describes their object.
+
+    first_timestamp: the largest of the first batch. last_epoch: the leader epoch of the last batch.
+    The last five fields are those of the uploader, which in a fork is another topic.
+    """
+
+    start_offset: int
+    end_offset: int
+    size_bytes: int
+    first_timestamp: int
+    max_timestamp: int
+    last_epoch: int
+    index_bytes: int
+    index_crc: int
+    home: bytes
+    topic_id: bytes
+    partition: int
+    version: int
+    nonce: int
+
+    @property
+    def object_id(self) -> ObjectId:
+        """The identity of its object."""
+        return ObjectId(self.home, self.topic_id, self.partition, self.end_offset, self.version, self.nonce)
+
+    @property
+    def row(self) -> bytes:
+        """Its encoding."""
+        return _ROW.pack(*self)
+
+
+def folder_of(home: bytes) -> str:
+    """Return the folder of a cluster's segments."""
+    return f"segments/{home.hex()}"
+
+
+def object_id_of(name: str) -> ObjectId | None:
+    """Parse an object's name; None if it is no segment's."""
+    parts = _NAME.fullmatch(name)
+    if parts is None:
+        return None
+    home, topic_id = bytes.fromhex(parts[1]), bytes.fromhex(parts[2])
+    return ObjectId(home, topic_id, int(parts[3]), int(parts[4]), int(parts[5]), int(parts[6], 16))
+
+
+def extents_in(rows: Buffer) -> list[Extent]:
+    """Decode whole rows."""
+    return [Extent._make(row) for row in _ROW.iter_unpack(rows)]
+
+
+class Extents:
+    """A partition's extents in offset order, packed. size_bytes: of all their batches."""
+
+    __slots__ = ("_rows", "size_bytes")
+
+    def __init__(self) -> None:
+        self._rows = bytearray()
+        self.size_bytes = 0
+
+    def __len__(self) -> int:
+        return len(self._rows) // EXTENT_BYTES
+
+    def at(self, index: int) -> Extent:
+        """Return an extent by its position."""
+        return Extent._make(_ROW.unpack_from(self._rows, index * EXTENT_BYTES))
+
+    def index_of(self, offset: int) -> int:
+        """Return the position of the first extent that ends after `offset`; the length if there is none."""
+        return bisect_right(range(len(self)), offset, key=self._end_at)
+
+    def after(self, offset: int) -> Extent | None:
+        """Return the first extent that ends after `offset`."""
+        index = self.index_of(offset)
+        return self.at(index) if index < len(self) else None
+
+    def has(self, wanted: ObjectId) -> bool:
+        """Return whether an extent names an object."""
+        found = self.after(wanted.end_offset - 1)
+        return found is not None and found.object_id == wanted
+
+    def rows(self, start: int, stop: int) -> bytes:
+        """Encode the extents between two positions."""
+        return bytes(self._rows[start * EXTENT_BYTES : stop * EXTENT_BYTES])
+
+    def put(self, extent: Extent) -> None:
+        """Add an extent in its place. No other may end where it ends."""
+        count = len(self)
+        is_last = not count or self._end_at(count - 1) < extent.end_offset
+        position = (count if is_last else self.index_of(extent.end_offset)) * EXTENT_BYTES
+        self._rows[position:position] = extent.row
+        self.size_bytes += extent.size_bytes
+
+    def extend(self, rows: bytes) -> None:
+        """Add extents that follow the last."""
+        self._rows += rows
+        self.size_bytes += sum(one.size_bytes for one in extents_in(rows))
+
+    def pop(self, end_offset: int) -> Extent | None:
+        """Remove and return the extent that ends at an offset."""
+        index = self.index_of(end_offset - 1)
+        if index == len(self) or (found := self.at(index)).end_offset != end_offset:
+            return None
+        del self._rows[index * EXTENT_BYTES : (index + 1) * EXTENT_BYTES]
+        self.size_bytes -= found.size_bytes
+        return found
+
+    def drop_below(self, offset: int) -> None:
+        """Remove the extents that end at or before an offset."""
+        count = self.index_of(offset)
+        self.size_bytes -= sum(self.at(index).size_bytes for index in range(count))
+        del self._rows[: count * EXTENT_BYTES]
+
+    def _end_at(self, index: int) -> int:
+        return int(_END.unpack_from(self._rows, index * EXTENT_BYTES)[0])

@@ -1,0 +1,33 @@
+"""The numbers of the tiered partitions that a node leads. They are 0 while no topic is tiered."""
+
+from rafka.core.node.node import Node
+from rafka.core.node.services import services_of
+from rafka.core.record.stream import CpuSteps
+from rafka.core.types import Now
+from rafka.observe import catalogue as of
+from rafka.observe.page import Page
+
+ARCHIVER_NS = 20_000
+"""The estimated CPU time of measuring one partition."""
+
+
+def put_tiering(page: Page, node: Node, now: Now) -> CpuSteps[None]:
+    """Add the metrics of tiered topics."""
+    service = services_of(node.context)["tiering"]
+    size_bytes = extents = lag_bytes = lag_ms = unlisted = 0
+    for archiver in list(service.archivers.values()) if service else ():
+        if archiver.partition.log.remote is None:
+            unlisted += 1
+            continue
+        lag = archiver.lag(now.wall)
+        size_bytes, extents = size_bytes + archiver.extents.size_bytes, extents + len(archiver.extents)
+        lag_bytes, lag_ms = lag_bytes + lag.size_bytes, max(lag_ms, lag.age_ms)
+        yield ARCHIVER_NS
+    page.one(of.REMOTE_BYTES, size_bytes)
+    page.one(of.REMOTE_SEGMENTS, extents)
+    page.one(of.UPLOAD_LAG_BYTES, lag_bytes)
+    page.one(of.UPLOAD_LAG_SECONDS, lag_ms / 1000)
+    page.one(of.UNLISTED_PARTITIONS, unlisted)
+    page.one(of.DELETION_BACKLOG, len(service.collector.garbage) if service else 0)
+    page.one(of.REMOTE_CACHE_BYTES, service.cache.size_bytes if service else 0)
+    page.one(of.DAMAGED_READS, service.cache.damaged_reads if service else 0)

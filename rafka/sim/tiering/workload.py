@@ -1,0 +1,390 @@
+"""Writers and readers of tiered topics, and an operator who trims, moves, switches and deletes them."""
+
+from collections.abc import Callable
+from functools import partial
+from typing import Any, Final
+
+from rafka.client.receipts import parse_document
+from rafka.core.api.create_topics_request import CreatableTopic, CreatableTopicConfig, CreateTopicsRequest
+from rafka.core.api.delete_records_request import (
+    DeleteRecordsPartition,
+    DeleteRecordsRequest,
+    DeleteRecordsTopic,
+)
+from rafka.core.api.delete_topics_request import DeleteTopicsRequest, DeleteTopicState
+from rafka.core.api.end_txn_request import EndTxnRequest
+from rafka.core.api.fetch_request import FetchPartition, FetchRequest, FetchTopic
+from rafka.core.api.incremental_alter_configs_request import (
+    AlterableConfig,
+    AlterConfigsResource,
+    IncrementalAlterConfigsRequest,
+)
+from rafka.core.api.init_producer_id_request import InitProducerIdRequest
+from rafka.core.api.list_offsets_request import ListOffsetsPartition, ListOffsetsRequest, ListOffsetsTopic
+from rafka.core.api.produce_request import PartitionProduceData, ProduceRequest, TopicProduceData
+from rafka.core.config.remote import tiering
+from rafka.core.config.remote.store import STORE_URL
+from rafka.core.config.setting import INT32_MAX, INT64_MAX
+from rafka.core.errors import ErrorCode
+from rafka.core.metadata.image import TOPIC
+from rafka.core.metadata.topics.names import REMOTE_EXTENTS
+from rafka.core.node.requests.partition_queries import EARLIEST, LATEST
+from rafka.core.receipts.documents import ProofKind
+from rafka.core.receipts.requests import proof_request
+from rafka.core.record.builder import Record, build_batch
+from rafka.core.record.hashing import record_hash
+from rafka.sim.clients.broker_route import RETRY_MS, BrokerRoute, RoutedClients, RoutedScript
+from rafka.sim.clients.scripted_client import SimClient, Wait, WorkloadScript, WorkloadSubscript
+from rafka.sim.clients.shared_state import SharedState
+from rafka.sim.fault_profiles import SURVIVABLE, SWARM, Profile
+from rafka.sim.knobs import Knob
+from rafka.sim.oracles.ledger import Violation
+from rafka.sim.random_streams import RandomStream
+from rafka.sim.receipts.workload import moves
+from rafka.sim.tiering.oracle import ABORTED, BRIEF, KEPT, TRIMMED, UNCLEAN, TieringOracle
+from rafka.sim.transactions.workload import BROKER_SETTINGS as TRANSACTION_SETTINGS
+from rafka.sim.workloads.interface import Workload, WorkloadClients
+from rafka.sim.world.process import MS
+from rafka.sim.world.store import STORE_FAULTS
+from rafka.sim.world.world import World
+
+TIERED_WRITERS: Final = Knob(
+    "tiered_writers", "The producers of tiered topics, with readers and an operator."
+)
+BROKER_SETTINGS: Final = {
+    **TRANSACTION_SETTINGS,
+    STORE_URL: "s3://simulated",
+    tiering.TASK_INTERVAL: "300",
+    tiering.ORPHAN_INTERVAL: "2000",
+    tiering.CHUNK_BYTES: "400",
+    tiering.CACHE_BYTES: "20000",
+    "producer.id.expiration.ms": str(INT32_MAX),
+}
+_TIERED: Final = {
+    tiering.IS_TIERED: "true",
+    tiering.DELETE_ON_DISABLE: "true",
+    "flush": "fsync",
+    "retention.ms": "-1",
+    "retention.bytes": "-1",
+    "local.retention.bytes": "1",
+    "segment.ms": "200",
+    "message.timestamp.after.max.ms": str(INT64_MAX),
+}
+_TOPICS: Final = {
+    KEPT: _TIERED | {"receipts": "on"},
+    TRIMMED: _TIERED | {"retention.bytes": "5000"},
+    UNCLEAN: _TIERED | {"unclean.leader.election.enable": "true", "min.insync.replicas": "1"},
+    BRIEF: _TIERED,
+}
+_FUTURE_MS: Final = 1 << 42
+"""The records of KEPT never grow old, so only closed segments are uploaded. The others' are old at once."""
+_PATIENCE_NS: Final = 50_000 * MS
+_SAMPLES: Final = 5
+
+
+class TieringClients(WorkloadClients):
+    """The clients of four topics with one partition each."""
+
+    def __init__(self, world: World, shared: SharedState, chance: RandomStream) -> None:
+        self._world = world
+        self._shared = shared
+        self._oracle = TieringOracle(world, shared.ledger, shared.codecs)
+        self._clients = RoutedClients(world, chance)
+        self._batches = dict.fromkeys(_TOPICS, 0)
+        """How many were built for each topic, which is its clock."""
+        self._repeats: list[tuple[bytes, int]] = []
+        """The only batch of each of some idempotent producers, with its offset."""
+
+    def set_up(self) -> None:
+        """Start the client that creates the topics."""
+        self._clients.start("ti-set-up", self._set_up, timeout_ms=0)
+
+    def factories(self) -> dict[str, Callable[[], SimClient]]:
+        """Return the function that starts the next incarnation of each client."""
+        knobs = self._shared.knobs
+        scripts: dict[str, RoutedScript] = {"ti-reader": self._read, "ti-operator": self._operate}
+        scripts |= {"ti-repeater": self._repeat}
+        scripts |= {f"ti-producer-{number}": self._produce for number in range(knobs[TIERED_WRITERS])}
+        if not knobs.flush_os:  # otherwise a coordinator may grant an epoch twice
+            scripts["ti-transactor"] = self._transact
+        return {name: partial(self._clients.start, name, script, 900) for name, script in scripts.items()}
+
+    def drain(self) -> None:
+        """Start the client that reads everything, and waits for the store to be tidy."""
+        self._clients.start("ti-final", self._check_all, timeout_ms=5_000)
+
+    def _set_up(self, _name: str, route: BrokerRoute, _chance: RandomStream) -> WorkloadScript:
+        while not (yield from route.to_leader(BRIEF, 0)):
+            yield from route.ask(_creation(*_TOPICS))
+        while not (yield from route.to_coordinator(KEPT, 1)):
+            yield Wait(RETRY_MS)
+
+    # ---- producers -----------------------------------------------------------------------------------
+
+    def _produce(self, name: str, route: BrokerRoute, chance: RandomStream) -> WorkloadScript:
+        while not self._shared.is_over:
+            topic = chance.one_of(KEPT, *_TOPICS)
+            for _ in range(chance.one_of(1, 3, 8) if (yield from route.to_leader(topic, 0)) else 0):
+                if (yield from self._append(route, topic, self._records(name, topic, chance))) is None:
+                    break
+            yield Wait(chance.below(150) + self._shared.rest_ms)
+
+    def _transact(self, name: str, route: BrokerRoute, chance: RandomStream) -> WorkloadScript:
+        while not self._shared.is_over:
+            request = InitProducerIdRequest(transactional_id=KEPT, transaction_timeout_ms=1200)
+            begun = (yield from route.to_coordinator(KEPT, 1)) and (yield from route.ask(request, 5))
+            topic, commits = chance.one_of(KEPT, TRIMMED), chance.happens(0.4)
+            if begun and not begun.error_code and (yield from route.to_leader(topic, 0)):
+                producer = {"producer_id": begun.producer_id, "producer_epoch": begun.producer_epoch}
+                records = self._records(name, topic, chance, b"" if commits else ABORTED)
+                yield from self._append(
+                    route, topic, records, transactional=True, base_sequence=0, **producer
+                )
+                yield Wait(chance.one_of(0, 100, 500))
+                if (yield from route.to_coordinator(KEPT, 1)):
+                    yield from route.ask(
+                        EndTxnRequest(transactional_id=KEPT, committed=commits, **producer), 5
+                    )
+            yield Wait(50 + chance.below(300) + self._shared.rest_ms)
+
+    def _repeat(self, name: str, route: BrokerRoute, chance: RandomStream) -> WorkloadScript:
+        """Send a batch as a new idempotent producer, or send an old one again."""
+        while not self._shared.is_over:
+            yield Wait(100 + chance.below(300) + self._shared.rest_ms)
+            if not (yield from route.to_leader(KEPT, 0)):
+                continue
+            if self._repeats and chance.happens(0.7):
+                yield from self._send_again(route, *chance.one_of(*self._repeats))
+            elif (
+                begun := (yield from route.ask(InitProducerIdRequest(transactional_id=None), 4))
+            ) and not begun.error_code:
+                fields: Any = {"producer_id": begun.producer_id, "producer_epoch": 0, "base_sequence": 0}
+                sent = yield from self._append(route, KEPT, self._records(name, KEPT, chance), **fields)
+                self._repeats += [] if sent is None else [sent]
+
+    def _send_again(self, route: BrokerRoute, batch: bytes, offset: int) -> WorkloadSubscript:
+        again = yield from _send(route, KEPT, batch, None)
+        if again is not None:
+            self._oracle.retried(offset, again)
+
+    def _records(self, name: str, topic: str, chance: RandomStream, mark: bytes = b"") -> list[Record]:
+        self._batches[topic] += 1
+        time_ms = (_FUTURE_MS if topic == KEPT else 1000) + 30 * self._batches[topic]
+        return [
+            Record(None, mark + self._shared.value(name).encode(), (), time_ms - chance.below(100))
+            for _ in range(chance.one_of(1, 2, 5))
+        ]
+
+    def _append(
+        self, route: BrokerRoute, topic: str, records: list[Record], **fields: Any
+    ) -> WorkloadSubscript:
+        """Produce one batch, and return it with its offset; None after a failure."""
+        shared = self._shared
+        batch = bytes(
+            build_batch(records, timestamp=1, codec=shared.knobs.codec, codecs=shared.codecs, **fields)
+        )
+        offset = yield from _send(route, topic, batch, KEPT if "transactional" in fields else None)
+        if offset is None:
+            return None
+        self._oracle.acknowledged(topic, records, offset)
+        return batch, offset
+
+    # ---- readers -------------------------------------------------------------------------------------
+
+    def _read(self, _name: str, route: BrokerRoute, chance: RandomStream) -> WorkloadScript:
+        while not self._shared.is_over:
+            yield Wait(chance.below(200) + self._shared.rest_ms)
+            topic = chance.one_of(KEPT, *_TOPICS)
+            start = (yield from route.to_leader(topic, 0)) and (yield from self._start(route, topic))
+            if start is None:
+                continue
+            offset = start + chance.below(1 + 2 * self._batches[topic])
+            for _ in range(4):
+                if (offset := (yield from self._fetch(route, topic, offset, chance))) is None:
+                    break
+            if topic == KEPT:
+                yield from self._search(route, _FUTURE_MS + chance.below(1 + 30 * self._batches[KEPT]))
+
+    def _start(self, route: BrokerRoute, topic: str) -> WorkloadSubscript:
+        start = yield from _listed(route, topic, EARLIEST)
+        self._oracle.started(topic, start or 0)
+        return start
+
+    def _fetch(self, route: BrokerRoute, topic: str, offset: int, chance: RandomStream) -> WorkloadSubscript:
+        """Return the offset after the records of one fetch; None after a failure."""
+        wanted = FetchPartition(fetch_offset=offset, partition_max_bytes=chance.one_of(1, 300, 1 << 20))
+        topics = [FetchTopic(topic=topic, partitions=[wanted])]
+        response = yield from route.ask(
+            FetchRequest(topics=topics, max_wait_ms=300, min_bytes=1, isolation_level=1), 12
+        )
+        if not response:
+            return None
+        data = response.responses[0].partitions[0]
+        if (
+            data.error_code == ErrorCode.OFFSET_OUT_OF_RANGE
+            and offset in self._oracle.records.get(topic, ())
+            and topic == KEPT
+        ):
+            raise Violation("TI1", f"{topic}: the acknowledged offset {offset} is out of range")
+        return None if data.error_code else self._oracle.fetched(topic, offset, data)
+
+    def _search(self, route: BrokerRoute, timestamp: int) -> WorkloadSubscript:
+        offset = yield from _listed(route, KEPT, timestamp)
+        if offset is not None:
+            self._oracle.searched(timestamp, offset)
+
+    def _check_all(self, _name: str, route: BrokerRoute, chance: RandomStream) -> WorkloadScript:
+        until = self._world.time_ns + _PATIENCE_NS
+        while wrong := (yield from self._unmoved(route)):
+            yield from self._bear(wrong, until)
+        for topic in (KEPT, TRIMMED, UNCLEAN):
+            while wrong := (yield from self._unread(route, topic, chance)):
+                yield from self._bear(wrong, until)
+        known = [
+            one for one in self._oracle.records[KEPT].values() if not (one.value or b"").startswith(ABORTED)
+        ]
+        for record in known[:: 1 + len(known) // _SAMPLES]:
+            while wrong := (yield from self._unproved(route, record)):
+                yield from self._bear(wrong, until)
+        for sent in self._repeats[:_SAMPLES]:
+            yield from self._send_again(route, *sent)
+        while wrong := next(self._oracle.unsettled(), None):
+            yield from self._bear(wrong, until)
+        self._shared.ledger.count("TI3", len(self._world.store.names))
+        self._shared.ledger.count("TI6")
+
+    def _bear(self, wrong: Violation, until: int) -> WorkloadSubscript:
+        if self._world.time_ns > until:
+            raise wrong
+        yield Wait(500)
+
+    def _unmoved(self, route: BrokerRoute) -> WorkloadSubscript:
+        """Give KEPT a leader that may have to copy it first; return what is wrong until it leads."""
+        knobs = self._shared.knobs
+        nodes = list(range(1, knobs.replicas + 1))[::-1]
+        found = yield from route.to_leader(KEPT, 0)
+        if found and found.partitions[0].leader_id == nodes[0]:
+            return None
+        for request in moves(KEPT, nodes):
+            yield from route.ask(request)
+        return Violation("TI6", f"{KEPT} cannot be moved to node {nodes[0]}")
+
+    def _unread(self, route: BrokerRoute, topic: str, chance: RandomStream) -> WorkloadSubscript:
+        """Read a whole topic; return what has prevented that."""
+        offset = start = (yield from route.to_leader(topic, 0)) and (yield from self._start(route, topic))
+        end = None if start is None else (yield from _listed(route, topic, LATEST))
+        if end is None:
+            return Violation("TI1", f"{topic} does not list its offsets")
+        while offset < end:
+            after = yield from self._fetch(route, topic, offset, chance)
+            if after in (None, offset):
+                return Violation("TI1", f"{topic} cannot be read at offset {offset} of {start} to {end}")
+            offset = after
+        self._oracle.ended(topic, start, end)
+        return None
+
+    def _unproved(self, route: BrokerRoute, record: Record) -> WorkloadSubscript:
+        request = proof_request(ProofKind.RECEIPT, (KEPT, 0), wait_ms=500, offset=record.offset)
+        response = (yield from route.to_leader(KEPT, 0)) and (yield from route.ask(request))
+        result = response and response.topics[0].partitions[0]
+        if response and result.error_code == ErrorCode.INVALID_RECORD:
+            return None  # its transaction has timed out
+        wanted = record_hash(record.offset, record.timestamp or 0, None, record.value, ()).hex()
+        if not response or not response.proof or parse_document(response.proof)["hash"] != wanted:
+            return Violation("TI8", f"{KEPT}: offset {record.offset} has no right receipt: {result}")
+        self._shared.ledger.count("TI8")
+        return None
+
+    # ---- the operator --------------------------------------------------------------------------------
+
+    def _operate(self, _name: str, route: BrokerRoute, chance: RandomStream) -> WorkloadScript:
+        knobs = self._shared.knobs
+        while not self._shared.is_over:
+            yield Wait(100 + chance.below(700))
+            if chance.happens(0.3):
+                yield from route.ask(chance.one_of(_deletion(), _switch("false"), _switch("true")))
+                yield from route.ask(_creation(BRIEF))
+            elif (
+                chance.happens(0.3)
+                and self._oracle.records[TRIMMED]
+                and (yield from route.to_leader(TRIMMED, 0))
+            ):
+                offset = chance.one_of(LATEST, chance.one_of(*self._oracle.records[TRIMMED]))
+                wanted = DeleteRecordsTopic(name=TRIMMED, partitions=[DeleteRecordsPartition(offset=offset)])
+                response = yield from route.ask(DeleteRecordsRequest(topics=[wanted], timeout_ms=500))
+                if response and not (result := response.topics[0].partitions[0]).error_code:
+                    self._oracle.deleted_below = max(self._oracle.deleted_below, result.low_watermark, offset)
+            elif knobs.nodes > 1 and not self._shared.rest_ms:
+                nodes = sorted(range(1, knobs.nodes + 1), key=lambda _: chance.draw())[: knobs.replicas]
+                for request in moves(chance.one_of(KEPT, REMOTE_EXTENTS, *_TOPICS), nodes):
+                    yield from route.ask(request)
+
+
+def _send(route: BrokerRoute, topic: str, batch: bytes, owner: str | None) -> WorkloadSubscript:
+    data = TopicProduceData(name=topic, partition_data=[PartitionProduceData(records=batch)])
+    request = ProduceRequest(transactional_id=owner, acks=-1, timeout_ms=600, topic_data=[data])
+    response = yield from route.ask(request, 12)
+    result = response and response.responses[0].partition_responses[0]
+    return None if not response or result.error_code else result.base_offset
+
+
+def _listed(route: BrokerRoute, topic: str, timestamp: int) -> WorkloadSubscript:
+    wanted = ListOffsetsTopic(name=topic, partitions=[ListOffsetsPartition(timestamp=timestamp)])
+    response = yield from route.ask(ListOffsetsRequest(replica_id=-1, topics=[wanted]))
+    result = response and response.topics[0].partitions[0]
+    return None if not response or result.error_code else result.offset
+
+
+def _creation(*names: str) -> CreateTopicsRequest:
+    topics = [
+        CreatableTopic(
+            name=name,
+            num_partitions=1,
+            replication_factor=-1,
+            configs=[CreatableTopicConfig(name=key, value=text) for key, text in _TOPICS[name].items()],
+        )
+        for name in names
+    ]
+    return CreateTopicsRequest(topics=topics, timeout_ms=1000)
+
+
+def _deletion() -> DeleteTopicsRequest:
+    return DeleteTopicsRequest(topics=[DeleteTopicState(name=BRIEF)], timeout_ms=500)
+
+
+def _switch(state: str) -> IncrementalAlterConfigsRequest:
+    change = AlterableConfig(name=tiering.IS_TIERED, value=state)
+    return IncrementalAlterConfigsRequest(
+        resources=[AlterConfigsResource(resource_type=TOPIC, resource_name=BRIEF, configs=[change])]
+    )
+
+
+WORKLOAD: Final = Workload(
+    profile=Profile(
+        "tiering",
+        {**SURVIVABLE, **dict.fromkeys(STORE_FAULTS, SWARM)},
+        knobs={
+            TIERED_WRITERS.name: 1,
+            "producers": 1,
+            "readers": 0,
+            "groups": 0,
+            "topics": 1,
+            "has_admin": False,
+            "compacts": False,
+        },
+    ),
+    knobs=[TIERED_WRITERS],
+    promises={
+        "TI1": "A tiered topic gives every acknowledged record that was not deleted, unchanged",
+        "TI2": "Aborted records in the object store are known as aborted",
+        "TI3": "The object store has no orphan and lacks no object",
+        "TI4": "Deleted records of a tiered topic do not come back",
+        "TI5": "A search by time in a tiered topic passes no record",
+        "TI6": "Due uploads end, and free the disks",
+        "TI7": "A retry is recognised after its batch has left the disks",
+        "TI8": "A record in the object store has its receipt",
+    },
+    clients=TieringClients,
+    settings=BROKER_SETTINGS,
+    faults=STORE_FAULTS,
+)

@@ -1,0 +1,149 @@
+"""Bugs of tiered topics."""
+
+from typing import Any
+
+from rafka.core.config.log import TIER_HOLD
+from rafka.core.coordinator.extents.shard import ExtentShard
+from rafka.core.effects import GetObject
+from rafka.core.errors import ErrorCode
+from rafka.core.events import Loaded
+from rafka.core.log.formats.txn_index import AbortIndex
+from rafka.core.log.log import Log
+from rafka.core.log.state import NEVER, LogState
+from rafka.core.node.tiering.archiver import Archiver
+from rafka.core.node.tiering.chunks import ChunkCache
+from rafka.core.node.tiering.collector import Collector
+from rafka.core.node.tiering.reader import RemoteReader
+from rafka.core.script import Script
+from rafka.core.store.extents import Extent, ObjectId
+from rafka.sim.zoo.registry import Plant, family
+
+BUGS, bug = family("tiering", "tiering")
+
+
+@bug(
+    "TS01",
+    "KIP-405",
+    "local files are deleted before their upload is committed",
+    "TI1",
+    faults=("store.outage",),
+)
+def _deletes_early(plant: Plant) -> None:
+    def hold(original: Any, log: LogState, initial: Any) -> Any:
+        if initial is TIER_HOLD and log.remote is not None:
+            plant.hit()
+            log.move_hold(TIER_HOLD, keep_from=NEVER, compact_to=0)
+        return original(log, initial)
+
+    plant.patch(LogState, "hold", hold)
+
+
+@bug(
+    "TS02",
+    "kafka#14301",
+    "a new leader takes its local start for the log's start",
+    "TI1",
+    faults=("proc.kill",),
+)
+def _starts_locally(plant: Plant) -> None:
+    def earliest(original: Any, log: LogState) -> Any:
+        if original(log) >= 0:
+            return original(log)
+        plant.hit()
+        return log.log_start_offset
+
+    plant.patch_property(LogState, "earliest_offset", earliest)
+
+
+@bug("TS03", "kafka#14349", "a deletion is confirmed before the list's start has risen", "TI4")
+def _trims_locally(plant: Plant) -> None:
+    def trim(
+        _original: Any, archiver: Archiver, offset: int, _timeout_ms: int, on_done: Any, now: Any
+    ) -> None:
+        plant.hit()
+        on_done(None if offset <= archiver.end_offset else ErrorCode.REQUEST_TIMED_OUT, now)
+
+    plant.patch(Archiver, "trim", trim)
+
+
+@bug(
+    "TS04",
+    "slatedb#1657",
+    "an object is collected while its append may still come",
+    "TI1",
+    "TI3",
+    faults=("store.slow",),
+)
+def _collects_unnamed(plant: Plant) -> None:
+    def is_garbage(right: bool, shard: ExtentShard, found: ObjectId) -> bool:
+        own = shard.lists.get((found.topic_id, found.partition))
+        return right or own is None or not own.extents.has(found)
+
+    plant.replace_result(ExtentShard, "is_garbage", is_garbage)
+
+
+@bug(
+    "TS05",
+    "kafka#15817",
+    "the objects of uploads that were never committed stay",
+    "TI3",
+    faults=("store.late",),
+)
+def _never_lists(plant: Plant) -> None:
+    def listed(_original: Any, collector: Any, _shard: ExtentShard, _after: str) -> Script[bool]:
+        plant.hit()
+        yield from ()
+        collector._after = None
+        return True
+
+    plant.patch(Collector, "_list", listed)
+
+
+@bug("TS06", "kafka#17668", "an object lists only the aborts whose marker it has", "TI2")
+def _forgets_later_aborts(plant: Plant) -> None:
+    plant.replace_result(AbortIndex, "reaching", lambda _, index, start, end: index.entries(start, end))
+
+
+@bug(
+    "TS07",
+    "redpanda#29623",
+    "a new replica copies the tail without the state of producers",
+    "TI7",
+    nodes=3,
+    factor=2,
+)
+def _forgets_producers(plant: Plant) -> None:
+    def restart_at(original: Any, log: Log, offset: int, copies: Any = None, producers: bytes = b"") -> Any:
+        if producers:
+            plant.hit()
+        return original(log, offset, copies)
+
+    plant.patch(Log, "restart_at", restart_at)
+
+
+@bug(
+    "TS08",
+    "KIP-405",
+    "the bytes of a chunk are not compared with their CRC",
+    "TI1",
+    faults=("store.garbled",),
+)
+def _trusts_the_store(plant: Plant) -> None:
+    def read(original: Any, cache: ChunkCache, extent: Extent, part: Any, is_live: Any) -> Script[Any]:
+        if part[0] < extent.size_bytes:
+            answer = yield GetObject(extent.object_id.name, part[0], part[1])
+            if isinstance(answer, Loaded) and len(answer.data) == part[1]:
+                plant.hit()
+                return answer.data
+        return (yield from original(cache, extent, part, is_live))
+
+    plant.patch(ChunkCache, "_read", read)
+
+
+@bug("TS09", "KIP-405", "a search by time looks only at the local files", "TI5")
+def _searches_locally(plant: Plant) -> None:
+    def first_since(*_: Any) -> Script[None]:
+        plant.hit()
+        yield from ()
+
+    plant.patch(RemoteReader, "first_since", first_since)

@@ -1,0 +1,117 @@
+"""One broker with an object store in memory, which answers at once unless it is stalled."""
+
+from types import SimpleNamespace
+
+from rafka.core.api.delete_records_request import (
+    DeleteRecordsPartition,
+    DeleteRecordsRequest,
+    DeleteRecordsTopic,
+)
+from rafka.core.api.list_offsets_request import ListOffsetsPartition, ListOffsetsRequest, ListOffsetsTopic
+from rafka.core.effects import StoreEffect
+from rafka.core.node.services import services_of
+from rafka.core.record.builder import Record, build_batch
+from rafka.sim.random_streams import RandomStream
+from rafka.sim.world.store import SimStore
+from tests.core.node.encryption.test_encrypted_topics import alter
+from tests.core.node.requests.test_fetch import Topic, rows, values
+from tests.core.node.share.test_share_consumers import Queue
+from tests.core.node.world import WALL_MS
+
+VALUES = [b"%d" % offset for offset in range(12)]
+LOCAL_START = 8
+CHECK_MS = 100
+SETTINGS = {
+    "remote_storage_url": "s3://bucket",
+    "remote_log_manager_task_interval_ms": str(CHECK_MS),
+    "remote_log_chunk_bytes": "150",
+    "remote_log_orphan_check_interval_ms": "10000",
+    "log_retention_check_interval_ms": str(CHECK_MS),
+}
+TIERED = {
+    "remote_storage_enable": "true",
+    "retention_ms": "-1",
+    "local_retention_bytes": "1",
+    "segment_ms": "3500000",
+    "file_delete_delay_ms": "0",
+}
+APART_MS = 1_000_000
+FIRST_MS = WALL_MS - 11 * APART_MS
+
+
+def time_of(offset):
+    return FIRST_MS + APART_MS * offset
+
+
+class Tiered(Queue):
+    """The topic "jobs". With `fill` it has three segments of four records; a chunk holds two of them."""
+
+    want = Topic.want
+
+    def __init__(self, topic=None, partitions=1, **settings):
+        clock = SimpleNamespace(time_ns=0, at=lambda _, method, subject: method(subject))
+        self.store = SimStore(clock, RandomStream(1), SimpleNamespace(kinds={}))
+        self.stalled = None
+        super().__init__(partitions=partitions, topic=TIERED | (topic or {}), **SETTINGS | settings)
+        self.id = self.topic_id
+        self.wait(CHECK_MS)
+
+    def perform(self, effect):
+        if not isinstance(effect, StoreEffect):
+            super().perform(effect)
+        elif self.stalled is not None:
+            self.stalled.append(effect)
+        else:
+            self.store.submit(
+                effect, "host", self.disk, lambda: True, lambda one: self.server.handle(one, self.now)
+            )
+
+    def unstall(self):
+        effects, self.stalled = self.stalled, None
+        for effect in effects:
+            self.perform(effect)
+        self.run()
+
+    @property
+    def log(self):
+        return self.node.partitions.find("jobs", 0).log
+
+    @property
+    def service(self):
+        return services_of(self.node.context)["tiering"]
+
+    def write(self, offset, index=0, **fields):
+        batch = build_batch([Record(None, b"%d" % offset)], timestamp=time_of(offset), **fields)
+        assert not self.admin.produce(batch, index)
+
+    def fill(self):
+        for offset in range(len(VALUES)):
+            self.write(offset)
+        self.wait(3 * CHECK_MS)
+        return self
+
+    def fetch(self, offset, **more):
+        (row,) = rows(self.connect().ask(self.want((0, offset), **{"max_wait_ms": 50} | more), wait_ms=50))
+        return row
+
+    def read(self, offset=0, **more):
+        """Return the values from an offset on, in a log with one record in each batch."""
+        found = []
+        while more_values := values(self.fetch(offset + len(found), **more)):
+            found += more_values
+        return found
+
+    def listed(self, timestamp, topic="jobs"):
+        wanted = ListOffsetsTopic(name=topic, partitions=[ListOffsetsPartition(timestamp=timestamp)])
+        found = self.connect().ask(ListOffsetsRequest(replica_id=-1, topics=[wanted])).topics[0].partitions[0]
+        return -found.error_code or found.offset
+
+    def delete_before(self, offset):
+        topic = DeleteRecordsTopic(name="jobs", partitions=[DeleteRecordsPartition(offset=offset)])
+        found = (
+            self.connect().ask(DeleteRecordsRequest(topics=[topic], timeout_ms=1000)).topics[0].partitions[0]
+        )
+        return -found.error_code or found.low_watermark
+
+    def alter(self, **changes):
+        return alter(self.connect(), "jobs", **changes)

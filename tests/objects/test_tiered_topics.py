@@ -1,0 +1,94 @@
+"""Three real nodes keep a topic in a directory, and librdkafka reads it back from whichever of them leads."""
+
+from confluent_kafka import Consumer, Producer, TopicPartition
+from confluent_kafka.admin import NewTopic
+
+from rafka.cli.network.connection import BrokerConnection
+from rafka.core.api.alter_partition_reassignments_request import (
+    AlterPartitionReassignmentsRequest,
+    ReassignablePartition,
+    ReassignableTopic,
+)
+from rafka.core.api.alter_partition_reassignments_response import AlterPartitionReassignmentsResponse
+from tests.clients.support import PATIENCE, admin_of, only, until
+from tests.process.cluster import Cluster
+
+RECORDS, FIRST_MS = 400, 1_700_000_000_000
+TIERED = {
+    "remote.storage.enable": "true",
+    "segment.bytes": str(1 << 20),
+    "retention.ms": "-1",
+    "local.retention.bytes": "1",
+    "file.delete.delay.ms": "0",
+}
+
+
+def value_of(number):
+    return (b"%d " % number).ljust(10_000, b".")
+
+
+def write(bootstrap):
+    """Write transactions of 100 records, and abort the second."""
+    producer = Producer({"bootstrap.servers": bootstrap, "transactional.id": "writer", "batch.size": 200_000})
+    producer.init_transactions(PATIENCE)
+    for first in range(0, RECORDS, 100):
+        producer.begin_transaction()
+        for number in range(first, first + 100):
+            producer.produce("t", value_of(number), timestamp=FIRST_MS + number)
+        assert producer.flush(PATIENCE) == 0
+        producer.abort_transaction(PATIENCE) if first == 100 else producer.commit_transaction(PATIENCE)
+
+
+def read(bootstrap, count):
+    """Return the first committed values, and the offset of the record of time 50."""
+    consumer, found = Consumer({"bootstrap.servers": bootstrap, "group.id": "readers"}), []
+    consumer.assign([TopicPartition("t", 0, 0)])
+
+    def has_all():
+        found.extend(one.value() for one in consumer.consume(count, 0.1) if not one.error())
+        return len(found) >= count
+
+    until(has_all, "the records are read")
+    (timed,) = consumer.offsets_for_times([TopicPartition("t", 0, FIRST_MS + 50)], PATIENCE)
+    consumer.close()
+    return found, timed.offset
+
+
+def test_records_move_to_the_store_and_a_new_replica_copies_only_the_tail(tmp_path):
+    store, committed = tmp_path / "store", [value_of(one) for one in range(RECORDS) if one // 100 != 1]
+    store.mkdir()
+    settings = {
+        "remote.storage.url": str(store),
+        "remote.log.manager.task.interval.ms": "100",
+        "remote.log.chunk.bytes": "300000",
+        "log.retention.check.interval.ms": "100",
+        "offsets.topic.num.partitions": "1",
+        "transaction.state.log.num.partitions": "1",
+    }
+
+    def objects():
+        return [one for one in store.glob("segments/**/*") if one.is_file()]
+
+    def has_only_tail(node):
+        names = [one.stem for one in (tmp_path / "nodes" / f"node-{node}" / "t-0").glob("*.log")]
+        return bool(names) and min(map(int, names)) > 200
+
+    with Cluster(tmp_path / "nodes", settings) as cluster:
+        admin = admin_of(cluster.bootstrap)
+        only(admin.create_topics([NewTopic("t", 1, replica_assignment=[[1, 2]], config=TIERED)]))
+        cluster.await_topic("t", 1)
+        write(cluster.bootstrap)
+        until(lambda: has_only_tail(1) and has_only_tail(2), "both replicas have freed their disks")
+        assert read(cluster.bootstrap, len(committed)) == (committed, 50)
+
+        moved = ReassignableTopic(name="t", partitions=[ReassignablePartition(replicas=[3])])
+        with BrokerConnection(cluster.addresses()[1], PATIENCE) as wire:
+            request = AlterPartitionReassignmentsRequest(timeout_ms=60_000, topics=[moved])
+            assert not wire.call(request, AlterPartitionReassignmentsResponse).error_code
+        until(lambda: cluster.described(3, "t").partitions[0].leader_id == 3, "the new replica leads")
+        assert has_only_tail(3)
+        assert read(cluster.bootstrap, len(committed)) == (committed, 50)
+
+        assert len(objects()) >= 2
+        only(admin.delete_topics(["t"]))
+        until(lambda: not objects(), "the store is empty")
