@@ -7,6 +7,7 @@ what earlier records have left in the module's memory.
 
 import os
 import sys
+import threading
 import time
 from bisect import bisect_left, bisect_right
 from collections.abc import Callable, Sequence
@@ -45,7 +46,7 @@ class WasmResults(NamedTuple):
 
 
 class WasmSandbox:
-    """A module with its present instance, for one thread at a time. log: takes the lines that it prints."""
+    """A module with its present instance. log: takes the lines that it prints."""
 
     def __init__(self, module: WasmModule, settings: WasmSettings, log: Callable[[str], object]) -> None:
         self.settings = settings
@@ -53,6 +54,7 @@ class WasmSandbox:
         self._instance: WasmInstance | None = None
         self._process = os.getpid()
         self._stride = 1
+        self._one_at_a_time = threading.Lock()
 
     def check(self) -> None:
         """Raise UnusableModule unless the module gets as far as asking for records. What it prints is dropped."""
@@ -92,7 +94,8 @@ class WasmSandbox:
     def apply(self, row: RecordRow, place: str) -> list[tuple[int, bytes | None, bytes | None, Headers]]:
         """Return the output's index, key, value and headers of each result of one record. Raises ModuleFailed."""
         key, value, headers, timestamp, offset = row
-        results = self.run(RecordTails([tail_of(key, value, headers)], [timestamp], [offset]), 0, place)
+        with self._one_at_a_time:  # applications in several threads may share a topology
+            results = self.run(RecordTails([tail_of(key, value, headers)], [timestamp], [offset]), 0, place)
         if results.failure:
             raise ModuleFailed(results.failure)
         return [
