@@ -87,7 +87,10 @@ GROUPS = (
         "replay": "rafka.cli.sim.replay:replay",
         "check": "rafka.cli.sim.check:check",
     },
-    {"completion": "rafka.cli.completion:completion"},
+    {
+        "plugin": "rafka.cli.plugin.commands:plugin",
+        "completion": "rafka.cli.completion:completion",
+    },
 )
 """The commands as help groups them: records, daily administration, cluster operations, nodes, simulation."""
 COMMANDS = {name: place for group in GROUPS for name, place in group.items()}
@@ -124,6 +127,15 @@ class Root(LazyGroup):
                     assert command is not None, "it is in the table"
                     text = command.get_short_help_str(formatter.width - width)
                     formatter.write(f"{'':>{formatter.current_indent}}{name:<{width}}{text}\n")
+
+    def get_command(self, ctx: click.Context, cmd_name: str) -> click.Command | None:
+        """Return one of Rafka's commands, or else that of a plug-in. Raises RafkaError if it cannot be loaded."""
+        command = super().get_command(ctx, cmd_name)
+        if command is None and not ctx.resilient_parsing:
+            from rafka.plugins import load_plugin
+
+            command = load_plugin("command", cmd_name, click.Command)
+        return command
 
     def parse_args(self, ctx: click.Context, args: list[str]) -> list[str]:
         """Take `version` for `--version`."""

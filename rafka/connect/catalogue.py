@@ -9,6 +9,7 @@ from typing import Any, Literal, NamedTuple, get_type_hints
 from rafka.connect.connector import ConnectorBase, NoSettings, SinkConnector, SourceConnector
 from rafka.connect.errors import SettingError
 from rafka.connect.settings import suggestion
+from rafka.plugins import PluginError, installed_plugins, load_plugin
 
 ConnectorRole = Literal["source", "sink"]
 TOPIC = "topic"
@@ -78,24 +79,21 @@ OTHER_NAMES = {
 
 def connector_types(role: ConnectorRole) -> dict[str, ConnectorType]:
     """Return the built-in types, and those of the entry points `rafka.sources` or `rafka.sinks`."""
-    from importlib.metadata import entry_points
-
     installed = {
-        one.name: ConnectorType(
-            one.name, role, one.value, f"from {one.dist.name if one.dist else one.module}"
-        )
-        for one in entry_points(group=f"rafka.{role}s")
+        one.name: ConnectorType(one.name, role, one.target, f"from {one.package}")
+        for one in installed_plugins(role)[0]
     }
-    return installed | _built_in(role)
+    return installed | built_in(role)
 
 
-def _built_in(role: ConnectorRole) -> dict[str, ConnectorType]:
+def built_in(role: ConnectorRole) -> dict[str, ConnectorType]:
+    """Return Rafka's own types, by name."""
     return {one.name: one for one in BUILT_IN if one.role == role}
 
 
 def find_connector(name: str, role: ConnectorRole, folder: Path) -> type[ConnectorBase]:
     """Return the class of a type, or of "file.py:Class" or "module:Class". Raises SettingError."""
-    known = _built_in(role)
+    known = built_in(role)
     if ":" not in name and name not in known:
         known = connector_types(role)  # it reads the metadata of every installed package
     if ":" not in name and name not in known:
@@ -104,12 +102,22 @@ def find_connector(name: str, role: ConnectorRole, folder: Path) -> type[Connect
         hint = suggestion(OTHER_NAMES.get(name.lower(), name), known)
         raise SettingError("type", f"there is no {role} of this type; {hint}")
     row = known.get(name) or ConnectorType(name, role, name, "")
-    found = load_object("type", row.target, folder, row.extra)
+    is_installed = ":" not in name and name not in built_in(role)
+    found = installed_type(role, name) if is_installed else load_object("type", row.target, folder, row.extra)
     base = SourceConnector if role == "source" else SinkConnector
     if not (isinstance(found, type) and issubclass(found, base)):
         raise SettingError("type", f"{row.target} does not derive from rafka.connect.{base.__name__}")
     if missing := sorted(getattr(found, "__abstractmethods__", ())):
         raise SettingError("type", f"{row.target} lacks the method {missing[0]}")
+    return found
+
+
+def installed_type(kind: str, name: str) -> type[Any] | None:
+    """Return the class of a plug-in; None if there is none of that name. Raises SettingError."""
+    try:
+        found: type[Any] | None = load_plugin(kind, name, type)
+    except PluginError as error:
+        raise SettingError("type", str(error)) from error
     return found
 
 

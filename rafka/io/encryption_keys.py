@@ -68,8 +68,11 @@ def read_key_file(path: str, option: str = KEY_FILE) -> dict[str, bytes]:
 
 def provided_keys(provider: str, option: str = KEY_PROVIDER) -> dict[str, bytes]:
     """Call a provider, and return its keys by name. Raises: ConfigError, which names `option`."""
+    from rafka.plugins import load_plugin
+
     try:
-        function = resolve_name(provider)
+        installed = None if ":" in provider else load_plugin("key-provider", provider, object)
+        function = installed or resolve_name(provider)
     except Exception as error:  # noqa: BLE001 – importing runs the operator's code
         hint = "name a function as module:function, and install the module or put it on PYTHONPATH"
         raise ConfigError(option, provider, f"cannot be imported: {error}", hint) from None

@@ -5,7 +5,8 @@ from collections.abc import Iterator, Mapping, Sequence
 from typing import Protocol
 from urllib.parse import unquote, urlsplit
 
-from rafka.core.config.remote.store import STORE_URL
+from rafka.core.config.remote.store import STORE_ROWS, STORE_URL
+from rafka.core.errors import RafkaError
 from rafka.core.events import Entry
 from rafka.core.store.failures import StoreFailure
 from rafka.objects.errors import ObjectStoreRefusal, StoreRequestError
@@ -46,7 +47,24 @@ def open_store(given: Mapping[str, str]) -> ObjectStore:
         from rafka.objects.cloud import CloudStore
 
         return CloudStore(scheme, rest, given)
-    raise ObjectStoreRefusal(f"no store has the scheme {scheme}; use s3, az, gs or a directory")
+    return _installed_store(scheme, given)
+
+
+def _installed_store(scheme: str, given: Mapping[str, str]) -> ObjectStore:
+    """A plug-in gets the store's settings, and none of the broker's other secrets."""
+    from rafka.plugins import load_plugin
+
+    own = {row.name: given[row.name] for row in STORE_ROWS if row.name in given}
+    try:
+        kind = load_plugin("store", scheme, type)
+        store: ObjectStore | None = None if kind is None else kind(own)
+    except RafkaError as error:
+        raise ObjectStoreRefusal(str(error)) from error
+    except Exception as error:
+        raise ObjectStoreRefusal(f"the plug-in for {scheme} raised {type(error).__name__}") from error
+    if store is None:
+        raise ObjectStoreRefusal(f"no store has the scheme {scheme}; use s3, az, gs or a directory")
+    return store
 
 
 def check_store(store: ObjectStore) -> None:

@@ -102,11 +102,26 @@ TEXT: Serde[str] = Serde("text", _write_text, bytes.decode)
 INT32 = _integers(4)
 INT64 = _integers(8)
 JSON = json_serde()
-_BY_NAME: dict[str, Serde[Any]] = {one.name: one for one in (BYTES, TEXT, JSON, INT32, INT64)}
+NAMED_FORMATS: dict[str, Serde[Any]] = {one.name: one for one in (BYTES, TEXT, JSON, INT32, INT64)}
 
 
 def _is_foreign(kind: type) -> bool:
     return isinstance(msgspec.inspect.type_info(kind), msgspec.inspect.CustomType)
+
+
+def _installed(name: str) -> Serde[Any]:
+    from rafka.plugins import PluginError, load_plugin, plugin_names
+
+    try:
+        found: Serde[Any] | None = load_plugin("serde", name, Serde)
+    except PluginError as error:
+        raise ValueError(str(error)) from error
+    if found is None:
+        raise ValueError(
+            f"{name!r} is not a format: use {', '.join([*NAMED_FORMATS, *plugin_names('serde')])}, a class of records, "
+            "or a format of a rafka.serdes.SchemaRegistry"
+        )
+    return found
 
 
 def serde_of(form: Serde[Any] | type | str) -> Serde[Any]:
@@ -114,12 +129,7 @@ def serde_of(form: Serde[Any] | type | str) -> Serde[Any]:
     if isinstance(form, Serde):
         return form
     if isinstance(form, str):
-        if form.lower() not in _BY_NAME:
-            raise ValueError(
-                f"{form!r} is not a format: use {', '.join(_BY_NAME)}, a class of records, "
-                "or a format of a rafka.serdes.SchemaRegistry"
-            )
-        return _BY_NAME[form.lower()]
+        return NAMED_FORMATS.get(form.lower()) or _installed(form)
     if form is not object and not is_model(form) and _is_foreign(form):
         raise TypeError(
             f"JSON cannot be read as a {form.__name__}: use a dataclass, an attrs class, a msgspec struct, "

@@ -20,6 +20,7 @@ PUBLIC = [
     "rafka.native",
     "rafka.native.aio",
     "rafka.native.on_trio",
+    "rafka.objects",
     "rafka.serdes",
     *(f"rafka.sim.{name}" for name in ("check.history", "check.reader", "profile", "run", "shrink")),
     "rafka.streams",

@@ -1,6 +1,7 @@
 """`rafka init`: copy a template of a whole pipeline into a folder."""
 
 from pathlib import Path
+from typing import Any
 
 import click
 
@@ -12,6 +13,26 @@ TEMPLATES = Path(__file__).with_name("templates")
 NAMES = ("orders", "sensors")
 
 
+class _TemplateChoice(click.Choice):  # type: ignore[type-arg]  # generic only in new versions of click
+    """Rafka's own templates, and those of plug-ins."""
+
+    def convert(self, value: Any, param: click.Parameter | None, ctx: click.Context | None) -> Any:
+        from rafka.plugins import plugin_names
+
+        is_installed = value not in NAMES and value in plugin_names("template")
+        return value if is_installed else super().convert(value, param, ctx)
+
+
+def template_folder(name: str) -> Path:
+    """Return the files of a template that exists. Raises RafkaError."""
+    from rafka.plugins import PluginError, load_plugin
+
+    folder: Path = TEMPLATES / name if name in NAMES else load_plugin("template", name, Path)
+    if not (folder / "README.md").is_file():
+        raise PluginError(f"the template {name} has no README.md in {folder}")
+    return folder
+
+
 @click.command(
     cls=Command,
     short_help="Write the files of a working pipeline.",
@@ -21,10 +42,10 @@ NAMES = ("orders", "sensors")
 @click.option(
     "--template",
     required=True,
-    type=click.Choice(NAMES),
+    type=_TemplateChoice(NAMES),
     help="orders: PostgreSQL to a live dashboard. sensors: MQTT to Parquet, with alerts.",
 )
 @with_json
 def init(*, folder: Path | None, template: str, as_json: bool) -> None:
     """Write the files of a working pipeline. FOLDER is by default the template's name."""
-    write_project([TEMPLATES / template], folder or Path(template), as_json=as_json)
+    write_project([template_folder(template)], folder or Path(template), as_json=as_json)

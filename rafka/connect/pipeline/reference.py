@@ -12,10 +12,11 @@ from typing import Any, Literal, get_args, get_origin, get_type_hints
 from rafka.connect.catalogue import TOPIC, ConnectorRole, connector_types, find_connector, settings_class
 from rafka.connect.errors import SettingError
 from rafka.connect.pipeline.topics import TopicSinkSettings, TopicSourceSettings
-from rafka.connect.pipeline.transforms import TRANSFORMS
+from rafka.connect.pipeline.transforms import TRANSFORMS, find_transform
 from rafka.connect.records import to_json
 from rafka.connect.settings import suggestion
 from rafka.core.config.security.secret import Secret
+from rafka.plugins import installed_plugins, plugin_names
 
 ROLES: tuple[ConnectorRole, ...] = ("source", "sink")
 
@@ -26,12 +27,18 @@ def type_rows() -> list[tuple[str, str, str]]:
         [(one.name, role, one.summary) for one in connector_types(role).values()] for role in ROLES
     )
     transforms = [(name, "transform", _summary(kind)) for name, kind in TRANSFORMS.items()]
+    transforms += [
+        (one.name, one.kind, f"from {one.package}")
+        for one in installed_plugins("transform")[0]
+        if one.name not in TRANSFORMS
+    ]
     return [*sorted(sources), *sorted(transforms), *sorted(sinks)]
 
 
 def settings_of_type(name: str) -> list[tuple[str, ...]]:
     """Return the role, name, default and meaning of a type's settings. Raises SettingError."""
-    kinds: dict[str, type[Any]] = {"transform": TRANSFORMS[name]} if name in TRANSFORMS else {}
+    is_transform = name in TRANSFORMS or name in plugin_names("transform")
+    kinds: dict[str, type[Any]] = {"transform": find_transform(name)} if is_transform else {}
     if name == TOPIC:
         kinds = {"source": TopicSourceSettings, "sink": TopicSinkSettings}
     else:

@@ -15,7 +15,7 @@ from typing import Any, Literal
 import attrs
 from attrs import evolve
 
-from rafka.connect.catalogue import load_object
+from rafka.connect.catalogue import installed_type, load_object
 from rafka.connect.errors import FatalError, RejectedRecord, RetriableError, SettingError
 from rafka.connect.pipeline.field_types import TypeChange, new_types, restored, type_change
 from rafka.connect.pipeline.fields import (
@@ -37,6 +37,7 @@ from rafka.connect.wasm.step import WasmStepSettings
 from rafka.connect.worker.task import RecordTransform
 from rafka.core.config.security.secret import Secret
 from rafka.formats.datatypes import DataType
+from rafka.plugins import plugin_names
 
 PLACE = re.compile(r"\{([^{}]+)\}")
 ENVELOPE_PART = re.compile(r"^(?:before|after)\.")
@@ -435,12 +436,23 @@ def sought_fields(transform: RecordTransform) -> Iterable[str]:
             return ()
 
 
+def find_transform(name: str) -> type[Any]:
+    """Return the class of a type: one of Rafka's own, or a plug-in. Raises SettingError."""
+    if name in TRANSFORMS:
+        return TRANSFORMS[name]
+    if (kind := installed_type("transform", name)) is None:
+        known = [*TRANSFORMS, *plugin_names("transform")]
+        raise SettingError("type", f"there is no such transform; {suggestion(name, known)}")
+    if not issubclass(kind, Callable):  # type: ignore[arg-type]  # it is a class at run time
+        raise SettingError("type", f"the transform {name} lacks the method __call__")
+    return kind
+
+
 def read_transform(name: str, table: dict[str, Any], reader: SettingsReader) -> RecordTransform:
     """Return a transform. Its setting `only` limits it to some topics, by patterns. Raises SettingError."""
-    if name not in TRANSFORMS:
-        raise SettingError("type", f"there is no such transform; {suggestion(name, TRANSFORMS)}")
+    kind = find_transform(name)
     only = reader.read(_Scope, {"only": table.pop("only", ())}).only
-    settings = reader.read(TRANSFORMS[name], table)
+    settings = reader.read(kind, table)
     transform: RecordTransform = (
         settings.load(reader) if isinstance(settings, _Python | WasmStepSettings) else settings
     )

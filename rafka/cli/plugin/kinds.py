@@ -1,0 +1,138 @@
+"""The kinds of plug-ins: how Rafka loads each, which names it has taken, and the contract."""
+
+import sys
+import traceback
+from collections.abc import Callable, Collection, Iterator
+from contextlib import redirect_stdout, suppress
+from importlib import import_module
+from pathlib import Path
+from typing import Any, NamedTuple
+
+import click
+
+from rafka.cli.init.command import NAMES, template_folder
+from rafka.cli.plugin import contracts
+from rafka.connect.catalogue import built_in, find_connector
+from rafka.connect.pipeline.transforms import TRANSFORMS, find_transform
+from rafka.connect.settings import SettingsReader, suggestion
+from rafka.core.errors import RafkaError
+from rafka.formats.encoding import EncodingError, decode
+from rafka.formats.settings.errors import MalformedFile, SettingError
+from rafka.formats.settings.toml import line_of, read_toml
+from rafka.objects.store import CLOUDS
+from rafka.plugins import PluginError, load_plugin, plugin_names
+from rafka.serdes.serde import Serde
+
+
+class _Kind(NamedTuple):
+    own_names: Callable[[], Collection[str]]
+    load: Callable[[str], object]
+    contract: type[contracts.PluginContract]
+
+
+def _own_serdes() -> Collection[str]:
+    with suppress(ModuleNotFoundError):  # without the extra `streams`, nothing names a serde
+        from rafka.serdes.plain import NAMED_FORMATS
+
+        return NAMED_FORMATS
+    return ()
+
+
+_KINDS = {
+    "source": _Kind(
+        lambda: built_in("source"), lambda n: find_connector(n, "source", Path()), contracts.SourceContract
+    ),
+    "sink": _Kind(
+        lambda: built_in("sink"), lambda n: find_connector(n, "sink", Path()), contracts.SinkContract
+    ),
+    "transform": _Kind(lambda: TRANSFORMS, find_transform, contracts.TransformContract),
+    "serde": _Kind(_own_serdes, lambda name: load_plugin("serde", name, Serde), contracts.SerdeContract),
+    "store": _Kind(
+        lambda: ("file", *CLOUDS), lambda name: load_plugin("store", name, type), contracts.StoreContract
+    ),
+    "key-provider": _Kind(
+        tuple, lambda name: load_plugin("key-provider", name, object), contracts.KeysContract
+    ),
+    "template": _Kind(lambda: NAMES, template_folder, contracts.TemplateContract),
+    "command": _Kind(
+        lambda: import_module("rafka.cli.main").COMMANDS,
+        lambda name: load_plugin("command", name, click.Command),
+        contracts.CommandContract,
+    ),
+}
+
+
+def own_names(kind: str) -> Collection[str]:
+    """Return the names that no plug-in can have."""
+    return _KINDS[kind].own_names()
+
+
+def load(kind: str, name: str) -> object:
+    """Load a plug-in as its users would. Raises RafkaError."""
+    if name not in (known := [*own_names(kind), *plugin_names(kind)]):
+        raise PluginError(f"no {kind} {name} is installed beside Rafka; {suggestion(name, known)}")
+    try:
+        return _KINDS[kind].load(name)
+    except SettingError as error:
+        raise PluginError(error.problem) from error
+
+
+class PluginVerdict(NamedTuple):
+    """error: empty if the check has passed."""
+
+    kind: str
+    name: str
+    check: str
+    error: str
+
+
+def verdicts(file: Path) -> Iterator[PluginVerdict]:
+    """Run the checks for each example of a file. Raises RafkaError for a mistake in it."""
+    for kind, name, contract in _examples(file):
+        with redirect_stdout(sys.stderr):
+            error = _outcome(load, kind, name)
+        yield PluginVerdict(kind, name, "loads", error)
+        for check in () if error else contract.checks():
+            with redirect_stdout(sys.stderr):
+                error = _outcome(check, name)
+            yield PluginVerdict(kind, name, check.__name__.lstrip("_").replace("_", " "), error)
+
+
+def _outcome(check: Callable[..., object], *arguments: str) -> str:
+    try:
+        check(*arguments)
+    except (AssertionError, RafkaError) as error:
+        return str(error) or type(error).__name__
+    except (Exception, SystemExit) as error:
+        place = traceback.extract_tb(error.__traceback__)[-1]
+        return f"{type(error).__name__}: {error} ({place.filename}:{place.lineno})"
+    return ""
+
+
+def _contracts(tables: dict[str, Any], folder: Path) -> Iterator[tuple[str, str, contracts.PluginContract]]:
+    for kind, examples in tables.items():
+        if kind not in _KINDS:
+            raise SettingError(kind, f"there is no such kind; {suggestion(kind, _KINDS)}")
+        if not (isinstance(examples, dict) and all(isinstance(one, dict) for one in examples.values())):
+            raise SettingError(kind, f"expected a table [{kind}.NAME]")
+        for name, table in examples.items():
+            try:
+                yield kind, name, SettingsReader(folder).read(_KINDS[kind].contract, table)
+            except SettingError as error:
+                raise error.within(kind, name) from None
+
+
+def _examples(file: Path) -> list[tuple[str, str, contracts.PluginContract]]:
+    text = ""
+    try:
+        text = decode(file.read_bytes())
+        found = list(_contracts(read_toml(text), file.parent))
+    except MalformedFile as error:
+        raise RafkaError(error.in_file(file)) from None
+    except EncodingError as error:
+        raise RafkaError(f"{file}: {error}") from None
+    except SettingError as error:
+        raise RafkaError(f"{file}:{line_of(text, error.path)}: {error}") from None
+    if not found:
+        raise RafkaError(f"{file} has no table [KIND.NAME]")
+    return found
