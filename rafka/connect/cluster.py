@@ -33,9 +33,16 @@ class ConnectCluster:
     def admin(self, **options: Any) -> Admin:
         return Admin(self.bootstrap, **self._with(options))
 
+    def options(self) -> dict[str, Any]:
+        """Return the options that all its clients have."""
+        return {
+            "security": self.security,
+            "client_id": self.client_id,
+            "operation_timeout_ms": OPERATION_TIMEOUT_MS,
+        }
+
     def _with(self, options: dict[str, Any]) -> dict[str, Any]:
-        ours = {"security": self.security, "client_id": self.client_id}
-        return ours | {"operation_timeout_ms": OPERATION_TIMEOUT_MS} | options
+        return self.options() | options
 
 
 def ensure_topic(admin: Admin, name: str, partitions: int, configs: Mapping[str, str]) -> None:

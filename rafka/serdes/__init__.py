@@ -5,7 +5,8 @@ from typing import TYPE_CHECKING
 from rafka.client.exports import lazy_exports
 
 if TYPE_CHECKING:
-    from rafka.serdes.errors import RegistryUnavailable, Unreadable, Unwritable
+    from rafka.serdes.errors import KeysUnavailable, RegistryUnavailable, Unreadable, Unwritable
+    from rafka.serdes.person_keys import PersonKeys
     from rafka.serdes.plain import BYTES, INT32, INT64, JSON, TEXT, json_serde, serde_of
     from rafka.serdes.registry import SchemaRegistry
     from rafka.serdes.serde import Serde
@@ -13,7 +14,8 @@ else:
     __getattr__ = lazy_exports(
         __name__,
         {
-            "errors": "RegistryUnavailable Unreadable Unwritable",
+            "errors": "KeysUnavailable RegistryUnavailable Unreadable Unwritable",
+            "person_keys": "PersonKeys",
             "plain": "BYTES INT32 INT64 JSON TEXT json_serde serde_of",
             "registry": "SchemaRegistry",
             "serde": "Serde",
@@ -26,6 +28,8 @@ __all__ = [
     "INT64",
     "JSON",
     "TEXT",
+    "KeysUnavailable",
+    "PersonKeys",
     "RegistryUnavailable",
     "SchemaRegistry",
     "Serde",

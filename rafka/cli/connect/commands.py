@@ -259,7 +259,8 @@ def show_outcomes(
         if sample
         else live_records(task, cluster_at(bootstrap), IDLE_S, lambda line: log(task.scrub(line)))
     )
-    with _without_secrets(task), closing(records):
+    connected = pipeline.tasks[0].transforms_connected(cluster_at(bootstrap), is_dry_run=True)
+    with _without_secrets(task), connected, closing(records):
         for record in islice(records, count or (None if sample else LIVE_RECORDS)):
             for line in map(to_json, outcomes(task, record)):
                 click.echo(task.scrub(line).encode(errors="backslashreplace"))

@@ -8,7 +8,6 @@ import hmac
 import re
 from collections.abc import Callable, Iterable, Mapping
 from contextlib import suppress
-from fnmatch import fnmatchcase
 from functools import cached_property, partial
 from typing import Any, Literal
 
@@ -17,6 +16,7 @@ from attrs import evolve
 
 from rafka.connect.catalogue import installed_type, load_object
 from rafka.connect.errors import FatalError, RejectedRecord, RetriableError, SettingError
+from rafka.connect.pipeline.encryption import DecryptFields, EncryptFields
 from rafka.connect.pipeline.field_types import TypeChange, new_types, restored, type_change
 from rafka.connect.pipeline.fields import (
     ABSENT,
@@ -34,7 +34,7 @@ from rafka.connect.settings import SettingsReader, suggestion
 from rafka.connect.typed.embedded import has_schema, payload_of
 from rafka.connect.typed.logical import is_placeholder
 from rafka.connect.wasm.step import WasmStepSettings
-from rafka.connect.worker.task import RecordTransform
+from rafka.connect.worker.task import LimitedTransform, RecordTransform
 from rafka.core.config.security.secret import Secret
 from rafka.formats.datatypes import DataType
 from rafka.plugins import plugin_names
@@ -415,7 +415,7 @@ def _after_function(old: ConnectRecord, old_value: Any, new: ConnectRecord) -> C
 TRANSFORMS: Mapping[str, type[Any]] = {
     kind.__name__[1:].lower(): kind
     for kind in (_Filter, _Select, _Rename, _Set, _Mask, _Route, _Key, _Cast, _Unwrap, _Python)
-} | {"wasm": WasmStepSettings}
+} | {"wasm": WasmStepSettings, "encrypt": EncryptFields, "decrypt": DecryptFields}
 
 
 @attrs.frozen
@@ -456,8 +456,4 @@ def read_transform(name: str, table: dict[str, Any], reader: SettingsReader) -> 
     transform: RecordTransform = (
         settings.load(reader) if isinstance(settings, _Python | WasmStepSettings) else settings
     )
-
-    def limited(record: ConnectRecord) -> Iterable[ConnectRecord]:
-        return transform(record) if any(fnmatchcase(record.topic, one) for one in only) else [record]
-
-    return limited if only else transform
+    return LimitedTransform(transform, only) if only else transform

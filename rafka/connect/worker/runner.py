@@ -33,6 +33,12 @@ PASSING = (
 
 def run_task(run: TaskRun, instance: str = "0") -> None:
     """Run a task until it ends or is stopped. Raises FatalError, and whatever a connector raises unexpectedly."""
+    assert run.context.cluster is not None
+    with run.task.transforms_connected(run.context.cluster):
+        _run_lives(run, instance)
+
+
+def _run_lives(run: TaskRun, instance: str) -> None:
     while not run.context.stopping.is_set():
         try:
             if (pause_s := run.attempt(lambda: _live(run, instance))) is None:

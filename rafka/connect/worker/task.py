@@ -1,10 +1,13 @@
 """A task is what one process does: it moves records between one connector and the cluster."""
 
-from collections.abc import Callable, Iterable, Sequence
-from typing import Any, TypeAlias
+from collections.abc import Callable, Iterable, Iterator, Sequence
+from contextlib import ExitStack, contextmanager
+from fnmatch import fnmatchcase
+from typing import Any, Protocol, TypeAlias, runtime_checkable
 
 import attrs
 
+from rafka.connect.cluster import ConnectCluster
 from rafka.connect.connector import ConnectorBase, ConnectorContext, SinkConnector
 from rafka.connect.errors import FatalError, RejectedRecord
 from rafka.connect.pipeline.field_types import without_wrappers
@@ -17,6 +20,26 @@ ERROR_PREFIX = "__connect.errors."
 """That of the headers of Kafka Connect's dead letters (KIP-298)."""
 LETTER_BYTES_MAX = 1_000_000
 REASON_MAX = 1000
+
+
+@runtime_checkable
+class ConnectedTransform(Protocol):
+    """A transform that uses the cluster. In a dry run it writes nothing."""
+
+    def connect(self, cluster: ConnectCluster, *, is_dry_run: bool) -> None: ...
+    def close(self) -> None: ...
+
+
+@attrs.frozen
+class LimitedTransform:
+    """A transform of the records whose topic matches one of the patterns."""
+
+    transform: RecordTransform
+    patterns: tuple[str, ...]
+
+    def __call__(self, record: ConnectRecord) -> Iterable[ConnectRecord]:
+        is_meant = any(fnmatchcase(record.topic, one) for one in self.patterns)
+        return self.transform(record) if is_meant else [record]
 
 
 @attrs.frozen(kw_only=True)
@@ -59,6 +82,17 @@ class ConnectTask:
     def encoder(self) -> TopicEncoder:
         assert self.writes is not None
         return TopicEncoder(self.writes, self.pipeline, is_link=self.is_linked, has_types=self.links_types)
+
+    @contextmanager
+    def transforms_connected(self, cluster: ConnectCluster, *, is_dry_run: bool = False) -> Iterator[None]:
+        """Give the cluster to the transforms that use it, for the time of the block."""
+        with ExitStack() as stack:
+            for one in self.transforms:
+                inner: object = one.transform if isinstance(one, LimitedTransform) else one
+                if isinstance(inner, ConnectedTransform):
+                    inner.connect(cluster, is_dry_run=is_dry_run)
+                    stack.callback(inner.close)
+            yield
 
     def transformed(self, record: ConnectRecord) -> list[ConnectRecord]:
         """Apply all transforms. Raises RejectedRecord."""

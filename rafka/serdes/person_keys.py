@@ -1,0 +1,288 @@
+"""A key for each person, so that forgetting one key makes every copy of that person's fields unreadable.
+
+    an encrypted field      "enc1:" and, in base64: the key's id (12 bytes), a nonce (12), AES-256-GCM of the content
+    a record of the topic   key: the id, in hexadecimal; value: a nonce, and AES-256-GCM of the key and the person
+
+A record's key is random, so a tombstone names nobody, and writers that meet a new person at once overwrite nothing:
+that person then has several keys. A key is stored before its first use. So a reader that has read the topic to its
+end, and lacks a key, knows that it was forgotten.
+"""
+
+import os
+import threading
+import time
+from binascii import a2b_base64, b2a_base64
+from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
+from contextlib import ExitStack, contextmanager, suppress
+from pathlib import Path
+from random import Random
+from typing import TYPE_CHECKING, Any, Final, Self, Unpack
+
+from cryptography.exceptions import InvalidTag
+from cryptography.hazmat.primitives.ciphers.aead import AESGCM
+
+from rafka.client.blocking import Admin, Consumer, Producer
+from rafka.client.errors import BrokerError, ClientError, NotThere, TimedOut
+from rafka.client.offsets import TopicPartition
+from rafka.client.settings import ClientOptions
+from rafka.core.config.security.encryption import KEY_BYTES
+from rafka.core.errors import ErrorCode
+from rafka.io.encryption_keys import read_key_file
+from rafka.serdes.errors import KeysUnavailable, PersonKeysError, Unreadable
+
+if TYPE_CHECKING:
+    from rafka.serdes.serde import Serde
+
+KEYS_TOPIC: Final = "rafka-person-keys"
+PREFIX: Final = "enc1:"
+FRESH_S: Final = 1.0
+"""No key is used unless the topic was read to its end so recently."""
+STALE_S: Final = 600.0
+"""After so long a pause the topic is read anew, as tombstones may have gone meanwhile."""
+PATIENCE_S: Final = 60.0
+_ID_BYTES: Final = 12
+_NONCE_BYTES: Final = 12
+_CONFIGS: Final = {"cleanup.policy": "compact", "segment.ms": "3600000", "max.compaction.lag.ms": "3600000"}
+
+
+class _KeysTopic:
+    """Reads and writes the topic's first partition. Its methods raise ClientError."""
+
+    def __init__(self, bootstrap: str | Sequence[str], name: str, options: Any) -> None:
+        self._bootstrap, self._options = bootstrap, options
+        self.place = TopicPartition(name, 0)
+        self._clients = ExitStack()
+        self.admin = self._clients.enter_context(Admin(bootstrap, **options))
+        self._consumer: Consumer | None = None
+        self._producer: Producer | None = None
+        self._topic_id: object = None
+
+    def prepare(self) -> Producer:
+        """Create the topic if it is missing. Raises PersonKeysError if it would not keep keys."""
+        if self._producer is None:
+            name = self.place.topic
+            try:
+                self.admin.describe_topic(name)
+            except NotThere:
+                self._create()
+            if self.admin.describe_configs(name)["cleanup.policy"].value != "compact":
+                raise PersonKeysError(
+                    f"retention would delete the keys in {name}: set cleanup.policy=compact"
+                )
+            producer = Producer(self._bootstrap, allow_auto_create_topics=False, linger_ms=0, **self._options)
+            self._producer = self._clients.enter_context(producer)
+        return self._producer
+
+    def _create(self) -> None:
+        try:
+            self.admin.create_topic(self.place.topic, 1, configs=_CONFIGS)
+        except BrokerError as error:
+            if error.code != ErrorCode.TOPIC_ALREADY_EXISTS:
+                raise
+
+    def news(self) -> Iterator[tuple[bytes, bytes | None]]:
+        """Yield the records that have come since the last call."""
+        topic_id = self.admin.describe_topic(self.place.topic).topic_id
+        if self._consumer is None:
+            consumer = Consumer(self._bootstrap, auto_offset_reset="none", **self._options)
+            self._consumer, self._topic_id = self._clients.enter_context(consumer), topic_id
+            consumer.assign([self.place])
+            consumer.seek_to_beginning()
+        elif topic_id != self._topic_id:
+            raise ClientError(f"the topic {self.place.topic} was made anew")
+        end, due = self._consumer.end_offsets([self.place])[self.place], time.monotonic() + PATIENCE_S
+        while self._consumer.position(self.place) < end:
+            if records := self._consumer.poll(FRESH_S):
+                due = time.monotonic() + PATIENCE_S
+            elif time.monotonic() > due:
+                raise TimedOut(f"the topic {self.place.topic} gives no records")
+            yield from ((one.key or b"", one.value) for one in records)
+
+    def close(self) -> None:
+        with suppress(ClientError):  # every write has been waited for
+            self._clients.close()
+
+
+class PersonKeys:
+    """The keys in a topic, wrapped by master keys. Threads may share it. It connects at its first use.
+
+    master_keys: a file of `rafka key create`, or keys by name. The last wraps new keys. options: those of a client.
+    Its methods raise KeysUnavailable if the cluster does not answer or refuses, and PersonKeysError.
+    """
+
+    def __init__(
+        self,
+        bootstrap: str | Sequence[str],
+        master_keys: str | Path | Mapping[str, bytes],
+        *,
+        topic: str = KEYS_TOPIC,
+        **options: Unpack[ClientOptions],
+    ) -> None:
+        if not isinstance(master_keys, Mapping):
+            master_keys = read_key_file(str(master_keys), "master_keys")
+        if not master_keys:
+            raise PersonKeysError("there is no master key: make one with `rafka key create`")
+        self.topic = topic
+        self._masters = [AESGCM(one) for one in reversed(list(master_keys.values()))]
+        self._connect: Callable[[], _KeysTopic] | None = lambda: _KeysTopic(bootstrap, topic, options)
+        self._log: _KeysTopic | None = None
+        self._random: Callable[[int], bytes] = os.urandom
+        self._lock = threading.RLock()
+        self._keys: dict[bytes, bytes] = {}
+        """By id: the key, and behind it the person."""
+        self._ids: dict[str, bytes] = {}
+        """By person: the id of the key that encrypts."""
+        self._forgotten: set[bytes] = set()
+        self._read_at = -STALE_S
+
+    @classmethod
+    def in_memory(cls, seed: int = 0) -> Self:
+        """Return keys for a test: they are stored nowhere, and follow from the seed."""
+        keys = cls((), {"test": bytes(KEY_BYTES)})
+        keys._connect, keys._random = None, Random(seed).randbytes  # noqa: S311 – a simulation must repeat
+        return keys
+
+    def __enter__(self) -> Self:
+        return self
+
+    def __exit__(self, *_: object) -> None:
+        self.close()
+
+    def close(self) -> None:
+        """Disconnect, and drop the keys that were read. A later use reads them again."""
+        with self._lock:
+            if self._log is not None:
+                self._log.close()
+                self._log, self._keys, self._ids, self._forgotten = None, {}, {}, set()
+                self._read_at = -STALE_S
+
+    def encrypt(self, person: str, content: bytes) -> str:
+        """Return the text of an encrypted field. A person's first call stores a new key."""
+        with self._lock:
+            if person not in self._ids or time.monotonic() > self._read_at + FRESH_S:
+                self.add([person])
+            key_id = self._ids[person]
+            key, nonce = self._keys[key_id][:KEY_BYTES], self._random(_NONCE_BYTES)
+        sealed = key_id + nonce + AESGCM(key).encrypt(nonce, content, None)
+        return PREFIX + b2a_base64(sealed, newline=False).decode()
+
+    def decrypt(self, text: object) -> bytes | None:
+        """Return the content of an encrypted field; None if its key is forgotten. Raises Unreadable."""
+        if not (isinstance(text, str) and text.startswith(PREFIX)):
+            raise Unreadable("it is not encrypted")
+        with suppress(ValueError, InvalidTag):
+            sealed = a2b_base64(text[len(PREFIX) :], strict_mode=True)
+            key_id, nonce = sealed[:_ID_BYTES], sealed[_ID_BYTES : _ID_BYTES + _NONCE_BYTES]
+            if len(nonce) == _NONCE_BYTES:
+                key = self._key(key_id)
+                return key and AESGCM(key).decrypt(nonce, sealed[_ID_BYTES + _NONCE_BYTES :], None)
+        raise Unreadable("it was changed after its encryption")
+
+    def add(self, persons: Iterable[str]) -> None:
+        """Store a key for each of these persons who has none, all in one write."""
+        with self._lock:
+            if time.monotonic() > self._read_at + FRESH_S:
+                self._read(may_create=True)
+            new = {
+                self._random(_ID_BYTES): self._random(KEY_BYTES) + one.encode(errors="surrogatepass")
+                for one in dict.fromkeys(persons)
+                if one not in self._ids
+            }
+            self._write({key_id: self._wrapped(key_id, one) for key_id, one in new.items()})
+            for key_id, one in new.items():
+                self._keep(key_id, one)
+
+    def forget(self, person: str) -> list[str]:
+        """Delete a person's keys, and return their keys in the topic. Running readers follow within a second."""
+        name = person.encode(errors="surrogatepass")
+        with self._lock:
+            self._read()
+            found = [key_id for key_id, one in self._keys.items() if one[KEY_BYTES:] == name]
+            self._write(dict.fromkeys(found))
+            for key_id in found:
+                self._drop(key_id)
+        return [one.hex() for one in found]
+
+    def serde(
+        self,
+        person: str,
+        fields: Iterable[str],
+        record: type | None = None,
+        *,
+        form: "Serde[Any] | str" = "json",
+    ) -> "Serde[Any]":
+        """Return a format that stores some fields encrypted, by the key of whom the field `person` names.
+
+        record: a class to read values as; by default plain values. form: the format that holds the result.
+        """
+        from rafka.serdes.person_fields import encrypting_serde
+
+        return encrypting_serde(self, person, list(fields), record, form)
+
+    def _key(self, key_id: bytes) -> bytes | None:
+        with self._lock:
+            is_new = key_id not in self._keys and key_id not in self._forgotten
+            if is_new or time.monotonic() > self._read_at + FRESH_S:
+                self._read()
+            if (found := self._keys.get(key_id)) is None:
+                self._forgotten.add(key_id)
+            return found and found[:KEY_BYTES]
+
+    def _keep(self, key_id: bytes, entry: bytes) -> None:
+        self._keys[key_id] = entry
+        self._ids.setdefault(entry[KEY_BYTES:].decode(errors="surrogatepass"), key_id)
+
+    def _drop(self, key_id: bytes) -> None:
+        if entry := self._keys.pop(key_id, None):
+            self._ids.pop(entry[KEY_BYTES:].decode(errors="surrogatepass"), None)
+
+    def _wrapped(self, key_id: bytes, entry: bytes) -> bytes:
+        nonce = self._random(_NONCE_BYTES)
+        return nonce + self._masters[0].encrypt(nonce, entry, key_id)
+
+    def _unwrapped(self, key_id: bytes, data: bytes) -> bytes:
+        for master in self._masters:
+            with suppress(InvalidTag, ValueError):
+                return master.decrypt(data[:_NONCE_BYTES], data[_NONCE_BYTES:], key_id)
+        raise PersonKeysError(f"none of the master keys opens the key {key_id.hex()} in {self.topic}")
+
+    def _read(self, *, may_create: bool = False) -> None:
+        began = time.monotonic()
+        if began > self._read_at + STALE_S:
+            self.close()
+        if self._connect is not None:
+            with self._connected() as log:
+                if may_create:
+                    log.prepare()
+                for name, data in log.news():
+                    key_id = self._id_in(name)
+                    if data is None:
+                        self._drop(key_id)
+                    else:
+                        self._keep(key_id, self._unwrapped(key_id, data))
+        self._read_at = began
+
+    def _id_in(self, name: bytes) -> bytes:
+        try:
+            return bytes.fromhex(name.decode())
+        except ValueError:
+            raise PersonKeysError(f"the topic {self.topic} has records that are no keys") from None
+
+    def _write(self, records: Mapping[bytes, bytes | None]) -> None:
+        if records and self._connect is not None:
+            with self._connected() as log:
+                names = [one.hex() for one in records]
+                log.prepare().send_batch(self.topic, records.values(), keys=names, partition=0)
+
+    @contextmanager
+    def _connected(self) -> Iterator[_KeysTopic]:
+        """After any failure all is read anew: the keys in memory may no longer be those of the topic."""
+        assert self._connect is not None
+        try:
+            self._log = self._log or self._connect()
+            yield self._log
+        except BaseException as error:
+            self.close()
+            if isinstance(error, ClientError):
+                raise KeysUnavailable(f"the keys in {self.topic} cannot be used: {error}") from error
+            raise
