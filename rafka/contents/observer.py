@@ -29,6 +29,7 @@ from rafka.core.api.describe_user_scram_credentials_request import DescribeUserS
 from rafka.core.api.describe_user_scram_credentials_response import DescribeUserScramCredentialsResponse
 from rafka.core.api.metadata_response import MetadataResponse
 from rafka.core.config.security.secret import HIDDEN
+from rafka.core.config.topic import MIRROR_MARKS
 from rafka.core.errors import ErrorCode
 from rafka.core.metadata.tenants.settings import TENANT_SETTINGS
 from rafka.core.metadata.topics.names import BROKERS_TOPICS
@@ -117,7 +118,7 @@ def _own(result: DescribeConfigsResult, source: int) -> OwnSettings:
     return {
         one.name: HIDDEN if one.is_sensitive else one.value or ""
         for one in result.configs
-        if one.config_source == source
+        if one.config_source == source and one.name not in MIRROR_MARKS
     }
 
 

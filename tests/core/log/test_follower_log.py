@@ -8,8 +8,9 @@ from rafka.core.config import LogConfig
 from rafka.core.effects import Read
 from rafka.core.log.log import Log
 from rafka.core.log.recovery import recovery_point
-from rafka.core.record.batch import patch, split
+from rafka.core.record.batch import Header, patch, split
 from rafka.core.record.builder import Record, build_batch
+from rafka.core.record.marker import PRODUCER_RESET, build_marker
 from rafka.core.replication.follower import FollowerState, TruncateTo
 from rafka.core.script import run
 from rafka.core.types import File, Uuid
@@ -261,6 +262,23 @@ def test_a_cut_at_the_end_does_not_read_the_whole_log_to_know_its_producers(gone
     assert not older & {one.file for one in world.performed[before:] if isinstance(one, Read)}
     known = world.log.producers.states()
     assert [(producer, batches[-1]) for producer, (_, batches, _) in known.items()] == [(7, (11, 11, 11))]
+
+
+@pytest.mark.parametrize("kept", [0, 1])
+def test_producers_from_before_a_reset_come_back_neither_by_a_cut_nor_by_a_crash(kept) -> None:
+    world = World(small())
+    for sequence in range(6):
+        world.append(b"a" * 100, producer_id=7, producer_epoch=1, base_sequence=sequence)
+    marker = memoryview(build_marker(PRODUCER_RESET, world.now.wall))
+    world.log.append([(marker, Header(marker))], world.log.latest_epoch, world.now)
+    for sequence in range(8):
+        world.append(b"b" * 100, producer_id=7, producer_epoch=1, base_sequence=sequence)
+    world.settle()
+    assert world.script(world.log.truncate_to(7 + kept)) is None
+    assert world.log.producers.batches_of(7, 1) == ((0, 0, 7),) * kept
+    world.disk.crash(Random(1))
+    world.reopen()
+    assert world.log.producers.batches_of(7, 1) == ((0, 0, 7),) * kept
 
 
 def test_a_search_by_time_finds_what_came_in_the_place_of_something_later() -> None:
