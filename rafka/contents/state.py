@@ -1,6 +1,7 @@
 """A cluster's contents as they are wanted, and as they were observed."""
 
 from collections.abc import Mapping
+from fnmatch import fnmatchcase
 from typing import Final, Literal, TypeAlias
 
 from rafka.core.config.security.secret import Secret
@@ -50,7 +51,10 @@ class SubjectSchema:
 
 @value
 class WantedContents:
-    """prefixes: by kind; what has a name that begins with one, and is neither wanted nor unmanaged, may be pruned."""
+    """prefixes: by kind; what has a name that begins with one, and is not wanted, may be pruned.
+
+    unmanaged, ignored: the exceptions, as names and as a shell's patterns.
+    """
 
     cluster: OwnSettings = field(factory=dict)
     tenants: Mapping[str, OwnSettings] = field(factory=dict)
@@ -61,10 +65,13 @@ class WantedContents:
     schemas: Mapping[str, SubjectSchema] = field(factory=dict)
     prefixes: Mapping[ContentKind, tuple[str, ...]] = field(factory=dict)
     unmanaged: frozenset[tuple[ContentKind, str]] = frozenset()
+    ignored: tuple[str, ...] = ()
 
     def covers(self, kind: ContentKind, name: str) -> bool:
         """Whether a name is within a prefix. Tools name their own topics with an underscore, which "" leaves out."""
-        return (kind, name) not in self.unmanaged and any(
+        if (kind, name) in self.unmanaged or any(fnmatchcase(name, one) for one in self.ignored):
+            return False
+        return any(
             name.startswith(one) and (one or not name.startswith("_")) for one in self.prefixes.get(kind, ())
         )
 

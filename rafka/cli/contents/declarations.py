@@ -33,6 +33,7 @@ class Declarations:
 
     def __init__(self) -> None:
         self.prefixes: list[str] = []
+        self.ignored: list[str] = []
         self.unmanaged: set[tuple[ContentKind, str]] = set()
         self.passwordless: set[str] = set()
         self._items: dict[ContentKind, dict[Any, Any]] = {}
@@ -77,6 +78,7 @@ class Declarations:
             schemas=items["schema"],
             prefixes=dict.fromkeys(self._items, everywhere) if everywhere else {},
             unmanaged=frozenset(self.unmanaged),
+            ignored=tuple(self.ignored),
         )
 
 

@@ -41,6 +41,7 @@ TENANT_KEYS = [name for name in TENANT_SETTINGS if name not in ("id", "users", "
 @attrs.frozen(kw_only=True)
 class _TopLevel:
     prefixes: tuple[str, ...] = ()
+    ignore: tuple[str, ...] = ()
     cluster: dict[str, Any] | None = None
     tenants: dict[str, dict[str, Any]] | None = None
     topics: dict[str, dict[str, Any]] | None = None
@@ -165,6 +166,7 @@ class _TomlFile:
     def add(self, table: Mapping[str, Any]) -> None:
         top = self._reader.read(_TopLevel, table)
         self._declared.prefixes += top.prefixes
+        self._declared.ignored += top.ignore
         if top.cluster is not None:
             self._add_cluster(top.cluster)
         sections: list[tuple[ContentKind, Any, Any]] = [
@@ -189,7 +191,7 @@ class _TomlFile:
             key, name = str(error.path[0]), place.path[-1]
             if len(error.path) > 1 or UNKNOWN not in error.problem:
                 raise
-            if key == "prefixes" or (key in ("acls", "quotas") and table[key] == []):
+            if key in ("prefixes", "ignore") or (key in ("acls", "quotas") and table[key] == []):
                 raise SettingError(key, "this belongs above the first table") from None
             is_misspelt = nearest(key, inspect.signature(kind).parameters)
             if isinstance(table[key], dict) and isinstance(name, str) and not is_misspelt:

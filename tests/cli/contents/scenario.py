@@ -17,7 +17,7 @@ from tests.clients.support import admin_of
 
 SHOP = """\
 prefixes = ["shop"]
-
+ignore = ["*-changelog"]
 [cluster]
 log.retention.ms = "3d"
 
@@ -139,6 +139,7 @@ def check_whole_life(bootstrap, folder):
     check_created(judge)
     check_export(team, Team(folder / "exported", bootstrap))
     check_refusals(team)
+    team.run("topic", "create", "shop-counts-changelog")
     before = judge.list_topics(timeout=60).topics.keys()
 
     team.run("topic", "config", "shop.orders", "--set", "retention.ms=5000", "--set", "segment.ms=7000000")

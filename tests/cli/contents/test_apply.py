@@ -100,6 +100,21 @@ def test_tenants_are_created_changed_exported_and_pruned(team):
     assert team.converge("--prune", "--prefix", "acme-") == ["delete tenant acme-2"]
 
 
+def test_a_tenants_admin_applies_and_exports_what_is_inside(team, secure, tmp_path):
+    team.file.write_text('[users.ida]\npassword = { file = "secret.txt" }\n[tenants.inner]\nadmins = ["ida"]')
+    team.converge()
+    inside = Team(tmp_path / "inside", secure[1], *login(tmp_path, "ida", "secret"))
+    inside.file.write_text(
+        'prefixes = [""]\n[topics.a]\n[[quotas]]\nuser = "<default>"\nproducer_byte_rate = 1000000\n'
+        '[[acls]]\nuser = "joe"\noperations = "read"\nresources = "a"'
+    )
+    assert len(inside.converge("--prune")) == 3
+    assert tomllib.loads(inside.run("export").stdout).keys() == {"topics", "quotas", "acls"}
+    outside = team.run("export").stdout
+    assert "joe" not in outside
+    assert not [name for name in tomllib.loads(outside).get("topics", ()) if name.endswith("a")]
+
+
 def test_a_topic_that_was_created_again_since_the_plan_stays(team):
     team.run("topic", "create", "again")
     with Admin(team.bootstrap) as admin:
