@@ -5,9 +5,10 @@ from typing import Literal, TypeAlias
 
 from rafka.contents.state import ContentKind, SubjectSchema, WantedTopic
 from rafka.core.config.security.secret import Secret
+from rafka.core.metadata.mirrors.model import MirrorAction
 from rafka.core.quota.entity import QuotaEntity
 from rafka.core.security.acl.model import Acl
-from rafka.core.shape import value
+from rafka.core.shape import field, value
 from rafka.core.types import Uuid
 
 ContentsVerb: TypeAlias = Literal["create", "change", "remove", "delete"]
@@ -73,6 +74,14 @@ class SubjectEdit:
     compatibility: str | None = None
 
 
+@value
+class MirrorEdit:
+    """None removes a setting."""
+
+    action: MirrorAction
+    changes: Mapping[str, str | Secret | None] = field(factory=dict)
+
+
 ContentsEdit: TypeAlias = (
     TopicCreation
     | TopicDeletion
@@ -84,6 +93,7 @@ ContentsEdit: TypeAlias = (
     | AclRemoval
     | QuotaEdit
     | SubjectEdit
+    | MirrorEdit
 )
 
 

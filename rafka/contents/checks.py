@@ -1,7 +1,12 @@
 """The checks that all readers of contents share. Each raises SettingError for the path that it is given."""
 
-from collections.abc import Sequence
+from collections.abc import Mapping, Sequence
 
+from rafka.contents.state import WantedMirror
+from rafka.core.config.remote.mirror import MIRROR_SETTINGS, wrong_with_mirror, wrong_with_source
+from rafka.core.config.security.secret import HIDDEN, Secret
+from rafka.core.config.setting import nearest
+from rafka.core.errors import ConfigError
 from rafka.core.metadata.topics.names import wrong_with
 from rafka.core.quota.entity import wrong_quota
 from rafka.formats.settings.errors import SettingError
@@ -27,6 +32,27 @@ def check_quota(path: SettingPath, key: str, quota: float, keys: Sequence[str]) 
     """Refuse a quota that a broker would refuse. keys: those that the entity can set."""
     if why := wrong_quota(key, quota, keys):
         raise SettingError(path, why)
+
+
+def checked_mirror(
+    name: str, settings: Mapping[str, str], secrets: Mapping[str, Secret | None], paused: bool | None
+) -> WantedMirror:
+    """Return a mirror whose settings a broker would take. Their paths begin with "settings"."""
+    canonical = {}
+    for key in (*settings, *secrets):
+        if (setting := MIRROR_SETTINGS.get(key)) is None:
+            hint = nearest(key, MIRROR_SETTINGS) or f"choose from {', '.join(MIRROR_SETTINGS)}"
+            raise SettingError(("settings", key), f"a mirror has no such setting; {hint}")
+        if setting.is_secret != (key in secrets):
+            why = "a secret is given by a reference" if setting.is_secret else "this is no secret"
+            raise SettingError(("settings", key), why)
+        try:
+            canonical |= {key: setting.parse(settings[key])} if key in settings else {}
+        except ConfigError as error:
+            raise SettingError(("settings", key), error.why) from None
+    if wrong := wrong_with_mirror(name) or wrong_with_source(canonical | dict.fromkeys(secrets, HIDDEN)):
+        raise SettingError((), wrong)
+    return WantedMirror(canonical, secrets, paused)
 
 
 def setting_text(path: SettingPath, content: object) -> str:

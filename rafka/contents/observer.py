@@ -8,6 +8,7 @@ from typing import Final, TypeVar
 from rafka.balance.reassignments import targets
 from rafka.balance.settings import BROKER, EVERY_BROKER, TOPIC
 from rafka.client.errors import ClientError, NotAuthorized, Unsupported, check, is_retriable
+from rafka.client.mirrors.status import describe_mirrors
 from rafka.client.network.discovery import fetch_metadata
 from rafka.client.network.network_client import NetworkClient
 from rafka.client.reports.quotas import list_quotas
@@ -19,6 +20,7 @@ from rafka.contents.state import (
     MIN_IN_SYNC,
     ContentKind,
     ObservedContents,
+    ObservedMirror,
     ObservedTopic,
     OwnSettings,
     WantedContents,
@@ -29,7 +31,7 @@ from rafka.core.api.describe_user_scram_credentials_request import DescribeUserS
 from rafka.core.api.describe_user_scram_credentials_response import DescribeUserScramCredentialsResponse
 from rafka.core.api.metadata_response import MetadataResponse
 from rafka.core.config.security.secret import HIDDEN
-from rafka.core.config.topic import MIRROR_MARKS
+from rafka.core.config.topic import MIRROR_MARKS, MIRROR_STATE, STOPPED
 from rafka.core.errors import ErrorCode
 from rafka.core.metadata.tenants.settings import TENANT_SETTINGS
 from rafka.core.metadata.topics.names import BROKERS_TOPICS
@@ -44,13 +46,15 @@ BATCH: Final = 200
 SET_ON_TOPIC, SET_ON_CLUSTER = 1, 3
 """Kafka's numbers for the source of a setting."""
 _LACKING: Final = (ErrorCode.UNSUPPORTED_VERSION, ErrorCode.SECURITY_DISABLED)
-_NO_TENANTS: Final = "this cluster has no tenants: they need Rafka 0.2.0"
+_RAFKAS_OWN: Final = {
+    kind: f"this cluster has no {kind}s: they need Rafka 0.2.0" for kind in ("tenant", "mirror")
+}
 
 
 def observe_contents(
     cluster: NetworkClient, wanted: WantedContents, *, is_whole: bool = False
 ) -> Steps[ObservedContents]:
-    """Read what a plan for `wanted` needs. is_whole: also the settings of the topics that it does not declare.
+    """Read what a plan for `wanted` needs. is_whole: also the replicas that all topics will have after their moves.
 
     A kind that the cluster lacks, or refuses to show, is noted as unreadable. What belongs to a tenant is seen only
     by that tenant's clients.
@@ -64,9 +68,12 @@ def observe_contents(
         except ClientError as error:
             if is_retriable(error):
                 raise
-            if isinstance(error, Unsupported) or getattr(error, "code", None) in _LACKING:
+            is_closed = "closed to tenants" in str(error)
+            if is_closed or isinstance(error, Unsupported) or getattr(error, "code", None) in _LACKING:
                 lacking.add(kind)
-            unreadable[kind] = _NO_TENANTS if kind == "tenant" and kind in lacking else str(error)
+            unreadable[kind] = (
+                _RAFKAS_OWN.get(kind, str(error)) if kind in lacking and not is_closed else str(error)
+            )
             return nothing
 
     metadata = yield from fetch_metadata(None, cluster.topology)
@@ -78,6 +85,7 @@ def observe_contents(
         users=(yield from read("user", wanted.users, _users(), {})),
         acls=(yield from read("acl", wanted.acls or wanted.users, _acls(), frozenset())),
         quotas=(yield from read("quota", wanted.quotas or wanted.users, _quotas(), {})),
+        mirrors=(yield from read("mirror", wanted.mirrors, _mirrors(cluster), {})),
         unreadable=unreadable,
         lacking=frozenset(lacking),
     )
@@ -118,7 +126,7 @@ def _own(result: DescribeConfigsResult, source: int) -> OwnSettings:
     return {
         one.name: HIDDEN if one.is_sensitive else one.value or ""
         for one in result.configs
-        if one.config_source == source and one.name not in MIRROR_MARKS
+        if one.config_source == source
     }
 
 
@@ -151,7 +159,7 @@ def _topics(
     if is_whole or _has_other_factor(wanted, counts):
         with suppress(NotAuthorized):
             counts |= _counted((yield from targets(metadata))[0].items())
-    names = [name for name in reported if is_whole or name in wanted.topics]
+    names = list(reported)
     settings: dict[str, OwnSettings] = {}
     least: dict[str, int] = {}
     for start in range(0, len(names), BATCH):
@@ -166,7 +174,8 @@ def _topics(
             replica_counts=frozenset(counts[name]),
             in_sync=min((len(part.isr_nodes) for part in one.partitions), default=0),
             min_in_sync=least.get(name, 1),
-            settings=settings.get(name, {}),
+            settings={key: text for key, text in settings.get(name, {}).items() if key not in MIRROR_MARKS},
+            is_mirrored=settings.get(name, {}).get(MIRROR_STATE, STOPPED) != STOPPED,
         )
         for name, one in reported.items()
     }
@@ -182,6 +191,11 @@ def _counted(goals: Iterable[tuple[tuple[str, int], Sequence[int]]]) -> dict[str
     for (name, _), replicas in goals:
         counts[name].add(len(replicas))
     return counts
+
+
+def _mirrors(cluster: NetworkClient) -> Steps[Mapping[str, ObservedMirror]]:
+    found = yield from describe_mirrors(cluster.topology)
+    return {one.name: ObservedMirror(one.state, one.settings) for one in found if one.revision >= 0}
 
 
 def _users() -> Steps[Mapping[str, tuple[str, ...]]]:

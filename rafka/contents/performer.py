@@ -11,6 +11,7 @@ from rafka.balance.replica_removal import check_in_sync, trim
 from rafka.balance.settings import BROKER, DELETE, SET, TOPIC, settings_of
 from rafka.client.admin import REQUEST_MS
 from rafka.client.errors import BrokerError, ClientError, is_retriable
+from rafka.client.mirrors.status import alter_mirror, describe_mirrors
 from rafka.client.network.network_client import NetworkClient
 from rafka.client.reports.quotas import alter_quotas
 from rafka.client.script import Steps, call, persist
@@ -20,6 +21,7 @@ from rafka.contents.actions import (
     AclRemoval,
     ContentsAction,
     CredentialEdit,
+    MirrorEdit,
     PartitionGrowth,
     QuotaEdit,
     ReplicaChange,
@@ -43,6 +45,8 @@ from rafka.core.api.incremental_alter_configs_request import (
     IncrementalAlterConfigsRequest,
 )
 from rafka.core.api.incremental_alter_configs_response import IncrementalAlterConfigsResponse
+from rafka.core.config.security.secret import Secret
+from rafka.core.config.topic import STOPPED
 from rafka.core.errors import ErrorCode, RafkaError
 from rafka.core.machine import Entropy
 from rafka.core.shape import value
@@ -54,7 +58,7 @@ RETRY_MS: Final = 20_000
 """How long one batch may hold up the others."""
 _RESOURCES: Final = {"cluster": BROKER, "tenant": TENANT, "topic": TOPIC}
 _BATCHED: Final = (TopicCreation, TopicDeletion, PartitionGrowth, SettingsEdit, AclAddition, ReplicaChange)
-_VALIDATED: Final = (TopicCreation, PartitionGrowth, SettingsEdit, QuotaEdit)
+_VALIDATED: Final = (TopicCreation, PartitionGrowth, SettingsEdit, QuotaEdit, MirrorEdit)
 _DONE_ALREADY: Final = {
     "create": (ErrorCode.TOPIC_ALREADY_EXISTS, ErrorCode.DUPLICATE_RESOURCE),
     "delete": (ErrorCode.UNKNOWN_TOPIC_ID, ErrorCode.RESOURCE_NOT_FOUND),
@@ -151,6 +155,8 @@ def _send(cluster: NetworkClient, batch: _Batch, entropy: Entropy, validate_only
             yield from acls.delete_acls([acl])
         case QuotaEdit(entity=entity, changes=changes):
             yield from alter_quotas(dict(entity), changes, validate_only=validate_only)
+        case MirrorEdit():
+            return [(yield from _alter_mirror(cluster, first, validate_only))]
         case _:
             raise ClientError("a schema is changed at its registry")
     return [None]
@@ -210,6 +216,26 @@ def _alter_settings(batch: _Batch, validate_only: bool) -> _Outcomes:
     answer = yield from call(request, IncrementalAlterConfigsResponse)
     results = {one.resource_name: one for one in answer.responses}
     return [_outcome(one, results[one.name].error_code, results[one.name].error_message) for one in batch]
+
+
+def _alter_mirror(
+    cluster: NetworkClient, action: ContentsAction, validate_only: bool
+) -> Steps[ClientError | None]:
+    assert isinstance(action.edit, MirrorEdit)
+    if action.verb == "delete":
+        found = yield from describe_mirrors(cluster.topology, action.name)
+        for topic in (topic for one in found for topic in one.topics if topic.state != STOPPED):
+            return ClientError(f"{topic.name} still follows it: use `rafka mirror promote` or `delete`")
+    if not validate_only:
+        changes = {
+            k: one.reveal() if isinstance(one, Secret) else one for k, one in action.edit.changes.items()
+        }
+        try:
+            yield from alter_mirror(cluster.topology, action.name, action.edit.action, changes)
+        except BrokerError as error:
+            if action.verb != "delete" or error.code != ErrorCode.RESOURCE_NOT_FOUND:
+                raise
+    return None
 
 
 def _change_replicas(cluster: NetworkClient, batch: _Batch) -> _Outcomes:

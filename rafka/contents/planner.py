@@ -6,6 +6,7 @@ undeclared within a prefix. So without prefixes it never deletes a topic or a te
 
 from collections.abc import Callable, Collection, Iterable, Iterator, Mapping
 from decimal import Decimal, InvalidOperation
+from functools import partial
 from typing import Final, TypeAlias, TypeVar
 
 from rafka.balance.throttle import LISTS, RATES
@@ -16,7 +17,9 @@ from rafka.contents.actions import (
     ContentsEdit,
     ContentsPlan,
     ContentsProblem,
+    ContentsVerb,
     CredentialEdit,
+    MirrorEdit,
     PartitionGrowth,
     QuotaEdit,
     ReplicaChange,
@@ -32,10 +35,14 @@ from rafka.contents.state import (
     ObservedTopic,
     OwnSettings,
     WantedContents,
+    WantedMirror,
     WantedTopic,
 )
+from rafka.core.config.remote.mirror import LOGIN_SETTINGS, SERVERS, SOURCE_CLUSTER, TOPIC_PREFIX
 from rafka.core.config.security.secret import HIDDEN
 from rafka.core.config.setting import entries
+from rafka.core.config.topic import MIRRORING, READ_ONLY
+from rafka.core.metadata.mirrors.model import PAUSED, MirrorAction
 from rafka.core.metadata.tenants.settings import NEW_ID
 from rafka.core.quota.entity import USER, QuotaEntity, entity_text
 from rafka.core.security.acl.model import Acl
@@ -46,6 +53,7 @@ V = TypeVar("V", str, float)
 Differences: TypeAlias = Iterator[ContentsAction | ContentsProblem]
 THROTTLES: Final = frozenset((*LISTS, *RATES))
 """A running reassignment sets and removes these."""
+_SOURCE: Final = frozenset((SERVERS, *LOGIN_SETTINGS))
 _ORDER: Final = (
     SettingsEdit,
     TopicCreation,
@@ -55,6 +63,7 @@ _ORDER: Final = (
     AclAddition,
     QuotaEdit,
     SubjectEdit,
+    MirrorEdit,
     AclRemoval,
     TopicDeletion,
 )
@@ -71,6 +80,7 @@ def plan_contents(wanted: WantedContents, observed: ObservedContents, *, prune: 
         ("acl", {one.principal for one in wanted.acls}, _acls),
         ("quota", map(entity_text, wanted.quotas), _quotas),
         ("schema", wanted.schemas, _schemas),
+        ("mirror", wanted.mirrors, _mirrors),
     ]
     found: list[ContentsAction | ContentsProblem] = []
     for kind, names, differences in parts:
@@ -178,7 +188,8 @@ def _topics(wanted: WantedContents, observed: ObservedContents) -> Differences:
             yield from _topic_settings(name, topic, found)
             yield from _partitions(name, topic, found)
             yield from _replicas(name, topic, found, len(observed.brokers))
-    for name in _undeclared(wanted, "topic", observed.topics, wanted.topics):
+    own = (name for name, one in observed.topics.items() if not one.is_mirrored)
+    for name in _undeclared(wanted, "topic", own, wanted.topics):
         reason = "it is not declared; all its records go with it"
         yield ContentsAction("delete", "topic", name, reason, TopicDeletion(observed.topics[name].topic_id))
 
@@ -195,7 +206,9 @@ def _topic_settings(name: str, topic: WantedTopic, found: ObservedTopic) -> Diff
         settings = {key: text for key, text in settings.items() if key != MIN_IN_SYNC}
         why = f"{MIN_IN_SYNC}={least} waits until each partition has {least} replicas in sync"
         yield ContentsProblem("topic", name, why, is_temporary=True)
-    yield from _edits("topic", name, settings, found.settings, SettingsEdit, {*THROTTLES, *topic.settings})
+    # A promotion leaves the old source read-only, so that only one cluster takes writes.
+    spared = found.settings if found.is_mirrored else {*THROTTLES, READ_ONLY, *topic.settings}
+    yield from _edits("topic", name, settings, found.settings, SettingsEdit, spared)
 
 
 def _partitions(name: str, topic: WantedTopic, found: ObservedTopic) -> Differences:
@@ -276,6 +289,56 @@ def _quotas(wanted: WantedContents, observed: ObservedContents) -> Differences:
     owned = (one for one in observed.quotas if is_own_quota(wanted, one))
     for entity in sorted({*wanted.quotas, *owned}, key=entity_text):
         yield from differences(entity)
+
+
+# ---- mirrors -------------------------------------------------------------------------------------
+
+
+def _mirrors(wanted: WantedContents, observed: ObservedContents) -> Differences:
+    """No plan undoes a failover."""
+    for name, mirror in sorted(wanted.mirrors.items()):
+        if (found := observed.mirrors.get(name)) is None:
+            yield _with_source("create", name, ", ".join(_listed(mirror.settings)), mirror, mirror.settings)
+        else:
+            yield from _mirror_settings(name, mirror, found.settings, is_stale=name in observed.stale_mirrors)
+        state = MIRRORING if found is None else found.state
+        if (state, mirror.paused) in ((MIRRORING, True), (PAUSED, False)):
+            edit = MirrorEdit(MirrorAction.PAUSE if mirror.paused else MirrorAction.RESUME)
+            yield ContentsAction("change", "mirror", name, "pause it" if mirror.paused else "resume it", edit)
+    for name in _undeclared(wanted, "mirror", observed.mirrors, wanted.mirrors):
+        reason = "it is not declared; its topics stay"
+        yield ContentsAction("delete", "mirror", name, reason, MirrorEdit(MirrorAction.DELETE))
+
+
+def _with_source(
+    verb: ContentsVerb, name: str, reason: str, mirror: WantedMirror, changes: Mapping[str, str | None]
+) -> ContentsAction | ContentsProblem:
+    """A broker takes no other address or login without the secrets."""
+    if missing := [key for key, secret in mirror.secrets.items() if secret is None]:
+        return ContentsProblem("mirror", name, f"it needs {' and '.join(missing)}")
+    action = MirrorAction.CREATE if verb == "create" else MirrorAction.ALTER
+    return ContentsAction(verb, "mirror", name, reason, MirrorEdit(action, {**changes, **mirror.secrets}))
+
+
+def _mirror_settings(name: str, mirror: WantedMirror, own: OwnSettings, *, is_stale: bool) -> Differences:
+    wanted, fixed = mirror.settings, {TOPIC_PREFIX: own.get(TOPIC_PREFIX, "")}
+    fixed |= {SOURCE_CLUSTER: own[SOURCE_CLUSTER]} if own.get(SOURCE_CLUSTER) else {}
+    for key, text in fixed.items():
+        if wanted.get(key, text if key == SOURCE_CLUSTER else "") != text:
+            yield ContentsProblem("mirror", name, f"{key} is {_shown(text)}, and cannot change")
+    others = {key: text for key, text in wanted.items() if key not in (*_SOURCE, *fixed)}
+    yield from _edits(
+        "mirror", name, others, own, partial(MirrorEdit, MirrorAction.ALTER), (*_SOURCE, *fixed)
+    )
+    changed = {key: text for key, text in sorted(wanted.items()) if key in _SOURCE and own.get(key) != text}
+    extra = dict.fromkeys(sorted(_SOURCE & own.keys() - wanted.keys() - mirror.secrets.keys()))
+    renewed = [key for key in mirror.secrets if is_stale or key not in own]
+    if changed or renewed:  # a login is one whole: a protocol refuses the settings of another
+        changes: dict[str, str | None] = {**changed, **(extra if changed else {})}
+        words = [f"{key} {_shown(own.get(key))} -> {_shown(text)}" for key, text in changes.items()]
+        yield _with_source("change", name, ", ".join(words + renewed), mirror, changes)
+    if extra and not changed:
+        yield _with_source("remove", name, f"{', '.join(extra)} is not declared", mirror, extra)
 
 
 # ---- schemas -------------------------------------------------------------------------------------

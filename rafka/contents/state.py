@@ -10,7 +10,7 @@ from rafka.core.security.acl.model import Acl
 from rafka.core.shape import field, value
 from rafka.core.types import Uuid
 
-ContentKind: TypeAlias = Literal["cluster", "tenant", "topic", "user", "acl", "quota", "schema"]
+ContentKind: TypeAlias = Literal["cluster", "tenant", "topic", "user", "acl", "quota", "schema", "mirror"]
 OwnSettings: TypeAlias = Mapping[str, str]
 """The settings that are set on a resource itself, without those that it inherits. A secret's value is `HIDDEN`."""
 MIN_IN_SYNC: Final = "min.insync.replicas"
@@ -50,6 +50,15 @@ class SubjectSchema:
 
 
 @value
+class WantedMirror:
+    """secrets: the settings that no cluster shows; None for one that is not at hand. paused: None for either."""
+
+    settings: OwnSettings
+    secrets: Mapping[str, Secret | None] = field(factory=dict)
+    paused: bool | None = None
+
+
+@value
 class WantedContents:
     """prefixes: by kind; what has a name that begins with one, and is not wanted, may be pruned.
 
@@ -63,6 +72,7 @@ class WantedContents:
     acls: frozenset[Acl] = frozenset()
     quotas: Mapping[QuotaEntity, Mapping[str, float]] = field(factory=dict)
     schemas: Mapping[str, SubjectSchema] = field(factory=dict)
+    mirrors: Mapping[str, WantedMirror] = field(factory=dict)
     prefixes: Mapping[ContentKind, tuple[str, ...]] = field(factory=dict)
     unmanaged: frozenset[tuple[ContentKind, str]] = frozenset()
     ignored: tuple[str, ...] = ()
@@ -78,7 +88,10 @@ class WantedContents:
 
 @value
 class ObservedTopic:
-    """replica_counts: those that occur, once running moves are done. in_sync: the size of the smallest ISR."""
+    """replica_counts: those that occur, once running moves are done. in_sync: the size of the smallest ISR.
+
+    is_mirrored: whether it still follows another cluster.
+    """
 
     topic_id: Uuid
     partitions: int
@@ -86,6 +99,7 @@ class ObservedTopic:
     in_sync: int
     min_in_sync: int = 1
     settings: OwnSettings = field(factory=dict)
+    is_mirrored: bool = False
 
 
 @value
@@ -98,12 +112,18 @@ class ObservedSubject:
 
 
 @value
+class ObservedMirror:
+    state: str
+    settings: OwnSettings
+
+
+@value
 class ObservedContents:
     """What matters to one `WantedContents`. users: their SCRAM mechanisms. unreadable: kinds, with the reason.
 
     lacking: those of them that the cluster does not have at all.
-    No request tells the last three, so the caller adds them: the registry's subjects, the users whose password is
-    not the wanted one, and the user as whom the caller has logged in.
+    No request tells the last four, so the caller adds them: the registry's subjects, the users and the mirrors whose
+    secrets are not the wanted ones, and the user as whom the caller has logged in.
     """
 
     brokers: tuple[int, ...] = ()
@@ -113,8 +133,10 @@ class ObservedContents:
     users: Mapping[str, tuple[str, ...]] = field(factory=dict)
     acls: frozenset[Acl] = frozenset()
     quotas: Mapping[QuotaEntity, Mapping[str, float]] = field(factory=dict)
+    mirrors: Mapping[str, ObservedMirror] = field(factory=dict)
     unreadable: Mapping[ContentKind, str] = field(factory=dict)
     lacking: frozenset[ContentKind] = frozenset()
     schemas: Mapping[str, ObservedSubject] = field(factory=dict)
     stale_passwords: frozenset[str] = frozenset()
+    stale_mirrors: frozenset[str] = frozenset()
     login: str | None = None

@@ -60,7 +60,9 @@ def _with_files(command: CommandFunction) -> CommandFunction:
             callback=_read_prefixes,
             help="The files own all names that begin so. Repeatable.",
         ),
-        click.option("--set-passwords", is_flag=True, help="Also set the passwords of users that exist."),
+        click.option(
+            "--set-passwords", is_flag=True, help="Also set the secrets of users and mirrors that exist."
+        ),
     ]
     command = with_registry(with_broker(command))
     for option in reversed(options):
@@ -99,7 +101,7 @@ def plan(**options: Unpack[ContentsOptions]) -> None:
 )
 @_with_files
 def apply(**options: Unpack[ContentsOptions]) -> None:
-    """Create and change topics, settings, users, ACLs, quotas, tenants and schemas as files declare them.
+    """Create and change topics, settings, users, ACLs, quotas, tenants, schemas and mirrors as files declare them.
 
     A PATH is as for `rafka plan`. Nothing is taken away without --prune, or after a failure. It is safe to repeat.
     """
@@ -128,7 +130,7 @@ def export(
     bootstrap: str,
     as_json: bool,
 ) -> None:
-    """Print topics, settings, users, ACLs, quotas and tenants as TOML, and with --registry the latest schemas.
+    """Print topics, settings, users, ACLs, quotas, tenants and mirrors as TOML, and with --registry the latest schemas.
 
     Passwords cannot be read. A name that begins with an underscore is left out, unless a --prefix asks for it.
     """
@@ -172,10 +174,15 @@ def _opened(
     given = {name for name, one in wanted.users.items() if one.password is not None}
     renewed = frozenset(given | declared.passwordless if options["set_passwords"] else ())
     with admin_of(options["bootstrap"]) as admin:
-        session = ContentsSession(admin, subjects, wanted, options["prune"], renewed)
+        mirrors = frozenset(wanted.mirrors if options["set_passwords"] else ())
+        session = ContentsSession(admin, subjects, wanted, options["prune"], renewed, mirrors)
         observed = session.observe()
-        if unknown := given.intersection(observed.users) - renewed:
-            whose = counted(len(unknown), "user")
+        logins = {name for name, one in wanted.mirrors.items() if any(one.secrets.values())}
+        unknown = {
+            "user": given.intersection(observed.users) - renewed,
+            "mirror": logins.intersection(observed.mirrors) - mirrors,
+        }
+        if whose := " and ".join(counted(len(names), kind) for kind, names in unknown.items() if names):
             click.echo(f"note: passwords cannot be compared; --set-passwords sets those of {whose}", err=True)
         yield declared, session, observed
 

@@ -76,6 +76,7 @@ class Declarations:
             acls=frozenset(items["acl"]),
             quotas=items["quota"],
             schemas=items["schema"],
+            mirrors=items["mirror"],
             prefixes=dict.fromkeys(self._items, everywhere) if everywhere else {},
             unmanaged=frozenset(self.unmanaged),
             ignored=tuple(self.ignored),

@@ -10,6 +10,7 @@ from rafka.cli.contents.toml_file import DEFAULT_ENTITY, ENTITY_KEYS, TENANT_KEY
 from rafka.contents.planner import THROTTLES, is_own_acl, is_own_quota
 from rafka.contents.state import ObservedContents, OwnSettings, SubjectSchema, WantedContents
 from rafka.core.config.security.secret import HIDDEN
+from rafka.core.metadata.mirrors.model import PAUSED
 from rafka.core.quota.entity import entity_text
 from rafka.core.security.acl.model import WILDCARD, AclPermission, PatternType, ResourceType
 from rafka.core.tenant.image import principals_in
@@ -21,6 +22,7 @@ _WHOLE = re.compile(r"0|-?[1-9][0-9]{0,17}")
 def toml_of(scope: WantedContents, found: ObservedContents, schemas: Mapping[str, SubjectSchema]) -> str:
     """Return all that is within the prefixes of `scope`."""
     tables = [*_named(scope, found), *_acls(scope, found), *_quotas(scope, found), *_schemas(schemas)]
+    tables += _mirrors(scope, found)
     return "\n".join(tables)
 
 
@@ -62,6 +64,22 @@ def _settings(settings: OwnSettings, under: str = "settings.") -> dict[str, obje
     }
 
 
+def _variable(*words: str) -> str:
+    return re.sub(r"\W", "_", "_".join(words), flags=re.ASCII).upper()
+
+
+def _mirrors(scope: WantedContents, found: ObservedContents) -> Iterator[str]:
+    for name, mirror in sorted(found.mirrors.items()):
+        if scope.covers("mirror", name):
+            secrets = {
+                f"settings.{_key(key)}": {"env": _variable("MIRROR", name, key)}
+                for key, text in sorted(mirror.settings.items())
+                if text == HIDDEN
+            }
+            state = {"paused": mirror.state == PAUSED or None}
+            yield _table(f"[mirrors.{_key(name)}]", {**state, **_settings(mirror.settings), **secrets})
+
+
 def _named(scope: WantedContents, found: ObservedContents) -> Iterator[str]:
     if scope.covers("cluster", "") and (settings := _settings(found.cluster, "")):
         yield _table("[cluster]", settings)
@@ -71,13 +89,14 @@ def _named(scope: WantedContents, found: ObservedContents) -> Iterator[str]:
             settings = _settings({key: text for key, text in own.items() if key in TENANT_KEYS})
             yield _table(f"[tenants.{_key(name)}]", {**lists, **settings})
     for name, topic in sorted(found.topics.items()):
+        if topic.is_mirrored:
+            continue
         factor = min(topic.replica_counts) if len(topic.replica_counts) == 1 else None
         counts = {"partitions": topic.partitions, "replication_factor": factor}
         yield _table(f"[topics.{_key(name)}]", {**counts, **_settings(topic.settings)})
     for name, mechanisms in sorted(found.users.items()):
         if scope.covers("user", name):
-            variable = re.sub(r"\W", "_", f"PASSWORD_{name}", flags=re.ASCII).upper()
-            hint = f'# password = {{ env = "{variable}" }}\n'
+            hint = f'# password = {{ env = "{_variable("PASSWORD", name)}" }}\n'
             yield _table(f"[users.{_key(name)}]", {"mechanisms": list(mechanisms)}) + hint
 
 

@@ -43,13 +43,17 @@ def subjects_at(url: str | None, authority: str | None, wanted: WantedContents) 
 
 @attrs.define
 class ContentsSession:
-    """new_passwords: the users whose passwords the first plan sets. The methods raise RafkaError."""
+    """The methods raise RafkaError.
+
+    new_passwords, new_secrets: the users and the mirrors whose secrets the first plan sets.
+    """
 
     admin: Admin
     subjects: "RegistrySubjects | None"
     wanted: WantedContents
     prune: bool
     new_passwords: frozenset[str]
+    new_secrets: frozenset[str] = frozenset()
 
     def observe(self) -> ObservedContents:
         """Return the contents of the cluster and of its registry."""
@@ -63,6 +67,7 @@ class ContentsSession:
             found,
             schemas={} if self.subjects is None else self.subjects.observe(),
             stale_passwords=self.new_passwords,
+            stale_mirrors=self.new_secrets,
             login=own.properties.get(USERNAME) if own else None,
         )
 
@@ -84,7 +89,7 @@ class ContentsSession:
         Pruning comes last, and only if all else is done. It takes only what the first plan has named.
         """
         first = plan = plan_contents(self.wanted, observed, prune=self.prune)
-        self.new_passwords = frozenset()
+        self.new_passwords = self.new_secrets = frozenset()
         done: list[ContentsAction] = []
         failed: list[FailedAction] = []
 
@@ -161,6 +166,7 @@ def _identity(action: ContentsAction) -> tuple[object, ...]:
 def _problem(failure: FailedAction) -> ContentsProblem:
     action = failure.action
     why = str(failure.error).removeprefix(f"{action.name or action.kind}: ")
+    why = why.removeprefix(f"{action.kind} {action.name}: ")
     return ContentsProblem(
         action.kind, action.name, f"{action.reason}: {why}" if action.kind == "acl" else why
     )

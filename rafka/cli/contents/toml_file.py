@@ -1,7 +1,7 @@
 """A TOML file of contents, as docs/apply.md describes it."""
 
 import inspect
-from collections.abc import Iterator, Mapping
+from collections.abc import Collection, Iterator, Mapping
 from contextlib import contextmanager
 from functools import partial
 from pathlib import Path
@@ -13,9 +13,17 @@ import click
 from rafka.cli.acl import arguments
 from rafka.cli.contents.declarations import Declarations, FilePlace, warn
 from rafka.cli.terminal.text import printable
-from rafka.contents.checks import SettingPath, check_count, check_quota, check_topic_name, setting_text
+from rafka.contents.checks import (
+    SettingPath,
+    check_count,
+    check_quota,
+    check_topic_name,
+    checked_mirror,
+    setting_text,
+)
 from rafka.contents.state import ContentKind, SubjectSchema, WantedTopic, WantedUser
 from rafka.core.client_identity import ANONYMOUS
+from rafka.core.config.remote.mirror import MIRROR_SETTINGS
 from rafka.core.config.security.secret import Secret
 from rafka.core.config.security.tenants import wrong_with_tenant
 from rafka.core.config.setting import nearest
@@ -35,6 +43,7 @@ from rafka.formats.units import without_unit
 T = TypeVar("T")
 DEFAULT_ENTITY = "<default>"
 ENTITY_KEYS = {"user": entity.USER, "client_id": entity.CLIENT_ID, "ip": entity.IP}
+MIRROR_SECRETS = [name for name, one in MIRROR_SETTINGS.items() if one.is_secret]
 TENANT_KEYS = [name for name in TENANT_SETTINGS if name not in ("id", "users", "admins")]
 
 
@@ -49,6 +58,7 @@ class _TopLevel:
     acls: tuple[dict[str, Any], ...] | None = None
     quotas: tuple[dict[str, Any], ...] | None = None
     schemas: dict[str, dict[str, Any]] | None = None
+    mirrors: dict[str, dict[str, Any]] | None = None
 
 
 @attrs.frozen(kw_only=True)
@@ -63,6 +73,12 @@ class _Tenant:
     users: tuple[str, ...] | None = None
     admins: tuple[str, ...] = ()
     settings: dict[str, Any] = attrs.field(factory=dict)
+
+
+@attrs.frozen(kw_only=True)
+class _Mirror:
+    settings: dict[str, Any]
+    paused: bool | None = None
 
 
 @attrs.frozen(kw_only=True)
@@ -143,10 +159,13 @@ def _within(*path: str | int) -> Iterator[None]:
         raise SettingError(path, error.message.replace("--host ", "")) from None
 
 
-def _leaves(table: Mapping[str, Any], path: SettingPath) -> Iterator[tuple[SettingPath, object]]:
+def _leaves(
+    table: Mapping[str, Any], path: SettingPath, secrets: Collection[str] = ()
+) -> Iterator[tuple[SettingPath, object]]:
+    """secrets: the names, below the path's first key, whose tables are references."""
     for key, content in table.items():
-        if isinstance(content, dict) and content:
-            yield from _leaves(content, (*path, key))
+        if isinstance(content, dict) and content and ".".join(map(str, (*path[1:], key))) not in secrets:
+            yield from _leaves(content, (*path, key), secrets)
         else:
             yield (*path, key), content
 
@@ -176,6 +195,7 @@ class _TomlFile:
             ("acl", top.acls, self._add_rule),
             ("quota", top.quotas, self._add_quotas),
             ("schema", top.schemas, self._add_schema),
+            ("mirror", top.mirrors, self._add_mirror),
         ]
         for kind, tables, add in sections:
             if tables is not None:
@@ -258,19 +278,43 @@ class _TomlFile:
         mechanisms = None if user.mechanisms is None else tuple(dict.fromkeys(user.mechanisms))
         self._declared.add("user", name, name, WantedUser(password, mechanisms), place)
 
-    def _password(self, name: str, reference: object, place: FilePlace) -> Secret | None:
-        """A password that is not at hand matters only if it must be set: a check for drift needs none."""
+    def _secret(self, what: str, reference: object, place: FilePlace, *path: str | int) -> Secret | None:
+        """A secret that is not at hand matters only if it must be set: a check for drift needs none."""
         try:
-            password = self._reader.read(_Password, {"password": reference}).password
+            return self._reader.read(_Password, {"password": reference}).password
         except SettingError as error:
             if not error.problem.startswith(("the environment variable", "cannot read")):
-                raise
+                raise SettingError(path, error.problem) from None
+            warn(place.within(*path), f"{what} cannot be set: {error.problem}")
+            return None
+
+    def _password(self, name: str, reference: object, place: FilePlace) -> Secret | None:
+        if (password := self._secret(f"the password of {name}", reference, place, "password")) is None:
             self._declared.passwordless.add(name)
-            warn(place.within("password"), f"the password of {name} cannot be set: {error.problem}")
             return None
         if not (password.reveal() and password.reveal().isprintable()):
             raise SettingError("password", "a password is one line of printable characters, and not empty")
         return password
+
+    def _add_mirror(self, table: Mapping[str, Any], place: FilePlace) -> None:
+        name, given = str(place.path[-1]), self._read(_Mirror, table, place)
+        paths: dict[str, SettingPath] = {}
+        settings, secrets = {}, {}
+        for path, content in _leaves(given.settings, ("settings",), MIRROR_SECRETS):
+            if (key := ".".join(map(str, path[1:]))) in paths:
+                raise SettingError(path, "this setting is there twice")
+            paths[key] = path
+            self._declared.add_part("mirror", name, key, place.within(*path))
+            if key in MIRROR_SECRETS:
+                secrets[key] = self._secret(f"{key} of {name}", content, place, *path)
+            else:
+                settings[key] = _with_units_resolved(key, setting_text(path, content))
+        try:
+            self._declared.add(
+                "mirror", name, name, checked_mirror(name, settings, secrets, given.paused), place
+            )
+        except SettingError as error:
+            raise SettingError(paths[str(error.path[1])] if error.path else (), error.problem) from None
 
     def _add_rule(self, table: Mapping[str, Any], place: FilePlace) -> None:
         rule = self._read(_Rule, table, place)

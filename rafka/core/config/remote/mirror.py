@@ -1,6 +1,7 @@
 """The settings of a mirror. Where the prototype of KIP-1279 has a name, it is that one."""
 
 import re
+from collections.abc import Mapping
 from typing import Final
 
 from rafka.core.config.quorum import address_of
@@ -92,3 +93,23 @@ MIRROR_SETTINGS: Final = LOGIN_SETTINGS | table(
         low=50,
     ),
 )
+
+
+def wrong_with_mirror(name: str) -> str | None:
+    """Return the error in a mirror's name, or None."""
+    is_valid = re.fullmatch(r"[A-Za-z0-9][A-Za-z0-9._-]{0,63}", name)
+    return None if is_valid else "A mirror's name has 1 to 64 ASCII letters, digits, '.', '_' or '-'."
+
+
+def wrong_with_source(own: Mapping[str, str]) -> str | None:
+    """Return why a mirror's address and login do not fit together, or None."""
+    protocol = own.get("security.protocol", PLAINTEXT)
+    if not own.get(SERVERS):
+        return f"A mirror needs {SERVERS}."
+    for name in LOGIN_SETTINGS:
+        kind = name.partition(".")[0].upper()
+        if name in own and kind in ("SASL", "SSL") and kind not in protocol.split("_"):
+            return f"{protocol} does not use {name}."
+        if kind == "SASL" and kind in protocol and not own.get(name):
+            return f"{protocol} needs {name}."
+    return None

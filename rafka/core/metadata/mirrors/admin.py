@@ -17,6 +17,8 @@ from rafka.core.config.remote.mirror import (
     SERVERS,
     SOURCE_CLUSTER,
     TOPIC_PREFIX,
+    wrong_with_mirror,
+    wrong_with_source,
 )
 from rafka.core.config.topic import (
     MIRROR_NAME,
@@ -121,8 +123,8 @@ def _decide(request: AlterMirrorRequest, own: dict[str, str], context: Controlle
 
 
 def _create(request: AlterMirrorRequest, own: dict[str, str], context: ControllerContext) -> None:
-    if not re.fullmatch(r"[A-Za-z0-9][A-Za-z0-9._-]{0,63}", request.name):
-        raise _Refused("A mirror's name has 1 to 64 ASCII letters, digits, '.', '_' or '-'.")
+    if wrong := wrong_with_mirror(request.name):
+        raise _Refused(wrong)
     if refusal := capability_refusal(MIRRORS, context):
         raise _Refused(refusal.message or "", refusal.code)
     wanted = _checked(_parsed(request), context) | {STATE: MIRRORING}
@@ -173,20 +175,11 @@ def _checked(own: dict[str, str], context: ControllerContext) -> dict[str, str]:
 
 
 def _wrong_together(own: Mapping[str, str], context: ControllerContext) -> str | None:
-    protocol = own.get("security.protocol", "PLAINTEXT")
-    if not own.get(SERVERS):
-        return f"A mirror needs {SERVERS}."
     if own.get(SOURCE_CLUSTER) == context.cluster_id:
         return "The source has this cluster's id."
     if own.get(COPIES_ACLS) == "true" and not context.settings.authorization.is_enabled:
         return f"{COPIES_ACLS} needs an authorizer in this cluster."
-    for name in LOGIN_SETTINGS:
-        kind = name.partition(".")[0].upper()
-        if name in own and kind in ("SASL", "SSL") and kind not in protocol.split("_"):
-            return f"{protocol} does not use {name}."
-        if kind == "SASL" and kind in protocol and not own.get(name):
-            return f"{protocol} needs {name}."
-    return None
+    return wrong_with_source(own)
 
 
 # ---- topics ------------------------------------------------------------------------------------
