@@ -60,6 +60,7 @@ GROUPS = (
     },
     {
         "health": "rafka.cli.health:health",
+        "slo": "rafka.cli.slo.commands:slo",
         "why": "rafka.cli.records.why:why",
         "receipt": "rafka.cli.receipts.receipt:receipt",
         "verify": "rafka.cli.receipts.verify:verify",

@@ -9,7 +9,7 @@ from click.core import ParameterSource
 
 from rafka.cli.imports import load
 from rafka.core.errors import RafkaError
-from rafka.formats.address import full_address
+from rafka.formats.address import full_address, split_address
 
 DEFAULT_BOOTSTRAP = "127.0.0.1:9092"
 
@@ -191,6 +191,18 @@ def with_broker(command: F) -> F:
         help="How long to retry while a broker is unavailable; 120 by default.",
     )
     return with_bootstrap(retry(with_json(command)))
+
+
+def _address(_ctx: click.Context, _param: click.Parameter, text: str | None) -> tuple[str, int] | None:
+    try:
+        return None if text is None else split_address(text)
+    except ValueError as error:
+        raise click.BadParameter(str(error)) from error
+
+
+with_metrics = click.option(
+    "--metrics-listen", metavar="HOST:PORT", callback=_address, help="Serve /metrics here."
+)
 
 
 def refuse_idle(ctx: click.Context, names: Container[str], wanted: str) -> None:

@@ -38,7 +38,7 @@ def checked_mirror(
     name: str, settings: Mapping[str, str], secrets: Mapping[str, Secret | None], paused: bool | None
 ) -> WantedMirror:
     """Return a mirror whose settings a broker would take. Their paths begin with "settings"."""
-    canonical = {}
+    canonical: dict[str, str] = {}
     for key in (*settings, *secrets):
         if (setting := MIRROR_SETTINGS.get(key)) is None:
             hint = nearest(key, MIRROR_SETTINGS) or f"choose from {', '.join(MIRROR_SETTINGS)}"

@@ -106,10 +106,41 @@ ALERTS: Final = (
 )  # fmt: skip
 
 
+def _burning(rate: float, *windows: str) -> str:
+    """The long window proves that it matters, and the short one that it goes on. Source: Google's SRE workbook."""
+    return " and ".join(
+        f"rate(rafka_slo_bad_events_total{{JOB}}[{one}]) / rate(rafka_slo_events_total{{JOB}}[{one}])"
+        f" > {rate} * rafka_slo_budget_ratio{{JOB}}"
+        for one in windows
+    )
+
+
+_FAST = _burning(14.4, "1h", "5m")
+_BURNS = (
+    "{{ if $labels.tenant }}Tenant {{ $labels.tenant }}{{ else }}The cluster{{ end }}"
+    " burns its {{ $labels.objective }} budget"
+)
+_SEE_REPORT = "`rafka slo report` shows what is left, and the probe's log output has the reasons."
+
+SLO_ALERTS: Final = (
+    AlertRule("RafkaBudgetBurningFast", _FAST, "2m", "critical", f"{_BURNS} fast.", _SEE_REPORT),
+    AlertRule(
+        "RafkaBudgetBurningSteadily", f"({_burning(6, '6h', '30m')}) unless ({_FAST})", "15m", "warning",
+        f"{_BURNS} steadily.", _SEE_REPORT,
+    ),
+    AlertRule(
+        "RafkaProbeNotRecording", "rafka_slo_unrecorded_seconds{JOB} > 900", "1m", "warning",
+        "The probe " + _NODE + " has stored no measurement for {{ $value | humanizeDuration }}.",
+        "Its log output says why. Do not restart it during an outage: its measurements wait in memory.",
+    ),
+)  # fmt: skip
+"""The rules on the metrics of `rafka slo probe`."""
+
+
 def alert_rules(job: str) -> str:
     """Return the rule file for the nodes of a scrape job, as YAML."""
     lines = ["groups:", "  - name: rafka", "    rules:"]
-    for rule in ALERTS:
+    for rule in (*ALERTS, *SLO_ALERTS):
         query = rule.query.replace("JOB", f"job={json.dumps(job, ensure_ascii=False)}")
         lines += [
             f"      - alert: {rule.name}",

@@ -139,6 +139,7 @@ def test_every_command_that_answers_does_it_in_json_too():
         "http",
         "registry",
         "run",
+        "slo probe",
         "streams run",
         "transform run",
     ]

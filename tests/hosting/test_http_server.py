@@ -8,7 +8,7 @@ from contextlib import ExitStack, closing
 
 import pytest
 
-from rafka.connect.supervisor.metrics import serving_metrics
+from rafka.cli.network.metrics_port import serving_metrics
 from rafka.formats.http_error import HttpError
 from rafka.hosting import connection_limit, http_server
 from rafka.hosting.http_server import HttpServer, text_reply
@@ -122,9 +122,9 @@ def test_a_post_whose_head_is_cut_off_is_refused(server, connect):
     assert statuses(client) == [400]
 
 
-def test_the_connectors_metrics_answer_a_bare_request_and_hang_up(monkeypatch):
+def test_a_commands_metrics_answer_a_bare_request_and_hang_up(monkeypatch):
     monkeypatch.setattr(http_server, "REQUEST_S", 10 * PATIENCE_S)
-    with serving_metrics(("127.0.0.1", 0), []) as port:
+    with serving_metrics(("127.0.0.1", 0), bytes, print) as port:
         client = socket.create_connection(("127.0.0.1", port), PATIENCE_S)
         client.sendall(b"GET /metrics HTTP/1.1\r\n\r\n")
         assert statuses(client) == [200]

@@ -10,7 +10,7 @@ from typing import TYPE_CHECKING
 import click
 
 from rafka.cli.command import CommandGroup
-from rafka.cli.options import with_bootstrap, with_json
+from rafka.cli.options import with_bootstrap, with_json, with_metrics
 from rafka.core.errors import RafkaError
 
 if TYPE_CHECKING:
@@ -94,20 +94,6 @@ def _warn_of_absence(bootstrap: str) -> None:
         log(f"warning: {error}")
 
 
-def _address(_ctx: click.Context, _param: click.Parameter, text: str | None) -> tuple[str, int] | None:
-    from rafka.formats.address import split_address
-
-    try:
-        return None if text is None else split_address(text)
-    except ValueError as error:
-        raise click.BadParameter(str(error)) from error
-
-
-with_metrics = click.option(
-    "--metrics-listen", metavar="HOST:PORT", callback=_address, help="Serve /metrics here."
-)
-
-
 def supervise(
     supervisor: "ConnectSupervisor | TransformHost",
     cluster: "ConnectCluster",
@@ -116,19 +102,15 @@ def supervise(
 ) -> None:
     """Run workers until they end, and publish their statuses."""
     from rafka.connect.supervisor.publisher import StatusPublisher
-    from rafka.formats.address import join_address
 
     with ExitStack() as stack:
         if metrics_listen is not None:
-            from rafka.connect.supervisor.metrics import serving_metrics
+            from rafka.cli.network.metrics_port import serving_metrics
+            from rafka.connect.supervisor.metrics import metrics_text
 
-            try:
-                port = stack.enter_context(serving_metrics(metrics_listen, supervisor.statuses))
-            except OSError as error:
-                raise RafkaError(
-                    f"--metrics-listen {join_address(*metrics_listen)}: {error.strerror}"
-                ) from error
-            log(f"metrics at http://{join_address(metrics_listen[0], port)}/metrics")
+            stack.enter_context(
+                serving_metrics(metrics_listen, lambda: metrics_text(supervisor.statuses), log)
+            )
         stack.enter_context(closing(StatusPublisher(cluster, supervisor.statuses, log)))
         stack.enter_context(supervisor.counting_signals())
         log(f"running {what}; Ctrl-C stops")

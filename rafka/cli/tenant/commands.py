@@ -76,7 +76,7 @@ def with_lifetime_and_users(command: F) -> F:
 
 @click.group(
     cls=LazyGroup,
-    elsewhere={},
+    elsewhere={"usage": "rafka.cli.tenant.usage:usage"},
     short_help="Create, inspect and delete tenants.",
     examples=["rafka tenant create pr-123 --ttl 2h --admin ci", "rafka tenant list"],
 )

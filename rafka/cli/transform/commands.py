@@ -9,7 +9,7 @@ import click
 
 from rafka.cli.command import CommandGroup
 from rafka.cli.connect import commands as connect
-from rafka.cli.options import F, read_pairs, with_bootstrap, with_json
+from rafka.cli.options import F, read_pairs, with_bootstrap, with_json, with_metrics
 from rafka.core.errors import RafkaError
 
 if TYPE_CHECKING:
@@ -299,7 +299,7 @@ def delete(name: str, bootstrap: str, as_json: bool) -> None:
     examples=["rafka transform run", "rafka transform run --instance 1 --metrics-listen 127.0.0.1:9646"],
 )
 @click.option("--once", is_flag=True, help="End when each transform has reached the end of its topic.")
-@connect.with_metrics
+@with_metrics
 @click.option(
     "--instance",
     type=click.IntRange(min=0),

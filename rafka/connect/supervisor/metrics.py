@@ -1,15 +1,10 @@
 """The connectors' statuses as a page for Prometheus."""
 
-import os
-from collections.abc import Callable, Iterator, Sequence
-from contextlib import closing, contextmanager
-from http import HTTPStatus
+from collections.abc import Callable, Sequence
 
 from rafka.client.reports.pipelines import ENDED, ConnectorStatus
-from rafka.hosting.http_server import HttpCall, HttpReply, HttpServer, text_reply
-from rafka.net.http import CHALLENGE, LOGIN_VARIABLE, proves
 from rafka.observe.catalogue import COUNTER, GAUGE, Metric
-from rafka.observe.page import PROMETHEUS, Page
+from rafka.observe.page import Page
 
 LABELS = ("pipeline", "role")
 STATES = ("starting", "running", "waiting", "restarting", *ENDED)
@@ -46,25 +41,3 @@ def metrics_text(statuses: Sequence[ConnectorStatus]) -> bytes:
             if (number := figure(one)) is not None:
                 page.sample(number, one.pipeline, one.role)
     return page.text()
-
-
-@contextmanager
-def serving_metrics(address: tuple[str, int], statuses: Sequence[ConnectorStatus]) -> Iterator[int]:
-    """Serve /metrics during the block, which gets the port. LOGIN_VARIABLE gives it a login. Raises OSError."""
-    login = os.environ.get(LOGIN_VARIABLE)
-
-    def answer(request: HttpCall) -> HttpReply:
-        if request.path.lstrip("/") != "metrics":
-            return text_reply(HTTPStatus.NOT_FOUND, "ask for /metrics")
-        if request.method != "GET":
-            return text_reply(HTTPStatus.METHOD_NOT_ALLOWED, "metrics are read with GET", {"Allow": "GET"})
-        if login is not None and not proves(
-            request.headers.get(b"authorization", b"").decode("latin-1"), login
-        ):
-            return text_reply(HTTPStatus.UNAUTHORIZED, "log in", {"WWW-Authenticate": CHALLENGE})
-        # A script may read until the connection ends.
-        return HttpReply(metrics_text(statuses), PROMETHEUS, headers={"Connection": "close"})
-
-    with closing(HttpServer(address)) as server:
-        server.serve(answer)
-        yield server.port

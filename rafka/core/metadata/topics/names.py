@@ -21,8 +21,12 @@ OTHER_INTERNAL: Final = (TRANSACTION_STATE, SHARE_GROUP_STATE)
 """The internal topics of the coordinators that depend on a feature. Not every broker can host them."""
 INTERNAL_TOPICS: Final = frozenset((CONSUMER_OFFSETS, AUDIT_TOPIC, REMOTE_EXTENTS, *OTHER_INTERNAL))
 USAGE_TOPIC: Final = "__tenant_usage"
-BROKERS_TOPICS: Final = INTERNAL_TOPICS | {USAGE_TOPIC}
-"""The topics that brokers create for their own records."""
+PROBE_TOPIC: Final = "__rafka_probe"
+MEASUREMENTS_TOPIC: Final = "__rafka_slo"
+BROKERS_TOPICS: Final = INTERNAL_TOPICS | {USAGE_TOPIC, PROBE_TOPIC, MEASUREMENTS_TOPIC}
+"""The topics that brokers, or their probe, create for records about this cluster."""
+USAGE_RETENTION_MS: Final = 100 * 86_400_000
+"""A month can be billed until two more have passed."""
 LENGTH_MAX: Final = 249
 _LEGAL: Final = frozenset("abcdefghijklmnopqrstuvwxyzABCDEFGHIJKLMNOPQRSTUVWXYZ0123456789._-")
 

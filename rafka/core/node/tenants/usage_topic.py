@@ -9,9 +9,9 @@ from collections import Counter
 from itertools import islice
 from typing import Final
 
-from rafka.core.api.create_topics_request import CreatableTopic
+from rafka.core.api.create_topics_request import CreatableTopic, CreatableTopicConfig
 from rafka.core.errors import ErrorCode
-from rafka.core.metadata.topics.names import USAGE_TOPIC
+from rafka.core.metadata.topics.names import USAGE_RETENTION_MS, USAGE_TOPIC
 from rafka.core.node.tenants.meter import UsageMeter
 from rafka.core.node.topic_writer import TopicWriter
 from rafka.core.record.builder import Record
@@ -62,7 +62,10 @@ class UsageWriter(TopicWriter):
 
     def _send(self, now: Now) -> None:
         self._in_flight = dict(islice(self._unsent.items(), BATCH_RECORDS_MAX))
-        wanted = CreatableTopic(name=USAGE_TOPIC, num_partitions=1, replication_factor=self.replicas)
+        kept = CreatableTopicConfig(name="retention.ms", value=str(USAGE_RETENTION_MS))
+        wanted = CreatableTopic(
+            name=USAGE_TOPIC, num_partitions=1, replication_factor=self.replicas, configs=[kept]
+        )
         if (topic := self.find_topic(wanted)) is not None:
             records = [Record(tenant_name(prefix).encode(), one) for prefix, one in self._in_flight.items()]
             self.produce(topic, 0, records, now)

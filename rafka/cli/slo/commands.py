@@ -1,0 +1,141 @@
+"""`rafka slo`: the probe, and the report on its measurements."""
+
+from pathlib import Path
+
+import click
+
+from rafka.cli.command import CommandGroup
+from rafka.cli.options import with_bootstrap, with_broker, with_metrics
+from rafka.cli.slo.period import TopicHistory, period_of, with_period
+from rafka.cli.timestamps import read_duration
+from rafka.core.config.security.tenants import wrong_with_tenant
+from rafka.formats.units import counted
+
+LONGEST_MS = 120_000
+SHORTEST_MS = 100
+
+with_objectives = click.option(
+    "--objectives",
+    type=click.Path(exists=True, dir_okay=False, path_type=Path),
+    metavar="FILE",
+    help="The objectives, in TOML. By default 99.9 % available, and 99 % of checks within 500 ms.",
+)
+
+
+def _read_pace(ctx: click.Context, param: click.Parameter, text: str) -> int:
+    ms = read_duration(ctx, param, text) or 0
+    if not SHORTEST_MS <= ms <= LONGEST_MS:
+        raise click.BadParameter("it must be from 100ms to 2m")
+    return ms
+
+
+def _read_tenants(_ctx: click.Context, _param: click.Parameter, names: tuple[str, ...]) -> list[str]:
+    for why in filter(None, map(wrong_with_tenant, names)):
+        raise click.BadParameter(why)
+    return sorted(set(names))
+
+
+with_tenants = click.option(
+    "--tenant",
+    "tenants",
+    multiple=True,
+    metavar="NAME",
+    callback=_read_tenants,
+    help="Only this tenant. Repeatable.",
+)
+
+
+@click.group(
+    cls=CommandGroup,
+    short_help="Measure availability and latency, and report them.",
+    examples=["rafka slo probe", "rafka slo report --month last"],
+)
+def slo() -> None:
+    """Measure a cluster as its clients feel it, and hold the measurements against objectives."""
+
+
+@slo.command(
+    short_help="Write and read through every broker, until stopped.",
+    examples=["rafka slo probe", "rafka slo probe --metrics-listen 127.0.0.1:9645 --profile prod"],
+)
+@click.option(
+    "--interval",
+    default="10s",
+    show_default=True,
+    metavar="TIME",
+    callback=_read_pace,
+    help="How often to check.",
+)
+@click.option(
+    "--timeout",
+    default="5s",
+    show_default=True,
+    metavar="TIME",
+    callback=_read_pace,
+    help="A check that takes longer counts as downtime.",
+)
+@with_objectives
+@with_metrics
+@with_bootstrap
+def probe(
+    *,
+    interval: int,
+    timeout: int,
+    objectives: Path | None,
+    metrics_listen: tuple[str, int] | None,
+    bootstrap: str,
+) -> None:
+    """Probe the cluster, and keep the measurements in its topic __rafka_slo. The objectives matter only for alerts."""
+    from rafka.cli.slo.objectives import read_objectives
+    from rafka.cli.slo.running import run_probe
+
+    run_probe(
+        bootstrap, read_objectives(objectives), metrics_listen, interval_ms=interval, timeout_ms=timeout
+    )
+
+
+@slo.command(
+    short_help="Show availability, latency and the error budget.",
+    examples=["rafka slo report --month", "rafka slo report --month last --tenant acme --html acme.html"],
+)
+@with_period
+@with_objectives
+@with_tenants
+@click.option(
+    "--html",
+    type=click.Path(dir_okay=False, path_type=Path),
+    metavar="FILE",
+    help="Also write a page with charts.",
+)
+@with_broker
+def report(
+    *,
+    month: str | None,
+    since: int | None,
+    until: int | None,
+    objectives: Path | None,
+    tenants: list[str],
+    html: Path | None,
+    bootstrap: str,
+    as_json: bool,
+) -> None:
+    """Report on the cluster and each tenant. A time without measurements is unknown, and never available."""
+    from rafka.cli.network.admin import admin_of
+    from rafka.cli.slo.objectives import read_objectives
+    from rafka.cli.slo.output import show_levels
+    from rafka.cli.slo.page import report_page
+    from rafka.core.metadata.topics.names import MEASUREMENTS_TOPIC
+    from rafka.slo.report import HOUR_MS, LevelLedger
+
+    period, wanted = period_of(month, since, until), read_objectives(objectives)
+    ledger = LevelLedger(*period)
+    with admin_of(bootstrap) as admin:
+        history = TopicHistory(admin, MEASUREMENTS_TOPIC, "`rafka slo probe` has never run here")
+        for record in history.values(history.offset_at(period.start_ms), period.end_ms + HOUR_MS):
+            ledger.add(record)
+    if ledger.unreadable:
+        click.echo(f"warning: left out {counted(ledger.unreadable, 'record')} that no probe wrote", err=True)
+    levels = ledger.levels(wanted, tenants)
+    if html is not None:
+        html.write_text(report_page(ledger, levels), "utf-8")
+    show_levels(ledger, levels, as_json=as_json)

@@ -1,0 +1,65 @@
+"""The file of objectives, as docs/service-levels.md describes it."""
+
+from datetime import timedelta
+from pathlib import Path
+
+import attrs
+
+from rafka.cli.terminal.text import printable
+from rafka.core.config.security.tenants import wrong_with_tenant
+from rafka.core.errors import RafkaError
+from rafka.formats.encoding import EncodingError, decode
+from rafka.formats.settings.errors import MalformedFile, SettingError
+from rafka.formats.settings.reader import SettingsReader
+from rafka.formats.settings.toml import line_of, read_toml
+from rafka.slo.measurements import ServiceObjective, ServiceObjectives
+
+
+@attrs.frozen(kw_only=True)
+class _GivenObjective:
+    availability: float | None = None
+    latency: timedelta | None = None
+    percentile: float | None = None
+
+    def __attrs_post_init__(self) -> None:
+        for name, per_cent in (("availability", self.availability), ("percentile", self.percentile)):
+            if per_cent is not None and not 50 <= per_cent < 100:
+                raise SettingError(name, "expected per cent, from 50 to below 100, such as 99.9")
+        if self.latency == timedelta():
+            raise SettingError("latency", "it must be longer than 0")
+
+    def over(self, default: ServiceObjective) -> ServiceObjective:
+        return ServiceObjective(
+            self.availability or default.availability,
+            self.latency / timedelta(milliseconds=1) if self.latency else default.latency_ms,
+            self.percentile or default.percentile,
+        )
+
+
+@attrs.frozen(kw_only=True)
+class _GivenObjectives(_GivenObjective):
+    tenants: dict[str, _GivenObjective] = attrs.field(factory=dict)
+
+    def __attrs_post_init__(self) -> None:
+        super().__attrs_post_init__()
+        for name in self.tenants:
+            if why := wrong_with_tenant(name):
+                raise SettingError(("tenants", name), why)
+
+
+def read_objectives(file: Path | None) -> ServiceObjectives:
+    """Return a file's objectives, or the defaults. Raises RafkaError, which names the line, and OSError."""
+    if file is None:
+        return ServiceObjectives()
+    try:
+        text = decode(file.read_bytes()).replace("\r\n", "\n")
+    except EncodingError as error:
+        raise RafkaError(f"{file}: {error}") from None
+    try:
+        given = SettingsReader(file.parent).read(_GivenObjectives, read_toml(text))
+    except MalformedFile as error:
+        raise RafkaError(printable(error.in_file(file))) from None
+    except SettingError as error:
+        raise RafkaError(printable(f"{file}:{line_of(text, error.path)}: {error}")) from None
+    cluster = given.over(ServiceObjective())
+    return ServiceObjectives(cluster, {name: one.over(cluster) for name, one in given.tenants.items()})

@@ -1,0 +1,124 @@
+"""The period of a report or a bill: its options, and the records of a topic that concern it."""
+
+import re
+import time
+from collections.abc import Iterator
+from datetime import UTC, datetime
+from typing import TYPE_CHECKING, NamedTuple
+
+import click
+
+from rafka.cli.options import F
+from rafka.cli.timestamps import read_moment
+from rafka.core.errors import RafkaError
+from rafka.formats.timestamps import iso
+
+if TYPE_CHECKING:
+    from rafka.client.blocking import Admin
+
+
+class ReportPeriod(NamedTuple):
+    """From `start_ms` up to `end_ms`, which may lie ahead."""
+
+    start_ms: int
+    end_ms: int
+    now_ms: int
+
+
+def with_period(command: F) -> F:
+    """Give a command `--month`, `--since` and `--until`, for `period_of`."""
+    month = click.option(
+        "--month",
+        is_flag=False,
+        flag_value="this",
+        metavar="[MONTH]",
+        help="A month in UTC: this (the default), last, or such as 2026-11.",
+    )
+    since = click.option(
+        "--since", metavar="TIME", callback=read_moment, help="Instead of a month: from this time or age on."
+    )
+    until = click.option(
+        "--until", metavar="TIME", callback=read_moment, help="With --since: up to this time or age."
+    )
+    return month(since(until(command)))
+
+
+def period_of(month: str | None, since: int | None, until: int | None) -> ReportPeriod:
+    """Return the period that the options name. Raises a usage error."""
+    now_ms = time.time_ns() // 1_000_000
+    if since is None and until is None:
+        since, until = _bounds("this" if month is None else month, now_ms)
+    elif month is not None or since is None:
+        raise click.UsageError("give either --month, or --since with or without --until")
+    until = now_ms if until is None else until
+    if since >= min(until, now_ms):
+        raise click.UsageError(
+            "the period has not begun" if since >= now_ms else "--since must be before --until"
+        )
+    return ReportPeriod(since, until, now_ms)
+
+
+def _bounds(month: str, now_ms: int) -> tuple[int, int]:
+    today = datetime.fromtimestamp(now_ms // 1000, UTC)
+    if found := re.fullmatch(r"(2[0-9]{3})-(0[1-9]|1[0-2])", month):
+        number = int(found[1]) * 12 + int(found[2]) - 1
+    elif month in ("this", "last"):
+        number = today.year * 12 + today.month - 1 - (month == "last")
+    else:
+        raise click.BadParameter(
+            f"{month!r} is none of this, last and a month such as 2026-11", param_hint="--month"
+        )
+    start, end = (datetime(one // 12, one % 12 + 1, 1, tzinfo=UTC) for one in (number, number + 1))
+    return int(start.timestamp()) * 1000, int(end.timestamp()) * 1000
+
+
+def second_text(ms: int) -> str:
+    """Write a time in UTC, to the second."""
+    return re.sub(r"\.[0-9]{3}Z$", "Z", iso(ms))
+
+
+class TopicHistory:
+    """A topic's first partition, up to its present end. if_missing: why it may not exist. Raises RafkaError.
+
+    first_offset: 0 if retention has deleted nothing.
+    """
+
+    def __init__(self, admin: "Admin", topic: str, if_missing: str) -> None:
+        from rafka.client.network.discovery import fetch_metadata
+        from rafka.client.offsets import EARLIEST, LATEST, TopicPartition
+        from rafka.core.errors import ErrorCode
+
+        self._admin, self._place = admin, TopicPartition(topic, 0)
+        (found,) = admin.perform(lambda _: fetch_metadata([topic]), "reading the metadata").topics
+        if found.error_code == ErrorCode.UNKNOWN_TOPIC_OR_PARTITION:
+            raise RafkaError(f"there is no topic {topic}: {if_missing}")
+        self.first_offset, self._end = self._offset(EARLIEST), self._offset(LATEST)
+
+    def _offset(self, timestamp: int) -> int:
+        from rafka.client.mirrors.procedure import offsets_of
+
+        topics, about = [self._place.topic], f"reading {self._place.topic}"
+        return self._admin.perform(lambda at: offsets_of(at.topology, topics, timestamp), about)[self._place]
+
+    def offset_at(self, time_ms: int) -> int:
+        """Return the offset of the first record since a time, or the end."""
+        found = self._offset(max(0, time_ms))
+        return self._end if found < 0 else found
+
+    def values(self, offset: int, until_ms: int) -> Iterator[bytes]:
+        """Yield the values from an offset on, but for batches that begin after a time."""
+        from rafka.client.mirrors.reading import read_from
+        from rafka.net.compression import Compression
+
+        codecs, place = Compression(), self._place
+        while offset < self._end:
+            batches = self._admin.perform(
+                lambda at: read_from(at.topology, place, offset, 0),  # noqa: B023 – it is called at once
+                f"reading {place.topic}",
+            )
+            if not batches:
+                raise RafkaError(f"records of {place.topic} were deleted while they were read: try again")
+            for batch in batches:
+                if batch.header.base_timestamp <= until_ms:
+                    yield from (row[1] or b"" for row in batch.rows(codecs, offset, self._end))
+            offset = batches[-1].header.last_offset + 1

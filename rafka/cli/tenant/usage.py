@@ -1,0 +1,100 @@
+"""`rafka tenant usage`: what a bill needs."""
+
+import csv
+import sys
+from typing import TYPE_CHECKING
+
+import click
+
+from rafka.cli.command import Command
+from rafka.cli.options import with_broker
+from rafka.cli.slo.commands import with_tenants
+from rafka.cli.slo.period import ReportPeriod, TopicHistory, period_of, second_text, with_period
+from rafka.cli.terminal.output import Size, show_listing
+from rafka.core.errors import RafkaError
+from rafka.formats.units import counted
+
+if TYPE_CHECKING:
+    from rafka.slo.usage import UsageLedger
+
+NEVER_WRITTEN = "no tenant has existed for tenant.usage.interval.ms, or that setting is 0"
+
+
+@click.command(
+    cls=Command,
+    short_help="Export what tenants have used, for a bill.",
+    examples=["rafka tenant usage", "rafka tenant usage --month last --daily --csv"],
+)
+@with_period
+@with_tenants
+@click.option("--daily", is_flag=True, help="A row for each day in UTC.")
+@click.option("--csv", "as_csv", is_flag=True, help="Print CSV.")
+@with_broker
+def usage(
+    *,
+    month: str | None,
+    since: int | None,
+    until: int | None,
+    tenants: list[str],
+    daily: bool,
+    as_csv: bool,
+    bootstrap: str,
+    as_json: bool,
+) -> None:
+    """Show the bytes, requests, storage, partitions and connections of each tenant in a period, also of deleted ones.
+
+    The exit code is 1 if retention has deleted records of the period.
+    """
+    from rafka.slo.report import DAY_MS, HOUR_MS
+    from rafka.slo.usage import HELD, TOTALS
+
+    if as_csv and as_json:
+        raise click.UsageError("give --csv or --json, not both")
+    period = period_of(month, since, until)
+    ledger, is_whole = _read(bootstrap, period, is_daily=daily)
+    rows = []
+    for (start_ms, name, number), used in sorted(ledger.used.items()):
+        end_ms = min(
+            period.end_ms, period.now_ms, (start_ms // DAY_MS + 1) * DAY_MS if daily else period.end_ms
+        )
+        totals = [Size(used[key]) if "bytes" in key else used[key] for key in TOTALS]
+        hours = [round(used[key] / HOUR_MS, None if "bytes" in key else 3) for key in HELD]
+        if name in tenants or not tenants:
+            rows.append([name, number, second_text(start_ms), second_text(end_ms), *totals, *hours])
+    columns = ["tenant", "id", "start", "end", *TOTALS, *HELD.values()]
+    if as_csv:
+        csv.writer(sys.stdout, lineterminator="\n").writerows([columns, *rows])
+    else:
+        show_listing(columns, rows, as_json=as_json)
+    for name in sorted({*tenants} - {one.name for one in ledger.used}):
+        click.echo(f"warning: there is no record of a tenant {name} in this period", err=True)
+    if ledger.unreadable:
+        click.echo(f"warning: left out {counted(ledger.unreadable, 'record')} that no broker wrote", err=True)
+    if not is_whole:
+        kept = (
+            "all records" if ledger.first_ms is None else f"the records before {second_text(ledger.first_ms)}"
+        )
+        raise RafkaError(f"this is not the whole usage: retention has deleted {kept} from __tenant_usage")
+
+
+def _read(bootstrap: str, period: ReportPeriod, *, is_daily: bool) -> tuple["UsageLedger", bool]:
+    """Return the usage, and whether it is whole. The totals before the period are usually in the hour before it."""
+    from rafka.cli.network.admin import admin_of
+    from rafka.core.metadata.topics.names import USAGE_TOPIC
+    from rafka.slo.report import DAY_MS, HOUR_MS
+    from rafka.slo.usage import UsageLedger
+
+    def read(offset: int) -> UsageLedger:
+        ledger = UsageLedger(period.start_ms, period.end_ms, is_daily=is_daily, is_from_first=offset == 0)
+        for record in history.values(offset, period.end_ms + 7 * DAY_MS):  # an outage delays records
+            ledger.add(record)
+        return ledger
+
+    with admin_of(bootstrap) as admin:
+        history = TopicHistory(admin, USAGE_TOPIC, NEVER_WRITTEN)
+        first, offset = history.first_offset, history.offset_at(period.start_ms - HOUR_MS)
+        ledger = read(offset)
+        if not ledger.is_certain and offset > first:
+            ledger = read(first)
+    reaches_back = first == 0 or offset > first or (ledger.first_ms or sys.maxsize) < period.start_ms
+    return ledger, ledger.is_certain and reaches_back

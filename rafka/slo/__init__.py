@@ -1,0 +1,1 @@
+"""Service levels: a probe that measures a cluster from outside, and the account of its measurements."""

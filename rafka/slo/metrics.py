@@ -1,0 +1,56 @@
+"""The probe's measurements for Prometheus, which computes the burn rates (`observe/alerts.py`)."""
+
+from typing import Final
+
+from rafka.observe.catalogue import COUNTER, GAUGE, Metric
+from rafka.observe.page import Page
+from rafka.slo.measurements import ProbeRound, ServiceObjectives, Subjects, allowance
+
+LABELS: Final = ("tenant", "objective")
+EVENTS: Final = Metric(
+    "rafka_slo_events_total", COUNTER, "Measured seconds for availability, passed checks for latency.", LABELS
+)
+BAD_EVENTS: Final = Metric("rafka_slo_bad_events_total", COUNTER, "Those that were down, or slow.", LABELS)
+BUDGET: Final = Metric("rafka_slo_budget_ratio", GAUGE, "The share of events that may be bad.", LABELS)
+UNRECORDED: Final = Metric(
+    "rafka_slo_unrecorded_seconds", GAUGE, "The time since the last measurement that is in the topic."
+)
+
+
+class ProbeCounters:
+    """The events and the bad events of each present subject and objective. The cluster has the tenant ""."""
+
+    def __init__(self, objectives: ServiceObjectives) -> None:
+        self._objectives = objectives
+        self._counts: dict[tuple[str, str], tuple[float, float]] = {}
+
+    def add(self, subjects: Subjects, one: ProbeRound) -> None:
+        """Count a round. It replaces the counts, so another thread may read them."""
+        down = {name for names in one.down.values() for name in names}
+        seconds, counts = (one.end_ms - one.start_ms) / 1000, {}
+        for brokers, names in subjects.items():
+            latencies, is_covered = one.latencies(brokers), one.covers(brokers)
+            for name in names:
+                slow = sum(ms > self._objectives.of(name).latency_ms for ms in latencies)
+                for objective, events, bad in (
+                    ("availability", seconds * (is_covered or name in down), seconds * (name in down)),
+                    ("latency", len(latencies), slow),
+                ):
+                    before = self._counts.get((name, objective), (0, 0))
+                    counts[name, objective] = before[0] + events, before[1] + bad
+        self._counts = counts
+
+    def page(self, unrecorded_ms: int) -> bytes:
+        """Return the text of /metrics."""
+        page, counts = Page(openmetrics=False), self._counts
+        for column, metric in enumerate((EVENTS, BAD_EVENTS)):
+            page.begin(metric)
+            for labels, pair in counts.items():
+                page.sample(round(pair[column], 3), *labels)
+        page.begin(BUDGET)
+        for name, kind in counts:
+            objective = self._objectives.of(name)
+            per_cent = objective.availability if kind == "availability" else objective.percentile
+            page.sample(float(allowance(per_cent)), name, kind)
+        page.one(UNRECORDED, unrecorded_ms / 1000)
+        return page.text()

@@ -1,0 +1,295 @@
+"""The probe, a pure client machine. Each round writes a record to every partition of its topic, and reads it back.
+
+A check retries as a client would, so a quick change of leader shows as latency. The probe records only what it has
+seen: a time in which it was paused, or was refused for its own login, leaves a gap. Measurements wait in memory while
+the cluster cannot take them.
+"""
+
+from collections import deque
+from collections.abc import Callable, Generator, Sequence
+from functools import partial
+from typing import Any, Final, TypeAlias, TypeVar
+
+from rafka.client.batches.fetch import FetchPosition, batches_in, fetch_partition
+from rafka.client.batches.produce import produce_request, results_of
+from rafka.client.errors import AuthenticationFailed, NotAuthorized, Unanswered, check
+from rafka.client.machine import ClientMachine
+from rafka.client.network.discovery import fetch_metadata
+from rafka.client.network.network_client import MS
+from rafka.client.offsets import TopicPartition
+from rafka.client.outputs import Pending
+from rafka.client.script import Steps, Until, call, persist
+from rafka.client.settings import ClientSettings
+from rafka.core.api.produce_response import ProduceResponse
+from rafka.core.machine import Entropy
+from rafka.core.metadata.topics.names import MEASUREMENTS_TOPIC, PROBE_TOPIC
+from rafka.core.record.builder import build_batch
+from rafka.core.shape import evolve
+from rafka.core.types import MonoNs, Now, WallMs
+from rafka.net.compression import Compression
+from rafka.slo.measurements import CLUSTER, Measurements, ProbeRound, Subjects
+from rafka.slo.survey import ClusterSurvey, provide_topics, reach_broker, survey_cluster
+
+T = TypeVar("T")
+_Waits: TypeAlias = Generator[Sequence[Pending[Any]] | MonoNs, None, T]
+"""A procedure that waits for scripts, or until a time."""
+ROUNDS_PER_RECORD: Final = 6
+UNSENT_BYTES_MAX: Final = 64 << 20
+LATENESS_MS: Final = 1_000
+"""A round that is later than this, or slower than its timeouts allow, shows that the probe has not run."""
+CARE_MS: Final = 60_000
+_OWN_FAULTS: Final = (AuthenticationFailed, NotAuthorized)
+
+
+class ProbeMachine(ClientMachine):
+    """Probes until it is closed. ended: fails if the cluster refuses the probe before its first round.
+
+    on_round: hears of each measurement. tell: takes a sentence for the log. stored_ms: the end of what is in the topic.
+    """
+
+    def __init__(
+        self, settings: ClientSettings, entropy: Entropy, *, interval_ms: int, timeout_ms: int
+    ) -> None:
+        # A silent broker must leave time to ask another.
+        super().__init__(evolve(settings, request_timeout_ms=timeout_ms // 3, backoff_max_ms=250), entropy)
+        self.on_round: Callable[[Subjects, ProbeRound], None] = lambda *_: None
+        self.tell: Callable[[str], None] = lambda _: None
+        self.ended = Pending[None]()
+        self.stored_ms = 0
+        self._interval_ms, self._timeout_ms = interval_ms, timeout_ms
+        self._now = Now(MonoNs(0), WallMs(0))
+        self._life = self._rounds()
+        self._awaited: Sequence[Pending[Any]] | MonoNs = MonoNs(0)
+        self._tried: dict[int, int] = {}
+        """The broker at which each partition was last tried in this round."""
+        self._open = Measurements({}, [])
+        self._unsent: deque[tuple[int, bytes]] = deque()
+        self._unsent_size = 0
+        self._storing: Pending[None] | None = None
+        self._caring: Pending[None] | None = None
+        self._told: set[str] = set()
+
+    def finish(self, now: Now) -> Pending[None]:
+        """Stop probing, and store what is left. It fails if that takes longer than a check may."""
+
+        def stored() -> Steps[None]:
+            yield Until(lambda: not self._unsent)
+
+        self._awaited, self._needs_tick = [Pending[None]()], True
+        self._seal()
+        self._begin_storing(now)
+        return self.run(stored(), now, "storing the last measurements", self._timeout_ms)
+
+    def received(self, link: int, data: memoryview, now: Now) -> None:
+        self._now = now
+        super().received(link, data, now)
+
+    def _tick(self, now: Now) -> None:
+        self._now = now
+        if self._storing is not None and self._storing.is_done:
+            self._say("store", "measurements wait in memory", self._storing.error, "measurements are stored")
+        while (
+            self._awaited <= now.mono
+            if isinstance(self._awaited, int)
+            else all(one.is_done for one in self._awaited)
+        ):
+            self._awaited = next(self._life)
+
+    def _due(self) -> MonoNs | None:
+        return self._awaited if isinstance(self._awaited, int) else None
+
+    def _say(self, matter: str, trouble: str, why: object, relief: str) -> None:
+        """Tell when a trouble begins, and when it ends."""
+        if why and matter not in self._told:
+            self._told.add(matter)
+            self.tell(f"{trouble}: {why}")
+        elif not why and matter in self._told:
+            self._told.remove(matter)
+            self.tell(relief)
+
+    # ---- rounds --------------------------------------------------------------------------------------
+
+    def _started(self, attempt: Callable[[], Steps[T]], about: str) -> Pending[T]:
+        return self.run(persist(attempt), self._now, about, self._timeout_ms)
+
+    def _prepared(self) -> _Waits[ClusterSurvey]:
+        def prepare() -> Steps[ClusterSurvey]:
+            survey = yield from survey_cluster(self.cluster)
+            if not survey.partitions(PROBE_TOPIC):
+                yield from provide_topics(self.cluster, survey)
+                raise Unanswered(f"{PROBE_TOPIC} is being created")
+            return survey
+
+        while True:
+            preparing = self._started(prepare, "reaching the cluster")
+            yield [preparing]
+            if preparing.error is None:
+                return preparing.result()
+            if isinstance(preparing.error, _OWN_FAULTS):
+                self.out.fail(self.ended, preparing.error)
+                yield [Pending[None]()]
+            self._say("start", "nothing is measured yet", preparing.error, "")
+            yield MonoNs(self._now.mono + self._interval_ms * MS)
+
+    def _rounds(self) -> _Waits[None]:
+        survey = yield from self._prepared()
+        self.tell(f"probing {len(survey.partitions(PROBE_TOPIC))} partitions of {PROBE_TOPIC}")
+        before: Now | None = None
+        while True:
+            began, self._tried = self._now, {}
+            indexes = [one.partition_index for one in survey.partitions(PROBE_TOPIC)]
+            checks = {
+                at: self.run(self._check(at, began), began, "a check", self._timeout_ms) for at in indexes
+            }
+            yield list(checks.values())
+            looking = self._started(lambda: survey_cluster(self.cluster), "reading the metadata")
+            yield [looking]
+            earlier, survey = survey, survey if looking.error else looking.result()
+            doubt = self._doubt(before or began, began, checks, looking)
+            self._say("doubt", "nothing is measured", doubt, "measuring again")
+            if before is not None and not doubt:
+                passed = [(self._tried[at], one.result()) for at, one in checks.items() if not one.error]
+                down = self._down(checks, earlier, survey)
+                self._record(survey.subjects(), ProbeRound(before.wall, began.wall, passed, down))
+            if not looking.error:
+                self._care(survey, survey.unchecked() & earlier.unchecked())
+            self._begin_storing(self._now)
+            before = began
+            yield MonoNs(began.mono + self._interval_ms * MS)
+
+    def _doubt(
+        self, before: Now, began: Now, checks: dict[int, Pending[float]], looking: Pending[ClusterSurvey]
+    ) -> str:
+        """Return why a round says nothing about the cluster, or ""."""
+        errors = [one.error for one in checks.values() if one.error]
+        longest_ms = 2 * self._timeout_ms + LATENESS_MS
+        is_late = not 0 <= began.wall - before.wall <= max(self._interval_ms + LATENESS_MS, longest_ms)
+        if is_late or self._now.mono - began.mono > longest_ms * MS:
+            return "the probe was paused, or its clock has jumped"
+        for error in (one for one in (*errors, looking.error) if isinstance(one, _OWN_FAULTS)):
+            return str(error)
+        if looking.error:
+            return "" if errors else str(looking.error)
+        return "" if checks and looking.result().partitions(PROBE_TOPIC) else f"{PROBE_TOPIC} was deleted"
+
+    def _down(
+        self, checks: dict[int, Pending[float]], earlier: ClusterSurvey, survey: ClusterSurvey
+    ) -> dict[str, list[str]]:
+        """A subject suffers from a broker that led one of its partitions before the checks, or after them."""
+        failed = {self._tried.get(at, -1): str(one.error) for at, one in checks.items() if one.error}
+        down: dict[str, list[str]] = {}
+        for subject, leaders in sorted(survey.leaders.items()):
+            brokers = failed.keys() if subject == CLUSTER else leaders | earlier.leaders.get(subject, set())
+            at_fault = min(failed.keys() & brokers, default=None)
+            if at_fault is not None:
+                why = f"broker {at_fault}: {failed[at_fault]}" if at_fault >= 0 else failed[at_fault]
+                down.setdefault(why, []).append(subject)
+            elif subject in survey.stuck:
+                down.setdefault(survey.stuck[subject], []).append(subject)
+        return down
+
+    def _check(self, index: int, began: Now) -> Steps[float]:
+        """Return the milliseconds from the first attempt to write until the record was read, to two digits."""
+        place, topology = TopicPartition(PROBE_TOPIC, index), self.cluster.topology
+        mark = self.entropy.bytes(16)
+
+        def write() -> Steps[int]:
+            if (leader := topology.leader(*place)) >= 0:
+                self._tried[index] = leader
+            return (yield from self._append(place, mark, began.wall))
+
+        def read() -> Steps[None]:
+            at = FetchPosition(place, topology.topic_id(PROBE_TOPIC), offset)
+            data = yield from fetch_partition(topology, at, 4096)
+            batches = batches_in(data.records, offset) if data else []
+            if [row[1] for one in batches for row in one.rows(Compression(), offset, offset + 1)] != [mark]:
+                raise Unanswered(f"{place} does not give back the record at {offset}")
+
+        offset = yield from self._at_leader(place, write)
+        yield from self._at_leader(place, read)
+        return float(f"{(self._now.mono - began.mono) / MS:.2g}")
+
+    def _at_leader(self, place: TopicPartition, attempt: Callable[[], Steps[T]]) -> Steps[T]:
+        """Retry a script, each time with fresh metadata."""
+        is_first = True
+
+        def once() -> Steps[T]:
+            nonlocal is_first
+            if not is_first:
+                yield from fetch_metadata([place.topic], self.cluster.topology)
+            is_first = False
+            return (yield from attempt())
+
+        return persist(once)
+
+    def _append(self, place: TopicPartition, content: bytes, time_ms: int) -> Steps[int]:
+        topology, limit_ms = self.cluster.topology, self._timeout_ms
+        if (leader := topology.leader(*place)) < 0:
+            raise Unanswered(f"{place} has no leader")
+        batch = build_batch([content], timestamp=time_ms)
+        request = produce_request({place: batch}, topology.topic_id, timeout_ms=limit_ms)
+        response = yield from call(
+            request, ProduceResponse, node=leader, lane=place.topic, timeout_ms=limit_ms
+        )
+        (result,) = results_of(response, topology).values()
+        check(result.error_code, str(place), result.error_message)
+        return result.base_offset
+
+    def _care(self, survey: ClusterSurvey, unchecked: set[int]) -> None:
+        def care() -> Steps[None]:
+            yield from provide_topics(self.cluster, survey)
+            if unchecked and survey.partitions(PROBE_TOPIC):
+                yield from reach_broker(survey, min(unchecked))
+
+        if self._caring is None or self._caring.is_done:
+            self._say(
+                "care",
+                "cannot arrange the probe's topics",
+                self._caring and self._caring.error,
+                "the topics are arranged",
+            )
+            why = unchecked and f"broker {min(unchecked)} leads no partition of {PROBE_TOPIC}"
+            self._say("reach", "the time of some subjects is unknown", why, "every broker is probed")
+            self._caring = self.run(care(), self._now, "arranging the probe's topics", CARE_MS)
+
+    # ---- the topic of measurements -------------------------------------------------------------------
+
+    def _record(self, subjects: Subjects, one: ProbeRound) -> None:
+        why = next((why for why, names in one.down.items() if CLUSTER in names), "")
+        self._say("down", "the cluster is down", why, "the cluster is available")
+        self.on_round(subjects, one)
+        if subjects != self._open.subjects:
+            self._seal()
+            self._open = Measurements(subjects, [])
+        self._open.rounds.append(one)
+        if len(self._open.rounds) >= ROUNDS_PER_RECORD or not (self.stored_ms or self._unsent):
+            self._seal()
+
+    def _seal(self) -> None:
+        if self._open.rounds:
+            record = self._open.encoded()
+            is_full = self._unsent_size + len(record) > UNSENT_BYTES_MAX
+            self._say(
+                "full",
+                "measurements are lost",
+                is_full and "too many wait in memory",
+                "measurements are kept",
+            )
+            if not is_full:
+                self._unsent.append((self._open.rounds[-1].end_ms, record))
+                self._unsent_size += len(record)
+            self._open = Measurements(self._open.subjects, [])
+
+    def _begin_storing(self, now: Now) -> None:
+        if self._unsent and (self._storing is None or self._storing.is_done):
+            self._storing = self.run(self._store(), now, "storing measurements", CARE_MS)
+
+    def _store(self) -> Steps[None]:
+        """A retry may store a record twice, which a report ignores."""
+        place = TopicPartition(MEASUREMENTS_TOPIC, 0)
+        while self._unsent:
+            end_ms, record = self._unsent[0]
+            yield from self._at_leader(place, partial(self._append, place, record, end_ms))
+            self._unsent.popleft()
+            self._unsent_size -= len(record)
+            self.stored_ms = end_ms

@@ -1,0 +1,167 @@
+"""`rafka slo` and `rafka tenant usage` against a real broker."""
+
+import csv
+import json
+import re
+import subprocess
+import sys
+import urllib.request
+import xml.etree.ElementTree as ET
+from contextlib import contextmanager
+
+import pytest
+
+from rafka import testing
+from rafka.cli.slo.output import span_text
+from rafka.cli.slo.period import period_of
+from rafka.client import Admin
+from rafka.core.metadata.topics.names import USAGE_TOPIC
+from rafka.formats.timestamps import iso
+from rafka.hosting.ports import steady_ports
+from tests.cli.command import in_process
+from tests.cli.contents.scenario import Team
+from tests.cli.process import ENVIRONMENT
+from tests.clients.support import until
+
+
+@contextmanager
+def probing(bootstrap, log, *words):
+    command = [sys.executable, "-m", "rafka", "slo", "probe", "-b", bootstrap, *words]
+    with log.open("w") as output, subprocess.Popen(command, env=ENVIRONMENT, stderr=output) as process:
+        try:
+            yield process
+        finally:
+            process.kill()
+
+
+def test_from_the_probe_to_the_page(tmp_path):
+    with testing.broker() as broker:
+        run, log = Team(tmp_path, broker.bootstrap).run, tmp_path / "log"
+        assert "has never run" in run("slo", "report", code=1).stderr
+        run("tenant", "create", "acme")
+        run("topic", "create", "_tenant.acme.1.orders")
+        goals = tmp_path / "goals.toml"
+        goals.write_bytes(
+            '\ufefflatency = "1m"\r\n[tenants.acme]\r\navailability = 99.5\r\n[tenants.gone]'.encode()
+        )
+        words = (
+            "--interval",
+            "100ms",
+            "--timeout",
+            "1m",
+            "--metrics-listen",
+            "127.0.0.1:0",
+            "--objectives",
+            goals,
+        )
+        with probing(broker.bootstrap, log, *words) as process:
+            url = until(lambda: re.search(r"http://\S+", log.read_text()), "the probe serves metrics")[0]
+
+            def checks():
+                with urllib.request.urlopen(url, timeout=60) as response:
+                    found = re.search(
+                        r'slo_events_total{tenant="acme",objective="latency"} (\d+)', response.read().decode()
+                    )
+                return int(found[1]) if found else 0
+
+            until(lambda: checks() >= 3, "three rounds")
+            counted = checks()
+            process.terminate()
+            assert process.wait(60) == 0, log.read_text()
+        words = "slo", "report", "--since", "1h", "--objectives", goals
+        cluster, acme, gone = json.loads(run(*words, "--json").stdout)["levels"]
+        assert (cluster["tenant"], cluster["verdict"], cluster["down_ms"]) == (None, "unknown", 0)
+        assert acme["checks"] >= counted, "the last rounds are stored at the end"
+        assert acme["objective"] == {"availability": 99.5, "latency_ms": 60_000, "percentile": 99}
+        assert (acme["available_ms"] + acme["unknown_ms"], gone["available_ms"]) == (
+            pytest.approx(3_600_000, abs=60_000),
+            0,
+        )
+        assert "acme" in run(*words, "--tenant", "acme", "--html", tmp_path / "page.html").stdout
+        page = (tmp_path / "page.html").read_text("utf-8")
+        charts = [ET.fromstring(one) for one in re.findall("<svg.*?</svg>", page)]
+        assert [bool(one.findall("rect")) for one in charts] == [True] * 3
+        assert not re.search("gone|cluster|<script|http", page)
+        assert "__rafka" not in run("export", "--prefix", "_").stdout
+
+
+def test_a_probe_that_may_not_begin_says_so():
+    with testing.broker(
+        settings={"authorizer.class.name": "org.apache.kafka.metadata.authorizer.StandardAuthorizer"}
+    ) as broker:
+        done = in_process("slo", "probe", "-b", broker.bootstrap, "--timeout", "1m")
+    assert (done.returncode, "not authorized" in done.stderr) == (1, True), done.stderr
+
+
+def test_a_bill_has_what_was_produced_and_notices_deleted_records(tmp_path):
+    own, inside = steady_ports(2)
+    settings = {
+        "tenant.usage.interval.ms": "100",
+        "listeners": f"PLAINTEXT://127.0.0.1:{own},ACME://127.0.0.1:{inside}",
+        "listener.security.protocol.map": "PLAINTEXT:PLAINTEXT,ACME:PLAINTEXT",
+        "tenant.listeners": "ACME:acme",
+    }
+    with testing.broker(settings=settings, port=own) as broker, Admin(broker.bootstrap) as admin:
+        run = Team(tmp_path, broker.bootstrap).run
+        assert "no tenant has existed" in run("tenant", "usage", code=1).stderr
+        run("tenant", "create", "acme")
+        Team(tmp_path, f"127.0.0.1:{inside}").run("produce", "orders", "x" * 1_000_000)
+        until(lambda: USAGE_TOPIC in admin.list_topics(), "usage is written")
+
+        def rows():
+            return json.loads(run("tenant", "usage", "--since", "1h", "--json").stdout)
+
+        until(lambda: rows() and rows()[0]["storage_byte_hours"], "storage is counted")
+        run("tenant", "delete", "acme")
+        listed = list(csv.DictReader(run("tenant", "usage", "--since", "1h", "--csv").stdout.splitlines()))
+        assert [(one["tenant"], one["id"], list(one)) for one in listed] == [("acme", "1", list(rows()[0]))]
+        assert 1_000_000 < int(listed[0]["produced_bytes"]) < 1_000_100
+        assert "no record of a tenant other" in run("tenant", "usage", "--tenant", "other").stderr
+        assert admin.describe_configs(USAGE_TOPIC)["retention.ms"].value == str(100 * 86_400_000)
+        admin.delete_records({(USAGE_TOPIC, 0): 1})
+        assert "retention has deleted" in run("tenant", "usage", "--since", "1h", code=1).stderr
+
+
+@pytest.mark.parametrize(
+    ("text", "said"),
+    [
+        ("availability = 0.999", ":1: availability: expected per cent"),
+        (
+            "[tenants.acme]\n\nlatancy = 5",
+            ":3: tenants.acme.latancy: there is no such setting; did you mean latency?",
+        ),
+        ("\nlatency = 500", ":2: latency: expected a time with its unit"),
+        ("[tenants.Acme]", ":1: tenants.Acme: "),
+        ("availability = 99.9%", ":1: this is not TOML"),
+    ],
+)
+def test_a_mistake_in_the_objectives_names_its_line(tmp_path, text, said):
+    (tmp_path / "goals.toml").write_text(text)
+    done = in_process("slo", "report", "--objectives", tmp_path / "goals.toml")
+    assert (done.returncode, said in done.stderr) == (1, True), done.stderr
+
+
+@pytest.mark.parametrize(
+    "words",
+    [
+        "--month 2026-13",
+        "--month 2999-01",
+        "--month last --since 1h",
+        "--until 1h",
+        "--since 1h --until 2h",
+        "--tenant A",
+    ],
+)
+def test_a_period_that_makes_no_sense_is_refused(words):
+    assert in_process("slo", "report", *words.split()).returncode == 2
+
+
+def test_months_and_durations():
+    assert [iso(ms)[:13] for ms in period_of("2023-12", None, None)[:2]] == ["2023-12-01T00", "2024-01-01T00"]
+    assert list(map(span_text, (0, 250, 61_000, 3_601_000, -90_000_000))) == [
+        "0s",
+        "250ms",
+        "1m1s",
+        "1h",
+        "-1d1h",
+    ]
