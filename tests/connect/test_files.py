@@ -7,7 +7,7 @@ from itertools import count
 
 import pytest
 
-from rafka.connect import FatalError
+from rafka.connect import FatalError, SettingError
 from rafka.connect.connectors.files.sink import FileSink
 from rafka.connect.connectors.files.source import FileSource
 from rafka.connect.testing import SinkHarness, SourceHarness, check_sink, check_sink_topics, check_source
@@ -229,3 +229,31 @@ def test_cells_stay_as_they_are_for_programs(tmp_path):
         [{"@": "+49 30"}]
     )
     assert (tmp_path / "a.csv").read_bytes() == b"@\r\n+49 30\r\n"
+
+
+def test_whole_files_are_read_exactly_once_and_byte_for_byte(tmp_path):
+    contents = {"a.xml": b"\xff\xfe<\0a\0\r\0\n\0", "b.zip": b"\0\0\0\0\r\n\xe9", "c.xml": b"\n"}
+    for name, content in (contents | {"d.xml.gz": gzip.compress(b"<d/>"), "empty.xml": b""}).items():
+        (tmp_path / name).write_bytes(content)
+    records = check_source(FileSource, {"path": str(tmp_path), "format": "whole"})
+    assert [one.value for one in records] == [*contents.values(), b"<d/>"]
+
+
+def test_a_whole_file_waits_until_it_is_complete_and_is_never_cut(tmp_path, monkeypatch):
+    monkeypatch.setattr("rafka.connect.connectors.files.reader.WHOLE_BYTES_MAX", 10)
+    settings = {"path": str(tmp_path), "format": "whole", "follow": True}
+    with pytest.raises(SettingError, match="set complete_after"):
+        SourceHarness(FileSource, settings)
+    harness, path, polls = (
+        SourceHarness(FileSource, settings | {"complete_after": "1h"}),
+        tmp_path / "a",
+        count(),
+    )
+    path.write_bytes(b"<a>\n")
+    assert harness.read(lambda: next(polls) > 3) == []
+    for more, done in [(b"</a>", 1), (b"\n", 2), (b"too long", 3)]:
+        append(path, more)
+        os.utime(path, (done, done))
+        harness.read(lambda done=done: len(harness.output.records) == done)
+    assert [one.value for one in harness.records] == [b"<a>\n</a>", b"<a>\n</a>\n"]
+    assert b"may have 10 bytes, and it has 17" in harness.dead_letters[0].headers[-1][1]

@@ -22,7 +22,7 @@ from rafka.formats.encoding import SAMPLE_BYTES, UTF8, detect
 from rafka.formats.stream import CHUNK_BYTES, InputError, InputRecord, split, text_of, without_marks
 from rafka.formats.table import CsvLayout, TableFormat
 
-FileFormat = Literal["csv", "json", "jsonl", "lines"]
+FileFormat = Literal["csv", "json", "jsonl", "lines", "whole"]
 FORMATS: dict[str, FileFormat] = {
     ".csv": "csv",
     ".tsv": "csv",
@@ -37,6 +37,7 @@ MISFIT = "misfit"
 OPTION = re.compile(r"--(?:csv-)?([a-z]+(?:-line)?)")
 QUIET_S = 5.0
 """A last line that has waited this long for its line end is mentioned in the log."""
+WHOLE_BYTES_MAX = 64 << 20
 
 
 @attrs.frozen(kw_only=True)
@@ -67,6 +68,10 @@ class FileSourceSettings:
             raise SettingError("separator", 'expected one character, such as ";" or "\\t"')
         if self.complete_after is not None and not self.follow:
             raise SettingError("complete_after", "it needs follow = true; otherwise every file is complete")
+        if self.format == "whole" and self.follow and self.complete_after is None:
+            raise SettingError("format", "set complete_after, to tell when a followed file is whole")
+        if self.format == "whole" and (self.key or self.encoding):
+            raise SettingError("format", "a whole file is kept as bytes, so it has no key and no encoding")
         if self.header_line is not None and self.header_line < 1:
             raise SettingError("header_line", "the first line is 1")
         try:
@@ -116,6 +121,11 @@ class FileRound:
         self._is_growing = self._settings.follow and not is_complete
         if self.mark.is_blank:
             self.mark.seen = 0
+        if self._format == "whole":
+            self.is_settled = not self._is_growing
+            if self.is_settled and status.st_size > self.mark.start:
+                yield self._whole(file, status.st_size)
+            return
         self._first = _after_hole(file)
         codec = self._codec(file)
         end = self._end(file, codec, status.st_size, quiet_s) if self._is_growing else status.st_size
@@ -123,6 +133,15 @@ class FileRound:
             yield from self._round(file, codec, end)
         if self.mark.is_blank and self._is_growing and patience is not None:
             self.is_settled = False
+
+    def _whole(self, file: BinaryIO, size: int) -> FileEntry:
+        file.seek(0)
+        content = file.read(wanted := min(size, WHOLE_BYTES_MAX))
+        if len(content) < wanted:
+            raise FileMoved
+        self.mark.after(file, size).start = size
+        problem = f"{self._name}: a whole file may have {WHOLE_BYTES_MAX:,} bytes, and it has {size:,}"
+        return FileEntry(None, content, problem if size > wanted else "")
 
     def _round(self, file: BinaryIO, codec: str, end: int) -> Iterator[FileEntry]:
         mark = self.mark.after(file, end)
