@@ -28,8 +28,12 @@ SERVICES = [
     RUST,
     KUBERNETES,
 ]
+JUDGES = ("industries/quickfix", "industries/hapi")
 STEPS = {
-    "mvn": [partial(jars, kind) for kind in ("server", "tools", "applications", "junit", "schemas/schemas")],
+    "mvn": [
+        partial(jars, kind)
+        for kind in ("server", "tools", "applications", "junit", "schemas/schemas", *JUDGES)
+    ],
     "cargo": [partial(make, ["cargo", "fetch", "--locked"], ROOT / "sdk/rust")],
     "go": [partial(make, ["go", "list", "-mod=readonly", "-deps", "."], HERE / "go")],
     "npm": [js_program, partial(js_program, "registry/js"), partial(js_program, "recipes"), package],

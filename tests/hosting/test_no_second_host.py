@@ -11,7 +11,7 @@ import rafka
 ROOT = Path(rafka.__file__).parent
 SERVER_LIBRARIES = r"(http\.server|socketserver|wsgiref|xmlrpc\.server|h11)\b"
 OTHER_SERVERS = {
-    "cli/init/templates/orders/dashboard.py": "a user's own program, which has only the public API",
+    "cli/init/templates/page/page.py": "a user's own program, which has only the public API",
     "net/http.py": "the broker's metrics, without threads",
     "net/native/websocket.py": "a WebSocket's handshake, without threads",
 }

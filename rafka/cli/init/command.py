@@ -10,7 +10,14 @@ from rafka.cli.init.project import write_project
 from rafka.cli.options import with_json
 
 TEMPLATES = Path(__file__).with_name("templates")
-NAMES = ("orders", "sensors")
+SHARED = {
+    "orders": ("page",),
+    "sensors": (),
+    "payments": ("page", "demo"),
+    "trades": ("page", "demo"),
+}
+"""Rafka's own templates, each with the further folders that it gets."""
+NAMES = tuple(SHARED)
 
 
 class _TemplateChoice(click.Choice):  # type: ignore[type-arg]  # generic only in new versions of click
@@ -43,9 +50,12 @@ def template_folder(name: str) -> Path:
     "--template",
     required=True,
     type=_TemplateChoice(NAMES),
-    help="orders: PostgreSQL to a live dashboard. sensors: MQTT to Parquet, with alerts.",
+    help="orders: PostgreSQL to a live dashboard. sensors: MQTT to Parquet, with alerts. "
+    "payments: ISO 20022 to a ledger. trades: FIX to positions.",
 )
 @with_json
 def init(*, folder: Path | None, template: str, as_json: bool) -> None:
     """Write the files of a working pipeline. FOLDER is by default the template's name."""
-    write_project([template_folder(template)], folder or Path(template), as_json=as_json)
+    sources = [template_folder(template), *(TEMPLATES / one for one in SHARED.get(template, ()))]
+    words = {"@TEMPLATE@": template} if template in NAMES else None
+    write_project(sources, folder or Path(template), words, as_json=as_json)

@@ -68,7 +68,7 @@ def test_nothing_is_overwritten(tmp_path):
 
 
 def test_the_dashboard_answers_to_any_address_but_not_to_another_sites_name():
-    is_served = runpy.run_path(f"{TEMPLATES}/orders/dashboard.py")["is_served"]
+    is_served = runpy.run_path(f"{TEMPLATES}/page/page.py")["is_served"]
     own = ["192.0.2.7:7071", "[2001:db8::7]:7071", "[::1]", "localhost:7071", "till:7071", "Shop.example"]
     foreign = ["other.example:7071", "192.0.2.7.example"]
     assert [host for host in own + foreign if is_served(host, ["0.0.0.0", "shop.example"])] == own

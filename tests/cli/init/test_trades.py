@@ -1,0 +1,177 @@
+"""The template `trades`. tests/jvm/industries holds it against QuickFIX/J."""
+
+import re
+import tomllib
+from decimal import Decimal
+from itertools import permutations
+
+import pytest
+
+from rafka.connect.connectors.files.source import FileSource
+from rafka.connect.testing import SourceHarness
+from rafka.streams import TestDriver
+from tests.cli.init.projects import Demo, imported, reason_of, written
+
+FILL = "150=F|1=DESK|15=EUR|31=10.10|32=3|54=1|55=FAKE|"
+BOUGHT = {"DESK|FAKE|EUR": (1, 3, Decimal("-30.3"))}
+
+
+@pytest.fixture(scope="module")
+def project(tmp_path_factory):
+    with imported(written("trades", tmp_path_factory.mktemp("trades"))) as modules:
+        yield modules
+
+
+def fed(project, *lines):
+    driver = TestDriver(project.app.topology)
+    for line in lines:
+        driver.send("trades.log", line)
+    return driver
+
+
+def lines_in(project, folder):
+    """What the project's source makes of the logs in a folder."""
+    settings = tomllib.loads((project.folder / "source.toml").read_text("utf-8"))["source"]
+    del settings["type"]
+    settings |= {"path": settings["path"].replace("logs", str(folder)), "follow": False}
+    return [one.value for one in SourceHarness(FileSource, settings).read()]
+
+
+def positions(driver):
+    rows = {row.key: row.value for row in driver.query("positions")}
+    return {
+        name: (one["trades"], Decimal(one["quantity"]), Decimal(one["cash"]))
+        for name, one in rows.items()
+        if one["trades"] or Decimal(one["quantity"]) or Decimal(one["cash"])
+    }
+
+
+def as_bytes(text, encoding):
+    return text.encode(encoding).decode("latin-1")
+
+
+AS_LOGGED = {
+    "plain": ("", lambda text: text + "\n"),
+    "quickfix": ("", lambda text: f"20300102-09:00:00.000000000 : {text}\r\n"),
+    "a logger": ("", lambda text: f"level=INFO|in|<FIX.4.4:A->B, incoming> ({text})\n"),
+    "pipes": ("", lambda text: "level=INFO|" + text.replace("\x01", "|")[:-1] + " \n"),
+    "carets": ("", lambda text: text.replace("\x01", "^A") + "\n"),
+    "twice in a line": ("", lambda text: text + text + "\n"),
+    "latin-1": ("58=Café \x85 448=FIX|", lambda text: text + "\n"),
+    "utf-8": (f"58={as_bytes('Åse €', 'utf-8')}|", lambda text: text + "\n"),
+    "shift-jis": (f"354=4|355={as_bytes('取引', 'shift_jis')}|", lambda text: text + "\n"),
+    "fields in data": ("95=14|96=|32=9|10=000|x|", lambda text: text + "\n"),
+    "lf in a field": ("58=one\ntwo\nthree|", lambda text: text + "\n"),
+    "crlf in a field": ("58=one\r\ntwo|", lambda text: text + "\r\n"),
+    "cr in a field": ("58=one\rtwo|", lambda text: text + "\n"),
+}
+
+
+@pytest.mark.parametrize("form", AS_LOGGED)
+def test_a_fill_is_booked_once_however_it_was_logged(project, tmp_path, form):
+    more, logged = AS_LOGGED[form]
+    (tmp_path / "a.messages.log").write_bytes(
+        logged(project.generate.report(1, "A", more + FILL)).encode("latin-1") * 2
+    )
+    driver = fed(project, *lines_in(project, tmp_path))
+    assert (driver.records("trades.dlq", "text"), positions(driver)) == ([], BOUGHT)
+    assert driver.read("trades.repeats")
+
+
+@pytest.mark.parametrize(
+    ("trade", "damage", "reason"),
+    [
+        (FILL, ("32=3", "32=4"), "CheckSum is"),
+        (FILL, ("32=3", "32=30"), "BodyLength is"),
+        (FILL, ("\x0155=.*", ""), "BodyLength is"),
+        (FILL, ("8=FIX.4.4.9=", ""), "no whole FIX message"),
+        (FILL, ("^", "54=1\x0155=X\x01"), "a piece of another"),
+        (FILL, ("$", "8=FIX.4"), "no whole FIX message"),
+        (FILL, (".+", "Logon accepted"), "no whole FIX message"),
+        (FILL + "oops|", None, "'oops' is no field"),
+        (FILL + "95=5|96=ab|", None, "not followed by 5 bytes of tag 96"),
+        (FILL.replace("32=3|", ""), None, "lacks LastQty"),
+        (FILL.replace("32=3", "32=0"), None, "LastQty (32) is 0"),
+        (FILL.replace("32=3", "32=-3"), None, "LastQty (32) is -3"),
+        *(
+            (FILL.replace("10.10", price), None, "no number")
+            for price in ("1e3", "NaN", "1,5", "1_0", "9" * 21)
+        ),
+        (FILL.replace("54=1", "54=8"), None, "neither a buy nor a sale"),
+        (FILL + "442=3|", None, "multileg"),
+        (FILL.replace("150=F", "150=H"), None, "lacks ExecRefID"),
+    ],
+)
+def test_a_bad_message_is_kept_with_the_reason_and_its_resend_is_booked(project, trade, damage, reason):
+    bad = project.generate.report(1, "A", trade)
+    bad = re.sub(*damage, bad, count=1) if damage else bad
+    driver = fed(project, bad, project.generate.report(1, "A", FILL, header="43=Y|"))
+    (letter,) = driver.records("trades.dlq", "text")
+    assert (letter.value, positions(driver)) == (bad, BOUGHT)
+    assert reason in reason_of(letter)
+
+
+def test_an_exec_id_belongs_to_its_sender_and_to_one_report(project):
+    report, message = project.generate.report, project.generate.message
+    resent = report(9, "A", FILL.replace("10.10", "10.100"), sent="20300102-10:00:00", header="97=Y|")
+    others = message(f"35=8|49=OTHER|17=A|{FILL}")
+    driver = fed(
+        project, report(1, "A", FILL), resent, others, report(2, "A", FILL + "60=20300103-09:00:00|")
+    )
+    assert positions(driver) == {"DESK|FAKE|EUR": (2, 6, Decimal("-60.6"))}
+    assert ["already stands" in reason_of(one) for one in driver.records("trades.dlq", "text")] == [True]
+
+
+@pytest.mark.parametrize("is_busted", [False, True])
+def test_corrections_give_one_result_in_any_order(project, is_busted):
+    report, corrected = project.generate.report, FILL.replace("150=F", "150=G")
+    reports = [
+        report(1, "A", FILL.replace("DESK", "WRONG")),
+        report(2, "B", "19=A|" + corrected.replace("32=3", "32=5")),
+        report(3, "C", "150=H|19=B|" if is_busted else "19=B|" + corrected.replace("32=3", "32=7")),
+        report(4, "D", "19=A|" + corrected),
+    ]
+    for order in permutations(reports):
+        driver = fed(project, order[0])
+        assert len(driver.query("waiting")) == (order[0] != reports[0])
+        for one in order[1:]:
+            driver.send("trades.log", one)
+        assert (positions(driver), driver.query("waiting")) == ({} if is_busted else BOUGHT, [])
+
+
+def test_fix_4_2_tells_fills_from_busts_and_statuses_by_another_field(project):
+    def old(exec_id, more):
+        return project.generate.message(
+            f"35=8|49=V|17={exec_id}|{more}{FILL.replace('=F|', '=2|')}", "FIX.4.2"
+        )
+
+    driver = fed(project, old("A", "20=0|"), old("B", "20=0|"), old("0", "20=3|"), old("C", "20=1|19=B|"))
+    assert (positions(driver), driver.read("trades.dlq", "text")) == (BOUGHT, [])
+
+
+def test_only_trades_count_also_those_within_another_message(project):
+    report, message = project.generate.report, project.generate.message
+    enclosed = f"<RTRF>{report(3, 'B', FILL)}</RTRF>"
+    lines = [
+        message("35=0|49=V|"),
+        report(2, "A", "150=0|"),
+        message(f"35=n|212={len(enclosed)}|213={enclosed}|"),
+    ]
+    driver = fed(project, *lines)
+    assert (positions(driver), driver.read("trades.dlq", "text")) == (BOUGHT, [])
+
+
+def test_nothing_is_rounded_and_each_contract_is_a_position(project):
+    large, report = "9" * 20 + "." + "9" * 20, project.generate.report
+    sale = FILL.replace("10.10", large).replace("32=3", f"32={large}").replace("54=1", "54=5") + "200=203003|"
+    driver = fed(project, report(1, "A", sale), report(2, "B", FILL))
+    cash = Decimal(f"{(10**40 - 1) ** 2}e-40")
+    assert positions(driver) == BOUGHT | {"DESK|FAKE 203003|EUR": (1, Decimal(f"-{large}"), cash)}
+
+
+@pytest.mark.long
+def test_the_demo_shows_positions(tmp_path):
+    with Demo(written("trades", tmp_path)) as demo:
+        demo.shows("Set aside", lambda rows: any("its CheckSum is" in row[0] for row in rows))
+        rows = demo.shows("Positions", lambda rows: sum(int(row[3]) for row in rows) > 10)
+        assert {row[1] for row in rows} <= {"FAKE", "MOCK", "TEST"}
