@@ -64,7 +64,7 @@ class UsageLedger:
         before = self._last.get((now["id"], *run))
         if before is not None and any(now[key] < before[key] for key in TOTALS):
             return  # a retry that was overtaken
-        self._last[now["id"], *run] = now
+        self._last[now["id"], *run] = now | {"time_ms": max(time_ms, (before or now)["time_ms"])}
         if not self._start_ms <= time_ms < self._end_ms:
             return
         start_ms = max(self._start_ms, time_ms - time_ms % DAY_MS) if self._is_daily else self._start_ms

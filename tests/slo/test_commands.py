@@ -3,6 +3,7 @@
 import csv
 import json
 import re
+import shlex
 import subprocess
 import sys
 import urllib.request
@@ -15,6 +16,7 @@ from rafka import testing
 from rafka.cli.slo.output import span_text
 from rafka.cli.slo.period import period_of
 from rafka.client import Admin
+from rafka.core.config.properties import write_properties
 from rafka.core.metadata.topics.names import USAGE_TOPIC
 from rafka.formats.timestamps import iso
 from rafka.hosting.ports import steady_ports
@@ -22,6 +24,7 @@ from tests.cli.command import in_process
 from tests.cli.contents.scenario import Team
 from tests.cli.process import ENVIRONMENT
 from tests.clients.support import until
+from tests.test_docs import ROOT
 
 
 @contextmanager
@@ -91,6 +94,33 @@ def test_a_probe_that_may_not_begin_says_so():
     ) as broker:
         done = in_process("slo", "probe", "-b", broker.bootstrap, "--timeout", "1m")
     assert (done.returncode, "not authorized" in done.stderr) == (1, True), done.stderr
+
+
+def test_the_manuals_rights_suffice_and_a_lost_right_is_no_outage(tmp_path):
+    with testing.broker(secure=True) as broker:
+        admin, own, log = (tmp_path / name for name in ("admin.properties", "probe.properties", "log"))
+        admin.write_text(write_properties(broker.client_settings(style="java")))
+        run = Team(tmp_path, broker.bootstrap, "--command-config", admin).run
+        run("user", "create", "probe", "--output", own)
+        for line in re.findall(
+            r"^rafka (acl add .*)", (ROOT / "docs/service-levels.md").read_text("utf-8"), re.M
+        ):
+            run(*shlex.split(line))
+        words = "--interval", "100ms", "--timeout", "1m", "--command-config", own
+        with probing(broker.bootstrap, log, *words) as process:
+
+            def level():
+                done = in_process(
+                    "slo", "report", "--since", "1h", "--json", "-b", broker.bootstrap, *words[4:]
+                )
+                return json.loads(done.stdout)["levels"][0] if done.returncode == 0 else {}
+
+            until(lambda: level().get("available_ms"), "a measurement is stored")
+            run("acl", "add", "write", "__rafka_probe", "--for", "probe", "--deny")
+            until(lambda: "nothing is measured: __rafka_probe-0" in log.read_text(), "the probe is refused")
+            process.terminate()
+            assert process.wait(60) == 0
+        assert level()["down_ms"] == 0
 
 
 def test_a_bill_has_what_was_produced_and_notices_deleted_records(tmp_path):

@@ -132,6 +132,10 @@ def test_bills_add_up_over_restarts_repeats_and_periods():
     assert bill(24, 48, records) == [(1, 7, 30)]
 
 
+def test_a_late_repeat_of_an_idle_tenant_adds_no_storage():
+    assert bill(0, 9, [used(hour, 5) for hour in (1, 2, 1, 3)]) == [(1, 5, 20)]
+
+
 def test_a_total_whose_beginning_is_gone_is_never_billed():
     old = [used(10, 1000), used(11, 1001)]
     assert bill(11, 20, old, is_from_first=False) == [(1, 1, 10)]
