@@ -55,9 +55,10 @@ BROKER_SETTINGS: Final = {
     **TRANSACTION_SETTINGS,
     STORE_URL: "s3://simulated",
     tiering.TASK_INTERVAL: "300",
-    tiering.ORPHAN_INTERVAL: "2000",
+    tiering.ORPHAN_INTERVAL: "400",
     tiering.CHUNK_BYTES: "400",
-    tiering.CACHE_BYTES: "20000",
+    tiering.CACHE_BYTES: "8000",
+    "log.retention.check.interval.ms": "200",
     "producer.id.expiration.ms": str(INT32_MAX),
 }
 _TIERED: Final = {
@@ -79,7 +80,11 @@ _TOPICS: Final = {
 _FUTURE_MS: Final = 1 << 42
 """The records of KEPT never grow old, so only closed segments are uploaded. The others' are old at once."""
 _PATIENCE_NS: Final = 50_000 * MS
+_TICK_MS: Final = 70
+"""How far a batch moves its topic's clock."""
+_READERS: Final = 3
 _SAMPLES: Final = 5
+_EMPTY_FETCHES_MAX: Final = 5
 
 
 class TieringClients(WorkloadClients):
@@ -102,8 +107,8 @@ class TieringClients(WorkloadClients):
     def factories(self) -> dict[str, Callable[[], SimClient]]:
         """Return the function that starts the next incarnation of each client."""
         knobs = self._shared.knobs
-        scripts: dict[str, RoutedScript] = {"ti-reader": self._read, "ti-operator": self._operate}
-        scripts |= {"ti-repeater": self._repeat}
+        scripts: dict[str, RoutedScript] = {"ti-operator": self._operate, "ti-repeater": self._repeat}
+        scripts |= {f"ti-reader-{number}": self._read for number in range(_READERS)}
         scripts |= {f"ti-producer-{number}": self._produce for number in range(knobs[TIERED_WRITERS])}
         if not knobs.flush_os:  # otherwise a coordinator may grant an epoch twice
             scripts["ti-transactor"] = self._transact
@@ -113,11 +118,19 @@ class TieringClients(WorkloadClients):
         """Start the client that reads everything, and waits for the store to be tidy."""
         self._clients.start("ti-final", self._check_all, timeout_ms=5_000)
 
-    def _set_up(self, _name: str, route: BrokerRoute, _chance: RandomStream) -> WorkloadScript:
+    def _set_up(self, name: str, route: BrokerRoute, chance: RandomStream) -> WorkloadScript:
+        """Create the topics, and move some records to the store, so that faults meet reads of it from the start."""
         while not (yield from route.to_leader(BRIEF, 0)):
             yield from route.ask(_creation(*_TOPICS))
         while not (yield from route.to_coordinator(KEPT, 1)):
             yield Wait(RETRY_MS)
+        for _ in range(3):
+            for topic in (KEPT, TRIMMED):
+                if (yield from route.to_leader(topic, 0)):
+                    yield from self._append(route, topic, self._records(name, topic, chance))
+            if (yield from route.to_leader(KEPT, 0)):
+                yield from self._send_first(name, route, chance)
+            yield Wait(250)
 
     # ---- producers -----------------------------------------------------------------------------------
 
@@ -155,12 +168,15 @@ class TieringClients(WorkloadClients):
                 continue
             if self._repeats and chance.happens(0.7):
                 yield from self._send_again(route, *chance.one_of(*self._repeats))
-            elif (
-                begun := (yield from route.ask(InitProducerIdRequest(transactional_id=None), 4))
-            ) and not begun.error_code:
-                fields: Any = {"producer_id": begun.producer_id, "producer_epoch": 0, "base_sequence": 0}
-                sent = yield from self._append(route, KEPT, self._records(name, KEPT, chance), **fields)
-                self._repeats += [] if sent is None else [sent]
+            else:
+                yield from self._send_first(name, route, chance)
+
+    def _send_first(self, name: str, route: BrokerRoute, chance: RandomStream) -> WorkloadSubscript:
+        begun = yield from route.ask(InitProducerIdRequest(transactional_id=None), 4)
+        if begun and not begun.error_code:
+            fields: Any = {"producer_id": begun.producer_id, "producer_epoch": 0, "base_sequence": 0}
+            sent = yield from self._append(route, KEPT, self._records(name, KEPT, chance), **fields)
+            self._repeats += [] if sent is None else [sent]
 
     def _send_again(self, route: BrokerRoute, batch: bytes, offset: int) -> WorkloadSubscript:
         again = yield from _send(route, KEPT, batch, None)
@@ -169,7 +185,7 @@ class TieringClients(WorkloadClients):
 
     def _records(self, name: str, topic: str, chance: RandomStream, mark: bytes = b"") -> list[Record]:
         self._batches[topic] += 1
-        time_ms = (_FUTURE_MS if topic == KEPT else 1000) + 30 * self._batches[topic]
+        time_ms = (_FUTURE_MS if topic == KEPT else 1000) + _TICK_MS * self._batches[topic]
         return [
             Record(None, mark + self._shared.value(name).encode(), (), time_ms - chance.below(100))
             for _ in range(chance.one_of(1, 2, 5))
@@ -193,17 +209,17 @@ class TieringClients(WorkloadClients):
 
     def _read(self, _name: str, route: BrokerRoute, chance: RandomStream) -> WorkloadScript:
         while not self._shared.is_over:
-            yield Wait(chance.below(200) + self._shared.rest_ms)
+            yield Wait(chance.below(100) + self._shared.rest_ms)
             topic = chance.one_of(KEPT, *_TOPICS)
-            start = (yield from route.to_leader(topic, 0)) and (yield from self._start(route, topic))
-            if start is None:
+            if not (yield from route.to_leader(topic, 0)):
                 continue
-            offset = start + chance.below(1 + 2 * self._batches[topic])
+            start = yield from self._start(route, topic)  # without one, read like a consumer that resumes
+            offset = (start or 0) + chance.below(1 + chance.one_of(1, 3) * self._batches[topic])
             for _ in range(4):
                 if (offset := (yield from self._fetch(route, topic, offset, chance))) is None:
                     break
             if topic == KEPT:
-                yield from self._search(route, _FUTURE_MS + chance.below(1 + 30 * self._batches[KEPT]))
+                yield from self._search(route, _FUTURE_MS + chance.below(1 + _TICK_MS * self._batches[KEPT]))
 
     def _start(self, route: BrokerRoute, topic: str) -> WorkloadSubscript:
         start = yield from _listed(route, topic, EARLIEST)
@@ -235,7 +251,11 @@ class TieringClients(WorkloadClients):
 
     def _check_all(self, _name: str, route: BrokerRoute, chance: RandomStream) -> WorkloadScript:
         until = self._world.time_ns + _PATIENCE_NS
-        while wrong := (yield from self._unmoved(route)):
+        while not (found := (yield from route.to_leader(KEPT, 0))):
+            yield from self._bear(Violation("TI1", f"{KEPT} has no leader"), until)
+        knobs, replicas = self._shared.knobs, found.partitions[0].replica_nodes
+        nodes = sorted(range(1, knobs.nodes + 1), key=replicas.__contains__)[: knobs.replicas]
+        while wrong := (yield from self._unmoved(route, nodes)):
             yield from self._bear(wrong, until)
         for topic in (KEPT, TRIMMED, UNCLEAN):
             while wrong := (yield from self._unread(route, topic, chance)):
@@ -258,10 +278,8 @@ class TieringClients(WorkloadClients):
             raise wrong
         yield Wait(500)
 
-    def _unmoved(self, route: BrokerRoute) -> WorkloadSubscript:
+    def _unmoved(self, route: BrokerRoute, nodes: list[int]) -> WorkloadSubscript:
         """Give KEPT a leader that may have to copy it first; return what is wrong until it leads."""
-        knobs = self._shared.knobs
-        nodes = list(range(1, knobs.replicas + 1))[::-1]
         found = yield from route.to_leader(KEPT, 0)
         if found and found.partitions[0].leader_id == nodes[0]:
             return None
@@ -275,9 +293,11 @@ class TieringClients(WorkloadClients):
         end = None if start is None else (yield from _listed(route, topic, LATEST))
         if end is None:
             return Violation("TI1", f"{topic} does not list its offsets")
+        empty = 0
         while offset < end:
             after = yield from self._fetch(route, topic, offset, chance)
-            if after in (None, offset):
+            empty = empty + 1 if after == offset else 0  # the store may take longer than a fetch waits
+            if after is None or empty > _EMPTY_FETCHES_MAX:
                 return Violation("TI1", f"{topic} cannot be read at offset {offset} of {start} to {end}")
             offset = after
         self._oracle.ended(topic, start, end)

@@ -45,7 +45,7 @@ STORE_FAULTS = kinds_of(
         ("late", 0.01, 0.08, "a put or delete times out, and takes effect up to 20 seconds later"),
         ("conflict", 0.05, 0.3, "an exclusive put is told that its object exists, and nothing is stored"),
         ("undeleted", 0.05, 0.3, "a bulk delete fails for one of its names"),
-        ("garbled", 0.003, 0.03, "a get returns a flipped bit or too few bytes, and no error"),
+        ("garbled", 0.01, 0.2, "a get returns a flipped bit or too few bytes, and no error"),
     ],
 )
 _SPELLS = {

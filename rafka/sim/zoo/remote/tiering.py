@@ -10,6 +10,7 @@ from rafka.core.events import Loaded
 from rafka.core.log.formats.txn_index import AbortIndex
 from rafka.core.log.log import Log
 from rafka.core.log.state import NEVER, LogState
+from rafka.core.machine import bind
 from rafka.core.node.tiering.archiver import Archiver
 from rafka.core.node.tiering.chunks import ChunkCache
 from rafka.core.node.tiering.collector import Collector
@@ -61,7 +62,8 @@ def _trims_locally(plant: Plant) -> None:
         _original: Any, archiver: Archiver, offset: int, _timeout_ms: int, on_done: Any, now: Any
     ) -> None:
         plant.hit()
-        on_done(None if offset <= archiver.end_offset else ErrorCode.REQUEST_TIMED_OUT, now)
+        refusal = None if offset <= archiver.end_offset else ErrorCode.REQUEST_TIMED_OUT
+        archiver.tools.out.alarms.set(bind(on_done, refusal), now.mono)
 
     plant.patch(Archiver, "trim", trim)
 
