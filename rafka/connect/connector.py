@@ -16,7 +16,7 @@ from rafka.client.offsets import TopicPartition
 from rafka.connect.cluster import ConnectCluster
 from rafka.connect.errors import RetriableError
 from rafka.connect.positions import OffsetLedger, SinkOffset
-from rafka.connect.records import SinkBatch, SourceBatch, SourcePositions
+from rafka.connect.records import ConnectRecord, SinkBatch, SourceBatch, SourcePositions
 
 
 @attrs.frozen
@@ -92,6 +92,8 @@ class SourceConnector(ConnectorBase, ABC):
     """Whether it writes its records by itself, as a mirror must. Its batches then have only positions and `written`."""
     counts_deliveries: ClassVar[bool] = False
     """Whether the server drops a message that was returned too often. One that stops the pipeline is then saved."""
+    needs_dead_letters: ClassVar[bool] = False
+    """Whether a pipeline must have them, because any stray sender could stop it otherwise."""
 
     def open(self, positions: SourcePositions) -> None:
         """Connect, and go to the committed positions. At the first start there are none."""
@@ -102,6 +104,9 @@ class SourceConnector(ConnectorBase, ABC):
 
         The worker polls again only after it has committed this batch, which holds back a fast source.
         """
+
+    def note_rejection(self, batch: SourceBatch, record: ConnectRecord, reason: str) -> None:
+        """Hear before the commit that a transform or the sink has made a dead letter of a record."""
 
     def acknowledge(self, batch: SourceBatch) -> None:
         """Tell the other system that a batch is committed. A crash may come between the commit and this call."""

@@ -5,10 +5,7 @@ is read only if the handler asks for it, so that it can refuse a stranger first.
 chance in `loose_request.py`.
 """
 
-import os
 import socket
-import ssl
-import threading
 import time
 from collections.abc import Callable, Mapping
 from contextlib import suppress
@@ -20,16 +17,14 @@ import attrs
 import h11
 
 from rafka.formats.http_error import HttpError
-from rafka.hosting.connection_limit import LOOK_S, ConnectionLimit
+from rafka.hosting.connection_limit import ConnectionLimit
+from rafka.hosting.listener import LINGER_S, ThreadedListener
 from rafka.hosting.loose_request import rewritten
 
 HEAD_BYTES_MAX: Final = 128 << 10
 RECEIVE_BYTES: Final = 64 << 10
-BACKLOG: Final = 1024
 REQUEST_S: Final = 30.0
 """The time that a client has to send the whole of its next request, and to read a response."""
-LINGER_S: Final = 2.0
-"""The time for a last response to leave."""
 
 
 @attrs.frozen
@@ -66,63 +61,12 @@ def text_reply(status: int, text: str, headers: Mapping[str, str] | None = None)
     return HttpReply(f"{text}\n".encode(), "text/plain; charset=utf-8", status, headers or {})
 
 
-class HttpServer:
-    """Listens from now on, and answers after `serve`. Raises OSError.
-
-    is_ipv6_only: otherwise the system decides whether the host `::` includes IPv4.
-    """
-
-    def __init__(
-        self, address: tuple[str, int], tls: ssl.SSLContext | None = None, *, is_ipv6_only: bool = False
-    ) -> None:
-        self._listener = listener = socket.socket(socket.AF_INET6 if ":" in address[0] else socket.AF_INET)
-        try:
-            if os.name == "posix":  # on Windows it would share the port
-                listener.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
-            if is_ipv6_only and listener.family == socket.AF_INET6:
-                listener.setsockopt(socket.IPPROTO_IPV6, socket.IPV6_V6ONLY, 1)
-            listener.bind(address)
-            listener.listen(BACKLOG)
-        except OSError:
-            listener.close()
-            raise
-        listener.settimeout(LOOK_S)
-        self.port: int = listener.getsockname()[1]
-        self.limit, self._tls = ConnectionLimit(), tls
-        self._acceptor: threading.Thread | None = None
+class HttpServer(ThreadedListener):
+    """Listens from now on, and answers after `serve`. Raises OSError."""
 
     def serve(self, answer: _Answer, refuse: _Refuse = text_reply) -> None:
         """Begin to answer. refuse: words the status and message of an HttpError, which `answer` may raise."""
-        self._acceptor = threading.Thread(
-            target=self._accept, args=[answer, refuse], name="rafka-http", daemon=True
-        )
-        self._acceptor.start()
-
-    def close(self) -> None:
-        """Stop listening and reading, give the responses that are due a moment to leave, and end all connections."""
-        self.limit.close(LINGER_S)
-        if self._acceptor is not None:
-            self._acceptor.join()
-        with suppress(OSError):  # a forked child may have inherited it
-            self._listener.shutdown(socket.SHUT_RDWR)
-        self._listener.close()
-
-    def _accept(self, answer: _Answer, refuse: _Refuse) -> None:
-        while not self.limit.is_closed:
-            try:
-                sock, _ = self._listener.accept()
-                if self._tls is not None:
-                    sock = self._tls.wrap_socket(sock, server_side=True, do_handshake_on_connect=False)
-            except TimeoutError:
-                continue
-            except OSError:  # such as too many open files, which a retry at once would not cure
-                time.sleep(LOOK_S / 10)
-                continue
-            if self.limit.admit(sock):
-                connection = _Connection(sock, self.limit)
-                threading.Thread(target=connection.serve, args=[answer, refuse], daemon=True).start()
-            else:
-                sock.close()
+        self.accept(lambda sock: _Connection(sock, self.limit).serve(answer, refuse))
 
 
 class _Connection:
@@ -132,14 +76,12 @@ class _Connection:
         self._deadline, self._wants_head = 0.0, True
 
     def serve(self, answer: _Answer, refuse: _Refuse) -> None:
-        with self._sock, self._limit.holding(self._sock), suppress(OSError):
-            self._sock.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
-            while self._exchange(answer, refuse):
-                self._parser.start_next_cycle()
-            self._sock.shutdown(socket.SHUT_WR)
-            self._deadline = time.monotonic() + LINGER_S
-            while self._receive():  # closing over unread bytes would reset the response
-                pass
+        while self._exchange(answer, refuse):
+            self._parser.start_next_cycle()
+        self._sock.shutdown(socket.SHUT_WR)
+        self._deadline = time.monotonic() + LINGER_S
+        while self._receive():  # closing over unread bytes would reset the response
+            pass
 
     def _exchange(self, answer: _Answer, refuse: _Refuse) -> bool:
         """Answer one request; return whether another may follow."""

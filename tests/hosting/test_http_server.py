@@ -31,6 +31,7 @@ def echo(request):
 @pytest.fixture
 def server(monkeypatch):
     monkeypatch.setattr(http_server, "LINGER_S", PATIENCE_S)
+    monkeypatch.setattr("rafka.hosting.listener.LINGER_S", PATIENCE_S)
     with closing(HttpServer(("127.0.0.1", 0))) as listening:
         yield listening
 

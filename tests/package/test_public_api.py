@@ -16,6 +16,7 @@ PUBLIC = [
     "rafka.client",
     *(f"rafka.client.{name}" for name in ("aio", "blocking", "on_trio", "errors", "outputs", "receipts")),
     "rafka.connect",
+    "rafka.connect.hl7",
     "rafka.connect.testing",
     "rafka.native",
     "rafka.native.aio",

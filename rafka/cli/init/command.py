@@ -15,6 +15,7 @@ SHARED = {
     "sensors": (),
     "payments": ("page", "demo"),
     "trades": ("page", "demo"),
+    "clinic": ("page", "demo"),
 }
 """Rafka's own templates, each with the further folders that it gets."""
 NAMES = tuple(SHARED)
@@ -51,7 +52,7 @@ def template_folder(name: str) -> Path:
     required=True,
     type=_TemplateChoice(NAMES),
     help="orders: PostgreSQL to a live dashboard. sensors: MQTT to Parquet, with alerts. "
-    "payments: ISO 20022 to a ledger. trades: FIX to positions.",
+    "payments: ISO 20022 to a ledger. trades: FIX to positions. clinic: HL7 v2 to FHIR, with consent.",
 )
 @with_json
 def init(*, folder: Path | None, template: str, as_json: bool) -> None:

@@ -148,6 +148,10 @@ def _tasks(top: _TopLevel, name: str, reader: SettingsReader) -> tuple[ConnectTa
             raise SettingError(("transform", 0), "this source copies records as they are: transform the copy")
         if top.sink != {"type": TOPIC}:
             raise SettingError("sink", 'this source makes its own topics: write only type = "topic"')
+    if top.dead_letters is None and getattr(source.get("connector"), "needs_dead_letters", False):
+        raise SettingError(
+            "source", "this source keeps what it refuses: set dead_letters at the top of the file"
+        )
     if "reads" in source and top.dead_letters in source["reads"].topic:
         raise SettingError("dead_letters", "the pipeline would read its own dead letters: name another topic")
     shared: dict[str, Any] = {"pipeline": name, "dead_letters": top.dead_letters, "scrub": reader.scrub}

@@ -105,6 +105,7 @@ def run_source(run: TaskRun, output: SourceOutput) -> None:
                 )
             except RejectedRecord as error:
                 letters.append(dead_letter(record, str(error)))
+                source.note_rejection(batch, record, task.scrub(str(error)))
         if records or letters or batch.positions:
             output.commit(records + letters, batch.positions)
         read = len(batch.records) + len(batch.rejected) + batch.written

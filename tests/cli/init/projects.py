@@ -61,9 +61,9 @@ class Demo:
 
     def __init__(self, folder, *words):
         self.folder = folder
-        names = ("DEMO_BROKER", "DEMO_QUERIES", "DEMO_PAGE", "DEMO_MLLP", "DEMO_READERS")
+        names = ("DEMO_BROKER", "DEMO_QUERIES", "DEMO_PAGE", "DEMO_MLLP")
         self.addresses = {
-            name: f"127.0.0.1:{port}" for name, port in zip(names, steady_ports(5), strict=True)
+            name: f"127.0.0.1:{port}" for name, port in zip(names, steady_ports(4), strict=True)
         }
         path = f"{Path(sys.executable).parent}{os.pathsep}{os.environ['PATH']}"
         own = {"PATH": path, "RAFKA_CONSOLE": "none", "RAFKA_BOOTSTRAP": self.addresses["DEMO_BROKER"]}

@@ -11,6 +11,7 @@ from tests.cli.process import ENVIRONMENT, ROOT
 FINDINGS = {
     "payments": "a transfer is missing, or booked twice",
     "trades": "a position is not the sum of its trades",
+    "clinic": "research has not just what was consented",
 }
 each_template = pytest.mark.parametrize("template", FINDINGS)
 

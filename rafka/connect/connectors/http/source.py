@@ -1,12 +1,7 @@
 """Webhooks: each POST becomes a record, and is answered once that is committed."""
 
-import errno
 import hmac
-import socket
-import ssl
-import threading
 import time
-from collections import OrderedDict
 from collections.abc import Mapping
 from hashlib import sha256
 from http import HTTPStatus
@@ -15,31 +10,22 @@ import attrs
 
 from rafka.connect import (
     ByteSize,
-    ConnectorContext,
     ConnectRecord,
-    FatalError,
-    RetriableError,
     Secret,
     SettingError,
-    SourceBatch,
-    SourceConnector,
     SourcePositions,
-    UnexplainedError,
-    position_in,
 )
+from rafka.connect.connectors.deliveries import BATCH_BYTES, InboundDelivery, ListeningSource, listened_host
 from rafka.connect.connectors.endpoints import TlsFiles
 from rafka.connect.connectors.http.signatures import SignatureScheme, is_signed, signing_key
-from rafka.connect.positions import split_position
 from rafka.connect.settings import check_range
-from rafka.formats.address import is_loopback_host, split_address
+from rafka.formats.address import is_loopback_host
 from rafka.formats.http_error import HttpError
 from rafka.hosting.http_server import HttpCall, HttpReply, HttpServer, text_reply
 
 ID_HEADERS = (b"webhook-id", b"x-github-delivery", b"idempotency-key")
 LINE_TYPES = (b"application/x-ndjson", b"application/jsonl")
 LINES_MAX = 10_000
-COMMIT_S = 30.0
-BATCH_BYTES = 16 << 20
 
 
 @attrs.frozen(kw_only=True)
@@ -66,10 +52,7 @@ class WebhookSettings(TlsFiles):
     """The number of recent delivery ids whose repetitions are answered, but not stored again."""
 
     def __attrs_post_init__(self) -> None:
-        try:
-            host, _ = split_address(self.listen)
-        except ValueError:
-            raise SettingError("listen", 'expected host:port, such as "127.0.0.1:8090"') from None
+        host = listened_host(self.listen)
         if not self.is_guarded and not is_loopback_host(host):
             raise SettingError("listen", "other machines could write records: set token or secret too")
         if not self.path.startswith("/"):
@@ -99,60 +82,15 @@ def _shared_bytes(record: ConnectRecord) -> int:
     return len(record.key or b"") + sum(len(name) + len(content or b"") for name, content in record.headers)
 
 
-@attrs.define(eq=False)
-class _Call:
-    """A request that waits for its commit. name: a digest of its delivery id, if it has one.
-
-    content: a digest of its body, if that id is an Idempotency-Key. is_misnamed: another body has come under that key.
-    """
-
-    records: list[ConnectRecord]
-    size_bytes: int
-    name: str | None
-    content: str | None
-    is_stored: bool = False
-    is_misnamed: bool = False
-
-
-class WebhookSource(SourceConnector):
-    """Its positions are the recent delivery ids, each with its running number and its call's content."""
+class WebhookSource(ListeningSource):
+    """A delivery's name is a digest of its id. If that is an Idempotency-Key, its content is one of its body."""
 
     settings: WebhookSettings
 
-    def __init__(self, settings: WebhookSettings, context: ConnectorContext) -> None:
-        super().__init__(settings, context)
-        self._changed = threading.Condition()
-        self._waiting: list[_Call] = []
-        self._is_closed = False
-        self._server: HttpServer | None = None
-
-    def check(self) -> None:
-        self._tls()
-        host, _ = split_address(self.settings.listen)
-        try:  # the port itself may be taken by the running pipeline
-            socket.create_server((host, 0), family=socket.AF_INET6 if ":" in host else socket.AF_INET).close()
-        except OSError as error:
-            raise FatalError(f"cannot listen on {host}: {error.strerror}") from error
-
     def open(self, positions: SourcePositions) -> None:
-        calls = {name: split_position(stored) for name, stored in positions.items()}
-        self._recent = OrderedDict(
-            (name, calls[name][0]) for name in sorted(calls, key=lambda one: calls[one][1])
-        )
-        self._count = max((number for _, number in calls.values()), default=0)
-        tls = self._tls()
-        try:
-            self._server = HttpServer(split_address(self.settings.listen), tls, is_ipv6_only=True)
-        except OSError as error:
-            kind = RetriableError if error.errno == errno.EADDRINUSE else UnexplainedError
-            raise kind(f"cannot listen on {self.settings.listen}: {error.strerror}") from error
-        self._server.serve(self._answer)
-        self.context.log(
-            f"taking webhooks at http{'s' * bool(tls)}://{self.settings.listen}{self.settings.path}"
-        )
-
-    def _tls(self) -> ssl.SSLContext | None:
-        return None if self.settings.cert_file is None else self.settings.server_context(self.context.log)
+        self.listen(HttpServer, positions).serve(self._answer)
+        scheme = "http" if self.settings.cert_file is None else "https"
+        self.context.log(f"taking webhooks at {scheme}://{self.settings.listen}{self.settings.path}")
 
     def _answer(self, request: HttpCall) -> HttpReply:
         if request.path != self.settings.path:
@@ -190,15 +128,10 @@ class WebhookSource(SourceConnector):
             why = "each line would get this key and these headers: send fewer lines"
             raise HttpError(HTTPStatus.REQUEST_ENTITY_TOO_LARGE, why)
         is_keyed = delivery is not None and not any(map(headers.get, ID_HEADERS[:-1]))
-        call = _Call(
+        call = InboundDelivery(
             records, len(body) + repeated_bytes, name, sha256(body).hexdigest()[:16] if is_keyed else None
         )
-        with self._changed:
-            self._waiting.append(call)
-            self._changed.notify_all()
-            self._changed.wait_for(lambda: call.is_stored or self._is_closed, COMMIT_S)
-            if call in self._waiting:
-                self._waiting.remove(call)
+        self.deliver(call)
         if call.is_misnamed:
             raise HttpError(
                 HTTPStatus.UNPROCESSABLE_ENTITY, "this Idempotency-Key was used with another body"
@@ -216,41 +149,3 @@ class WebhookSource(SourceConnector):
             if len(values) > LINES_MAX:
                 raise HttpError(HTTPStatus.REQUEST_ENTITY_TOO_LARGE, f"a body has at most {LINES_MAX} lines")
         return [ConnectRecord(value, key, headers=headers) for value in values]
-
-    def poll(self, timeout_s: float) -> SourceBatch | None:
-        batch, size_bytes = SourceBatch(), 0
-        with self._changed:
-            self._changed.wait_for(lambda: self._waiting, timeout_s)
-            while self._waiting and size_bytes < BATCH_BYTES and len(batch.records) < LINES_MAX:
-                call = self._waiting.pop(0)
-                batch.receipts.append(call)
-                if call.name is not None and call.name in self._recent:
-                    known = self._recent[call.name]
-                    call.is_misnamed = None not in (known, call.content) and known != call.content
-                else:
-                    batch.records += call.records
-                    size_bytes += call.size_bytes
-                    self._remember(call, batch)
-        return batch if batch.receipts else None
-
-    def _remember(self, call: _Call, batch: SourceBatch) -> None:
-        if call.name is not None:
-            self._count += 1
-            self._recent[call.name] = call.content
-            batch.positions[call.name] = position_in(call.content, self._count)
-        while len(self._recent) > self.settings.remember:
-            oldest, _ = self._recent.popitem(last=False)
-            batch.positions[oldest] = None
-
-    def acknowledge(self, batch: SourceBatch) -> None:
-        with self._changed:
-            for call in batch.receipts:
-                call.is_stored = True
-            self._changed.notify_all()
-
-    def close(self) -> None:
-        with self._changed:
-            self._is_closed = True
-            self._changed.notify_all()
-        if self._server is not None:
-            self._server.close()

@@ -35,14 +35,20 @@ trap exit INT TERM HUP
 
 mkdir -p run
 rm -f run/ready
-start rafka run --listen "$RAFKA_BOOTSTRAP" --data-dir run/data --ready-file run/ready --log-level warning
+broker_options=""
+pipelines=source.toml
+prepare_cluster() { :; }
+[ ! -f prepare.sh ] || . ./prepare.sh
+
+start rafka run --listen "$RAFKA_BOOTSTRAP" --data-dir run/data --ready-file run/ready --log-level warning $broker_options
 until [ -s run/ready ]; do
     must_run
     sleep 0.2
 done
+prepare_cluster
 rafka apply topics.toml
 
-start rafka connect run source.toml
+start rafka connect run $pipelines
 start rafka streams run app.py:topology --name @TEMPLATE@ --state-dir run/state --http "$queries"
 start python3 dashboard.py --listen "$page" --application "http://$queries"
 [ "${1:-}" = --no-data ] || start python3 generate.py "$@"

@@ -1,0 +1,141 @@
+"""What sources share that others send to: a sender is answered after the commit, and a repeat is stored once."""
+
+import errno
+import socket
+import ssl
+import threading
+from collections import OrderedDict
+from typing import TypeVar
+
+import attrs
+
+from rafka.connect.connector import ConnectorContext, SourceConnector
+from rafka.connect.errors import FatalError, RetriableError, SettingError, UnexplainedError
+from rafka.connect.positions import position_in, split_position
+from rafka.connect.records import ConnectRecord, SourceBatch, SourcePositions
+from rafka.formats.address import split_address
+from rafka.hosting.listener import ThreadedListener
+
+COMMIT_S = 30.0
+BATCH_BYTES = 16 << 20
+BATCH_RECORDS = 10_000
+ListenerT = TypeVar("ListenerT", bound=ThreadedListener)
+
+
+def listened_host(listen: str) -> str:
+    """Return the host of the setting `listen`. Raises SettingError."""
+    try:
+        return split_address(listen)[0]
+    except ValueError:
+        raise SettingError("listen", 'expected host:port, such as "127.0.0.1:8090"') from None
+
+
+@attrs.define(eq=False)
+class InboundDelivery:
+    """Records that wait for their commit. name: the same for a repeat, if that can be told.
+
+    content: a digest that a repeat must have too. is_misnamed: another content has come under this name.
+    problem: why its records are dead letters, if they are.
+    """
+
+    records: list[ConnectRecord]
+    size_bytes: int
+    name: str | None = None
+    content: str | None = None
+    problem: str = ""
+    is_stored: bool = False
+    is_misnamed: bool = False
+
+
+class ListeningSource(SourceConnector):
+    """Its positions are the names of recent deliveries, each with its running number and its content.
+
+    Its settings are TlsFiles, with `listen`, and with `remember` as the number of these names.
+    """
+
+    def __init__(self, settings: object, context: ConnectorContext) -> None:
+        super().__init__(settings, context)
+        self._changed = threading.Condition()
+        self._waiting: list[InboundDelivery] = []
+        self._recent = OrderedDict[str, str | None]()
+        self._count = 0
+        self._is_closed = False
+        self._listener: ThreadedListener | None = None
+
+    def check(self) -> None:
+        self._tls()
+        host = listened_host(self.settings.listen)
+        try:  # the port itself may be taken by the running pipeline
+            socket.create_server((host, 0), family=socket.AF_INET6 if ":" in host else socket.AF_INET).close()
+        except OSError as error:
+            raise FatalError(f"cannot listen on {host}: {error.strerror}") from error
+
+    def listen(self, kind: type[ListenerT], positions: SourcePositions) -> ListenerT:
+        """Resume, and return a listener that is closed with the source."""
+        known = {name: split_position(stored) for name, stored in positions.items()}
+        self._recent.update((name, known[name][0]) for name in sorted(known, key=lambda one: known[one][1]))
+        self._count = max((number for _, number in known.values()), default=0)
+        tls = self._tls()
+        try:
+            self._listener = listener = kind(split_address(self.settings.listen), tls, is_ipv6_only=True)
+        except OSError as error:
+            failure = RetriableError if error.errno == errno.EADDRINUSE else UnexplainedError
+            raise failure(f"cannot listen on {self.settings.listen}: {error.strerror}") from error
+        return listener
+
+    def _tls(self) -> ssl.SSLContext | None:
+        return None if self.settings.cert_file is None else self.settings.server_context(self.context.log)
+
+    def deliver(self, delivery: InboundDelivery) -> None:
+        """Wait for a commit, in a connection's thread. Without `is_stored` afterwards, its outcome is unknown."""
+        with self._changed:
+            self._waiting.append(delivery)
+            self._changed.notify_all()
+            self._changed.wait_for(lambda: delivery.is_stored or self._is_closed, COMMIT_S)
+            if delivery in self._waiting:
+                self._waiting.remove(delivery)
+
+    def poll(self, timeout_s: float) -> SourceBatch | None:
+        batch, size_bytes = SourceBatch(), 0
+        with self._changed:
+            self._changed.wait_for(lambda: self._waiting, timeout_s)
+            while self._waiting and size_bytes < BATCH_BYTES and len(batch.records) < BATCH_RECORDS:
+                batch.receipts.append(delivery := self._waiting.pop(0))
+                if delivery.name is not None and delivery.name in self._recent:
+                    known = self._recent[delivery.name]
+                    delivery.is_misnamed = None not in (known, delivery.content) and known != delivery.content
+                    continue
+                size_bytes += delivery.size_bytes
+                if delivery.problem:
+                    batch.rejected += [(one, delivery.problem) for one in delivery.records]
+                else:
+                    batch.records += delivery.records
+                    self._remember(delivery, batch)
+        return batch if batch.receipts else None
+
+    def _remember(self, delivery: InboundDelivery, batch: SourceBatch) -> None:
+        if delivery.name is not None:
+            self._count += 1
+            self._recent[delivery.name] = delivery.content
+            batch.positions[delivery.name] = position_in(delivery.content, self._count)
+        while len(self._recent) > self.settings.remember:
+            oldest, _ = self._recent.popitem(last=False)
+            batch.positions[oldest] = None
+
+    def forget(self, name: str, batch: SourceBatch) -> None:
+        """Take a delivery of a batch for one that has never come."""
+        self._recent.pop(name, None)
+        batch.positions[name] = None
+
+    def acknowledge(self, batch: SourceBatch) -> None:
+        with self._changed:
+            for delivery in batch.receipts:
+                delivery.is_stored = True
+            self._changed.notify_all()
+
+    def close(self) -> None:
+        with self._changed:
+            self._is_closed = True
+            self._changed.notify_all()
+        if self._listener is not None:
+            self._listener.close()

@@ -1,0 +1,173 @@
+"""HL7 v2 over MLLP: each message becomes a record or a dead letter, and is answered once that is committed."""
+
+import hmac
+import json
+import re
+import secrets
+import socket
+import time
+from contextlib import suppress
+from functools import partial
+
+import attrs
+
+from rafka.connect import (
+    ByteSize,
+    ConnectRecord,
+    RejectedRecord,
+    Secret,
+    SettingError,
+    SourceBatch,
+    SourcePositions,
+)
+from rafka.connect.connectors.deliveries import InboundDelivery, ListeningSource, listened_host
+from rafka.connect.connectors.endpoints import TlsFiles
+from rafka.connect.connectors.mllp.framing import FrameReader, MllpFrame, acknowledgement
+from rafka.connect.hl7 import Hl7Message
+from rafka.connect.settings import check_range
+from rafka.formats.address import is_loopback_host
+from rafka.hosting.connection_limit import ConnectionLimit
+from rafka.hosting.listener import ThreadedListener
+
+SILENCE_S = 60.0
+"""How long a sender may pause within a frame, or leave an answer unread."""
+RECEIVE_BYTES = 256 << 10
+KEY_CHARACTERS_MIN = 16
+OTHER_PROTOCOL = re.compile(rb"(GET|HEAD|POST|PUT|OPTIONS) /|\x16\x03")
+"""HTTP, by which a web page could send a frame, and TLS."""
+
+
+@attrs.frozen(kw_only=True)
+class MllpSettings(TlsFiles):
+    listen: str = "127.0.0.1:2575"
+    """Host and port. With cert_file it serves TLS; with ca_file as well, only to that authority's clients."""
+    trust_network: bool = False
+    """Allows an address beyond loopback without ca_file. Whoever can reach it can then write records."""
+    pseudonym_key: Secret | None = None
+    """With it, a record's key is a pseudonym of its patient. Without it, records have no key."""
+    encoding: str = "utf-8"
+    """Of messages whose MSH-18 is empty."""
+    max_message: ByteSize = ByteSize(900_000)
+    """A larger message is refused. Raise it together with the topic's max_record."""
+    remember: int = 100_000
+    """The number of recent messages whose repeats are acknowledged, but not stored again."""
+
+    def __attrs_post_init__(self) -> None:
+        if not (is_loopback_host(listened_host(self.listen)) or self.ca_file or self.trust_network):
+            raise SettingError("listen", "other machines could write records: set ca_file, or trust_network")
+        if self.cert_file is None and (self.ca_file or self.key_file):
+            raise SettingError("cert_file", "TLS needs the server's certificate")
+        if self.pseudonym_key is not None and len(self.pseudonym_key.reveal()) < KEY_CHARACTERS_MIN:
+            raise SettingError(
+                "pseudonym_key", f"it could be guessed: use {KEY_CHARACTERS_MIN} random characters or more"
+            )
+        try:
+            is_usable = "MSH|\r".encode(self.encoding) == b"MSH|\r"
+        except (LookupError, ValueError):
+            is_usable = False
+        if not is_usable:
+            raise SettingError("encoding", 'expected one that includes ASCII, such as "cp1252"')
+        check_range("max_message", self.max_message, 1, 64 << 20)
+        check_range("remember", self.remember, 0, 1_000_000)
+
+
+class MllpSource(ListeningSource):
+    """A delivery is named by a digest of all its fields but MSH-7, since some senders renew the time of a repeat."""
+
+    settings: MllpSettings
+    needs_dead_letters = True
+
+    def open(self, positions: SourcePositions) -> None:
+        listener = self.listen(ThreadedListener, positions)
+        listener.accept(partial(self._converse, listener.limit))
+        self.context.log(f"taking HL7 at {self.settings.listen}")
+
+    def _converse(self, limit: ConnectionLimit, sock: socket.socket) -> None:
+        reader, is_first = FrameReader(self.settings.max_message), True
+        with suppress(OSError):
+            while True:
+                sock.settimeout(SILENCE_S if reader.is_within_frame else None)
+                if not (data := sock.recv(RECEIVE_BYTES)):
+                    break
+                if is_first and OTHER_PROTOCOL.match(data):
+                    self.context.log(
+                        f"{sock.getpeername()[0]} is turned away: it speaks HTTP or TLS, not MLLP"
+                    )
+                    return
+                is_first = False
+                limit.note_work(sock)
+                for frame in reader.feed(data):
+                    if (answer := self._store(frame)) is None:
+                        return  # without an answer the sender tries again; AR would make many give up
+                    if frame.is_ended:
+                        sock.settimeout(SILENCE_S)
+                        sock.sendall(answer)
+                limit.note_idle(sock)
+        for frame in reader.finish():
+            self._store(frame)
+
+    def _store(self, frame: MllpFrame) -> bytes | None:
+        """Return the answer to a frame; None if its commit is not certain."""
+        delivery, encoding = self._delivery_of(frame)
+        refusal = "AR" if delivery.problem else "AE"
+        self.deliver(delivery)
+        if not delivery.is_stored:
+            return None
+        code, now = refusal if delivery.problem else "AA", time.strftime("%Y%m%d%H%M%S+0000", time.gmtime())
+        return acknowledgement(
+            frame.content, encoding, code, delivery.problem, name=secrets.token_hex(10), time=now
+        )
+
+    def _delivery_of(self, frame: MllpFrame) -> tuple[InboundDelivery, str]:
+        """Return also the encoding for the answer. Latin-1 echoes the bytes of an unknown one."""
+        content = frame.content
+        try:
+            message = Hl7Message(content, self.settings.encoding)
+        except RejectedRecord as error:
+            letter = ConnectRecord(content, self._key_of_unreadable(content))
+            return InboundDelivery([letter], len(content), problem=frame.problem or str(error)), "latin-1"
+        header = message.segments[0]
+        kind = f"{header.get(9)}^{header.get(9, 2)}".rstrip("^")
+        headers = (("hl7.type", kind[:50].encode()), ("hl7.encoding", message.encoding.encode()))
+        patients = self._pseudonyms(message)
+        record = ConnectRecord(content, patients.pop() if len(patients) == 1 else None, headers=headers)
+        problem = frame.problem or ("" if kind and header.get(10) else "it lacks MSH-9 or MSH-10")
+        name = self._digest(
+            [header.fields[:7], header.fields[8:], *(one.fields for one in message.segments[1:])]
+        )
+        return InboundDelivery(
+            [record], len(content), None if problem else name, problem=problem
+        ), message.encoding
+
+    def _key_of_unreadable(self, content: bytes) -> str | None:
+        """A dead letter gets its patient's key where that can be found, so that it can be erased by it."""
+        with suppress(RejectedRecord):
+            plain = re.sub(rb"[\x80-\xff]", b"?", content)
+            if len(patients := self._pseudonyms(Hl7Message(plain))) == 1:
+                return patients.pop()
+        return None
+
+    def _pseudonyms(self, message: Hl7Message) -> set[str]:
+        """Return one for each patient: of the medical record number in PID-3, or else the first, and of its issuer."""
+        found = set()
+        for patient in message.all("PID") if self.settings.pseudonym_key else ():
+            places = [
+                at for at in range(1, min(patient.repeats(3), 50) + 1) if patient.get(3, repeat=at).strip()
+            ]
+            if at := next((at for at in places if patient.get(3, 5, repeat=at) == "MR"), [*places, 0][0]):
+                issuer = (
+                    patient.get(3, 4, repeat=at) or patient.get(3, 4, 2, repeat=at) or message.get("MSH", 4)
+                )
+                found.add(self._digest([issuer.strip(), patient.get(3, repeat=at).strip()]))
+        return found
+
+    def _digest(self, parts: list[object]) -> str:
+        key = self.settings.pseudonym_key.reveal() if self.settings.pseudonym_key else ""
+        return hmac.digest(key.encode(), json.dumps(parts).encode(), "sha256")[:16].hex()
+
+    def note_rejection(self, batch: SourceBatch, record: ConnectRecord, reason: str) -> None:
+        name = next(one.name for one in batch.receipts if one.records[0] is record)
+        self.forget(name, batch)
+        for delivery in batch.receipts:
+            if delivery.name == name:
+                delivery.problem = reason

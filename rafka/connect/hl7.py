@@ -1,0 +1,132 @@
+"""Reads messages of HL7 version 2: their character set, segments, fields and escapes. It knows no kinds of message.
+
+No error quotes a patient's data, since reasons go to logs and to senders.
+"""
+
+import codecs
+import re
+from contextlib import suppress
+from typing import Final
+
+from rafka.connect.errors import RejectedRecord
+
+__all__ = ["Hl7Message", "Hl7Segment"]
+
+CHARSETS: Final = {
+    "ASCII": "ascii",
+    "ISO IR6": "ascii",
+    **{f"8859/{part}": f"iso8859-{part}" for part in (*range(1, 10), 15)},
+    "UNICODE": "utf-8",
+    "UNICODE UTF-8": "utf-8",
+    "ISO IR14": "shift_jis",
+    "ISO IR87": "iso2022_jp_ext",
+    "ISO IR159": "iso2022_jp_ext",
+    "GB 18030-2000": "gb18030",
+    "KS X 1001": "euc_kr",
+    "BIG-5": "big5",
+}
+"""Python's codecs by the names of MSH-18."""
+_MISNAMED: Final = re.compile(r"UTF-?8|(US-)?ASCII|ISO[-_]?8859-\d\d?|(WINDOWS-|CP)125\d|SHIFT_JIS")
+"""What senders write there in their platform's words."""
+_MARKS: Final = re.compile(rb"[!-/:-@\[-`{-~]{5,6}")
+_SEGMENT: Final = re.compile(r"[A-Z][A-Z0-9]{2}")
+_LEADING: Final = b"\xef\xbb\xbf \t\r\n"
+
+
+class Hl7Segment:
+    """name: such as "PID". fields: as they were sent, by the standard's numbers, which count from 1."""
+
+    def __init__(self, line: str, marks: str, encoding: str) -> None:
+        self.name, self._marks, self._encoding = line[:3], marks, encoding
+        self.fields = line.split(marks[0])
+        if self.name == "MSH":
+            self.fields.insert(1, marks[0])
+
+    def repeats(self, field: int) -> int:
+        """Return the number of a field's repetitions; 0 if it is empty."""
+        content = self.fields[field] if field < len(self.fields) else ""
+        return content.count(self._marks[2]) + 1 if content else 0
+
+    def get(self, field: int, component: int = 1, subcomponent: int = 1, *, repeat: int = 1) -> str:
+        """Return a value with its escapes resolved; "" if it is absent, or HL7's null."""
+        text = self.fields[field] if field < len(self.fields) else ""
+        if self.name == "MSH" and field <= 2:
+            return text
+        for mark, number in zip(
+            self._marks[2:0:-1] + self._marks[4], (repeat, component, subcomponent), strict=True
+        ):
+            parts = text.split(mark)
+            text = parts[number - 1] if number <= len(parts) else ""
+        if (escape := self._marks[3]) in text:
+            return re.sub("{0}([^{0}]*){0}".format(re.escape(escape)), self._unescaped, text)
+        return "" if text == '""' else text
+
+    def _unescaped(self, sequence: re.Match[str]) -> str:
+        known = dict(zip("FSRETP", self._marks, strict=False)) | {".br": "\n", "H": "", "N": ""}
+        if (code := sequence[1]).startswith("X"):
+            with suppress(ValueError):
+                return bytes.fromhex(code[1:]).decode(self._encoding)
+        return known.get(code, sequence[0])
+
+
+class Hl7Message:
+    """One message. encoding: for one without MSH-18; afterwards, the one that it has. Raises RejectedRecord.
+
+    Segments may end with CR, LF or both. A line that begins with no segment's name continues the field before it.
+    """
+
+    def __init__(self, data: bytes, encoding: str = "utf-8") -> None:
+        data = data.lstrip(_LEADING)
+        marks = marks_of(data)
+        self.encoding = _encoding_of(re.split(rb"[\r\n]", data, maxsplit=1)[0], marks) or encoding
+        try:
+            text = data.decode(self.encoding)
+        except UnicodeDecodeError as error:
+            raise RejectedRecord(f"its byte {error.start} is not {self.encoding}: check MSH-18") from None
+        ends = rf"[\r\n]+(?={_SEGMENT.pattern}(?:{re.escape(marks[0])}|[\r\n]|$))"
+        lines = re.split(ends, text.rstrip("\r\n\0"))
+        self.segments = [Hl7Segment(line, marks, self.encoding) for line in lines]
+        if len(self.all("MSH")) > 1:
+            raise RejectedRecord("it holds several messages: send each in a frame of its own")
+
+    def all(self, name: str) -> list[Hl7Segment]:
+        """Return the segments of a name."""
+        return [one for one in self.segments if one.name == name]
+
+    def get(self, segment: str, field: int, component: int = 1, subcomponent: int = 1) -> str:
+        """Return a value of the first segment of a name; "" if it is absent."""
+        found = next((one for one in self.segments if one.name == segment), None)
+        return "" if found is None else found.get(field, component, subcomponent)
+
+
+def marks_of(data: bytes) -> str:
+    """Return MSH-1 and MSH-2: the marks of fields, components, repetitions, escapes and subcomponents."""
+    if not data.startswith(b"MSH"):
+        is_batch = data.startswith((b"FHS", b"BHS"))
+        raise RejectedRecord(
+            "it is a batch: send each message alone" if is_batch else "it does not begin with MSH"
+        )
+    marks = data[3:4] + data[4:10].partition(data[3:4] or b"|")[0]
+    if not _MARKS.fullmatch(marks) or len(set(marks)) < len(marks):
+        raise RejectedRecord("MSH-1 and MSH-2 are not five different punctuation marks")
+    return marks.decode()
+
+
+def _encoding_of(header: bytes, marks: str) -> str | None:
+    """In some character sets a letter's second byte may be a mark, so MSH-18 is also sought as they would read it."""
+
+    def named(codec: str) -> str:
+        segment = Hl7Segment(header.decode(codec, "replace"), marks, codec)
+        names = (segment.get(18, repeat=number + 1) for number in range(min(segment.repeats(18), 9)))
+        return ["", *filter(None, names)][-1].strip().upper()
+
+    if not header.isascii() or b"\x1b" in header:
+        for codec in ("gb18030", "big5", "iso2022_jp_ext", "shift_jis"):
+            if CHARSETS.get(named(codec)) == codec:
+                return codec
+    if not (name := named("latin-1")) or name in CHARSETS:
+        return CHARSETS.get(name)
+    if _MISNAMED.fullmatch(name):
+        with suppress(LookupError):
+            return codecs.lookup(name).name
+    raise RejectedRecord("MSH-18 names a character set that is not known")

@@ -1,0 +1,173 @@
+"""The template `clinic`. tests/jvm/industries holds it against HAPI."""
+
+import json
+import subprocess
+import sys
+from decimal import Decimal
+
+import pytest
+
+from rafka.streams import TestDriver
+from tests.cli.init.projects import Demo, blocks, imported, reason_of, written
+from tests.cli.process import ENVIRONMENT
+from tests.connect.bridges.test_mllp import KEY, listening, send_until_answered
+
+DAY_MS = 86_400_000
+NEW_YEAR_MS = 1_893_456_000_000
+"""Of 2030."""
+
+
+@pytest.fixture(scope="module")
+def project(tmp_path_factory):
+    with imported(written("clinic", tmp_path_factory.mktemp("clinic"))) as modules:
+        yield modules
+
+
+def fed(project, *messages, key="p"):
+    driver = TestDriver(project.app.topology)
+    for content in messages:
+        driver.send("clinic.hl7", content, key=key, time=NEW_YEAR_MS + 5 * DAY_MS)
+    return driver
+
+
+def resources(driver, topic="clinic.fhir"):
+    bundles = (json.loads(one, parse_float=Decimal) for _, one in driver.read(topic, "bytes") if one)
+    return [entry["resource"] for one in bundles for entry in one["entry"]]
+
+
+def observed(project, kind, value, *before):
+    result = f"OBR|1||O|T\rOBX|1|{kind}|T^Test||{value}|mg|||||F"
+    return project.generate.message("ORU^R01", "1", 7, *before, result)
+
+
+def test_a_stay_is_one_encounter_that_later_messages_replace(project):
+    message, visit = project.generate.message, project.generate.visit
+    admitted, discharged = visit("V", "203001020830"), visit("V", "203001020830", "20300103101500.12-0500")
+    sent = [message(f"ADT^{event}", "1", 7, one) for event, one in [("A01", admitted), ("A08", discharged)]]
+    patient, first, _, last = resources(fed(project, sent[0], sent[1].replace(b"\r", b"\n")))
+    assert patient == {
+        "resourceType": "Patient",
+        "id": "p",
+        "identifier": [{"value": "7", "assigner": {"display": "NOWHERE"}}],
+        "name": [{"family": "Invented-7", "given": ["Zoë"]}],
+        "gender": "male",
+        "birthDate": "1957-02-14",
+    }
+    period = {"start": "2030-01-02T08:30:00+01:00", "end": "2030-01-03T10:15:00-05:00"}
+    assert (first["status"], last) == ("in-progress", first | {"status": "finished", "period": period})
+
+
+def test_a_time_without_any_zone_is_not_given_one(project):
+    content = project.generate.message(
+        "ADT^A01", "1", 7, project.generate.visit("V", "203001020830"), sent="2030"
+    )
+    assert resources(fed(project, content))[1]["period"] == {"start": "2030-01-02"}
+
+
+VALUES = [
+    ("NM", " +01.50", "valueQuantity", {"value": Decimal("1.50"), "unit": "mg"}),
+    ("SN", "<^.5", "valueQuantity", {"value": Decimal("0.5"), "comparator": "<", "unit": "mg"}),
+    ("FT", "a\\.br\\b~c\rand d", "valueString", "a\nb\nc\rand d"),
+    (
+        "CWE",
+        "1^One^SCT",
+        "valueCodeableConcept",
+        {"coding": [{"system": "http://snomed.info/sct", "code": "1"}], "text": "One"},
+    ),
+    ("NM", '""', "valueQuantity", None),
+]
+
+
+@pytest.mark.parametrize(("kind", "value", "element", "expected"), VALUES)
+def test_a_result_keeps_its_value_and_its_digits(project, kind, value, element, expected):
+    (observation,) = resources(fed(project, observed(project, kind, value)))
+    assert repr(observation.get(element)) == repr(expected)
+
+
+@pytest.mark.parametrize(
+    ("old", "new", "reason"),
+    [
+        (b"||5|", b"||5,5|", "not one number"),
+        (b"||5|", b"||5~6|", "several values"),
+        (b"NM|T^Test||5", b"SN|T^Test||^1^:^64", "not one number"),
+        (b"|NM|", b"|ED|", "OBX-2 is not mapped"),
+        (b"|||F", b"|||Q", "known status"),
+        (b"OBR|1||O|T", b"OBR|1|||T", "no order"),
+        (b"OBR|1||O|T", b"OBR|1||O|T|||20300230", "OBR-7 is no time"),
+        (b"ORU^R01", b"ADT^A40", "MSH-9 is not mapped"),
+        (b"ORU^R01", b"ADT^A01", "PV1-19"),
+        (b"OBR", b"PID|2||8\rOBR", "not about one patient"),
+        (b"MSH", b"MSX", "does not begin with MSH"),
+    ],
+)
+def test_a_message_that_is_not_understood_is_kept_with_the_reason(project, old, new, reason):
+    content = observed(project, "NM", "5").replace(old, new)
+    driver = fed(project, content)
+    (letter,) = driver.records("clinic.dlq", "bytes")
+    assert (letter.key, letter.value, resources(driver)) == ("p", content, [])
+    assert reason in reason_of(letter)
+
+
+@pytest.mark.parametrize(
+    ("decisions", "is_shared"),
+    [
+        ([], False),
+        (["A||20300101"], True),
+        (["A"], True),
+        (["P||20300101"], False),
+        (["A||20300102", "X||20300101"], False),
+        (["X||20300102", "A||20300101"], False),
+        (["X||20300101", "A||20300102"], True),
+        (["A||20300101", "X||never"], False),
+        (["A||20300101", "X||20300101", "A||20300101"], False),
+        (["A||20300101|20300107"], False),
+        (["A||20300101|20300102|20300105"], False),
+        (["A||20300101|20300102|20300107"], True),
+    ],
+)
+def test_in_doubt_nothing_is_shared(project, decisions, is_shared):
+    sent = [project.generate.message("ADT^A31", "1", 7, f"CON|1|RESEARCH{'|' * 9}{one}") for one in decisions]
+    other = f"CON|1|SURGERY{'|' * 9}A"
+    shared = resources(fed(project, *sent, observed(project, "NM", "5", other)), "clinic.research")
+    assert any(one["resourceType"] == "Observation" for one in shared) == is_shared
+
+
+def test_research_gets_no_names_or_free_text_and_hears_of_a_withdrawal(project):
+    generate = project.generate
+    granted = generate.message(
+        "ADT^A01", "1", 7, generate.visit("V-1", "2030"), generate.consent("A", "2030")
+    )
+    texts = [observed(project, kind, "1^Zoe") for kind in ("ST", "CE")]
+    driver = fed(project, granted, *texts, generate.message("ZZZ", "1", 7, generate.consent("X", "")))
+    *shared, withdrawal = driver.read("clinic.research")
+    assert shared[0][1]["entry"][0]["resource"] == {
+        "resourceType": "Patient",
+        "id": "p",
+        "gender": "male",
+        "birthDate": "1957",
+    }
+    assert [word for word in ("Zo", "V-1", "valueString", "masked") if word in str(shared)] == ["masked"]
+    assert withdrawal == ("p", None)
+
+
+def test_a_patient_is_forgotten_by_the_key_that_the_script_prints(project):
+    command, secret = (
+        [sys.executable, project.folder / "pseudonym.py", "NOWHERE", "7"],
+        {"PSEUDONYM_KEY": KEY},
+    )
+    key = subprocess.check_output(command, env=ENVIRONMENT | secret).strip()
+    with listening() as harness:
+        send_until_answered(harness.port, [observed(project, "NM", "5")])
+    driver = fed(project, harness.records[0].value, None, key=key)
+    assert (harness.records[0].key, driver.query("patients")) == (key, [])
+    assert [driver.read(topic)[-1][1] for topic in ("clinic.fhir", "clinic.research")] == [None, None]
+
+
+@pytest.mark.long
+def test_the_demo_records_its_readers(tmp_path):
+    with Demo(written("clinic", tmp_path), "--per-second", "10") as demo:
+        demo.shows("Set aside", lambda rows: any("not one number" in row[0] for row in rows))
+        demo.shows("Totals", lambda rows: 0 < int(rows[3][1]) < int(rows[2][1]))
+        demo.shell(blocks(tmp_path, "sh")[1])
+        readers = [["clinic.fhir", "allowed", "User:nurse"], ["clinic.fhir", "denied", "User:researcher"]]
+        demo.shows("Readers", lambda rows: all(one in [row[:3] for row in rows] for one in readers))
