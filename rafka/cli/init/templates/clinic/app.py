@@ -56,7 +56,7 @@ def is_about_reading(entry: dict[str, Any]) -> bool:
 
 results = streams.stream("clinic.hl7", "bytes", dead_letters=LETTERS).process(take, name="patients")
 care, research, letters = results.branch(lambda one: one[0] == CARE, lambda one: one[0] == RESEARCH)
-letters = letters.set_headers(lambda record: {REASON: record.value[2]})
+letters = letters.set_headers(lambda record: {REASON: record.value and record.value[2]})
 views = streams.topology(
     *(
         part.map(lambda one: one[1]).to(topic, value="bytes")

@@ -9,7 +9,7 @@ SOURCES_REASON = "__connect.errors.exception.message"
 KEPT = 5
 
 
-def _note(record: streams.StreamRecord) -> list[Any]:
+def _note(record: "streams.StreamRecord[Any, Any]") -> list[Any]:
     reason = record.header(REASON) or record.header(SOURCES_REASON) or b""
     return [record.topic, record.offset, reason.decode(errors="replace")]
 

@@ -11,7 +11,7 @@ from rafka import streams
 Posting = dict[str, Any]
 
 
-def book(debtor: str, fields: list[Any], context: streams.ProcessorContext) -> Iterator[tuple[str, Posting]]:
+def book(debtor: Any, fields: Any, context: streams.ProcessorContext) -> Iterator[tuple[str, Posting]]:
     """Yield the two postings of a new transfer, or the transfer itself if it is a repeat."""
     transfer, identity, terms = CreditTransfer(*fields), "\0".join(map(str, fields[:4])), fields[4:]
     if (booked := context.state.get(identity)) is not None:

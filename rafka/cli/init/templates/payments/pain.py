@@ -58,8 +58,8 @@ def _validated(data: bytes) -> XmlNode:
     if version not in SCHEMA_FILES:
         raise BadPayment(f"its namespace ends in {version!r:.60}, not in {', '.join(sorted(SCHEMA_FILES))}")
     if not (schema := _schema(version)).validate(document):
-        error = schema.error_log[0]
-        raise BadPayment(f"line {error.line}: {re.sub(r'[{][^}]*pain[^}]*[}]', '', error.message)}")
+        breach = schema.error_log[0]
+        raise BadPayment(f"line {breach.line}: {re.sub(r'[{][^}]*pain[^}]*[}]', '', breach.message)}")
     return document
 
 
@@ -107,7 +107,8 @@ def _check_totals(header: XmlNode, amounts: list[Decimal]) -> None:
 def transfers_in(data: bytes) -> list[CreditTransfer]:
     """Return the transfers of a file. Raises BadPayment."""
     initiation = _validated(data)[0]
-    header, transfers, amounts = initiation[0], [], []
+    header, transfers = initiation[0], []
+    amounts: list[Decimal] = []
     message_id, seen = header[0].text, Counter[tuple[str, str]]()
     for group in initiation.iterchildren("{*}PmtInf"):
         debtor, first = _account(group, "Dbtr"), len(amounts)

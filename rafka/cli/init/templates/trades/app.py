@@ -115,7 +115,7 @@ repeats, refusals, amendments, changes = (
     .process(take_line, name="reports")
     .branch(*(noted(*kinds) for kinds in (["repeat"], ["refused"], ["waiting", "settled"])))
 )
-letters = refusals.set_headers(lambda record: {REASON: record.value["reason"]}).map(
+letters = refusals.set_headers(lambda record: {REASON: (record.value or {})["reason"]}).map(
     lambda note: note["entry"]
 )
 positions = changes.aggregate({"trades": 0, "quantity": "0", "cash": "0"}, add, name="positions")

@@ -29,7 +29,7 @@ def test_positions_are_the_sum_of_their_trades(simulate: Any) -> None:
     for line in "\n".join(log).split("\n"):
         app.send("trades.log", line)
 
-    found = {
+    found: dict[str, Any] = {
         name: (position["trades"], Decimal(position["quantity"]), Decimal(position["cash"]))
         for name, position in app.read("trades.positions")
     }
