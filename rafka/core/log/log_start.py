@@ -133,6 +133,8 @@ def _raise_start(log: LogState, offset: int) -> Script[None]:
         log.log_start_offset = offset
         log.out.cuts += 1
         log.epochs.advance(offset)
+        if log.config.tiering is not None and log.transactions is not None:
+            log.out.moved.append(log)  # the last stable offset may have risen with the start
 
 
 def _save_start(log: LogState, offset: int) -> Script[None]:
