@@ -230,17 +230,14 @@ class TieringClients(WorkloadClients):
         """Return the offset after the records of one fetch; None after a failure."""
         wanted = FetchPartition(fetch_offset=offset, partition_max_bytes=chance.one_of(1, 300, 1 << 20))
         topics = [FetchTopic(topic=topic, partitions=[wanted])]
+        is_kept = topic == KEPT and offset in self._oracle.records[KEPT]  # before the fetch is sent
         response = yield from route.ask(
             FetchRequest(topics=topics, max_wait_ms=300, min_bytes=1, isolation_level=1), 12
         )
         if not response:
             return None
         data = response.responses[0].partitions[0]
-        if (
-            data.error_code == ErrorCode.OFFSET_OUT_OF_RANGE
-            and offset in self._oracle.records.get(topic, ())
-            and topic == KEPT
-        ):
+        if is_kept and data.error_code == ErrorCode.OFFSET_OUT_OF_RANGE:
             raise Violation("TI1", f"{topic}: the acknowledged offset {offset} is out of range")
         return None if data.error_code else self._oracle.fetched(topic, offset, data)
 
