@@ -101,9 +101,17 @@ def reverse(
         raise ClientError(
             f"no topic of the mirror {name} has been promoted or failed over at the other cluster"
         )
-    existing = [one for one in (yield from at(TARGET, describe_mirrors, name)) if one.revision >= 0]
+    mirrors = yield from at(TARGET, describe_mirrors)
+    existing = [one for one in mirrors if one.name == name and one.revision >= 0]
     done = {topic.source_topic_id for one in existing for topic in chosen(one, (), MIRRORING)}
     stopped = [one for one in stopped if one.topic_id not in done]
+    taken_over = {topic.name: topic for one in mirrors for topic in chosen(one, (), STOPPED)}
+    for one in stopped:
+        if one.name in taken_over and _outdates(taken_over[one.name], one):
+            raise ClientError(
+                f"{one.name} has taken over here since it failed over to the other cluster, "
+                "so this cluster has the later history"
+            )
     known = yield from at(TARGET, _topics, [one.name for one in stopped])
     cuts = {
         place: cut for one in stopped for place, cut in _cuts_of(one, known.get(one.name), own_id).items()
@@ -123,6 +131,16 @@ def reverse(
         for one in stopped
     ]
     return (yield from _rewind(name, rewound, cuts, codecs))
+
+
+def _outdates(own: MirrorTopicStatus, theirs: MirrorTopicStatus) -> bool:
+    """Whether a topic's own failover makes the cuts of the other cluster's void.
+
+    A failover's epoch exceeds all that the mirror has seen. One that has never reached its source has the same cuts.
+    """
+    own_epoch, their_epoch = (one.partitions[0].facts[MirrorFact.EPOCH] for one in (own, theirs))
+    pairs = zip(own.partitions, theirs.partitions, strict=False)
+    return own_epoch >= their_epoch and any(one.cut_offset != other.cut_offset for one, other in pairs)
 
 
 def _topics(topology: Topology, names: list[str]) -> Steps[dict[str, TopicLeaders]]:
