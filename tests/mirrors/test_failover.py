@@ -101,6 +101,16 @@ def test_a_promotion_and_a_failback_lose_nothing():
     assert differences(west, east) == []
 
 
+def test_a_transaction_that_a_read_only_source_has_refused_leaves_no_marker():
+    east, west = mirrored()
+    west.drive(promote("m"), east)
+    with pytest.raises(ClientError):
+        east.transact("a", "t", b"refused", "commit")
+    east.admin("abort_transaction", "a")
+    east.until(lambda: east.admin("describe_transaction", "a").state in ("Empty", "CompleteAbort"))
+    assert east.range("t") == (0, 2)
+
+
 def test_a_promotion_that_gives_up_changes_nothing():
     east, west = mirrored()
     east.transact("a", "t", b"open", None)

@@ -108,6 +108,13 @@ class MarkerHandler:
         )
         if partition is None or refusal:
             return result
+        log = partition.log
+        if log.config.is_read_only and not log.has_open_transaction(asked.producer_id):
+            # Its end must stand still for a mirror's promotion. An earlier marker may be uncommitted yet.
+            self.verifier.transaction_ended(partition, asked.producer_id)
+            is_committed = partition.high_watermark == log.log_end_offset
+            result.error_code = ErrorCode.NONE if is_committed else ErrorCode.NOT_ENOUGH_REPLICAS
+            return result
         producer = ProducerIdAndEpoch(asked.producer_id, asked.producer_epoch)
         marker = TransactionMarker(producer, asked.transaction_result, asked.coordinator_epoch)
         batch = memoryview(build_marker(marker, now.wall))
