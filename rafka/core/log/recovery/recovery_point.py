@@ -9,8 +9,11 @@ the Sync completes. A point is due at every roll, and after SAVE_BYTES, SAVE_NS 
 rolled segment are synced too. If a save fails, the log continues and retries; until then a recovery reads more.
 """
 
+from errno import ENOENT
+
 from rafka.core.effects import Read, Rename, Sync, SyncDir, Unlink, Write
 from rafka.core.errors import StorageError
+from rafka.core.events import Failed
 from rafka.core.log.directory import ensure
 from rafka.core.log.formats.chain import CHAIN, LINK_BYTES, NO_PRODUCERS, UNKNOWN, ChainLink, encode, interim
 from rafka.core.log.formats.checkpoint import EPOCHS, TEMPORARY, epochs_text, replace
@@ -204,7 +207,10 @@ def _save(log: LogState, point: RecoveryPoint, snapshot: bytes | None, *, durabl
         if durably:
             counts = {INDEX: point.index_entries, TIME_INDEX: point.time_entries, CHAIN: point.links}
             for suffix in [suffix for suffix, count in counts.items() if count]:
-                ensure((yield Sync(log.file(segment.base_offset, suffix), NO_ANSWER)))
+                synced = yield Sync(log.file(segment.base_offset, suffix), NO_ANSWER)
+                # A power loss may have taken an index and left its link. The next search rebuilds it.
+                if not (isinstance(synced, Failed) and synced.errno == ENOENT):
+                    ensure(synced)
             ensure((yield SyncDir(log.directory)))
         segment.is_kept = True  # not earlier: from now on the cleaner may remove its files
     segment.forget_saved()
