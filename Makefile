@@ -148,7 +148,7 @@ TESTS ?= tests/core tests/net tests/testing
 test-python: setup
 	$(BIN)/uv venv --quiet --allow-existing --python "$$($(PYTHON) -c 'import sys; print(sys.executable)')" $(OTHER)
 	CFLAGS=-O0 $(LOCKED) $(BIN)/uv pip install --quiet --python $(OTHER)/bin/python \
-		--editable '.[web,otel,test,streams,sql,postgres,mysql,http,s3,mqtt,redis,nats,rabbitmq,wasm,yaml]'
+		--editable '.[web,otel,test,streams,sql,postgres,mysql,http,s3,mqtt,redis,nats,rabbitmq,wasm,yaml,iceberg]'
 	REFERENCE_PYTHON=$(abspath $(BIN))/python $(OTHER)/bin/python -m pytest -q -p tests.brief -m 'not ($(SEPARATE))' \
 		tests/package/test_interpreter.py $(TESTS)
 

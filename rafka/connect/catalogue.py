@@ -56,6 +56,7 @@ BUILT_IN = (
     ConnectorType("mllp", "source", f"{PACKAGE}.mllp.source:MllpSource", "HL7 v2 messages"),
     ConnectorType("s3", "source", f"{PACKAGE}.s3.source:S3Source", "objects of a bucket", "s3"),
     ConnectorType("s3", "sink", f"{PACKAGE}.s3.sink:S3Sink", "Parquet or JSON lines", "s3"),
+    ConnectorType("iceberg", "sink", f"{PACKAGE}.iceberg.sink:IcebergSink", "rows of a table", "iceberg"),
     ConnectorType("mqtt", "source", f"{PACKAGE}.messaging.mqtt:MqttSource", "messages", "mqtt"),
     ConnectorType("mqtt", "sink", f"{PACKAGE}.messaging.mqtt:MqttSink", "messages", "mqtt"),
     ConnectorType("redis", "source", f"{PACKAGE}.messaging.redis_streams:RedisSource", "streams", "redis"),

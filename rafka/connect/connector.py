@@ -123,10 +123,18 @@ class SinkConnector(ConnectorBase, ABC):
     """How values are read unless the pipeline says otherwise. With "bytes", keys stay bytes too."""
     takes_types: ClassVar[bool] = False
     """Whether it wants fields as their source has them, with JsonText and UnionValue, and their `value_schema`."""
+    takes_protobuf_types: ClassVar[bool] = False
+    """Whether Protobuf's messages have a `value_schema` too. Otherwise their fields are typed by their values."""
     batch_records: int = 2000
     batch_bytes: int = 16 << 20
     batch_s: float = 0.0
     """A batch is written once it has that many records or bytes, or is that old. `open` may set all three."""
+
+    @classmethod
+    def format_for(cls, settings: Any) -> str:
+        """Return `format`. Override it if that depends on the settings."""
+        del settings
+        return cls.format
 
     def open(self) -> None:
         """Connect."""

@@ -60,6 +60,10 @@ class OffsetLedger:
         """For the worker: note a topic's id, which is all zeros on a cluster that has none."""
         self._tags[topic] = int.from_bytes(sha256(topic_id).digest()[:8]) >> 1 if any(topic_id) else 0
 
+    def tag_of(self, topic: str) -> int:
+        """Return the `topic_tag` of a topic as the worker reads it now."""
+        return self._tags.get(topic, 0)
+
     def resume(
         self, place: TopicPartition, stored: SinkOffset | int, report_gap: Callable[[str], None]
     ) -> int | None:
@@ -81,8 +85,8 @@ class OffsetLedger:
             stored = None
         if stored is not None and (stored.next > covered.start or not self._is_current(place, stored)):
             raise RetriableError(f"another worker has written offset {covered.start} of {place}")
-        return SinkOffset(covered.stop, self._tags.get(place.topic, 0))
+        return SinkOffset(covered.stop, self.tag_of(place.topic))
 
     def _is_current(self, place: TopicPartition, stored: SinkOffset) -> bool:
-        tag = self._tags.get(place.topic, 0)
+        tag = self.tag_of(place.topic)
         return not tag or stored.topic_tag in (0, tag)

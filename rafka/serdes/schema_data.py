@@ -27,7 +27,7 @@ def reader_of(source: SchemaSource, wanted: SchemaSource | None) -> Callable[[by
         return AvroSchema(source).reader("python", None if wanted == source else resolved)
     if source.kind == PROTOBUF:
         schema = ProtobufSchema(source)
-        return lambda data: _of_message(schema.message_of(data))
+        return lambda data: value_of_message(schema.message_of(data))
     return JSON.decode
 
 
@@ -40,7 +40,8 @@ def writer_of(source: SchemaSource, message: str | None) -> Callable[[Any], byte
     return lambda value: schema.encode(load_json(JSON.encode(value), is_exact=True), message)
 
 
-def _of_message(message: Any) -> Any:
+def value_of_message(message: Any) -> Any:
+    """Return a message of Protobuf's library as Python's own values."""
     name = message.DESCRIPTOR.full_name
     if name == "google.protobuf.Timestamp":
         with suppress(ValueError, OverflowError):  # outside the years 1 to 9999
@@ -63,5 +64,5 @@ def _of_field(message: Any, field: Any) -> Any:
 
 def _of_item(field: Any, item: Any) -> Any:
     if field.message_type:
-        return _of_message(item)
+        return value_of_message(item)
     return symbol(field, item) if field.enum_type else item

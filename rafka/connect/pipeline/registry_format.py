@@ -13,16 +13,18 @@ from rafka.connect.records import RecordOrigin, from_json, to_json
 from rafka.connect.typed.avro import avro_reading, avro_writing
 from rafka.connect.typed.conversions import SCHEMAS_MAX, TypedReading, converted, fitted
 from rafka.connect.typed.json_schema import json_reading, json_writing, with_earlier_fields
+from rafka.connect.typed.protobuf import protobuf_reading
 from rafka.core.record.schema_id import schema_prefix
 from rafka.formats.datatypes import DataType, plain_json
 from rafka.formats.strict_json import dump_json
 from rafka.schemas.avro.schema import AvroSchema
+from rafka.schemas.protobuf.schema import ProtobufSchema
 from rafka.schemas.source import AVRO, JSON, SchemaSource
 from rafka.schemas.wire import schema_data
 from rafka.serdes.errors import RegistryUnavailable, Unwritable
 from rafka.serdes.json_text import json_text_writer
 from rafka.serdes.lookup import SchemaLookup
-from rafka.serdes.schema_data import reader_of
+from rafka.serdes.schema_data import reader_of, value_of_message
 
 PATIENCE_S = 2.0
 """The worker does the rest of the waiting, where it shows in the status."""
@@ -41,7 +43,8 @@ def _asking() -> Iterator[None]:
 class RegistryFormat:
     """Only a record's own fault rejects it: a registry that is away is waited for, and one that refuses is fatal."""
 
-    def __init__(self, settings: RegistrySettings) -> None:
+    def __init__(self, settings: RegistrySettings, *, types_protobuf: bool = False) -> None:
+        self._types_protobuf = types_protobuf
         token = settings.token.reveal() if settings.token else ""
         self._lookup = SchemaLookup(settings.address(), token, None, PATIENCE_S, 0)
         self._reader = lru_cache(SCHEMAS_MAX)(self._new_reader)
@@ -53,8 +56,8 @@ class RegistryFormat:
         if (named := schema_data(data, origin.headers, origin.topic, side)) is None:
             raise RejectedRecord("the bytes do not start with a zero and the id of a schema")
         try:
-            read, (declared, convert) = self._reader(named.schema_id, named.subject)
-            return converted(convert, read(named.body)), declared
+            content, (declared, convert) = self._reader(named.schema_id, named.subject)(named.body)
+            return converted(convert, content), declared
         except RetriableError:
             raise
         except Exception as error:  # on malformed input the libraries raise errors of every kind
@@ -62,15 +65,19 @@ class RegistryFormat:
                 f"the data of schema {named.schema_id}: {str(error) or type(error).__name__}"
             ) from error
 
-    def _new_reader(self, schema_id: int | UUID, subject: str) -> tuple[Callable[[bytes], Any], TypedReading]:
+    def _new_reader(self, schema_id: int | UUID, subject: str) -> Callable[[bytes], tuple[Any, TypedReading]]:
         with _asking():
             source = self._lookup.source(schema_id, subject)
         if source.kind == AVRO:
             schema = AvroSchema(source)
-            return schema.reader("typed"), avro_reading(schema.root)
-        if source.kind == JSON:
-            return from_json, json_reading(from_json(source.text))
-        return reader_of(source, None), TypedReading(None)
+            read, reading = schema.reader("typed"), avro_reading(schema.root)
+        elif source.kind == JSON:
+            read, reading = from_json, json_reading(from_json(source.text))
+        elif self._types_protobuf:
+            return partial(_typed_message, ProtobufSchema(source))
+        else:
+            read, reading = reader_of(source, None), TypedReading(None)
+        return lambda data: (read(data), reading)
 
     def write(self, form: str, content: Any, declared: DataType | None, subject: str) -> bytes:
         """Write by the subject's latest schema, or for any format but "registry" by one that is made of the type."""
@@ -111,6 +118,12 @@ class RegistryFormat:
                 schema = with_earlier_fields(schema, from_json(latest.text))
         prefix = schema_prefix(self._lookup.id_in(subject, SchemaSource(JSON, to_json(schema))))
         return lambda content: prefix + dump_json(converted(convert, content), plain_json)
+
+
+def _typed_message(schema: ProtobufSchema, data: bytes) -> tuple[Any, TypedReading]:
+    """A schema may have several messages, so the type is known only with the data."""
+    message = schema.message_of(data)
+    return value_of_message(message), protobuf_reading(message.DESCRIPTOR)
 
 
 def _avro_by_branches(prefix: bytes, schema: AvroSchema, content: Any) -> bytes:

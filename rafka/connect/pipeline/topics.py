@@ -116,24 +116,33 @@ def _remembering(read: Callable[[bytes], Any], data: bytes, _origin: RecordOrigi
     return content, None
 
 
-def _registry_format(settings: RegistrySettings | None) -> "RegistryFormat | None":
+def _registry_format(
+    settings: RegistrySettings | None, *, types_protobuf: bool = False
+) -> "RegistryFormat | None":
     if settings is None:
         return None
     from rafka.connect.pipeline.registry_format import RegistryFormat
 
-    return RegistryFormat(settings)
+    return RegistryFormat(settings, types_protobuf=types_protobuf)
 
 
 class TopicDecoder:
     """Makes records of what a consumer has read.
 
     preferred: the sink's format. is_link: see `typed/link.py`. is_copy: whether the records go on to a topic.
+    types_protobuf: whether Protobuf's messages get their types.
     """
 
     def __init__(
-        self, settings: TopicSourceSettings, preferred: str, *, is_link: bool = False, is_copy: bool = False
+        self,
+        settings: TopicSourceSettings,
+        preferred: str,
+        *,
+        is_link: bool = False,
+        is_copy: bool = False,
+        types_protobuf: bool = False,
     ) -> None:
-        registry = _registry_format(settings.registry)
+        registry = _registry_format(settings.registry, types_protobuf=types_protobuf)
         self._id_headers: list[str] = []
         """They describe the bytes that are read, and would override the schema of those that are written."""
 

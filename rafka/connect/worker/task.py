@@ -76,7 +76,12 @@ class ConnectTask:
         if self.connector is None or not issubclass(self.connector, SinkConnector):
             preferred = "auto" if self.transforms or (self.writes and self.writes.registry) else "bytes"
             return TopicDecoder(self.reads, preferred, is_copy=True)
-        decode = TopicDecoder(self.reads, self.connector.format, is_link=self.is_linked)
+        decode = TopicDecoder(
+            self.reads,
+            self.connector.format_for(self.settings),
+            is_link=self.is_linked,
+            types_protobuf=self.connector.takes_protobuf_types,
+        )
         return decode if self.connector.takes_types else lambda read: without_wrappers(decode(read))
 
     def encoder(self) -> TopicEncoder:

@@ -1,0 +1,120 @@
+"""The way to a catalog, and what its errors mean."""
+
+from collections.abc import Iterator
+from contextlib import contextmanager
+from functools import partial
+from pathlib import Path
+from typing import Any
+
+from pyiceberg import exceptions
+from pyiceberg.catalog import Catalog
+from pyiceberg.catalog.rest import RestCatalog
+from pyiceberg.catalog.sql import SqlCatalog
+from pyiceberg.io import FileIO
+from requests import RequestException
+from requests.exceptions import SSLError
+from sqlalchemy.exc import DBAPIError
+
+from rafka.connect import FatalError, RetriableError, Secret
+from rafka.connect.connectors.iceberg.settings import IcebergSinkSettings
+from rafka.connect.connectors.iceberg.warehouse import (
+    WAREHOUSE_PROPERTY,
+    BucketWarehouse,
+    FolderWarehouse,
+    WarehouseIO,
+)
+from rafka.connect.errors import UnexplainedError
+
+TIMEOUT_S = 60
+REFUSALS = (exceptions.UnauthorizedError, exceptions.ForbiddenError, exceptions.OAuthError, SSLError)
+OUTAGES = (
+    exceptions.CommitStateUnknownException,
+    exceptions.ServiceUnavailableError,
+    exceptions.ServerError,
+    exceptions.TooManyRequestsError,
+    exceptions.AuthorizationExpiredError,
+    RequestException,
+)
+
+
+class _PatientRestCatalog(RestCatalog):
+    """It gives up on a silent server, and does not let the server choose the class that reaches the files."""
+
+    def _config_headers(self, session: Any) -> None:
+        """Called before a session's first request, which may be for a token."""
+        session.request = partial(session.request, timeout=TIMEOUT_S)
+        if authorities := self.properties.get("rafka.ca_file"):  # so it wins over REQUESTS_CA_BUNDLE
+            session.request = partial(session.request, verify=authorities)
+        super()._config_headers(session)
+
+    def _load_file_io(self, properties: Any = None, location: str | None = None) -> FileIO:
+        del properties, location
+        return WarehouseIO(self.properties)
+
+
+def open_catalog(settings: IcebergSinkSettings, *, may_create: bool = True) -> Catalog | None:
+    """Return the catalog; None for one of SQLite that is missing and may not be created."""
+    if settings.folder is not None:
+        warehouse: object = FolderWarehouse(settings.folder)
+        if may_create:
+            settings.folder.mkdir(parents=True, exist_ok=True)
+    else:
+        assert settings.s3 is not None
+        warehouse = BucketWarehouse(settings.s3)
+    url = settings.catalog_url
+    common: dict[str, Any] = {
+        "py-io-impl": f"{WarehouseIO.__module__}.{WarehouseIO.__name__}",
+        WAREHOUSE_PROPERTY: warehouse,
+    }
+    if settings.is_rest:
+        given = {
+            "warehouse": settings.catalog_name,
+            "token": settings.token,
+            "credential": settings.credential,
+            "oauth2-server-uri": settings.oauth_url,
+            "scope": settings.scope,
+            "rafka.ca_file": settings.ca_file,
+        }
+        own = {
+            name: one.reveal() if isinstance(one, Secret) else str(one) for name, one in given.items() if one
+        }
+        return _PatientRestCatalog("rafka", uri=url, **common, **own)
+    if url.startswith("sqlite:") and not may_create and not Path(url.removeprefix("sqlite:///")).exists():
+        return None
+    return SqlCatalog(
+        settings.catalog_name or "default",
+        uri=url.replace("postgresql://", "postgresql+psycopg://", 1),
+        warehouse=settings.warehouse,
+        init_catalog_tables=str(may_create),
+        pool_pre_ping="true",
+        **common,
+    )
+
+
+def _line(error: BaseException | None) -> str:
+    return " ".join(str(error).split())[:500]
+
+
+@contextmanager
+def catalog_errors() -> Iterator[None]:
+    """Raise the worker's errors for those of a catalog and of a folder."""
+    try:
+        yield
+    except REFUSALS as error:
+        raise FatalError(f"the catalog refuses; check its address and the login: {_line(error)}") from error
+    except OUTAGES as error:
+        raise RetriableError(f"the catalog: {_line(error)}") from error
+    except exceptions.RESTError as error:
+        raise UnexplainedError(f"the catalog: {_line(error)}") from error
+    except DBAPIError as error:
+        text = _line(error.orig)
+        if "authentication failed" in text:
+            raise FatalError(f"the catalog refuses the login: {text}") from error
+        passes = error.connection_invalidated or "connection" in text or "is locked" in text
+        raise (RetriableError if passes else UnexplainedError)(f"the catalog: {text}") from error
+    except ModuleNotFoundError as error:
+        from rafka.hosting.extras import missing_extra
+
+        raise FatalError(missing_extra(error, "iceberg", "postgres")) from error
+    except OSError as error:
+        raise UnexplainedError(f"the warehouse: {_line(error)}") from error

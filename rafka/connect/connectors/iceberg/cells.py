@@ -1,0 +1,181 @@
+"""Values as Arrow arrays of a table's types. A value that its column would change is refused."""
+
+import struct
+from collections.abc import Callable, Sequence
+from contextlib import suppress
+from datetime import date, datetime
+from decimal import Decimal
+from typing import Any
+from uuid import UUID
+
+import pyarrow as pa
+from pyiceberg import types as ice
+
+from rafka.connect import FatalError, RejectedRecord
+from rafka.connect.connectors.iceberg.evolution import type_name
+from rafka.connect.connectors.s3.arrow import NOT_FINITE, ArrowWriting, arrow_writing, cell_text
+from rafka.connect.pipeline.fields import opened
+from rafka.connect.typed.conversions import MISFITS, json_string, union_fields
+from rafka.formats.datatypes import DataType, UnionValue
+from rafka.formats.strict_json import ExactFloat, JsonText
+
+CELL_ERRORS = (pa.ArrowException, RejectedRecord, *MISFITS)
+TIME_MS = range(-62_135_596_800_000, 253_402_300_800_000)
+"""The years 1 to 9999."""
+SHARED: dict[type, DataType] = {
+    ice.BooleanType: DataType("boolean"),
+    ice.IntegerType: DataType("int32"),
+    ice.LongType: DataType("int64"),
+    ice.DateType: DataType("date"),
+    ice.TimeType: DataType("time"),
+    ice.TimestampType: DataType("timestamp"),
+    ice.TimestamptzType: DataType("timestamp", has_zone=True),
+}
+UNCONVERTED: dict[type, set[type]] = {
+    ice.BooleanType: {bool},
+    ice.IntegerType: {int},
+    ice.LongType: {int},
+    ice.DoubleType: {float, ExactFloat},
+    ice.DecimalType: {Decimal},
+    ice.StringType: {str},
+    ice.BinaryType: {bytes},
+    ice.DateType: {date},
+    ice.TimestampType: {datetime},
+    ice.TimestamptzType: {datetime},
+}
+"""The classes that Arrow takes as they are."""
+
+
+def _text(content: Any) -> str:
+    if isinstance(content, JsonText):
+        return json_string(content)
+    return cell_text(content.value if isinstance(content, UnionValue) else content)
+
+
+def _binary(content: Any) -> bytes:
+    if not isinstance(content, bytes):
+        raise TypeError("it is not bytes")
+    return content
+
+
+def _double(content: Any) -> float:
+    if isinstance(content, bool):
+        raise TypeError("it is no number")
+    number = float(content)
+    if isinstance(content, float) or content in NOT_FINITE.values():
+        return number
+    exact = Decimal(content)
+    printed = repr(number), f"{number:.{len(exact.as_tuple().digits) - 1}e}"
+    if exact not in map(Decimal, printed):
+        raise ValueError("it would be rounded")
+    return number
+
+
+def _float(content: Any) -> float:
+    struct.pack("<f", number := _double(content))  # raises OverflowError where Arrow would write infinity
+    return number
+
+
+def _or_milliseconds(convert: Any) -> Callable[[Any], Any]:
+    def ticks(content: Any) -> Any:
+        if type(content) is not int:
+            return convert(content)
+        if content not in TIME_MS:
+            raise ValueError("as milliseconds, it is not in the years 1 to 9999")
+        return content * 1000
+
+    return ticks
+
+
+def _primitive_writing(column: ice.IcebergType) -> ArrowWriting:
+    match column:
+        case ice.StringType():
+            return ArrowWriting(pa.large_string(), _text)
+        case ice.BinaryType():
+            return ArrowWriting(pa.large_binary(), _binary)
+        case ice.FixedType():
+            return ArrowWriting(pa.binary(len(column)), _binary)
+        case ice.UUIDType():
+            return ArrowWriting(pa.binary(16), lambda content: UUID(str(content)).bytes)
+        case ice.FloatType():
+            return ArrowWriting(pa.float32(), _float)
+        case ice.DoubleType():
+            return ArrowWriting(pa.float64(), _double)
+        case ice.DecimalType():
+            shared = arrow_writing(DataType("decimal", precision=column.precision, scale=column.scale))
+        case _:
+            shared = arrow_writing(SHARED[type(column)]) if type(column) in SHARED else None
+    if shared is None:
+        raise FatalError(f"the table has a column of type {column}, which this sink cannot write")
+    is_instant = isinstance(column, ice.TimestampType | ice.TimestamptzType)
+    return shared._replace(convert=_or_milliseconds(shared.convert)) if is_instant else shared
+
+
+def _member(field: ice.NestedField) -> tuple[Any, Callable[[Any], Any]]:
+    """Return a field of Arrow, and a conversion that also takes null."""
+    kind, convert = _writing(field.field_type)
+    name, is_required = field.name, field.required
+
+    def member(content: Any) -> Any:
+        try:
+            if content is None and is_required:
+                raise ValueError("it is required")
+            return content if content is None or convert is None else convert(content)
+        except MISFITS as error:
+            raise ValueError(f"{name}: {error}") from error
+
+    return pa.field(name, kind, nullable=not is_required), member
+
+
+def _struct_writing(column: ice.StructType) -> ArrowWriting:
+    members = {one.name: _member(one) for one in column.fields}
+
+    def convert(content: Any) -> dict[str, Any]:
+        fields = union_fields(content) if isinstance(content, UnionValue) else opened(content)
+        if not fields.keys() <= members.keys():
+            for name in fields.keys() - members.keys():
+                if fields[name] is not None:
+                    raise ValueError(f"{name}: it has no column")
+        return {name: step(fields.get(name)) for name, (_, step) in members.items()}
+
+    return ArrowWriting(pa.struct(field for field, _ in members.values()), convert)
+
+
+def _writing(column: ice.IcebergType) -> ArrowWriting:
+    if isinstance(column, ice.StructType):
+        return _struct_writing(column)
+    if isinstance(column, ice.ListType):
+        element, step = _member(column.element_field)
+
+        def items(content: Any) -> list[Any]:
+            if not isinstance(content, list):
+                raise TypeError("it is no list")
+            return list(map(step, content))
+
+        return ArrowWriting(pa.large_list(element), items)
+    if isinstance(column, ice.MapType):
+        (key, of_key), (value, of_value) = _member(column.key_field), _member(column.value_field)
+        return ArrowWriting(
+            pa.map_(key, value), lambda content: [(of_key(k), of_value(v)) for k, v in content.items()]
+        )
+    return _primitive_writing(column)
+
+
+def column_array(field: ice.NestedField, cells: Sequence[Any], misfits: dict[int, str]) -> Any:
+    """Return a column; or None, after adding to `misfits` the index of each bad cell and the reason."""
+    writing, classes = _writing(field.field_type), set(map(type, cells))
+    if not (field.required and type(None) in classes):
+        with suppress(*CELL_ERRORS):
+            if classes - {type(None)} <= UNCONVERTED.get(type(field.field_type), set()):
+                return pa.array(cells, writing.type)
+            return writing.array(cells)
+    good = []
+    for index, cell in enumerate(cells):
+        try:
+            if cell is None and field.required:
+                raise ValueError("it is required")
+            good.append(writing.array([cell]))
+        except CELL_ERRORS as error:
+            kind = type_name(field.field_type)
+            misfits.setdefault(index, f"its field {field.name} does not fit a column of type {kind}: {error}")
+    return pa.concat_arrays(good) if len(good) == len(cells) else None

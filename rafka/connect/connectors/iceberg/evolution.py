@@ -1,0 +1,199 @@
+"""The columns that records need, by the changes that Iceberg allows: new optional fields, and wider numbers."""
+
+from collections import Counter
+from collections.abc import Iterator, Mapping, Sequence
+from itertools import chain
+from typing import Any
+
+from pyiceberg import types as ice
+
+from rafka.connect import RejectedRecord
+from rafka.connect.connectors.iceberg.settings import DECIMAL_DIGITS_MAX
+from rafka.formats.datatypes import DataType, TypeKind, type_of_values
+
+FIELDS_MAX = 1000
+TEXT = ice.StringType()
+PRIMITIVES: Mapping[TypeKind, ice.IcebergType] = {
+    "boolean": ice.BooleanType(),
+    "int8": ice.IntegerType(),
+    "int16": ice.IntegerType(),
+    "int32": ice.IntegerType(),
+    "int64": ice.LongType(),
+    "float32": ice.FloatType(),
+    "float64": ice.DoubleType(),
+    "bytes": ice.BinaryType(),
+    "date": ice.DateType(),
+}
+NUMBERS = (ice.IntegerType, ice.LongType, ice.FloatType, ice.DoubleType, ice.DecimalType)
+BLOBS = (ice.BinaryType, ice.FixedType)
+
+
+def _primitive(declared: DataType) -> ice.IcebergType:
+    """Return the type that holds all values of a declared one. Text is the last resort."""
+    precision, scale = declared.precision, declared.scale
+    match declared.kind:
+        case "decimal" if precision and scale is not None and 0 <= scale <= precision <= DECIMAL_DIGITS_MAX:
+            return ice.DecimalType(precision, scale)
+        case "decimal" if precision is None and declared.native is None:  # a number of JSON
+            return ice.DoubleType()
+        case "time" if (precision or 0) <= 6 and not declared.has_zone:
+            return ice.TimeType()
+        case "timestamp" if (precision or 0) <= 6:
+            return ice.TimestamptzType() if declared.has_zone else ice.TimestampType()
+        case kind:
+            return PRIMITIVES.get(kind, TEXT)
+
+
+def _promoted(column: ice.IcebergType, wanted: ice.IcebergType) -> ice.IcebergType | None:
+    """Return the type of a column that takes another's values as far as they fit; None if the two are unrelated."""
+    match column, wanted:
+        case (ice.IntegerType(), ice.LongType()) | (ice.FloatType(), ice.DoubleType()):
+            return wanted
+        case ice.DecimalType() as old, ice.DecimalType() as new if old.scale == new.scale:
+            return new if new.precision > old.precision else old
+    is_kin = any(isinstance(column, kin) and isinstance(wanted, kin) for kin in (NUMBERS, BLOBS))
+    return column if is_kin or column == wanted else None
+
+
+def _full_names(found: ice.IcebergType, path: str = "") -> Iterator[str]:
+    inner: Sequence[ice.NestedField] = ()
+    if isinstance(found, ice.StructType):
+        inner = found.fields
+    elif isinstance(found, ice.ListType | ice.MapType):
+        inner = [found.element_field if isinstance(found, ice.ListType) else found.value_field]
+    for field in inner:
+        yield path + field.name
+        yield from _full_names(field.field_type, f"{path}{field.name}.")
+
+
+class SchemaWidener:
+    """Widens a table's types. last_id: the table's highest field id. chosen: the user's types for new columns."""
+
+    def __init__(self, last_id: int, chosen: Mapping[str, ice.IcebergType]) -> None:
+        self._last_id, self._chosen = last_id, chosen
+
+    def widened(
+        self, table: ice.StructType, declared: DataType | None, rows: Sequence[Any]
+    ) -> ice.StructType:
+        """Return the columns for rows of one declared type; `table` itself if they do. Raises RejectedRecord."""
+        last_id = self._last_id
+        try:
+            result = self._struct(table, declared, rows, "")
+            if result is not table:
+                _check_names(table, result)
+        except (RejectedRecord, RecursionError) as error:
+            self._last_id = last_id
+            raise (
+                error if isinstance(error, RejectedRecord) else RejectedRecord("it is nested too deeply")
+            ) from None
+        return result
+
+    def _new_id(self) -> int:
+        self._last_id += 1
+        return self._last_id
+
+    def _struct(
+        self, column: ice.StructType, declared: DataType | None, cells: Sequence[Any], path: str
+    ) -> ice.StructType:
+        rows = [one for one in cells if isinstance(one, dict)]
+        known = declared.by_name if declared else {}
+        fields = {one.name: one for one in column.fields}
+        is_changed = False
+        for name in dict.fromkeys(chain(known, *dict.fromkeys(map(tuple, rows)))):
+            field, kind = fields.get(name), known.get(name)
+            old = field.field_type if field else None
+            if not path and name in self._chosen:
+                new: ice.IcebergType | None = old or self._chosen[name]
+            elif old is not None and old.is_primitive:
+                new = self._type(old, kind, (), f"{path}{name}")
+            else:
+                new = self._type(old, kind, [row.get(name) for row in rows], f"{path}{name}")
+            if new is None or new is old:
+                continue
+            if field is None and (not isinstance(name, str) or not name or not name.isprintable()):
+                raise RejectedRecord(f"a column cannot have the name {name!a}")
+            if field is None and len(fields) >= FIELDS_MAX:
+                raise RejectedRecord(f"its field {path}{name} would be one of more than {FIELDS_MAX} columns")
+            is_changed = True
+            fields[name] = (
+                field.model_copy(update={"field_type": new})
+                if field
+                else ice.NestedField(self._new_id(), name, new, required=False)
+            )
+        return ice.StructType(*fields.values()) if is_changed else column
+
+    def _type(
+        self, column: ice.IcebergType | None, declared: DataType | None, cells: Sequence[Any], path: str
+    ) -> ice.IcebergType | None:
+        """Return a field's type; None if it has none yet, and only nulls."""
+        if declared is None and column is None:
+            values = [one for one in cells if one is not None]
+            found = type_of_values(values)
+            is_long_number = found.kind == "decimal" and any(
+                type(one) is int and abs(one) >> 53 for one in values
+            )
+            return None if not values else TEXT if is_long_number else _primitive(found)
+        nested = self._nested(column, declared, cells, path)
+        if nested is not None or declared is None:
+            return column if nested is None else nested
+        wanted = _primitive(declared)
+        if column is None:
+            return wanted
+        is_textual = declared.kind in ("uuid", "time", "timestamp", "decimal") and column.is_primitive
+        if is_textual and TEXT in (column, wanted):  # text is their other form, so the values decide
+            return column
+        if (promoted := _promoted(column, wanted)) is None or (declared.item and column != TEXT):
+            raise RejectedRecord(
+                f"its field {path} is of type {declared.kind}, and Iceberg cannot change a column of type"
+                f" {type_name(column)} to that"
+            )
+        return promoted
+
+    def _nested(
+        self, column: ice.IcebergType | None, declared: DataType | None, cells: Sequence[Any], path: str
+    ) -> ice.IcebergType | None:
+        """Return None unless what there is of the column and the declared type is one kind of container."""
+
+        def fits(kind: type, *kinds: str) -> bool:
+            return (column is None or isinstance(column, kind)) and (
+                declared is None or declared.kind in kinds
+            )
+
+        item = declared.item if declared else None
+        if fits(ice.StructType, "struct", "union"):
+            start = column if isinstance(column, ice.StructType) else ice.StructType()
+            struct = self._struct(start, declared, cells, f"{path}.")
+            return struct if struct.fields else None  # Parquet has no empty struct
+        if fits(ice.ListType, "array"):
+            items = [one for cell in cells if isinstance(cell, list) for one in cell]
+            if not isinstance(column, ice.ListType):
+                return ice.ListType(self._new_id(), self._type(None, item, items, path) or TEXT, False)
+            new = self._type(column.element_type, item, items, path)
+            is_same = new is column.element_type
+            return column if is_same else ice.ListType(column.element_id, new, column.element_required)
+        if fits(ice.MapType, "map"):
+            items = [one for cell in cells if isinstance(cell, dict) for one in cell.values()]
+            if not isinstance(column, ice.MapType):
+                new = self._type(None, item, items, path) or TEXT
+                return ice.MapType(self._new_id(), TEXT, self._new_id(), new, False)
+            if (new := self._type(column.value_type, item, items, path)) is column.value_type:
+                return column
+            return ice.MapType(column.key_id, column.key_type, column.value_id, new, column.value_required)
+        return None
+
+
+def _check_names(old: ice.StructType, new: ice.StructType) -> None:
+    """Most engines cannot read a table in which two fields differ only by case, or by a dot in a name."""
+    had, names = set(_full_names(old)), list(_full_names(new))
+    counts = Counter(map(str.lower, names))
+    if len(names) > max(FIELDS_MAX, len(had)):
+        raise RejectedRecord(f"its fields would give the table more than {FIELDS_MAX} columns")
+    before = Counter(map(str.lower, had))
+    for name in reversed(names):
+        if counts[name.lower()] > max(1, before[name.lower()]):
+            raise RejectedRecord(f"its field {name} has the name of another column, apart from case")
+
+
+def type_name(found: ice.IcebergType) -> str:
+    """Return a type for a message, without what is in it."""
+    return str(found).partition("<")[0]

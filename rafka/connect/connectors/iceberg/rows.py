@@ -1,0 +1,142 @@
+"""A batch as an Arrow table, with the columns that the Iceberg table must have for it."""
+
+from collections import defaultdict
+from collections.abc import Callable, Mapping, Sequence
+from typing import Any, NamedTuple
+
+import pyarrow as pa
+from pyiceberg import types as ice
+
+from rafka.connect import ConnectRecord, FatalError, RejectedRecord, fields_of, to_bytes
+from rafka.connect.connectors.iceberg.cells import column_array
+from rafka.connect.connectors.iceberg.evolution import SchemaWidener
+from rafka.formats.datatypes import DataType, struct_type
+
+HEADER = struct_type({"key": DataType("string"), "value": DataType("bytes")})
+RECORD_COLUMNS = struct_type(
+    {
+        "_kafka_topic": DataType("string"),
+        "_kafka_partition": DataType("int32"),
+        "_kafka_offset": DataType("int64"),
+        "_kafka_timestamp": DataType("timestamp", has_zone=True),
+        "_kafka_key": DataType("bytes"),
+        "_kafka_headers": DataType("array", item=HEADER),
+    }
+)
+"""Shorter names would not do: Iceberg reserves `_partition`."""
+KEY_VALUE = struct_type({"value": DataType("bytes")})
+
+
+class IcebergRows(NamedTuple):
+    columns: ice.StructType
+    """The table's own object, if it need not change."""
+    data: Any
+
+
+class RowMaker:
+    """Holds the records of a batch that are not rejected so far. chosen: the user's types for new columns."""
+
+    def __init__(
+        self,
+        records: Sequence[ConnectRecord],
+        reject: Callable[[ConnectRecord, str], None],
+        chosen: Mapping[str, ice.IcebergType],
+        *,
+        is_key_value: bool,
+    ) -> None:
+        self._reject, self._chosen, self._is_key_value = reject, chosen, is_key_value
+        self._records = list(records)
+        self._rows: list[dict[str, Any]] = []
+        self._keys: list[bytes | None] = []
+        misfits: dict[int, str] = {}
+        own = frozenset(RECORD_COLUMNS.by_name)
+        for index, record in enumerate(records):
+            row, key = record.value, record.key
+            try:
+                if is_key_value:
+                    row = {"value": to_bytes(row)}
+                elif type(row) is not dict:
+                    row = {} if row is None else fields_of(record)
+                key = None if key is None else to_bytes(key)
+            except RejectedRecord as error:
+                misfits[index] = str(error)
+            else:
+                if not own.isdisjoint(row):
+                    misfits[index] = (
+                        f"its field {min(own & row.keys())} has the name of the sink's own column"
+                    )
+            self._rows.append(row)
+            self._keys.append(key)
+        self._drop(misfits)
+
+    def _drop(self, misfits: Mapping[int, str]) -> None:
+        for index in sorted(misfits):
+            self._reject(self._records[index], misfits[index])
+        if misfits:
+            kept = [index for index in range(len(self._records)) if index not in misfits]
+            self._records = [self._records[index] for index in kept]
+            self._rows = [self._rows[index] for index in kept]
+            self._keys = [self._keys[index] for index in kept]
+
+    def rows_for(self, table: ice.StructType, last_id: int) -> IcebergRows:
+        """Reject what a table cannot take. The rest is planned anew, so a rejected record leaves no column behind."""
+        while True:
+            misfits: dict[int, str] = {}
+            columns = self._columns(table, SchemaWidener(last_id, self._chosen), misfits)
+            if not misfits:
+                own = self._record_cells()
+                arrays = [
+                    column_array(one, own.get(one.name) or self._cells(one.name), misfits)
+                    for one in columns.fields
+                ]
+                if not misfits:
+                    fields = (
+                        pa.field(one.name, array.type, nullable=one.optional)
+                        for one, array in zip(columns.fields, arrays, strict=True)
+                    )
+                    return IcebergRows(columns, pa.table(arrays, schema=pa.schema(fields)))
+            self._drop(misfits)
+
+    def _cells(self, name: str) -> list[Any]:
+        return [row.get(name) for row in self._rows]
+
+    def _record_cells(self) -> dict[str, list[Any]]:
+        records = self._records
+        origins = [one.origin for one in records if one.origin]
+        cells = (
+            [one.topic for one in records],
+            [one.partition for one in origins],
+            [one.offset for one in origins],
+            [None if one.timestamp == -1 else one.timestamp for one in records],
+            self._keys,
+            [[{"key": k, "value": v} for k, v in one.headers] if one.headers else None for one in records],
+        )
+        return dict(zip(RECORD_COLUMNS.by_name, cells, strict=True))
+
+    def _columns(
+        self, table: ice.StructType, widener: SchemaWidener, misfits: dict[int, str]
+    ) -> ice.StructType:
+        def widened(columns: ice.StructType, declared: DataType | None, some: list[int]) -> ice.StructType:
+            """Halve the records until those are found that the columns cannot follow."""
+            try:
+                return widener.widened(columns, declared, [self._rows[index] for index in some])
+            except RejectedRecord as error:
+                if len(some) == 1:
+                    misfits[some[0]] = str(error)
+                    return columns
+            half = len(some) // 2
+            return widened(widened(columns, declared, some[:half]), declared, some[half:])
+
+        try:
+            table = widener.widened(table, RECORD_COLUMNS, ())
+            if self._is_key_value:
+                return widener.widened(table, KEY_VALUE, ())
+            table = widener.widened(table, struct_type(dict.fromkeys(self._chosen, DataType("string"))), ())
+        except RejectedRecord as error:
+            raise FatalError(f"the table cannot take any record: {error}") from error
+        by_type: dict[DataType | None, list[int]] = defaultdict(list)
+        for index, record in enumerate(self._records):
+            by_type[record.value_schema].append(index)
+        for declared, some in by_type.items():
+            table = widened(table, declared, some)
+        return table

@@ -1,0 +1,126 @@
+"""Rows of an Iceberg table, exactly once."""
+
+import re
+from collections.abc import Mapping, Sequence
+
+from pyiceberg import types as ice
+from pyiceberg.catalog import Catalog
+from pyiceberg.catalog.sql import SqlCatalog
+
+from rafka.client.offsets import TopicPartition
+from rafka.connect import FatalError, RetriableError, SinkBatch, SinkConnector, SinkOffset
+from rafka.connect.connectors.iceberg.catalog import catalog_errors, open_catalog
+from rafka.connect.connectors.iceberg.rows import RowMaker
+from rafka.connect.connectors.iceberg.settings import IcebergSinkSettings
+from rafka.connect.connectors.iceberg.table import ATTEMPTS_MAX, IcebergTable
+from rafka.connect.connectors.s3.errors import connector_errors
+from rafka.objects.bucket import check_bucket
+
+OFFSETS = re.compile(r"\d+:\d+(?: \d+:\d+)*", re.ASCII)
+"""A partition's property: TAG:NEXT for each topic that has had its name, the latest first."""
+TOPIC_IDS_KEPT = 8
+MANY_FILES = 100
+
+
+class IcebergSink(SinkConnector):
+    settings: IcebergSinkSettings
+    takes_types = takes_protobuf_types = True
+    _catalog: Catalog | None = None
+
+    @classmethod
+    def format_for(cls, settings: IcebergSinkSettings) -> str:
+        return "bytes" if settings.mode == "key_value" else "json"
+
+    def check(self) -> None:
+        if self.settings.s3 is not None:
+            with connector_errors():
+                check_bucket(self.settings.s3)
+        with catalog_errors():
+            self._catalog = catalog = open_catalog(self.settings, may_create=False)
+            if catalog is not None and not isinstance(catalog, SqlCatalog):
+                IcebergTable(catalog, self.settings.table, self.context.pipeline).load()
+            elif catalog is not None:
+                catalog.engine.connect().close()
+
+    def open(self) -> None:
+        settings = self.settings
+        self.batch_records, self.batch_bytes = settings.max_records, settings.max_bytes
+        self.batch_s = settings.every.total_seconds()
+        with catalog_errors():
+            self._catalog = open_catalog(settings)
+            assert self._catalog is not None
+            self._table = IcebergTable(self._catalog, settings.table, self.context.pipeline)
+            self._table.load()
+        if (metadata := self._table.metadata) and settings.partition_by is not None:
+            name_of = metadata.schema().find_column_name
+            if [
+                (name_of(one.source_id), one.transform) for one in metadata.spec().fields
+            ] != settings.partitioning():
+                self.context.log(
+                    f"{settings.table} keeps its own partitioning, which differs from partition_by"
+                )
+
+    def close(self) -> None:
+        if self._catalog is not None:
+            self._catalog.close()
+
+    def stored_offsets(self, partitions: Sequence[TopicPartition]) -> Mapping[TopicPartition, SinkOffset]:
+        if partitions:
+            with catalog_errors():
+                self._table.load()
+        return {place: found[0] for place in partitions if (found := self._offsets_of(place))}
+
+    def _property(self, place: TopicPartition) -> str:
+        return f"rafka.offset.{self.context.pipeline}/{place.topic}/{place.partition}"
+
+    def _offsets_of(self, place: TopicPartition) -> list[SinkOffset]:
+        """Return a partition's offsets, the present topic's first, so that a return to it repeats nothing."""
+        if (text := self._table.properties.get(name := self._property(place))) is None:
+            return []
+        if not OFFSETS.fullmatch(text):
+            raise FatalError(f"the table's property {name} is not TAG:OFFSET")
+        found = [SinkOffset(*map(int, reversed(one.split(":")))) for one in text.split()]
+        return sorted(found, key=lambda one: one.topic_tag != self.context.ledger.tag_of(place.topic))
+
+    def _advanced(self, batch: SinkBatch) -> dict[str, str]:
+        """Return the properties to commit with a batch. Raises RetriableError if the table has some of it."""
+        properties = {}
+        for place, covered in batch.offsets.items():
+            stored = self._offsets_of(place)
+            new = self.context.ledger.advanced(place, covered, stored[0] if stored else None)
+            kept = [new, *(one for one in stored if one.topic_tag not in (0, new.topic_tag))][:TOPIC_IDS_KEPT]
+            properties[self._property(place)] = " ".join(f"{one.topic_tag}:{one.next}" for one in kept)
+        return properties
+
+    def write(self, batch: SinkBatch) -> None:
+        with catalog_errors():
+            self._table.load()
+        self._advanced(batch)
+        settings, table = self.settings, self._table
+        maker = RowMaker(
+            batch.records, batch.reject, settings.column_types(), is_key_value=settings.mode == "key_value"
+        )
+        for _ in range(ATTEMPTS_MAX):
+            metadata = table.metadata
+            columns = metadata.schema().as_struct() if metadata else ice.StructType()
+            rows = maker.rows_for(columns, metadata.last_column_id if metadata else 0)
+            if metadata is None and not len(rows.data):
+                return  # the columns of partition_by may still be unknown
+            with catalog_errors():
+                if rows.columns is columns or table.give_columns(rows.columns, settings.partitioning()):
+                    files = table.write_files(rows.data)
+                    table.append(files, lambda: self._advanced(batch))
+                    break
+                table.load()
+        else:
+            raise RetriableError(f"other writers keep changing the columns of {settings.table}")
+        if len(files) > MANY_FILES:
+            self.context.log(f"one commit has {len(files):,} files: the table's partitions may be too fine")
+        self._expire()
+
+    def _expire(self) -> None:
+        try:
+            if self.settings.keep_snapshots:
+                self._table.expire(self.settings.keep_snapshots)
+        except Exception as error:  # noqa: BLE001 – the batch is committed, and the next one tries again
+            self.context.log(f"old snapshots were not expired: {str(error)[:200]}")
