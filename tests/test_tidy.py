@@ -235,7 +235,7 @@ CALLED_BY_LIBRARIES += ["pytest_collection_finish", "pytest_collection_modifyite
 CALLED_BY_LIBRARIES += ["pytest_runtest_logstart"]
 CALLED_BY_LIBRARIES += ["emit"]  # logging's
 CALLED_BY_LIBRARIES += dir(trio.abc.Clock)
-CALLED_BY_LIBRARIES += ["new_data_location", "new_input", "new_output"]  # pyiceberg's
+CALLED_BY_LIBRARIES += ["new_data_location", "new_input", "new_output", "to_input_file"]  # pyiceberg's
 
 
 def test_every_public_name_has_a_caller_outside_the_tests(package):

@@ -1,7 +1,6 @@
 """Counters kept outside the core: the driver's turns, bytes and syncs, and the work of the codecs."""
 
 from rafka.core.counters import Histogram
-from rafka.core.store.failures import StoreFailure
 
 FILE, DIRECTORY = 0, 1
 """Indexes into `Tally.syncs` and `Tally.sync_failures`."""
@@ -50,6 +49,8 @@ class StoreCounters:
     __slots__ = ("durations", "failures", "moved_bytes")
 
     def __init__(self) -> None:
+        from rafka.core.store.failures import StoreFailure  # a broker without a store never needs it
+
         self.durations = Histogram()
         self.failures = dict.fromkeys(StoreFailure, 0)
         self.moved_bytes = 0
