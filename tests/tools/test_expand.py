@@ -37,6 +37,20 @@ def test_every_listed_module_expands_and_its_statements_keep_their_lines():
         assert returns(sources[path]) <= returns(text), path
 
 
+def test_every_function_that_the_log_binds_becomes_a_method():
+    sources = {
+        one.relative_to(ROOT).as_posix(): one.read_text("utf-8") for one in ROOT.glob("rafka/core/**/*.py")
+    }
+    path = "rafka/core/log/log.py"
+    (log,) = (
+        one for one in ast.parse(expand_all(sources, [path])[path]).body if isinstance(one, ast.ClassDef)
+    )
+    assigned = [
+        one for one in log.body if isinstance(one, ast.Assign) and isinstance(one.value, ast.Attribute)
+    ]
+    assert [ast.unparse(one) for one in assigned] == []
+
+
 @pytest.mark.parametrize("is_expanded", [False, True])
 @pytest.mark.parametrize(("options", "is_equal"), [("", False), ("(repr=False)", False), ("(eq=True)", True)])
 def test_an_expanded_class_behaves_as_its_source(monkeypatch, is_expanded, options, is_equal):

@@ -273,15 +273,14 @@ def _initializer(cls: ast.ClassDef, fields: list[ast.AnnAssign], lines: list[str
 def _bind_functions(
     cls: ast.ClassDef, tree: ast.Module, lines: list[str], source_of: Callable[[str], str]
 ) -> None:
-    packages = {
-        name.name: one.module for one in tree.body if isinstance(one, ast.ImportFrom) for name in one.names
-    }
+    imports = (one for one in tree.body if isinstance(one, ast.ImportFrom))
+    modules = {name.asname or name.name: f"{one.module}.{name.name}" for one in imports for name in one.names}
     for one in cls.body:
         match one:
             case ast.Assign([ast.Name(name)], ast.Attribute(ast.Name(module), function)) if (
-                module.islower() and module in packages
+                module.islower() and module in modules
             ):
-                for found in ast.parse(source_of(f"{packages[module]}.{module}")).body:
+                for found in ast.parse(source_of(modules[module])).body:
                     if isinstance(found, ast.FunctionDef) and found.name == function:
                         _replace(one, _forwarder(name, module, found), lines)
 
@@ -292,9 +291,12 @@ def _forwarder(name: str, module: str, function: ast.FunctionDef) -> str:
     if signature.posonlyargs or signature.vararg or signature.kwarg:
         raise UnsupportedSource(f"the parameters of {module}.{function.name} cannot be forwarded")
     signature.args[0] = ast.arg("self")
-    for node in [*ast.walk(signature), *ast.walk(function.returns)]:
+    returns = function.returns
+    if isinstance(returns, ast.Constant) and isinstance(returns.value, str):
+        returns = ast.parse(returns.value, mode="eval").body
+    for node in [*ast.walk(signature), *ast.walk(returns)]:
         if isinstance(node, ast.Name) and not hasattr(builtins, node.id):
             node.id = f"{module}.{node.id}"
     arguments = [one.arg for one in signature.args] + [f"{one.arg}={one.arg}" for one in signature.kwonlyargs]
     call = f"{module}.{function.name}({', '.join(arguments)})"
-    return f"    def {name}({ast.unparse(signature)}) -> {ast.unparse(function.returns)}: return {call}"
+    return f"    def {name}({ast.unparse(signature)}) -> {ast.unparse(returns)}: return {call}"
