@@ -326,7 +326,7 @@ UNLISTED_PARTITIONS = Metric(
     GAUGE,
     "Tiered partitions whose leader still waits for its list of objects.",
 )
-DELETION_BACKLOG = Metric("rafka_remote_deletion_backlog", GAUGE, "Objects that wait for their deletion.")
+DELETION_BACKLOG = Metric("rafka_remote_pending_deletions", GAUGE, "Objects that wait for their deletion.")
 REMOTE_CACHE_BYTES = Metric(
     "rafka_remote_cache_bytes", GAUGE, "Memory for records that were read from the store."
 )
