@@ -17,6 +17,7 @@ NEVER_GRANTED = {
     "DeleteAcls",
     "AlterMirror",  # needs the address of another cluster
     "PushTelemetry",  # needs the id of a subscription
+    "UpdateExtents",  # needs a tiered topic
     "SaslHandshake",
     "SaslAuthenticate",
     *(f"{verb}DelegationToken" for verb in ("Create", "Renew", "Expire", "Describe")),
