@@ -56,7 +56,11 @@ def test_a_consumer_goes_on_across_a_failover_and_back(operators, tmp_path):
     for value in "abc":
         east.broker.produce("orders", value)
     assert east.consume(1) == [b"a"]
-    assert west("mirror", "create", "dr", "--from-config", login).stdout == "created mirror dr: 1 topic\n"
+    created = west("mirror", "create", "dr", "--from-config", login, "--topic", "orders", "--topic", "ordrs")
+    assert created.stdout == "created mirror dr: 1 topic\n"
+    assert [one.partition(" yet.")[0] for one in created.stderr.splitlines() if "warning" in one] == [
+        "warning: ordrs selects no topic"
+    ]
     until(lambda: west.broker.committed("billing") == {("orders", 0): 1}, "the group has followed")
     until(
         lambda: west.json("mirror", "describe", "dr")["partitions"][0]["end"] == 3,
@@ -66,6 +70,7 @@ def test_a_consumer_goes_on_across_a_failover_and_back(operators, tmp_path):
     assert "--from-config" in west("mirror", "verify", "dr", code=2).stderr
     assert "paused" in west("mirror", "pause", "dr").stdout
     assert [one["state"] for one in west.json("mirror", "list")] == ["paused"]
+    assert "mirror dr: it is paused" in west("health").stdout
     east.broker.produce("orders", "never copied")
 
     assert west.json("mirror", "failover", "dr")["partitions"] == [
@@ -114,6 +119,7 @@ def test_mistakes_are_refused_in_words():
             ("failover m", 1, "there is no mirror m"),
             (f"create a/b --from {broker.bootstrap}", 1, "A mirror's name"),
             (f"create m --from {broker.bootstrap} --topic (", 1, "no regular expression"),
+            (f"create m --from {broker.bootstrap} --topic t{{1,3}}", 1, "a comma ends the pattern t{1:"),
             (f"create m --from {broker.bootstrap} --rate fast", 1, "bytes.per.second"),
             (f"create m --from {broker.bootstrap} --set topic.include=a", 1, "topics.include"),
             (f"create m --from {broker.bootstrap} --acls", 1, "needs an authorizer"),

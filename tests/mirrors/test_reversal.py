@@ -6,6 +6,7 @@ from rafka.client.errors import ClientError
 from rafka.client.mirrors.failover import fail_over, promote
 from rafka.client.mirrors.rewind import reverse
 from rafka.client.mirrors.status import alter_mirror
+from rafka.client.mirrors.verify import verify
 from rafka.core.metadata.mirrors.model import MirrorAction
 from tests.mirrors.pair import CODECS, sites
 from tests.mirrors.test_following import mirrored
@@ -47,3 +48,54 @@ def test_a_second_mirror_that_failed_over_is_not_merged_with_the_first():
     with pytest.raises(ClientError, match="t has taken over here since"):
         follow_back(east, north)
     assert east.values("t") == [b"one", b"west"]
+
+
+def recreate(site, topic):
+    site.admin("delete_topic", topic)
+    site.admin("create_topic", topic)
+
+
+def test_a_topic_that_the_former_source_has_deleted_is_copied_whole():
+    east, west = mirrored(topic_properties_exclude="segment.ms", bytes_per_second="9000000")
+    west.drive(fail_over("m"))
+    east.admin("delete_topic", "t")
+    west.write("t", b"three")
+    assert follow_back(east, west).saved == {}
+    east.has("t", west.range("t")[1])
+    assert east.stored("t") == west.stored("t")
+    assert east.values("t") == [b"one", b"two", b"three"]
+    settings = east.status().settings
+    assert (settings["topic.properties.exclude"], settings["bytes.per.second"]) == ("segment.ms", "9000000")
+
+
+def test_a_topic_that_the_former_source_has_created_again_keeps_its_records():
+    east, west = mirrored()
+    west.drive(fail_over("m"))
+    recreate(east, "t")
+    east.write("t", b"another history")
+    with pytest.raises(ClientError, match="t is not the topic that was mirrored, and has records"):
+        follow_back(east, west)
+    assert east.write("t", b"still writable") == 1
+
+
+@pytest.mark.parametrize(
+    ("change", "difference"),
+    [
+        (lambda site, topic: site.admin("delete_topic", topic), "the source has deleted the topic"),
+        (recreate, "the source has another topic"),
+    ],
+)
+def test_a_topic_that_the_source_has_deleted_is_named_and_the_others_move(change, difference):
+    east, west = mirrored()
+    east.admin("create_topic", "u")
+    east.write("u", b"kept")
+    west.has("u", 1)
+    change(east, "t")
+    compared = west.drive(verify("m", (), CODECS), east)
+    assert [(one.place.topic, one.difference) for one in compared] == [("t", difference), ("u", "")]
+    with pytest.raises(ClientError, match=r"the source has deleted t: .* failover m --topic t`"):
+        west.drive(promote("m"), east)
+    assert east.write("u", b"still writable") == 1
+    west.drive(fail_over("m", ["t"]))
+    west.drive(promote("m"), east)
+    assert (west.values("t"), west.values("u")) == ([b"one", b"two"], [b"kept", b"still writable"])

@@ -15,8 +15,10 @@ from rafka.client.mirrors.procedure import MirrorProcedure, MirrorSide, Patience
 from rafka.client.mirrors.status import MirrorStatus, alter_mirror, describe_mirrors
 from rafka.client.mirrors.verify import verify as compare
 from rafka.core.config.remote.mirror import COPIES_ACLS, LOGIN_SETTINGS, RATE, SERVERS, TOPIC_PREFIX
+from rafka.core.config.setting import entries
 from rafka.core.errors import RafkaError
 from rafka.core.metadata.mirrors.model import MirrorAction
+from rafka.core.regex.pattern import Pattern
 from rafka.formats.units import counted, without_unit
 from rafka.net.compression import Compression
 
@@ -71,6 +73,19 @@ def _report(status: MirrorStatus, verb: str, *, as_json: bool) -> None:
         return
     click.echo(f"{verb} mirror {status.name}: {counted(len(status.topics), 'topic')}")
     warn(status.own_problems)
+
+
+def _unmatched(status: MirrorStatus) -> list[str]:
+    """Return a warning for each pattern that has brought no topic, once the brokers have asked the source."""
+    if status.synced_revision < status.revision or status.own_problems:
+        return []
+    names = [one.name.removeprefix(status.settings.get(TOPIC_PREFIX, "")) for one in status.topics]
+    return [
+        f"{pattern} selects no topic yet. It must match a whole name; the source hides topics that the login "
+        "may not describe; and topics that came from this cluster need `rafka mirror reverse`"
+        for pattern in entries(status.settings.get("topics.include", ".*"))
+        if not any(map(Pattern(pattern).fullmatch, names))
+    ]
 
 
 def _find_source(clusters: MirrorClusters, name: str) -> None:
@@ -135,6 +150,7 @@ def create(  # noqa: PLR0913 – options
     with clusters_of(bootstrap) as clusters:
         status = clusters.run(_change(name, MirrorAction.CREATE, settings, is_tried=True))
     _report(status, "created", as_json=as_json)
+    warn(_unmatched(status))
 
 
 @mirror.command(
@@ -165,6 +181,7 @@ def alter(
             raise click.UsageError("nothing to change: give --set, --delete, --rate or another login")
         status = clusters.run(_change(name, MirrorAction.ALTER, settings, is_tried=True))
     _report(status, "altered", as_json=as_json)
+    warn(_unmatched(status) if "topics.include" in settings else ())
 
 
 @mirror.command("list", short_help="List the mirrors, with their lag.", examples=["rafka mirror list"])

@@ -10,6 +10,7 @@ from rafka.client.mirrors.procedure import (
     Patience,
     at,
     cluster_id,
+    existing_topics,
     freeze,
     offsets_of,
     set_read_only,
@@ -83,6 +84,18 @@ def need_source(status: MirrorStatus) -> MirrorProcedure[None]:
         )
 
 
+def orphans(status: MirrorStatus, topics: Sequence[MirrorTopicStatus]) -> MirrorProcedure[dict[str, str]]:
+    """Return what has become of each topic that the source no longer has."""
+    prefix = status.settings.get(TOPIC_PREFIX, "")
+    names = {one.name.removeprefix(prefix): one for one in topics}
+    found = yield from at(SOURCE, existing_topics, list(names))
+    return {
+        one.name: "the source has another topic" if name in found else "the source has deleted the topic"
+        for name, one in names.items()
+        if name not in found or found[name].topic_id != one.source_topic_id
+    }
+
+
 def promote(name: str, topics: Sequence[str] = (), still_ms: int = 5_000) -> MirrorProcedure[Promotion]:
     """Stop the writes at the source, wait until all has been copied, and fail over.
 
@@ -94,6 +107,11 @@ def promote(name: str, topics: Sequence[str] = (), still_ms: int = 5_000) -> Mir
         return Promotion((yield from fail_over(name, topics)), is_fenced=False, missed={})
     _need_health(status, topics)
     yield from need_source(status)
+    if gone := (yield from orphans(status, chosen(status, topics, MIRRORING))):
+        raise ClientError(
+            f"the source has deleted {', '.join(gone)}: delete each here too, "
+            f"or keep it with `rafka mirror failover {name} --topic {min(gone)}`, and promote again"
+        )
     is_fenced, frozen = (yield from at(SOURCE, lambda _: has_mirrors())), list[str]()
     try:
         yield from _catch_up(name, topics, (yield from _source_ends(status, topics)))

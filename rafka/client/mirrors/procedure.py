@@ -11,7 +11,7 @@ from typing import Any, Concatenate, Final, ParamSpec, TypeAlias, TypeVar, cast
 from rafka.client.errors import ClientError, Unanswered, check
 from rafka.client.mirrors.status import MirrorStatus, describe_mirrors
 from rafka.client.network.discovery import fetch_metadata
-from rafka.client.network.topology import Topology
+from rafka.client.network.topology import TopicLeaders, Topology
 from rafka.client.offsets import LATEST, TopicPartition, ask_leaders
 from rafka.client.script import RequestStep, Steps, call
 from rafka.core.api.describe_configs_request import DescribeConfigsRequest, DescribeConfigsResource
@@ -23,6 +23,7 @@ from rafka.core.api.incremental_alter_configs_request import (
 )
 from rafka.core.api.incremental_alter_configs_response import IncrementalAlterConfigsResponse
 from rafka.core.config.topic import READ_ONLY
+from rafka.core.errors import ErrorCode
 from rafka.core.metadata.image import TOPIC
 from rafka.core.shape import value
 
@@ -96,6 +97,15 @@ def partitions_of(topology: Topology, topics: Iterable[str]) -> Steps[list[Topic
     return [
         TopicPartition(topic.name or "", at) for topic in answer.topics for at in range(len(topic.partitions))
     ]
+
+
+def existing_topics(topology: Topology, topics: Iterable[str]) -> Steps[dict[str, TopicLeaders]]:
+    """Return the ids and leaders of those topics that the cluster has."""
+    answer = yield from fetch_metadata(list(topics), topology)
+    found = [one for one in answer.topics if one.error_code != ErrorCode.UNKNOWN_TOPIC_OR_PARTITION]
+    for topic in found:
+        check(topic.error_code, topic.name or "")
+    return {one.name: topology.topics[one.name] for one in found if one.name}
 
 
 def offsets_of(

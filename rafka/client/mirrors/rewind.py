@@ -18,16 +18,16 @@ from rafka.client.mirrors.procedure import (
     Patience,
     at,
     cluster_id,
+    existing_topics,
     freeze,
     offsets_of,
-    partitions_of,
     settings_of,
     status_of,
 )
 from rafka.client.mirrors.reading import read_from
 from rafka.client.mirrors.status import MirrorTopicStatus, alter_mirror, describe_mirrors
 from rafka.client.network.discovery import fetch_metadata
-from rafka.client.network.topology import TopicLeaders, Topology
+from rafka.client.network.topology import Topology
 from rafka.client.offsets import EARLIEST, LATEST, Position, TopicPartition
 from rafka.client.script import Steps, call
 from rafka.core.api.alter_mirror_request import AlteredMirrorTopic
@@ -38,7 +38,13 @@ from rafka.core.api.list_groups_response import ListGroupsResponse
 from rafka.core.api.offset_commit_response import OffsetCommitResponse
 from rafka.core.api.offset_fetch_response import OffsetFetchResponse
 from rafka.core.api.produce_response import ProduceResponse
-from rafka.core.config.remote.mirror import SOURCE_CLUSTER, TOPIC_PREFIX
+from rafka.core.config.remote.mirror import (
+    LOGIN_SETTINGS,
+    MIRROR_SETTINGS,
+    SERVERS,
+    SOURCE_CLUSTER,
+    TOPIC_PREFIX,
+)
 from rafka.core.config.security.encryption import ENCRYPTION_KEY
 from rafka.core.config.setting import INT32_MAX, INT64_MAX
 from rafka.core.config.topic import MIRRORING, STOPPED, STOPPING
@@ -54,7 +60,8 @@ SAVED_HEADER: Final = "rafka.unmirrored.from"
 """Has the partition and offset that a saved record had: `0:1234`."""
 TIMEOUT_MS: Final = 30_000
 BATCH_BYTES: Final = 1 << 20
-_SELECTING: Final = ("topics.include", "topics.exclude", "groups.include", "groups.exclude")
+_OF_ONE_DIRECTION: Final = {*LOGIN_SETTINGS, SERVERS, SOURCE_CLUSTER, "replication.factor"}
+"""The settings that a reversed mirror does not inherit."""
 
 
 @value
@@ -112,18 +119,16 @@ def reverse(
                 f"{one.name} has taken over here since it failed over to the other cluster, "
                 "so this cluster has the later history"
             )
-    known = yield from at(TARGET, _topics, [one.name for one in stopped])
-    cuts = {
-        place: cut for one in stopped for place, cut in _cuts_of(one, known.get(one.name), own_id).items()
-    }
+    cuts = yield from _cuts_of(stopped, own_id)
     wanted = {**settings, SOURCE_CLUSTER: source_id}
     if existing:
         yield from at(TARGET, alter_mirror, name, MirrorAction.ALTER, wanted)
     else:
         is_whole = not topics and theirs.state == STOPPED
-        selection = {key: theirs.settings[key] for key in _SELECTING if key in theirs.settings}
-        selection |= {} if is_whole else {"topics.include": ""}
-        yield from at(TARGET, alter_mirror, name, MirrorAction.CREATE, selection | wanted)
+        keys = MIRROR_SETTINGS.keys() - _OF_ONE_DIRECTION
+        inherited = {key: text for key, text in theirs.settings.items() if key in keys}
+        inherited |= {} if is_whole else {"topics.include": ""}
+        yield from at(TARGET, alter_mirror, name, MirrorAction.CREATE, inherited | wanted)
     if stopped:
         yield from freeze(TARGET, [one.name for one in stopped], [])
     rewound = [
@@ -143,21 +148,53 @@ def _outdates(own: MirrorTopicStatus, theirs: MirrorTopicStatus) -> bool:
     return own_epoch >= their_epoch and any(one.cut_offset != other.cut_offset for one, other in pairs)
 
 
-def _topics(topology: Topology, names: list[str]) -> Steps[dict[str, TopicLeaders]]:
-    yield from partitions_of(topology, names)
-    return {name: topology.topics[name] for name in names}
-
-
 def _cuts_of(
-    theirs: MirrorTopicStatus, own: TopicLeaders | None, own_id: str
-) -> dict[TopicPartition, PartitionCut]:
-    """Return where a topic's history parts from that of its former mirror. A later partition shares nothing."""
-    if own is None or theirs.origins[-1] != own_id or theirs.source_topic_id != own.topic_id:
-        raise ClientError(f"the other cluster's {theirs.name} was not mirrored from this cluster's")
-    cuts = {one.index: PartitionCut(max(one.cut_offset, 0), one.aborted) for one in theirs.partitions}
-    return {
-        TopicPartition(own.name, index): cuts.get(index, PartitionCut(0)) for index in sorted(own.leaders)
-    }
+    stopped: Sequence[MirrorTopicStatus], own_id: str
+) -> MirrorProcedure[dict[TopicPartition, PartitionCut]]:
+    """Return where the histories of topics part from those of their former mirrors.
+
+    A topic that was deleted here is created again. It shares nothing with the other, nor does a later partition.
+    """
+    if foreign := [one.name for one in stopped if one.origins[-1] != own_id]:
+        raise ClientError(f"the other cluster's {foreign[0]} was not mirrored from this cluster")
+    names = [one.name for one in stopped]
+    own = yield from at(TARGET, existing_topics, names)
+    for name in [one for one in names if one not in own]:
+        wanted = yield from at(SOURCE, _like, name)
+        yield from at(TARGET, _create, wanted)
+    while len(own := (yield from at(TARGET, existing_topics, names))) < len(names):
+        yield Patience("a broker does not know the new topics yet")
+    cuts = {}
+    for theirs in stopped:
+        shared = {one.index: PartitionCut(max(one.cut_offset, 0), one.aborted) for one in theirs.partitions}
+        if theirs.source_topic_id != own[theirs.name].topic_id:
+            if any((yield from at(TARGET, offsets_of, [theirs.name], replica_id=0)).values()):
+                raise ClientError(
+                    f"this cluster's {theirs.name} is not the topic that was mirrored, and has records: "
+                    "delete it to have the other cluster's copied, or leave it out with --topic"
+                )
+            shared = {}
+        for index in sorted(own[theirs.name].leaders):
+            cuts[TopicPartition(theirs.name, index)] = shared.get(index, PartitionCut(0))
+    return cuts
+
+
+def _like(topology: Topology, topic: str) -> Steps[CreatableTopic]:
+    """Return a topic to create, with the name and the numbers of partitions and replicas of this one."""
+    (described,) = (yield from fetch_metadata([topic], topology)).topics
+    check(described.error_code, topic)
+    replicas = len(described.partitions[0].replica_nodes)
+    return CreatableTopic(name=topic, num_partitions=len(described.partitions), replication_factor=replicas)
+
+
+def _create(topology: Topology, wanted: CreatableTopic) -> Steps[None]:
+    """Create a topic unless it exists, with at most as many replicas as there are brokers."""
+    brokers = (yield from fetch_metadata([], topology)).brokers
+    wanted.replication_factor = min(wanted.replication_factor, max(len(brokers), 1))
+    request = CreateTopicsRequest(topics=[wanted], timeout_ms=TIMEOUT_MS)
+    (result,) = (yield from call(request, CreateTopicsResponse)).topics
+    if result.error_code != ErrorCode.TOPIC_ALREADY_EXISTS:
+        check(result.error_code, wanted.name, result.error_message)
 
 
 def truncate(name: str, codecs: Codecs) -> MirrorProcedure[Rewinding]:
@@ -282,25 +319,15 @@ def _in_batches(records: list[Record]) -> list[list[Record]]:
 
 def _create_saved(topology: Topology, topic: str) -> Steps[None]:
     """Create the topic for a topic's saved records: as well replicated and encrypted, and without retention."""
-    (described,) = (yield from fetch_metadata([topic], topology)).topics
-    check(described.error_code, topic)
+    wanted = yield from _like(topology, topic)
     key = (yield from settings_of(topology, [topic], [ENCRYPTION_KEY]))[topic].get(ENCRYPTION_KEY)
     configs = {"cleanup.policy": "delete", "retention.ms": "-1", "retention.bytes": "-1"}
     configs |= {"max.message.bytes": str(INT32_MAX), "message.timestamp.type": "CreateTime"}
     configs |= {f"message.timestamp.{side}.max.ms": str(INT64_MAX) for side in ("before", "after")}
-    wanted = CreatableTopic(
-        name=topic + SAVED_SUFFIX,
-        num_partitions=len(described.partitions),
-        replication_factor=len(described.partitions[0].replica_nodes),
-        configs=[
-            CreatableTopicConfig(name=name, value=text)
-            for name, text in (configs | ({ENCRYPTION_KEY: key} if key else {})).items()
-        ],
-    )
-    request = CreateTopicsRequest(topics=[wanted], timeout_ms=TIMEOUT_MS)
-    (result,) = (yield from call(request, CreateTopicsResponse)).topics
-    if result.error_code != ErrorCode.TOPIC_ALREADY_EXISTS:
-        check(result.error_code, wanted.name, result.error_message)
+    configs |= {ENCRYPTION_KEY: key} if key else {}
+    wanted.name += SAVED_SUFFIX
+    wanted.configs = [CreatableTopicConfig(name=name, value=text) for name, text in configs.items()]
+    yield from _create(topology, wanted)
 
 
 def _produce(topology: Topology, origin: TopicPartition, batch: bytearray) -> Steps[None]:

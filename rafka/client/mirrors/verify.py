@@ -8,28 +8,24 @@ from collections import deque
 from collections.abc import Sequence
 
 from rafka.client.batches.fetch import FetchedBatch
-from rafka.client.mirrors.failover import chosen, need_source
+from rafka.client.mirrors.failover import chosen, need_source, orphans
 from rafka.client.mirrors.procedure import (
     READ_COMMITTED,
     MirrorProcedure,
     MirrorSide,
     at,
     offsets_of,
-    partitions_of,
     settings_of,
     status_of,
 )
 from rafka.client.mirrors.reading import read_from
 from rafka.client.mirrors.status import MirrorTopicStatus
-from rafka.client.network.topology import Topology
 from rafka.client.offsets import EARLIEST, LATEST, TopicPartition
-from rafka.client.script import Steps
 from rafka.core.config.remote.mirror import TOPIC_PREFIX
 from rafka.core.config.setting import INT64_MAX
 from rafka.core.config.topic import MIRRORING
 from rafka.core.record.compression import Codecs
 from rafka.core.shape import field, mutable, value
-from rafka.core.types import Uuid
 
 TARGET, SOURCE = MirrorSide.TARGET, MirrorSide.SOURCE
 _ONLY = {TARGET: "only the mirror has it", SOURCE: "only the source has it"}
@@ -78,12 +74,10 @@ def verify(name: str, topics: Sequence[str], codecs: Codecs) -> MirrorProcedure[
     yield from need_source(status)
     found: list[PartitionComparison] = []
     for topic in chosen(status, topics):
-        source = topic.name.removeprefix(status.settings.get(TOPIC_PREFIX, ""))
-        if (yield from at(SOURCE, _topic_id, source)) != topic.source_topic_id:
-            found.append(
-                PartitionComparison(TopicPartition(topic.name, 0), 0, 0, 0, "the source has another topic")
-            )
+        if gone := (yield from orphans(status, [topic])):
+            found.append(PartitionComparison(TopicPartition(topic.name, 0), 0, 0, 0, gone[topic.name]))
             continue
+        source = topic.name.removeprefix(status.settings.get(TOPIC_PREFIX, ""))
         while True:
             try:
                 found += yield from _compare_topic(topic, source, codecs)
@@ -91,11 +85,6 @@ def verify(name: str, topics: Sequence[str], codecs: Codecs) -> MirrorProcedure[
             except _Outrun:
                 continue
     return found
-
-
-def _topic_id(topology: Topology, name: str) -> Steps[Uuid]:
-    yield from partitions_of(topology, [name])
-    return topology.topic_id(name)
 
 
 def _compare_topic(

@@ -28,6 +28,7 @@ from rafka.core.api.metadata_response import (
     MetadataResponseTopic,
 )
 from rafka.core.metadata.features import is_unfinalized, release_in, versions_request
+from rafka.core.metadata.mirrors.model import PAUSED
 from rafka.core.shape import field, value
 
 CONTROLLER_MS = 5_000
@@ -122,7 +123,9 @@ def _mirror_problems(prober: BrokerProber, versions: Mapping[int, ApiVersionsRes
         if not one.error_code
     ]
     mirrors = merged(answers) if answers else []
-    return [f"mirror {one.name}: {line}" for one in mirrors for line in (*one.problems, *one.notices)]
+    lines = [f"mirror {one.name}: {line}" for one in mirrors for line in (*one.problems, *one.notices)]
+    paused = [one.name for one in mirrors if one.state == PAUSED and one.followed]
+    return lines + [f"mirror {name}: it is paused until `rafka mirror resume {name}`" for name in paused]
 
 
 def _quorum(metadata: MetadataResponse) -> Steps[tuple[bool, QuorumStatus | None]]:

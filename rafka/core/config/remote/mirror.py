@@ -23,6 +23,8 @@ def _check_servers(text: str) -> str | None:
 
 def _check_patterns(text: str) -> str | None:
     for one in entries(text):
+        if re.search(r"\{\d+$", one):
+            return f"a comma ends the pattern {one}: write a{{1,3}} as aa?a?, and a{{2,}} as aa+"
         try:
             Pattern(one)
         except PatternError as error:
