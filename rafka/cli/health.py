@@ -95,6 +95,7 @@ def as_data(found: ClusterHealth, troubles: list[str]) -> dict[str, object]:
         "moving": [{"topic": topic, "partition": index} for topic, index in found.reassigning],
         **_faults(found.faults),
         **({"mirrors": list(found.mirrors)} if found.mirrors else {}),
+        **({"store": list(found.store)} if found.store else {}),
         "unchecked": dict(found.unchecked),
     }
 

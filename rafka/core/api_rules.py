@@ -31,6 +31,7 @@ class Family(Enum):
     LAG = auto()
     MIRRORS = auto()
     EXTENTS = auto()
+    STORAGE = auto()
     SESSIONS = auto()
     CONTROLLER = auto()
     QUORUM_ADMIN = auto()
@@ -135,6 +136,9 @@ _TABLE: Final = {
     },
     Family.EXTENTS: {
         "UpdateExtents": CONCURRENT,
+    },
+    Family.STORAGE: {
+        "DescribeStorage": CONCURRENT,
     },
     Family.SESSIONS: {
         "DescribeUser": CONCURRENT,

@@ -21,6 +21,10 @@ _READERS = '{JOB,group!~"rafka-redrive[.].*"}'
 """Leaves out the groups in which the console notes redriven letters."""
 _LAG = f"max by (job, group, topic) (rafka_group_lag_seconds{_READERS})"
 _REFUSED = "MESSAGE_TOO_LARGE|RECORD_LIST_TOO_LARGE|INVALID_RECORD|INVALID_TIMESTAMP|CORRUPT_MESSAGE"
+_STORE_FAILS = (
+    'sum by (job, instance) (rate(rafka_store_failures_total{JOB,error!~"not_found|exists|source"}[5m]))'
+    " / sum by (job, instance) (rate(rafka_store_request_duration_seconds_count{JOB}[5m])) > 0.1"
+)
 
 ALERTS: Final = (
     AlertRule(
@@ -71,6 +75,24 @@ ALERTS: Final = (
         "max by (job, mirror) (rafka_mirror_problems{JOB} > 0 or rafka_mirror_lag_seconds{JOB} > 300)", "5m", "warning",
         "Mirror {{ $labels.mirror }} is behind its source, or lacks records.",
         "`rafka mirror describe` gives the lag of each partition, and the reasons.",
+    ),
+    AlertRule(
+        "RafkaStoreFailing", _STORE_FAILS, "10m", "warning",
+        _NODE + ": {{ $value | humanizePercentage }} of the requests to the object store fail.",
+        "`rafka health` gives the store's answer. Until it works, tiered topics fill the disks.",
+    ),
+    AlertRule(
+        "RafkaUploadsBehind",
+        "(rafka_remote_upload_lag_seconds{JOB} > 900 or rafka_remote_unlisted_partitions{JOB} > 0)"
+        f" unless on (job, instance) ({_STORE_FAILS})",
+        "5m", "warning",
+        f"{_NODE} is behind with its uploads to the object store, or cannot begin them.",
+        "`rafka health` names the topics. Check the speed of the store, and the replicas of __remote_extents.",
+    ),
+    AlertRule(
+        "RafkaStoredRecordsUnreadable", "rate(rafka_remote_damaged_reads_total{JOB}[5m]) > 0", "1m", "critical",
+        f"{_NODE} has met an object that is missing or damaged, or lacks its key.",
+        "Its log output names the object and the offsets. Restore the object, or add the key.",
     ),
     AlertRule(
         "RafkaRecordsRefused", f'rate(rafka_request_errors_total{{JOB,api="Produce",error=~"{_REFUSED}"}}[5m]) > 0',

@@ -80,6 +80,8 @@ class MonitoredDeployment:
         self.web, self.sasl, plain, quorum, *metrics = (f"127.0.0.1:{port}" for port in steady_ports(6))
         self.tls = init_directory(directory / "tls")
         self.write_list(due_days=7)
+        self.store = directory / "store"
+        self.store.mkdir()
         single = self.tls.server_settings() | {
             "listeners": f"PLAINTEXT://{plain},SASL_SSL://{self.sasl}",
             "ssl.reload.interval.ms": 200,
@@ -89,6 +91,9 @@ class MonitoredDeployment:
             "metrics.lag.interval.ms": 200,
             "offsets.topic.num.partitions": 1,
             "flush": "fsync",
+            "remote.storage.url": self.store,
+            "remote.log.manager.task.interval.ms": 200,
+            "log.retention.check.interval.ms": 200,
         }
         self.single = MonitoredNode(directory / "single", single)
         self.controller = self._member(
@@ -113,6 +118,7 @@ class MonitoredDeployment:
             "controller.listener.names": "CONTROLLER",
             "controller.quorum.bootstrap.servers": quorum,
             "controller.quorum.fetch.timeout.ms": 5000,
+            "remote.storage.url": self.store,
         }
         words = ["--cluster-id", CLUSTER_ID] + ["--standalone"] * (node_id == 1)
         return MonitoredNode(self.directory / f"node-{node_id}", settings | own, *words)

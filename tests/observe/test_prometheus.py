@@ -26,6 +26,7 @@ from rafka.core.api.delete_records_request import (
     DeleteRecordsTopic,
 )
 from rafka.core.api.delete_topics_request import DeleteTopicsRequest, DeleteTopicState
+from rafka.core.api.fetch_request import FetchPartition, FetchRequest, FetchTopic
 from rafka.core.api.find_coordinator_request import FindCoordinatorRequest
 from rafka.observe.alerts import ALERTS
 from rafka.tls.authority import init_directory, replace_file
@@ -180,7 +181,43 @@ def mirror_of_itself(site):
     assert not in_process("mirror", "delete", "m", "-b", site.single.bootstrap).returncode
 
 
+TIERED = {"remote_storage_enable": "true", "local_retention_ms": "1", "file_delete_delay_ms": "0"}
+
+
+@contextmanager
+def unmounted_store(site):
+    away = site.store.rename(site.directory / "away")
+    with Topic(site.single, **TIERED) as topic:
+        yield topic.produce
+    away.rename(site.store)
+
+
+@contextmanager
+def too_few_brokers_for_the_lists(site):
+    with Topic(site.scraped, (2,), **TIERED):
+        yield
+
+
+@contextmanager
+def damaged_object(site):
+    with Topic(site.single, **TIERED) as topic:
+
+        def has_left_the_disk():
+            topic.produce()
+            files = list((site.single.directory / f"{topic.name}-0").glob("*.log"))
+            return files and all(int(one.stem) for one in files)
+
+        site.wait(has_left_the_disk, "the first record is only in the store")
+        for path in site.store.glob(f"segments/*/{topic.id.hex()}/0/0*"):
+            path.write_bytes(bytes(path.stat().st_size))
+        wanted = FetchTopic(topic_id=topic.id, partitions=[FetchPartition(partition_max_bytes=1000)])
+        yield lambda: site.single.ask(FetchRequest(topics=[wanted]))
+
+
 FAULTS = {
+    "RafkaStoredRecordsUnreadable": damaged_object,
+    "RafkaStoreFailing": unmounted_store,
+    "RafkaUploadsBehind": too_few_brokers_for_the_lists,
     "RafkaMirrorBehind": mirror_of_itself,
     "RafkaRecordsRefused": oversized_records,
     "RafkaLoginsFailing": wrong_password,

@@ -19,6 +19,7 @@ from rafka.client.reports.probes.service import ServiceFaults, service_faults
 from rafka.client.reports.quorum import QuorumStatus, describe_quorum
 from rafka.client.reports.receipts import ReceiptIncident, receipt_incidents
 from rafka.client.reports.replication import UnhealthyPartition, reassignments, unhealthy_partitions
+from rafka.client.reports.storage.description import StorageReport, ask_for_storage
 from rafka.client.script import Steps
 from rafka.core.api.api_versions_response import ApiVersionsResponse
 from rafka.core.api.describe_mirrors_request import DescribeMirrorsRequest
@@ -64,6 +65,8 @@ class ClusterHealth:
     mirrors: Sequence[str] = ()
     """The problems of mirrors. They leave the cluster healthy: a failover needs it most when the source is gone."""
     racks: RackRules = field(factory=RackRules)
+    store: Sequence[str] = ()
+    """The problems of the object store. They leave the cluster healthy: new keys need a rolling restart."""
 
     @property
     def is_healthy(self) -> bool:
@@ -89,6 +92,7 @@ def cluster_health(topology: Topology) -> Steps[ClusterHealth]:
     incidents, silent = yield from receipt_incidents(prober.brokers, metadata.topics)
     prober.silent.update(silent)
     mirrors = yield from _mirror_problems(prober, versions)
+    store = yield from _store_problems(prober, versions)
     faults = yield from service_faults(prober, metadata.topics)
     unreachable = {
         one.node_id: (one.host, one.port) for one in metadata.brokers if one.node_id in prober.silent
@@ -112,6 +116,7 @@ def cluster_health(topology: Topology) -> Steps[ClusterHealth]:
         compares_logs=bool(versions)
         and all(release_in(one) and not is_unfinalized(one) for one in versions.values()),
         racks=racks,
+        store=store,
     )
 
 
@@ -126,6 +131,11 @@ def _mirror_problems(prober: BrokerProber, versions: Mapping[int, ApiVersionsRes
     lines = [f"mirror {one.name}: {line}" for one in mirrors for line in (*one.problems, *one.notices)]
     paused = [one.name for one in mirrors if one.state == PAUSED and one.followed]
     return lines + [f"mirror {name}: it is paused until `rafka mirror resume {name}`" for name in paused]
+
+
+def _store_problems(prober: BrokerProber, versions: Mapping[int, ApiVersionsResponse]) -> Steps[list[str]]:
+    answers = yield from ask_for_storage(prober, versions, only_tiered=True)
+    return [f"object store, {line}" for line in StorageReport(answers).problems()]
 
 
 def _quorum(metadata: MetadataResponse) -> Steps[tuple[bool, QuorumStatus | None]]:

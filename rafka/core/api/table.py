@@ -103,4 +103,5 @@ ROWS: tuple[tuple[int, str, int, int, int, tuple[str, ...], bool], ...] = (
     (10005, "DescribeMirrors", 0, 0, 0, ("broker",), False),
     (10010, "DescribeUpgrade", 0, 0, 0, ("broker",), False),
     (10020, "UpdateExtents", 0, 0, 0, ("broker",), False),
+    (10021, "DescribeStorage", 0, 0, 0, ("broker",), False),
 )

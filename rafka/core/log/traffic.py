@@ -20,14 +20,18 @@ _base_offset = Struct(">q")
 
 
 class Traffic:
-    """Counters of one topic. batch_bytes, batch_records: of batches as stored; fetched_bytes: given to fetches."""
+    """Counters of one topic. batch_bytes, batch_records: of batches as stored; fetched_bytes: given to fetches.
 
-    __slots__ = ("batch_bytes", "batch_records", "fetched_bytes")
+    store_reads: the chunks and indexes that were asked of the object store.
+    """
+
+    __slots__ = ("batch_bytes", "batch_records", "fetched_bytes", "store_reads")
 
     def __init__(self) -> None:
         self.batch_bytes = Histogram()
         self.batch_records = Histogram()
         self.fetched_bytes = 0
+        self.store_reads = 0
 
     def appended(self, batches: Sequence[Buffer], size_bytes: int, end_offset: int) -> None:
         """Count consecutive batches that have their offsets, given their total size and end offset."""
@@ -53,3 +57,4 @@ class Traffic:
         self.batch_bytes.merge(other.batch_bytes)
         self.batch_records.merge(other.batch_records)
         self.fetched_bytes += other.fetched_bytes
+        self.store_reads += other.store_reads

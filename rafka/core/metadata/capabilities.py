@@ -207,6 +207,7 @@ MIRRORS: Final = Capability(
 TIERING: Final = Capability(
     "tiered topics", 200, is_required=_has_extents, is_on_topic=is_tiered, apis=("UpdateExtents",)
 )
+STORAGE_REPORTS: Final = Capability("descriptions of storage", 200, apis=("DescribeStorage",))
 OBJECT_STORE: Final = Capability("the object store", 1, STORE_FEATURE, _has_extents, is_tiered)
 
 CAPABILITIES: Final[tuple[Capability, ...]] = (
@@ -216,7 +217,7 @@ CAPABILITIES: Final[tuple[Capability, ...]] = (
     UPGRADES,
     RACKS,
     MIRRORS,
-    *(TIERING, OBJECT_STORE),
+    *(TIERING, STORAGE_REPORTS, OBJECT_STORE),
 )
 BY_API: Final = {name: one for one in CAPABILITIES for name in one.apis}
 

@@ -171,6 +171,7 @@ SERVICES: Final = {
         families=(Family.EXTENTS,),
     ),
     "tiering": ServiceRow("tiering.service:TieringService", if_changed=_has_tiering, uses=("extents",)),
+    "storage": ServiceRow("tiering.descriptions:StorageDescriber", families=(Family.STORAGE,)),
     "telemetry": ServiceRow("config.telemetry:TelemetryHandler", families=(Family.TELEMETRY,)),
 }
 

@@ -50,6 +50,7 @@ VIEWS: Mapping[str, str] = {
     "/dead-letters": "dead_letters:listing",
     "/dead-letters/{topic}": "dead_letters:queue",
     "/mirrors": "mirrors:listing",
+    "/store": "storage:listing",
     "/transactions": "transactions:listing",
     "/schemas": "schemas:listing",
     "/schema": "schemas:detail",

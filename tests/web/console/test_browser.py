@@ -42,6 +42,7 @@ PAGES = [
         "/dead-letters",
         "/dead-letters/dlq.emails",
         "/mirrors",
+        "/store",
         "/transactions",
         "/quotas",
         "/log",

@@ -162,6 +162,28 @@ def test_a_mirror_shows_its_lag_and_its_problem(broker, console):
         assert not in_process("mirror", "delete", "m", "--with-topics", "-b", broker.bootstrap).returncode
 
 
+def test_a_tiered_topic_shows_its_objects_and_the_failure_of_the_store(tmp_path):
+    store = tmp_path / "store"
+    store.mkdir()
+    settings = {"remote.storage.url": str(store), "remote.log.manager.task.interval.ms": "50"}
+    with rafka.testing.broker(settings=settings) as broker, console_of(broker) as console:
+
+        def rafka_says(*words, **more):
+            done = in_process(*words, "-b", broker.bootstrap, **more)
+            assert not done.returncode, done.stderr
+            return done.stdout
+
+        rafka_says("topic", "create", "old", "-c", "remote.storage.enable=true", "-c", "local.retention.ms=1")
+        rafka_says("produce", "old", input="a\n")
+        until(lambda: [row[::3] for row in console.go("/store").rows] == [["old", "1"]], "an object is shown")
+        store.rename(tmp_path / "away")
+        rafka_says("produce", "old", input="b\n")
+        until(
+            lambda: "is no directory: create or mount it" in console.go("/store").text, "the reason is shown"
+        )
+        assert "object store, topic old: partition 0: uploads fail" in rafka_says("health")
+
+
 def test_an_open_transaction_is_aborted(broker, console, topic):
     with (
         pytest.raises(ClientError),

@@ -61,13 +61,15 @@ class UploadLag:
 
 @mutable(repr=False)
 class Archiver:
-    """failures: of uploads, in a row."""
+    """began_at: the monotonic time of its creation; failures: of uploads, in a row."""
 
     partition: Partition
     leader_epoch: int
     tools: ArchiveTools
     reader: RemoteReader
+    began_at: int
     failures: int = 0
+    _last_failure: str = ""
     _list: UpdateExtentsResponse | None = None
     """The head of the list, as last committed; None: the list must be opened."""
     end_offset: int = 0
@@ -133,6 +135,12 @@ class Archiver:
             return UploadLag()
         size_bytes = self.local_only_bytes - (policy.open_bytes(log) if due.stop < log.log_end_offset else 0)
         return UploadLag(max(size_bytes, 0), 0 if self._due_ms is None else max(wall_ms - self._due_ms, 0))
+
+    def problem(self, now: Now) -> str:
+        """Return why uploads keep failing, or reads have failed; "" if neither is so."""
+        if self.failures >= _FAILURES_REPORTED and self._due_ms is not None:
+            return f"uploads fail, so records stay on the disks: {self._last_failure}"
+        return self.reader.problem(now)
 
     # ---- the next step -------------------------------------------------------------------------------
 
@@ -341,7 +349,7 @@ class Archiver:
     def _put(self, result: Extent | str | None, now: Now) -> None:
         self._is_uploading = False
         if isinstance(result, str):
-            self.failures, self._has_strays = self.failures + 1, True
+            self.failures, self._last_failure, self._has_strays = self.failures + 1, result, True
             self._retry_at = now.mono + backoff_ns(self.failures)
             if self.failures == _FAILURES_REPORTED:
                 self.tools.out.note(

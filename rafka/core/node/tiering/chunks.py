@@ -52,6 +52,8 @@ class ChunkCache:
     bytes_max: int
     size_bytes: int = 0
     damaged_reads: int = 0
+    last_failure: str = ""
+    """Why the last load that failed did so."""
     _entries: dict[ChunkKey, tuple[RemoteChunk | LoadedIndex, int]] = field(factory=dict)
     _reported: str = ""
     """The last object whose loss or damage was logged."""
@@ -72,6 +74,7 @@ class ChunkCache:
         """Return an index. is_live: whether the extent's records are still part of the log."""
         if (known := self.index(log, extent)) is not None:
             return known
+        log.traffic.store_reads += 1
         data = yield from self._read(
             extent, (extent.size_bytes, extent.index_bytes, extent.index_crc), is_live
         )
@@ -90,6 +93,7 @@ class ChunkCache:
             return known
         ends = loaded.index.chunks
         start = ends[number - 1].end_position if number else 0
+        log.traffic.store_reads += 1
         data = yield from self._read(
             extent, (start, ends[number].end_position - start, ends[number].crc), is_live
         )
@@ -117,6 +121,7 @@ class ChunkCache:
         for _ in range(READS_MAX):
             answer = yield GetObject(extent.object_id.name, position, length)
             if isinstance(answer, Failed):
+                self.last_failure = answer.text
                 if answer.errno == StoreFailure.NOT_FOUND and is_live():
                     self._report(extent, "object missing", "the store does not have it")
                 return ErrorCode.KAFKA_STORAGE_ERROR
@@ -129,6 +134,7 @@ class ChunkCache:
     def _report(self, extent: Extent, what: str, reason: str) -> None:
         name = extent.object_id.name
         self.damaged_reads += 1
+        self.last_failure = f"{what}: {name}: {reason}"
         if name != self._reported:
             self._reported = name
             offsets = {"from_offset": extent.start_offset, "to_offset": extent.end_offset}

@@ -8,7 +8,7 @@ from typing import Final
 
 from rafka.core.coordinator.extents.shard import ExtentShard
 from rafka.core.effects import OBJECTS_MAX, DeleteObjects, ListObjects
-from rafka.core.events import Listed
+from rafka.core.events import Failed, Listed
 from rafka.core.machine import Outbox
 from rafka.core.metadata.topics.names import REMOTE_EXTENTS
 from rafka.core.node.coordinators.table import Coordinators
@@ -20,6 +20,7 @@ from rafka.core.types import MonoNs, Now
 
 GARBAGE_MAX: Final = 50_000
 """More names than these are left to a listing."""
+FAILURES_REPORTED: Final = 4
 
 
 @mutable(repr=False)
@@ -36,7 +37,14 @@ class Collector:
     """Where the listing goes on; None: it has ended."""
     _list_at: int = 0
     _failures: int = 0
+    _last_failure: str = ""
     _is_busy: bool = False
+
+    @property
+    def problem(self) -> str:
+        """Why its requests keep failing; "" if they do not."""
+        is_failing = self._failures >= FAILURES_REPORTED
+        return f"unused objects cannot be listed or deleted: {self._last_failure}" if is_failing else ""
 
     def add(self, found: ObjectId) -> None:
         """Delete an object soon."""
@@ -81,6 +89,7 @@ class Collector:
     def _delete(self) -> Script[bool]:
         names = [self.garbage.popitem()[0] for _ in range(min(len(self.garbage), OBJECTS_MAX))]
         answer = yield DeleteObjects(names)
+        self._last_failure = answer.text if isinstance(answer, Failed) else "the store keeps them"
         left = [one.name for one in answer.entries] if isinstance(answer, Listed) else names
         self.garbage = dict.fromkeys(left) | self.garbage  # they come last, so that they block no others
         return len(left) < len(names)
@@ -88,6 +97,8 @@ class Collector:
     def _list(self, shard: ExtentShard, after: str) -> Script[bool]:
         answer = yield ListObjects(folder_of(shard.home), after)
         if not isinstance(answer, Listed):
+            assert isinstance(answer, Failed)
+            self._last_failure = answer.text
             return False
         for entry in answer.entries:
             found = object_id_of(entry.name)

@@ -24,6 +24,8 @@ from rafka.core.types import MonoNs, Now
 
 RETRY_NS: Final = 500_000_000
 """How long a chunk that could not be loaded is left alone."""
+PROBLEM_NS: Final = 300_000_000_000
+"""How long a failed load is reported, unless it succeeds later."""
 CHUNKS_AHEAD: Final = 2
 LOADS_MAX: Final = 64
 """For one partition, so that clients cannot queue loads without limit."""
@@ -45,6 +47,13 @@ class RemoteReader:
     """By the end offset of the chunk, or of the extent while its index is unknown."""
     _failed: dict[int, tuple[int, ErrorCode | None]] = field(factory=dict)
     """Likewise: when to try again, and the error that a fetch is yet to get."""
+    _problem: tuple[int, int, str] = (-1, 0, "")
+    """The key, time and reason of the last load that failed."""
+
+    def problem(self, now: Now) -> str:
+        """Return why a fetch has lately been without its records; "" if none has."""
+        _, at, reason = self._problem
+        return f"old records cannot be read: {reason}" if reason and now.mono < at + PROBLEM_NS else ""
 
     # ---- by offset -----------------------------------------------------------------------------------
 
@@ -119,8 +128,12 @@ class RemoteReader:
         offset, end = load
         del self._loading[end]
         self._failed = {key: one for key, one in self._failed.items() if now.mono < one[0]}
+        if end == self._problem[0]:
+            self._problem = -1, 0, ""
         if isinstance(found, ErrorCode):
             self._failed[end] = now.mono + RETRY_NS, found
+            if self.partition.log.is_remote(offset):
+                self._problem = end, now.mono, self.cache.last_failure
         elif isinstance(found, LoadedIndex):
             self._load(offset, found.index.chunks[_number(found, offset)].end_offset)
         self.wake(self.partition, MonoNs(0))

@@ -130,7 +130,7 @@ class TieringService:
             if archiver is None:
                 reader = RemoteReader(partition, self.cache, self._loads, self._wake_at)
                 archiver = self.archivers[partition] = Archiver(
-                    partition, partition.leader_epoch, self._tools, reader
+                    partition, partition.leader_epoch, self._tools, reader, now.mono
                 )
             archiver.advance(now)
         elif log.config.receipts and partition not in self._asked:

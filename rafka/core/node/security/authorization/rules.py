@@ -99,7 +99,7 @@ _TABLE: Final = {
     "CreateDelegationToken": _rule(cluster.create_token),
     "DescribeDelegationToken": _rule(after=[cluster.visible_tokens]),
     """DescribeAcls DescribeLogDirs DescribeQuorum DescribeUserScramCredentials
-    DescribeUpgrade ListPartitionReassignments""": _rule(_whole(rights.DESCRIBE_CLUSTER)),
+    DescribeUpgrade DescribeStorage ListPartitionReassignments""": _rule(_whole(rights.DESCRIBE_CLUSTER)),
     """DescribeClientQuotas ListConfigResources DescribeMirrors DescribeLag
     DescribeUser""": _rule(_whole(rights.DESCRIBE_CLUSTER_CONFIGS)),
     "AlterClientQuotas RevokeUser": _rule(_whole(rights.ALTER_CLUSTER_CONFIGS)),

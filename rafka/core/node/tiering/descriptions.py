@@ -1,0 +1,100 @@
+"""DescribeStorage: what each topic holds on this broker and in the object store, and what keeps the store from it."""
+
+from typing import TYPE_CHECKING, Final, cast
+
+from rafka.core.api.describe_storage_request import DescribeStorageRequest
+from rafka.core.api.describe_storage_response import DescribedStorageTopic, DescribeStorageResponse
+from rafka.core.client_identity import ClientIdentity
+from rafka.core.effects import Reply
+from rafka.core.events import Requested
+from rafka.core.node.context import NodeContext
+from rafka.core.replication.partition import Partition
+from rafka.core.sweep import Sweep
+from rafka.core.types import MonoNs, Now, Uuid
+
+if TYPE_CHECKING:
+    from rafka.core.node.tiering.archiver import Archiver
+    from rafka.core.node.tiering.service import TieringService
+
+PARTITION_NS: Final = 3_000
+SEGMENT_NS: Final = 100
+ARCHIVER_NS: Final = 25_000
+
+
+class StorageDescriber:
+    """One pass over the partitions answers all requests that came before it began."""
+
+    def __init__(self, node: NodeContext) -> None:
+        self._node = node
+        self._sweep = Sweep(node.out.alarms, self._visit, self._answer)
+        self._waiting: list[Requested] = []
+        self._served: list[Requested] = []
+        self._topics: dict[Uuid, DescribedStorageTopic] = {}
+
+    @property
+    def _tiering(self) -> "TieringService | None":
+        return cast("TieringService | None", self._node.services["tiering"])
+
+    def handle(self, event: Requested, _client: ClientIdentity, now: Now) -> None:
+        """Take a request."""
+        self._waiting.append(event)
+        self._begin(now)
+
+    def _begin(self, now: Now) -> None:
+        if self._waiting and not self._served:
+            self._served, self._waiting = self._waiting, []
+            is_needed = self._tiering is not None or not all(map(_wants_only_tiered, self._served))
+            self._sweep.begin(self._node.partitions if is_needed else (), now)
+
+    def _visit(self, partition: Partition, now: Now) -> int:
+        log, tiering = partition.log, self._tiering
+        row = self._topics.get(partition.topic_id)
+        if row is None:
+            row = self._topics[partition.topic_id] = DescribedStorageTopic(
+                name=partition.topic,
+                topic_id=partition.topic_id,
+                is_tiered=log.config.tiering is not None,
+                produced_bytes=log.traffic.batch_bytes.total,
+                fetched_bytes=log.traffic.fetched_bytes,
+                store_reads=log.traffic.store_reads,
+            )
+        size_bytes = log.size_bytes
+        row.disk_bytes += size_bytes
+        row.led_bytes += size_bytes if partition.following is None else 0
+        archiver = None if tiering is None else tiering.archivers.get(partition)
+        if archiver is not None:
+            _add_remote(row, archiver, now)
+        return PARTITION_NS + SEGMENT_NS * log.segment_count + ARCHIVER_NS * (archiver is not None)
+
+    def _answer(self, _now: Now) -> None:
+        out, tiering = self._node.out, self._tiering
+        for event in self._served:
+            response = DescribeStorageResponse(
+                problem="" if tiering is None else tiering.collector.problem,
+                topics=[
+                    one for one in self._topics.values() if one.is_tiered or not _wants_only_tiered(event)
+                ],
+            )
+            out.effects.append(Reply(event.conn, event.correlation, response))
+        self._served, self._topics = [], {}
+        if self._waiting:
+            out.alarms.set(self._begin, MonoNs(0))
+
+
+def _wants_only_tiered(event: Requested) -> bool:
+    assert isinstance(event.body, DescribeStorageRequest)
+    return event.body.only_tiered
+
+
+def _add_remote(row: DescribedStorageTopic, archiver: "Archiver", now: Now) -> None:
+    if not row.problem and (problem := archiver.problem(now)):
+        row.problem = f"partition {archiver.partition.index}: {problem}"
+    if archiver.partition.log.remote is None:
+        row.unlisted_partitions += 1
+        row.unlisted_ms = max(row.unlisted_ms, (now.mono - archiver.began_at) // 1_000_000)
+        return
+    lag = archiver.lag(now.wall)
+    row.stored_bytes += archiver.extents.size_bytes
+    row.stored_objects += len(archiver.extents)
+    row.lag_bytes += lag.size_bytes
+    row.lag_ms = max(row.lag_ms, lag.age_ms)
