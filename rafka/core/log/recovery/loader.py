@@ -252,9 +252,10 @@ class _LogLoader:
         gone = {base for base, following in pairwise(bases) if following <= (start or 0)}
         yield from file_deletion.remove(self.log, _names(gone))
         bases = [base for base in bases if base not in gone]
-        for suffix in (*DERIVED_SUFFIXES, TXN_INDEX):
-            besides = ((name, base_offset_of(name, suffix)) for name in sizes if name.endswith(suffix))
-            lone = [name for name, base in besides if base is not None and base not in bases]
+        stems = {file_name(base, "") for base in bases}
+        others = [name for name in sizes if name.partition(".")[0] not in stems and name != IDENTITY]
+        for suffix in (*DERIVED_SUFFIXES, TXN_INDEX) if others else ():
+            lone = [name for name in others if base_offset_of(name, suffix) is not None]
             yield from file_deletion.remove(self.log, lone)
         return bases
 
