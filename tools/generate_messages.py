@@ -83,6 +83,9 @@ OURS: dict[str, list[Json]] = {
         {"name": "MissingStart", "type": "int64", "tag": 10_001, "versions": "2+", "ignorable": True},
         {"name": "MissingEnd", "type": "int64", "tag": 10_002, "versions": "2+", "ignorable": True},
     ],
+    "FetchRequest.FetchPartition": [
+        {"name": "Verify", "type": "bool", "tag": 10_000, "versions": "12+", "ignorable": True}
+    ],
     "ListOffsetsPartitionResponse": [
         {"name": "ProducerSnapshot", "type": "bytes", "tag": 10_000, "versions": "6+", "ignorable": True}
     ],
@@ -330,12 +333,13 @@ def read_structs(name: str, raw: Json) -> list[Struct]:
     return list(ordered.values())
 
 
-def add_ours(name: str, fields: list[Json]) -> None:
+def add_ours(message: str, name: str, fields: list[Json]) -> None:
     """Append Rafka's own fields to those of a message or struct, and of the structs in it."""
     for one in fields:
         if "fields" in one:
-            add_ours(one["type"].removeprefix("[]"), one["fields"])
-    fields += [{**ours, "taggedVersions": ours.get("versions", "0+")} for ours in OURS.get(name, [])]
+            add_ours(message, one["type"].removeprefix("[]"), one["fields"])
+    added = OURS.get(name) or OURS.get(f"{message}.{name}", [])
+    fields += [{**ours, "taggedVersions": ours.get("versions", "0+")} for ours in added]
 
 
 def read_definition(source: str) -> Definition | None:
@@ -344,7 +348,7 @@ def read_definition(source: str) -> Definition | None:
     versions = Versions.parse(raw["validVersions"])
     if versions.last < versions.first:
         return None
-    add_ours(raw["name"], raw["fields"])
+    add_ours(raw["name"], raw["name"], raw["fields"])
     return Definition(
         name=raw["name"],
         kind=raw["type"],

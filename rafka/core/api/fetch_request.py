@@ -37,6 +37,7 @@ class FetchPartition(Message):
         "partition_max_bytes",
         "replica_directory_id",
         "high_watermark",
+        "verify",
     )
     VERSIONS = range(4, 19)
     FLEXIBLE_FROM = 12
@@ -49,6 +50,7 @@ class FetchPartition(Message):
         ("partition_max_bytes", "int32", None, "0+", "", "", 0, False),
         ("replica_directory_id", "uuid", None, "17+", "", "0:17+", ZERO_UUID, True),
         ("high_watermark", "int64", None, "18+", "", "1:18+", 9223372036854775807, True),
+        ("verify", "bool", None, "12+", "", "10000:12+", False, True),
     )
 
     def __init__(
@@ -62,6 +64,7 @@ class FetchPartition(Message):
         partition_max_bytes: int = 0,
         replica_directory_id: Uuid = ZERO_UUID,
         high_watermark: int = 9223372036854775807,
+        verify: bool = False,
     ) -> None:
         self.partition: int = partition
         self.current_leader_epoch: int = current_leader_epoch
@@ -71,6 +74,7 @@ class FetchPartition(Message):
         self.partition_max_bytes: int = partition_max_bytes
         self.replica_directory_id: Uuid = replica_directory_id
         self.high_watermark: int = high_watermark
+        self.verify: bool = verify
 
 
 class FetchTopic(Message):

@@ -73,6 +73,7 @@ class Log(LogState):
     reaches = offsets.reaches
     aborted_in = offsets.aborted_in
     verify = verification.verify
+    verified_lookup = verification.verified_lookup
 
     # Reads into memory. `load` and `recall` take slices; the others take offsets.
     load = tiered.load

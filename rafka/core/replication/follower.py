@@ -15,6 +15,7 @@ response and keeps its log for an operator to inspect.
     response                                       action
     for another epoch or offset than the current   none: the response is stale
     a diverging epoch                              TruncateTo
+    a gap, an overlap or an epoch out of order     FetchVerified, unless this fetch asked for that
     a batch that starts before the log's end       if the log is empty, RestartAt the batch's base offset and append
                                                    this response: a leader whose log starts inside that batch would
                                                    not serve a fetch at its base offset
@@ -25,6 +26,10 @@ response and keeps its log for an operator to inspect.
     OFFSET_OUT_OF_RANGE, leader starts later       RestartAt the leader's start; also if it starts exactly at this
                                                    log's end, because it cannot verify the earlier records
     OFFSET_OUT_OF_RANGE, leader ends earlier       TruncateTo the leader's end; RestartAt its start if the log is empty
+
+No CRC covers a batch's offset, and one that the leader's disk has changed looks like a gap left by compaction. So the
+follower takes a gap only from batches that the leader has compared with its checksum chain, and asks for those until it
+has caught up. A leader that does not know the request sends the same batches again.
 
 Only a truncation lowers the high watermark.
 
@@ -67,7 +72,13 @@ class RejectResponse:
     reason: str
 
 
-FollowerAction = TruncateTo | RestartAt | RejectResponse | None
+class FetchVerified:
+    """Discard a fetch response, and fetch again at once, now that `asks_to_verify` is set."""
+
+    __slots__ = ()
+
+
+FollowerAction = TruncateTo | RestartAt | RejectResponse | FetchVerified | None
 
 
 @mutable
@@ -92,6 +103,8 @@ class FollowerState:
     """Whether this log cannot be continued, because tombstones or markers that it needs may be gone."""
     refused: str | None = None
     """Why fetching has stopped; None: it has not."""
+    asks_to_verify: bool = False
+    """Whether fetches ask the leader to verify the batches."""
 
     @property
     def is_ready(self) -> bool:
@@ -148,6 +161,10 @@ class FollowerState:
             batches = whole_batches(records)
         except CorruptRecord as error:
             return RejectResponse(str(error))
+        is_regular = self._validate(batches, gap_max=0) is None
+        if not (is_regular or self.asks_to_verify):
+            self.asks_to_verify = True
+            return FetchVerified()
         if batches and batches[0][1].base_offset < asked <= batches[0][1].last_offset:
             is_empty = log.log_start_offset == log.log_end_offset
             return (
@@ -155,7 +172,7 @@ class FollowerState:
                 if is_empty
                 else RejectResponse("a batch that is partly here")
             )
-        wrong = self._validate(batches)
+        wrong = None if is_regular else self._validate(batches, gap_max=RELATIVE_OFFSET_MAX)
         if wrong is not None:
             return RejectResponse(wrong)
         if log.refuses(now) is not None:
@@ -167,6 +184,7 @@ class FollowerState:
         self.log_start_offset = max(self.log_start_offset, log_start_offset)
         if self.leaders_watermark <= log.log_end_offset:
             self.near_ns = now.mono
+            self.asks_to_verify = self.asks_to_verify and not batches
         self.advance()
         return None
 
@@ -175,11 +193,11 @@ class FollowerState:
         if asked == self.log.log_end_offset and 0 <= self.leaders_watermark <= asked:
             self.near_ns = now.mono
 
-    def _validate(self, batches: list[Batch]) -> str | None:
+    def _validate(self, batches: list[Batch], gap_max: int) -> str | None:
         """Return why the batches cannot follow the end of the log; None: they can."""
         end, epoch = self.log.log_end_offset, self.log.epochs.latest
         for _, header in batches:
-            if not end <= header.base_offset <= end + RELATIVE_OFFSET_MAX:
+            if not end <= header.base_offset <= end + gap_max:
                 return f"offset {header.base_offset} where {end} is due"
             if not epoch <= header.leader_epoch <= self.leader_epoch:
                 return f"epoch {header.leader_epoch} after {epoch}, from a leader of {self.leader_epoch}"

@@ -18,7 +18,9 @@ from collections.abc import Iterable
 
 from rafka.core.errors import ErrorCode
 from rafka.core.log.log import Log
+from rafka.core.log.segment import BatchLocation
 from rafka.core.replication.isr import RECOVERED, RECOVERING, Isr
+from rafka.core.script import Script
 from rafka.core.shape import field, mutable
 from rafka.core.types import MonoNs, Now
 
@@ -42,6 +44,7 @@ class RemoteReplica:
         "node_id",
         "proven_ns",
         "seen_end",
+        "verified",
     )
 
     def __init__(self, node_id: int, caught_up_ns: MonoNs, end_offset: int) -> None:
@@ -58,6 +61,14 @@ class RemoteReplica:
         """Until when the replica certainly followed this leader: each fetch is sent after the previous response."""
         self.is_joining = False
         """Not in the ISR, but close enough to the log end that the high watermark waits for it."""
+        self.verified: BatchLocation | None = None
+        """The range that was last verified for it. A follower that goes back gets it verified again."""
+
+    def verified_lookup(self, log: Log, offset: int) -> Script[BatchLocation | ErrorCode]:
+        """Locate and verify the batches that this follower gets next."""
+        found = yield from log.verified_lookup(offset, self.verified)
+        self.verified = found if isinstance(found, BatchLocation) else None
+        return found
 
     def fetched(self, offset: int, log_start_offset: int, log_end_offset: int, now: Now) -> None:
         """Record a fetch. A follower that has reached `seen_end` counts as caught up as of its previous fetch."""
@@ -67,6 +78,8 @@ class RemoteReplica:
             self.caught_up_ns = max(self.caught_up_ns, self.fetched_ns)
         if self.end_offset != UNKNOWN:
             self.proven_ns = self.fetched_ns
+        if offset < self.end_offset:
+            self.verified = None
         self.end_offset = offset
         self.log_start_offset = log_start_offset
         self.fetched_ns = now.mono

@@ -16,12 +16,14 @@ from typing import Protocol
 
 from rafka.core.errors import ErrorCode
 from rafka.core.log.log import Log
+from rafka.core.log.segment import BatchLocation
 from rafka.core.machine import CommitWaiter, OffsetWaiters
 from rafka.core.record.batch import Batch
 from rafka.core.record.compression import ZSTD
 from rafka.core.replication.follower import FollowerState
 from rafka.core.replication.isr import Isr
 from rafka.core.replication.leader import LeaderState, LiveBrokers
+from rafka.core.script import Script
 from rafka.core.shape import value
 from rafka.core.types import Now, Ticket, Uuid
 
@@ -275,6 +277,11 @@ class Partition:
         """Return the error for a failed read. Corruption is retriable if another replica may have the records."""
         is_damage = found is ErrorCode.CORRUPT_MESSAGE
         return ErrorCode.KAFKA_STORAGE_ERROR if is_damage and self.replicas != 1 else found
+
+    def lookup(self, offset: int, verified_for: int) -> Script[BatchLocation | ErrorCode]:
+        """Locate a batch on disk. verified_for: the follower that has asked for verified batches, or -1."""
+        copy = None if self.leading is None else self.leading.copies.get(verified_for)
+        return self.log.lookup(offset) if copy is None else copy.verified_lookup(self.log, offset)
 
     def visible_offsets(self, *, to_follower: bool) -> tuple[int, ...]:
         """Return the offsets that bound a fetch. While they stay the same, a healthy leader has nothing new for it."""

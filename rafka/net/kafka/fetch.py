@@ -215,6 +215,7 @@ def _add_partition(partitions: list[FetchPartition]) -> FetchPartition:
     partition = object.__new__(FetchPartition)
     partition.replica_directory_id = ZERO_UUID
     partition.high_watermark = HIGH_WATERMARK_UNSUPPORTED
+    partition.verify = False
     partitions.append(partition)
     return partition
 

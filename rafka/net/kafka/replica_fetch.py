@@ -64,7 +64,10 @@ def _usual_request(request: FetchRequest) -> bytes | None:
         out.append(topic.topic_id)
         out.append(length_bytes(len(topic.partitions), flexible=True))
         for one in topic.partitions:
-            if one.replica_directory_id != ZERO_UUID or one.high_watermark != HIGH_WATERMARK_UNSUPPORTED:
+            is_raft = (
+                one.replica_directory_id != ZERO_UUID or one.high_watermark != HIGH_WATERMARK_UNSUPPORTED
+            )
+            if is_raft or one.verify:
                 return None
             out.append(
                 ID_PARTITION.pack(

@@ -20,6 +20,7 @@ from rafka.core.api.api_versions_response import ApiVersionsResponse
 from rafka.core.api.broker_heartbeat_request import BrokerHeartbeatRequest
 from rafka.core.api.broker_registration_request import BrokerRegistrationRequest
 from rafka.core.api.broker_registration_response import BrokerRegistrationResponse
+from rafka.core.api.fetch_request import FetchPartition
 from rafka.core.api.produce_request import ProduceRequest
 from rafka.core.append import AppendOptions, AppendResult
 from rafka.core.client_identity import FORWARDED_CLIENT, ClientIdentity
@@ -55,7 +56,7 @@ from rafka.core.quota.entity import CONSUMER_BYTE_RATE, REQUEST_PERCENTAGE
 from rafka.core.record.encryption import NO_KEYS
 from rafka.core.recording.format import RecordingError
 from rafka.core.recording.frozen import BROKEN
-from rafka.core.replication.leader import LeaderState
+from rafka.core.replication.leader import LeaderState, RemoteReplica
 from rafka.core.replication.partition import Partition
 from rafka.core.script import StartedScript
 from rafka.core.security.sasl.client import SaslLogin
@@ -90,6 +91,7 @@ ADDED: AddedFields = {
     ClientSession: lambda: {"_login": None, "_renew_at": None},
     DelayedFetch: lambda: {"lookups": {}, "is_native": False, "doubted_ns": None},  # no script is running
     DelayedProduce: lambda: {"acks": -1},
+    FetchPartition: lambda: {"verify": False},
     KafkaSession: lambda: {"authenticator": None},
     Log: lambda: {
         "transactions": None,
@@ -114,6 +116,7 @@ ADDED: AddedFields = {
     PendingWrite: lambda: {"is_journalled": False},
     LeaderState: lambda: {"candidates": ()},
     Partition: lambda: {"once_committed": 0, "lost": None},
+    RemoteReplica: lambda: {"verified": None},
     StartedScript: lambda: {"on_done": None},  # it was delivered or cancelled
     SaslLogin: lambda: {"_guard": None},
     Segment: lambda: {"dense": None, "is_probed": False, "spans": None},

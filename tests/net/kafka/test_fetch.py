@@ -269,7 +269,7 @@ def test_a_follower_encodes_a_request_with_any_field_changed_as_the_compiled_cod
         changes = [(0, name, getattr(other, name)) for name in FetchRequest.__slots__]
         changes += [(0, "cluster_id", "c"), (0, "replica_id", 3), (0, "replica_state", ReplicaState())]
         changes += [(0, "min_bytes", 2**31), (1, "topic", "t"), (1, "topic_id", b"short")]
-        changes += [(2, "replica_directory_id", TOPIC_ID), (2, "high_watermark", 5)]
+        changes += [(2, "replica_directory_id", TOPIC_ID), (2, "high_watermark", 5), (2, "verify", True)]
         for depth, name, value in changes:
             request = follower_request(version, [2])
             setattr((request, request.topics[0], request.topics[0].partitions[1])[depth], name, value)

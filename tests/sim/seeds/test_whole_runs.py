@@ -17,6 +17,7 @@ SEEDS = [
     pytest.param("receipts", 99020191, 2500, id="the only replica in sync has an unreadable sector"),
     pytest.param("operator", 99006131, 2500, id="a producer has links to the old addresses of all brokers"),
     pytest.param("topologies", 99024054, 2500, id="the output is read while a former leader is cut off"),
+    pytest.param("storage", 103004085, 2500, id="a bit of an offset flips on the leader's disk"),
 ]
 
 

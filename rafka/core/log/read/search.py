@@ -91,7 +91,7 @@ def checked_end(log: LogState, segment: Segment, position: int) -> Script[int]:
     index = bisect_right(segment.link_positions, position)
     end = segment.link_positions[index]
     if not segment.checked >> index & 1:
-        yield from _check_to_link(log, segment, index)
+        yield from check_range(log, segment, index, end, segment.link_chains[index])
         segment.checked |= 1 << index
     while segment.is_restored and segment.checked >> (index + 1) & 1:
         index += 1
@@ -99,11 +99,11 @@ def checked_end(log: LogState, segment: Segment, position: int) -> Script[int]:
     return end
 
 
-def _check_to_link(log: LogState, segment: Segment, index: int) -> Script[None]:
+def check_range(log: LogState, segment: Segment, index: int, end: int, expected: int) -> Script[None]:
+    """Check the batches after the first `index` links, up to `end`, where the chain must be `expected`."""
     start, chain = 0, segment.start
     if index > 0:
         start, chain = segment.link_positions[index - 1], segment.link_chains[index - 1]
-    end, expected = segment.link_positions[index], segment.link_chains[index]
 
     def take(header: Header, batch: memoryview) -> None:
         nonlocal chain

@@ -38,6 +38,7 @@ from rafka.core.node.channels import Channel
 from rafka.core.node.partitions import Partitions
 from rafka.core.record.batch import HEADER_BYTES, size_at
 from rafka.core.replication.follower import (
+    FetchVerified,
     FollowerAction,
     FollowerState,
     RejectResponse,
@@ -63,6 +64,8 @@ LATEST, EARLIEST_LOCAL = -1, -4
 
 SessionPosition = tuple[int, int, int, int]
 """A partition's position in the session: fetch offset, last fetched epoch, leader epoch and log start offset."""
+_OUTDATED: SessionPosition = (-1, -1, -1, -1)
+"""Equals no position, so that the next request lists the partition again."""
 
 _LEADER_BEHIND = (
     ErrorCode.NOT_LEADER_OR_FOLLOWER,
@@ -321,6 +324,7 @@ class ReplicaFetcher:
                     last_fetched_epoch=epoch,
                     log_start_offset=start,
                     partition_max_bytes=self.settings.partition_max_bytes,
+                    verify=wanted.following.asks_to_verify,
                 )
             )
         forgotten: dict[Uuid, ForgottenTopic] = {}
@@ -468,7 +472,7 @@ class ReplicaFetcher:
     def _act(
         self, partition: Partition, outcome: FollowerAction, now: Now, given: FetchedRecords | None = None
     ) -> None:
-        """Truncate the log, restart it or reject the response, as the follower has decided."""
+        """Truncate the log, restart it, fetch again or reject the response, as the follower has decided."""
         from rafka.core.node.replicas.truncations import announce_cut
 
         if isinstance(outcome, TruncateTo | RestartAt) and not partition.log.leave_journal():
@@ -499,6 +503,9 @@ class ReplicaFetcher:
                 self.out,
                 bind(self.on_truncated, truncation),
             )
+        elif isinstance(outcome, FetchVerified):
+            if (key := (partition.topic_id, partition.index)) in self._told:
+                self._told[key] = _OUTDATED
         elif isinstance(outcome, RejectResponse):
             self.out.note(
                 "error",

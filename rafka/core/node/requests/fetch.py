@@ -371,7 +371,8 @@ class FetchHandler:
                     return data
         if wanted.fetch_offset >= end:
             return data
-        place = log.find(wanted.fetch_offset) or self._place(fetch, key, partition, wanted)
+        known = None if wanted.verify else log.find(wanted.fetch_offset)
+        place = known or self._place(fetch, key, partition, wanted)
         if isinstance(place, ErrorCode):
             return refused_partition(wanted.partition, partition.read_refusal(place))
         if place is None:
@@ -463,7 +464,7 @@ class FetchHandler:
             del fetch.places[key]  # the log was cleaned or truncated since
             place = None
         if place is None:
-            script = partition.log.lookup(wanted.fetch_offset)
+            script = partition.lookup(wanted.fetch_offset, fetch.replica_id if wanted.verify else NO_NODE)
             fetch.lookups[key] = run(script, self.out, bind(self._found, (fetch, key)))
         return place
 

@@ -7,14 +7,18 @@ import pytest
 from rafka.core.api.fetch_request import FetchPartition, ReplicaState
 from rafka.core.errors import CorruptRecord, ErrorCode
 from rafka.core.log.log import Log
+from rafka.core.log.read import search
 from rafka.core.log.read.search import UNREADABLE
 from rafka.core.node.replicas.manager import RENEW_NS
+from rafka.core.record.batch import Header
 from rafka.core.record.builder import Record, build_batch
 from rafka.core.replication.follower import whole_batches
 from rafka.sim.world.disk import Inode
 from tests.core.node.brokers import MS, Cluster
 from tests.core.node.replicas.test_manager import Producer, fetched
 from tests.core.node.replicas.test_offline_replicas import Sick
+
+FIRST_SEGMENT = "t-0/00000000000000000000.log"
 
 
 def flip(broker, at=70):
@@ -49,6 +53,64 @@ def test_a_leader_whose_batch_no_follower_takes_looks_at_it_and_leaves_the_lead(
     assert sick.place() == cluster.image().directory_of(1)
     assert sorted(cluster.image().isr) == [1, 2, 3]
     assert cluster[1].values() == cluster[2].values() == cluster[3].values()
+
+
+def written_without_the_third(**config):
+    """Three brokers, and three batches of equal size that only the first two have."""
+    cluster = Cluster()
+    topic = cluster.topic("t", [1, 2, 3], **config)
+    cluster.stop(3)
+    cluster.controlled.fence(3)
+    for number in range(3):
+        batch = memoryview(build_batch([Record(b"%d" % number, b"v")], timestamp=cluster[1].now.wall))
+        cluster[1].node.partitions.append(cluster[1].partition(), [(batch, Header(batch))], cluster[1].now)
+        cluster.wait(10)
+    return cluster, topic
+
+
+@pytest.mark.pure
+@pytest.mark.parametrize("policy", ["delete", "compact"])
+@pytest.mark.parametrize(
+    ("batch", "at"),
+    [
+        pytest.param(2, 6, id="the last offset rises by 256"),
+        pytest.param(2, 7, id="the last offset rises by 1"),
+        pytest.param(1, 7, id="an offset falls"),
+        pytest.param(1, 15, id="an epoch rises"),
+    ],
+)
+def test_a_follower_does_not_copy_an_offset_that_the_leaders_disk_has_changed(policy, batch, at):
+    cluster, _ = written_without_the_third(cleanup_policy=policy)
+    Sick(cluster, 1)
+    sound = bytes(cluster[2].disk.files[FIRST_SEGMENT].data)
+    flip(cluster[1], at=batch * len(sound) // 3 + at)
+    cluster.start(3)
+    cluster.wait(8_000)
+    assert ("error", "corrupt batches") in cluster[1].notes
+    assert ("info", "log cut") not in cluster[3].notes
+    assert cluster.image().leader == 2
+    assert sorted(cluster.image().isr) == [1, 2, 3]
+    assert [bytes(cluster[one].disk.files[FIRST_SEGMENT].data) for one in (1, 2, 3)] == [sound] * 3
+
+
+@pytest.mark.pure
+def test_a_range_is_verified_once_for_a_follower_that_takes_it_in_parts(monkeypatch):
+    cluster, topic = written_without_the_third()
+    ranges, check_range = [], search.check_range
+    monkeypatch.setattr(search, "check_range", lambda *given: ranges.append(given[3]) or check_range(*given))
+    reader, segment = cluster[1].connect(), bytes(cluster[1].disk.files[FIRST_SEGMENT].data)
+
+    def verified(offset):
+        request = fetched(topic, offset)
+        request.replica_state = ReplicaState(replica_id=3, replica_epoch=cluster[3].epoch)
+        wanted = request.topics[0].partitions[0]
+        wanted.verify, wanted.partition_max_bytes, wanted.current_leader_epoch = True, 1, 0
+        return bytes(reader.ask(request).responses[0].partitions[0].records)
+
+    assert b"".join(map(verified, range(3))) == segment
+    assert ranges == [len(segment)]
+    verified(0)
+    assert ranges == [len(segment)] * 2, "the follower has lost its log"
 
 
 @pytest.mark.pure
