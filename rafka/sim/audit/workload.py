@@ -10,7 +10,6 @@ from functools import partial
 from itertools import count
 from typing import Final
 
-from rafka.client.consumer.completed_fetch import records_from
 from rafka.core.api.alter_client_quotas_request import AlterClientQuotasRequest, EntityData, EntryData
 from rafka.core.api.delete_topics_request import DeleteTopicsRequest, DeleteTopicState
 from rafka.core.api.fetch_request import FetchPartition, FetchRequest, FetchTopic
@@ -115,7 +114,7 @@ class AuditClients(WorkloadClients):
             FetchRequest(topics=[FetchTopic(topic_id=topic.topic_id, partitions=[wanted])])
         )
         data = response and response.responses[0].partitions[0].records
-        for record in records_from(memoryview(bytes(data or b"")), offset, self._shared.codecs)[0]:
+        for record in self._shared.records_in(f"{AUDIT_TOPIC}-0", data, offset):
             verifier.add(record)
             self._shared.ledger.count("AL1")
             self._heads.setdefault(record.offset, hash_of(record))

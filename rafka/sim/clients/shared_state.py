@@ -5,9 +5,12 @@ from typing import Any
 
 import attrs
 
+from rafka.client.consumer.completed_fetch import records_from
 from rafka.core.api.metadata_request import MetadataRequest, MetadataRequestTopic
 from rafka.core.api.metadata_response import MetadataResponse
+from rafka.core.errors import CorruptRecord
 from rafka.core.message import Message
+from rafka.core.record.builder import Record
 from rafka.core.types import Uuid
 from rafka.net.compression import Compression
 from rafka.sim.clients.scripted_client import WorkloadStep, ask
@@ -92,6 +95,15 @@ class SharedState:
         if answer is None:
             self.ledger.count("connections lost")
         return answer
+
+    def records_in(self, key: str, data: Any, offset: int = 0) -> list[Record]:
+        """Decode a partition's fetched records from an offset up to a corrupt batch, which a fault must explain."""
+        try:
+            return records_from(memoryview(bytes(data or b"")), offset, self.codecs)[0]
+        except CorruptRecord as error:
+            self.ledger.count("corrupt batches noticed")
+            self.ledger.corrupt(key, error.reason)
+            return []
 
     def named(self, topic_id: Uuid) -> WorkloadTopic | None:
         """Return the topic of an id."""

@@ -8,7 +8,6 @@ client is a script, because it addresses a chosen broker and names the topic by 
 
 from typing import Any
 
-from rafka.client.consumer.completed_fetch import records_from
 from rafka.core.api.create_topics_request import CreatableTopic, CreateTopicsRequest
 from rafka.core.api.delete_topics_request import DeleteTopicsRequest, DeleteTopicState
 from rafka.core.api.fetch_request import FetchPartition, FetchRequest, FetchTopic
@@ -110,7 +109,7 @@ class TopicRecreator:
 
     def _take(self, topic_id: Uuid, records: Any) -> None:
         sent = self._sent[topic_id]
-        for record in records_from(memoryview(bytes(records or b"")), 0, self.shared.codecs)[0]:
+        for record in self.shared.records_in(f"{self._name}-0", records):
             value = (record.value or b"").decode()
             self.shared.ledger.count("read of a topic made anew")
             if value not in sent:

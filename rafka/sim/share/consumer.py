@@ -7,7 +7,6 @@ from typing import Any
 
 import attrs
 
-from rafka.client.consumer.completed_fetch import records_from
 from rafka.core.api import share_acknowledge_request as acknowledge
 from rafka.core.api import share_fetch_request as fetch
 from rafka.core.api.share_group_heartbeat_request import ShareGroupHeartbeatRequest
@@ -181,12 +180,13 @@ class _ScriptedSession:
                 count, _ = self.held.pop(place)
                 if not code:
                     oracle.confirmed(place, count, kind, exchange)
-        data = memoryview(bytes(getattr(result, "records", None) or b""))
-        contents = {
-            record.offset: record.value for record in records_from(data, 0, self.queue.shared.codecs)[0]
-        }
+        key = f"{QUEUE}-{result.partition_index}"
+        records = self.queue.shared.records_in(key, getattr(result, "records", None))
+        contents = {record.offset: record.value for record in records}
         for acquired in getattr(result, "acquired_records", ()):
             for offset in range(acquired.first_offset, acquired.last_offset + 1):
+                if offset not in contents and self.queue.shared.ledger.may_be_corrupt(key):
+                    continue  # its lock expires
                 place = result.partition_index, offset
                 oracle.saw(place, contents.get(offset))
                 oracle.delivered(place, acquired.delivery_count, exchange)

@@ -4,7 +4,6 @@ from collections.abc import Callable
 from functools import partial
 from typing import Final
 
-from rafka.client.consumer.completed_fetch import records_from
 from rafka.core.api.create_topics_request import CreatableTopic, CreatableTopicConfig, CreateTopicsRequest
 from rafka.core.api.delete_groups_request import DeleteGroupsRequest
 from rafka.core.api.delete_records_request import (
@@ -200,7 +199,7 @@ class ShareClients(WorkloadClients):
                 yield Wait(RETRY_MS)
                 continue
             end = data.high_watermark
-            for record in records_from(memoryview(bytes(data.records)), offset, self._queue.shared.codecs)[0]:
+            for record in self._queue.shared.records_in(f"{DEAD_LETTERS}-0", data.records, offset):
                 headers = dict(record.headers)
                 index, source, count = (
                     int(headers[f"__dlq.errors.{name}"] or b"")

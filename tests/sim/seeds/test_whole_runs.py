@@ -18,6 +18,7 @@ SEEDS = [
     pytest.param("operator", 99006131, 2500, id="a producer has links to the old addresses of all brokers"),
     pytest.param("topologies", 99024054, 2500, id="the output is read while a former leader is cut off"),
     pytest.param("storage", 103004085, 2500, id="a bit of an offset flips on the leader's disk"),
+    pytest.param("storage", 103004190, 2500, id="a recreated topic is read from a rotten disk"),
 ]
 
 
