@@ -21,8 +21,8 @@ def _instead(plant: Plant, right: Any, wrong: Any) -> Any:
 
 @bug("SG01", "KIP-1071", "a heartbeat that reports no tasks counts as a revocation", "SG1", "SG2")
 def _silence_revokes(plant: Plant) -> None:
-    def still_runs(original: Any, revoking: Any, owned: Any) -> Any:
-        return _instead(plant, original(revoking, owned), original(revoking, owned or {}))
+    def still_runs(original: Any, revoking: Any, kept: Any, owned: Any) -> Any:
+        return _instead(plant, original(revoking, kept, owned), original(revoking, kept, owned or {}))
 
     plant.patch(reconciliation, "still_runs", still_runs)
 

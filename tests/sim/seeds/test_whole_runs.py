@@ -19,6 +19,7 @@ SEEDS = [
     pytest.param("topologies", 99024054, 2500, id="the output is read while a former leader is cut off"),
     pytest.param("storage", 103004085, 2500, id="a bit of an offset flips on the leader's disk"),
     pytest.param("storage", 103004190, 2500, id="a recreated topic is read from a rotten disk"),
+    pytest.param("streams", 103013260, 2500, id="a standby loses its task before it has been promoted"),
 ]
 
 

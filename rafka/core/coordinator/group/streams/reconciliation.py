@@ -99,7 +99,8 @@ def reconciled(
 
     owned: the tasks that it reports; None: it does not say. is_blocked: whether another member is in a replica's way.
     """
-    if (current.state == STABLE and current.epoch == target_epoch) or still_runs(current.revoking, owned):
+    is_settled = current.state == STABLE and current.epoch == target_epoch
+    if is_settled or still_runs(current.revoking, current.assigned, owned):
         return current
     kept: dict[TaskId, int] = {}
     granted: dict[TaskId, int] = {}
@@ -116,7 +117,7 @@ def reconciled(
         if task not in kept or (role == ACTIVE and kept[task] != ACTIVE)
     }
     since = {task: current.since[task] for task, role in current.assigned.items() if role == ACTIVE}
-    if still_runs(revoking, owned):
+    if still_runs(revoking, kept, owned):
         epoch = min(current.epoch + (current.state == UNREVOKED_TASKS), target_epoch)
         return MemberTasks(epoch, current.epoch, UNREVOKED_TASKS, kept, revoking, since)
     assigned = kept | granted
@@ -125,9 +126,11 @@ def reconciled(
     return MemberTasks(target_epoch, current.epoch, state, assigned, {}, since)
 
 
-def still_runs(revoking: TaskRoles, owned: TaskRoles | None) -> bool:
-    """Whether a member may still be running a task that it must give up. Only an active one may stay as a standby."""
+def still_runs(revoking: TaskRoles, kept: TaskRoles, owned: TaskRoles | None) -> bool:
+    """Whether a member may still be running a task that it must give up.
+
+    Only a task that it keeps may stay as a standby. Any other may be one because its promotion has not happened yet.
+    """
     return any(
-        owned is None or (owned.get(task) == ACTIVE if role == ACTIVE else task in owned)
-        for task, role in revoking.items()
+        owned is None or (owned.get(task) == ACTIVE if task in kept else task in owned) for task in revoking
     )
