@@ -79,7 +79,7 @@ class IsolationDetector:
         """Check for recent contact, start a round of probes, or evaluate one and disconnect the clients."""
         since = MonoNs(now.mono - self.session_ns)
         pause_ns = self._pause_ns
-        if self.lifecycle.heard_ns > since or not self._is_alone(since):
+        if self._has_contact(now):
             self._set_cut_off(is_cut_off=False)
             self._probed_ns, self._pause_ns = None, PAUSE_NS_MIN
             pause_ns = max(self.lifecycle.heard_ns - since, PAUSE_NS_MIN)
@@ -90,6 +90,10 @@ class IsolationDetector:
             self._set_cut_off(is_cut_off=bool(self._silent))
             self._probed_ns, self._pause_ns = None, min(2 * self._pause_ns, PAUSE_NS_MAX)
         self.out.alarms.set(self.tick, MonoNs(now.mono + pause_ns))
+
+    def _has_contact(self, now: Now) -> bool:
+        since = MonoNs(now.mono - self.session_ns)
+        return self.lifecycle.heard_ns > since or not self._is_alone(since)
 
     def _is_alone(self, since: MonoNs) -> bool:
         """Whether this broker leads replicated partitions and no follower has fetched after the given time."""
@@ -141,7 +145,7 @@ class IsolationDetector:
             if not client.listener.is_controller:
                 self.out.effects.append(Close(conn, CLOSE_REASON))
 
-    def sends_away(self, event: Requested, client: ClientIdentity) -> bool:
+    def sends_away(self, event: Requested, client: ClientIdentity, now: Now) -> bool:
         """Close the connection of a discovery request if this broker is isolated. Return whether it did."""
         if not self.is_cut_off or client.listener.is_controller:
             return False
@@ -150,6 +154,9 @@ class IsolationDetector:
         asker = client.host, client.client_id
         asked = self._questions[asker] = self._questions.get(asker, 0) + 1
         if asked >= ATTEMPTS_MAX:
+            return False
+        if self._has_contact(now):  # the next tick may be PAUSE_NS_MAX away
+            self.tick(now)
             return False
         self.out.effects.append(Close(event.conn, CLOSE_REASON))
         return True

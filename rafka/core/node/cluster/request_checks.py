@@ -61,9 +61,9 @@ class ClusterChecks:
         is_disabled = rule.api.name.endswith("Acls") and not self.member.settings.authorization.is_enabled
         return rule.has(FORWARDED) and not is_disabled
 
-    def _close_if_isolated(self, event: Requested, client: ClientIdentity, _now: Now) -> bool:
+    def _close_if_isolated(self, event: Requested, client: ClientIdentity, now: Now) -> bool:
         isolation = self.member.isolation
-        return isolation is not None and isolation.sends_away(event, client)
+        return isolation is not None and isolation.sends_away(event, client, now)
 
     def _refuse_stale_offsets(self, event: Requested, _client: ClientIdentity, now: Now) -> bool:
         """Answer NOT_COORDINATOR to a request for stable offsets that a successor may have overwritten."""

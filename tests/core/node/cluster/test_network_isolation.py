@@ -123,6 +123,18 @@ def test_an_isolated_broker_disconnects_its_clients() -> None:
     assert alone.node.partitions.find("t", 0).log.log_end_offset == 2
 
 
+def test_a_broker_that_is_back_answers_at_once_however_long_it_was_isolated() -> None:
+    fleet = three()
+    alone = fleet.hosts[partition(fleet).leader]
+    fleet.apart = {alone.id}
+    fleet.wait(SESSION_MS + 45_000)
+    assert alone.ask(MetadataRequest(topics=None)) in alone.closed
+    fleet.apart = set()
+    fleet.until(lambda: all(len(partition(fleet, one).isr) == 3 for one in fleet.hosts))
+    assert alone.ask(MetadataRequest(topics=None)) in alone.answers
+    assert [name for name, _ in alone.notes if "cut off" in name] == ["cut off", "not cut off any more"]
+
+
 def test_the_only_broker_that_is_left_goes_on_serving_readers() -> None:
     fleet = three()
     last = fleet.hosts[partition(fleet).leader]
