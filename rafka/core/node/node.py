@@ -223,7 +223,8 @@ class Node:
             settings.log_cleaner_dedupe_buffer_size,
             settings.producer_id_expiration_ms,
         )
-        self.shutdown = Shutdown(out, partitions, self.control, fetches, self.startup.epochs, self.hooks)
+        epochs, has_failed = self.startup.epochs, self.startup.has_failed
+        self.shutdown = Shutdown(out, partitions, self.control, fetches, epochs, self.hooks, has_failed)
         dynamic = DynamicConfig(settings, self.startup, self.log_manager, replicas, member)
         self.publisher = MetadataPublisher(
             out, self.image, partitions, replicas, self.coordinators, events, dynamic, self.services, member
@@ -386,7 +387,7 @@ class Node:
             self.control.restored.finish()
         if member.broker_epoch != self.replicas.alter_partition.broker_epoch:
             self.events.leadership_changed(self.replicas.registered(member.broker_epoch, now), now)
-        if self.shutdown.has_begun or self.startup.stage is Stage.FAILED:
+        if self.shutdown.has_begun or self.startup.has_failed():
             return
         if member.fatal_error is not None:
             self.startup.give_up(member.fatal_error)

@@ -6,6 +6,8 @@ file (`restart/clean_shutdown.py`), and a single broker its log ends (`restart/m
 is left to the next start's recovery: no acknowledged record depends on a clean shutdown.
 """
 
+from collections.abc import Callable
+
 from rafka.core.effects import Stop
 from rafka.core.errors import StorageError
 from rafka.core.log.log import Log
@@ -28,7 +30,7 @@ GRACE_NS = 10_000_000_000
 
 @mutable(repr=False)
 class Shutdown:
-    """Runs from `begin` until it emits Stop(0)."""
+    """Runs from `begin` until it emits Stop(0). A failed start-up emits its own Stop, whose exit code stands."""
 
     out: Outbox
     partitions: Partitions
@@ -36,6 +38,7 @@ class Shutdown:
     fetches: FetchHandler
     epochs: LeaderEpochs
     hooks: Hooks
+    has_start_failed: Callable[[], bool]
     has_begun: bool = False
     _is_drained: bool = False
     _broker_epoch: int = NO_EPOCH
@@ -114,7 +117,7 @@ class Shutdown:
         return [self.control.partition.log, *(partition.log for partition in self.partitions)]
 
     def _stop(self) -> None:
-        if not self._has_stopped:
+        if not self._has_stopped and not self.has_start_failed():
             self._has_stopped = True
             self.out.note("info", "stopped")
             self.out.effects.append(Stop(0))

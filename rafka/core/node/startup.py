@@ -121,6 +121,10 @@ class Startup:
         """Whether the logs are recovered and the shards loaded."""
         return self.stage in (Stage.LISTENING, Stage.SERVING)
 
+    def has_failed(self) -> bool:
+        """Return whether the node has given up, and asked to stop."""
+        return self.stage is Stage.FAILED
+
     def tick(self, now: Now) -> None:
         """Begin the next stage if the present one is done; once a turn."""
         if self.stage is Stage.JOINING and self.control.quorum.is_current and self._is_known:

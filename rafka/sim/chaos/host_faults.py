@@ -173,6 +173,7 @@ class HostFaults(EffectHook):
             world.at(world.time_ns + 5 * MS, self._await_exit, process)
             return
         if any(note.name == CANNOT_START for note in host.process.notes):
+            assert host.process.exit_code, "a failed start exits with 0"
             return  # start-up failed; the run decides whether that is a violation
         assert host.process.exit_code == 0, f"a controlled shutdown exits with {host.process.exit_code}"
         host.process = None

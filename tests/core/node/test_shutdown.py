@@ -1,5 +1,7 @@
 """The end of a node: it comes by itself, without a turn that nothing gives rise to."""
 
+import pytest
+
 from rafka.core.effects import Note, Stop, Write
 from rafka.core.events import Terminated
 from rafka.core.types import File
@@ -27,6 +29,17 @@ def test_a_node_whose_logs_have_nothing_to_write_ends_without_waiting_for_its_gr
     world.restart()
     terminate(world)  # all was written the first time
     assert world.stopped == 0
+
+
+@pytest.mark.parametrize("signals", [1, 2])
+def test_a_signal_does_not_turn_a_failed_start_into_a_success(signals):
+    world = World()
+    world.node.startup.give_up("the metadata log has failed")
+    for _ in range(signals):
+        world.server.handle(Terminated("SIGTERM"), world.now)
+    world.run()
+    assert world.stopped == 1
+    assert ("info", "stopped") not in world.notes
 
 
 def test_what_was_noted_of_a_log_is_forgotten_once_kafka_has_had_it():

@@ -21,6 +21,7 @@ SEEDS = [
     pytest.param("storage", 103004190, 2500, id="a recreated topic is read from a rotten disk"),
     pytest.param("streams", 103013260, 2500, id="a standby loses its task before it has been promoted"),
     pytest.param("protocol", 103022263, 2500, id="a broker is asked right after its isolation has ended"),
+    pytest.param("beyond-budget", 103005276, 2500, id="a start fails while the broker is told to stop"),
 ]
 
 
