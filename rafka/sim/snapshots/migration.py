@@ -34,6 +34,7 @@ from rafka.core.log.compaction.removals import Removals
 from rafka.core.log.log import Log
 from rafka.core.log.segment import Segment
 from rafka.core.log.state import FileDeletions, PendingWrite, RecoveryPoints, StartCheckpoint
+from rafka.core.log.traffic import Traffic
 from rafka.core.machine import Alarm, Entropy, Machine, OffsetWaiters, Timeouts, bind
 from rafka.core.node import channels
 from rafka.core.node.cluster.broker_lifecycle import BrokerLifecycle
@@ -120,6 +121,7 @@ ADDED: AddedFields = {
     StartedScript: lambda: {"on_done": None},  # it was delivered or cancelled
     SaslLogin: lambda: {"_guard": None},
     Segment: lambda: {"dense": None, "is_probed": False, "spans": None},
+    Traffic: lambda: {"store_reads": 0},
     _PlainSlot: lambda: {
         "base_offset": -1,
         "log_start_offset": -1,
