@@ -133,7 +133,7 @@ def _raise_start(log: LogState, offset: int) -> Script[None]:
         log.log_start_offset = offset
         log.out.cuts += 1
         log.epochs.advance(offset)
-        if log.config.tiering is not None and log.transactions is not None:
+        if log.transactions is not None:
             log.out.moved.append(log)  # the last stable offset may have risen with the start
 
 

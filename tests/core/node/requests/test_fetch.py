@@ -3,11 +3,17 @@
 import pytest
 
 from rafka.core.api.create_partitions_request import CreatePartitionsRequest, CreatePartitionsTopic
+from rafka.core.api.delete_records_request import (
+    DeleteRecordsPartition,
+    DeleteRecordsRequest,
+    DeleteRecordsTopic,
+)
 from rafka.core.api.delete_topics_request import DeleteTopicsRequest
 from rafka.core.api.fetch_request import FetchPartition, FetchRequest, FetchTopic, ForgottenTopic
 from rafka.core.api.list_groups_request import ListGroupsRequest
 from rafka.core.errors import ErrorCode
 from rafka.core.node.requests.fetch import FetchHandler
+from rafka.core.record.batch import Header
 from rafka.core.record.builder import Record, build_batch, records_of
 from rafka.core.types import Uuid
 from rafka.net.compression import Compression
@@ -404,3 +410,27 @@ def test_a_session_out_of_step_is_refused_and_goes_on():
 
 def test_an_error_has_a_list_of_aborted_transactions_only_for_an_unknown_partition():
     assert [row.aborted_transactions for row in rows(Topic().fetch((0, 9), (5, 0)))] == [None, []]
+
+
+@pytest.mark.parametrize("removal", ["topic", "records", "retention"])
+def test_a_fetch_behind_an_open_transaction_ends_when_that_is_deleted(removal):
+    topic = Topic(segment_ms="1000", retention_ms="200000" if removal == "retention" else "-1")
+    world, fields = topic.world, {"producer_id": 1, "producer_epoch": 0, "base_sequence": 0}
+    batch = build_batch([Record(None, b"open")], timestamp=WALL_MS - 3_600_000, transactional=True, **fields)
+    world.node.partitions.append(
+        world.node.partitions.find("t", 0), [(memoryview(batch), Header(batch))], world.now
+    )
+    world.run()
+    topic.write(b"a")
+    topic.reader.send(topic.want((0, 0), isolation_level=1, max_wait_ms=590_000))
+    world.wait(10)
+    assert not topic.reader.answers()
+    if removal == "topic":
+        topic.writer.ask(DeleteTopicsRequest(topic_names=["t"]), 5)
+    elif removal == "records":
+        wanted = DeleteRecordsTopic(name="t", partitions=[DeleteRecordsPartition(offset=1)])
+        topic.writer.ask(DeleteRecordsRequest(topics=[wanted], timeout_ms=1000))
+    world.wait(400_000 if removal == "retention" else 10)
+    (response,) = topic.reader.answers().values()
+    code = ErrorCode.UNKNOWN_TOPIC_ID if removal == "topic" else ErrorCode.OFFSET_OUT_OF_RANGE
+    assert rows(response)[0].error_code == code
