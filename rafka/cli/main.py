@@ -61,6 +61,7 @@ GROUPS = (
     {
         "health": "rafka.cli.health:health",
         "slo": "rafka.cli.slo.commands:slo",
+        "cost": "rafka.cli.cost.command:cost",
         "why": "rafka.cli.records.why:why",
         "receipt": "rafka.cli.receipts.receipt:receipt",
         "verify": "rafka.cli.receipts.verify:verify",

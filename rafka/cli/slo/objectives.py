@@ -5,13 +5,9 @@ from pathlib import Path
 
 import attrs
 
-from rafka.cli.terminal.text import printable
+from rafka.cli.settings.toml_file import read_toml_file
 from rafka.core.config.security.tenants import wrong_with_tenant
-from rafka.core.errors import RafkaError
-from rafka.formats.encoding import EncodingError, decode
-from rafka.formats.settings.errors import MalformedFile, SettingError
-from rafka.formats.settings.reader import SettingsReader
-from rafka.formats.settings.toml import line_of, read_toml
+from rafka.formats.settings.errors import SettingError
 from rafka.slo.measurements import ServiceObjective, ServiceObjectives
 
 
@@ -51,15 +47,6 @@ def read_objectives(file: Path | None) -> ServiceObjectives:
     """Return a file's objectives, or the defaults. Raises RafkaError, which names the line, and OSError."""
     if file is None:
         return ServiceObjectives()
-    try:
-        text = decode(file.read_bytes()).replace("\r\n", "\n")
-    except EncodingError as error:
-        raise RafkaError(f"{file}: {error}") from None
-    try:
-        given = SettingsReader(file.parent).read(_GivenObjectives, read_toml(text))
-    except MalformedFile as error:
-        raise RafkaError(printable(error.in_file(file))) from None
-    except SettingError as error:
-        raise RafkaError(printable(f"{file}:{line_of(text, error.path)}: {error}")) from None
+    given = read_toml_file(file, _GivenObjectives)
     cluster = given.over(ServiceObjective())
     return ServiceObjectives(cluster, {name: one.over(cluster) for name, one in given.tenants.items()})

@@ -53,7 +53,7 @@ def rack_rules(metadata: MetadataResponse) -> Steps[RackRules]:
     names = [one.name for one in metadata.topics if one.name]
     configured = {
         result.resource_name: int(one.value)
-        for result in ((yield from _configs(names, [MIN_RACKS])).results if racks and names else ())
+        for result in ((yield from topic_configs(names, [MIN_RACKS])).results if racks and names else ())
         for one in result.configs
         if one.value and one.value != "1"
     }
@@ -74,7 +74,7 @@ def topic_durability(name: str) -> Steps[Literal["fsync", "os"]]:
     """Return "fsync" if acknowledged records are on the disk, and "os" if they may be only in the page cache."""
     from rafka.core.config.resolve import TOPIC, syncs
 
-    (result,) = (yield from _configs([name], ["flush", "flush.messages", "flush.ms"])).results
+    (result,) = (yield from topic_configs([name], ["flush", "flush.messages", "flush.ms"])).results
     check_exists(result.error_code, name, result.error_message)
     values = {one.name: one.value or "" for one in result.configs}
     if "flush" not in values:
@@ -86,7 +86,7 @@ def topic_durability(name: str) -> Steps[Literal["fsync", "os"]]:
 def min_in_sync(topics: Collection[str]) -> Steps[dict[str, int]]:
     """Return the min.insync.replicas of those topics that still exist."""
     found: dict[str, int] = {}
-    for one in (yield from _configs(topics, [MIN_IN_SYNC])).results if topics else ():
+    for one in (yield from topic_configs(topics, [MIN_IN_SYNC])).results if topics else ():
         if one.error_code != ErrorCode.UNKNOWN_TOPIC_OR_PARTITION:
             check(one.error_code, one.resource_name, one.error_message)
             values = {entry.name: entry.value for entry in one.configs}
@@ -94,7 +94,8 @@ def min_in_sync(topics: Collection[str]) -> Steps[dict[str, int]]:
     return found
 
 
-def _configs(topics: Collection[str], keys: list[str]) -> Steps[DescribeConfigsResponse]:
+def topic_configs(topics: Collection[str], keys: list[str]) -> Steps[DescribeConfigsResponse]:
+    """Ask for some settings of topics."""
     resources = [
         DescribeConfigsResource(resource_type=TOPIC_RESOURCE, resource_name=name, configuration_keys=keys)
         for name in topics

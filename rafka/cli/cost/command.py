@@ -1,0 +1,121 @@
+"""`rafka cost`: what topics and tenants cost in a month."""
+
+import time
+from pathlib import Path
+from typing import TYPE_CHECKING
+
+import click
+
+from rafka.cli.command import Command
+from rafka.cli.options import Seconds, with_broker
+from rafka.cli.terminal.output import Size, show_json, show_table
+from rafka.core.errors import RafkaError
+from rafka.core.grouping import grouped
+from rafka.core.tenant.names import prefix_of, tenant_name
+
+if TYPE_CHECKING:
+    from rafka.client.reports.storage.cost import ClusterUse, StoragePrices, TopicUse
+
+SIZES = ("disk_bytes", "store_bytes")
+AMOUNTS = ("disk", "store", "requests", "traffic", "total", "if_tiered")
+NO_TENANT = "(none)"
+_Row = dict[str, float | None]
+
+
+@click.command(
+    cls=Command,
+    short_help="Estimate what topics and tenants cost in a month.",
+    examples=["rafka cost prices.toml", "rafka cost prices.toml --by tenant --measure 1h"],
+)
+@click.argument("file", metavar="PRICES", type=click.Path(exists=True, dir_okay=False, path_type=Path))
+@click.option("--by", type=click.Choice(["topic", "tenant"]), default="topic", help="What a row stands for.")
+@click.option(
+    "--measure",
+    "measure_s",
+    type=Seconds(),
+    default=10,
+    show_default=True,
+    metavar="SECONDS",
+    help="How long to watch the traffic. The month is assumed to be like that time.",
+)
+@click.option(
+    "--local-retention",
+    "local_s",
+    type=Seconds(),
+    default=86_400,
+    show_default=True,
+    metavar="SECONDS",
+    help="For the column if_tiered: how long records would stay on the disks.",
+)
+@with_broker
+def cost(*, file: Path, by: str, measure_s: float, local_s: float, bootstrap: str, as_json: bool) -> None:
+    """Show the monthly cost of disks, object store, its requests and traffic between zones, and the cost if tiered.
+
+    PRICES is a TOML file with the numbers disk_gib_month, store_gib_month, thousand_puts, thousand_gets and
+    cross_zone_gib. Machines are not counted. The exit code is 1 if the figures lack a broker's part.
+    """
+    from rafka.cli.cost.prices import read_prices
+
+    if not measure_s:
+        raise click.BadParameter("traffic needs some time to be measured", param_hint="--measure")
+    prices = read_prices(file)
+    use = _measure(bootstrap, measure_s)
+    parts = grouped(
+        (_subject(one.name, by), _row(one, prices, use.zones, round(local_s * 1000))) for one in use.topics
+    )
+    rows = {name: _sum(some) for name, some in parts.items()}
+    order = sorted(rows, key=lambda name: (-(rows[name]["total"] or 0), name))
+    whole = _sum(list(rows.values()))
+    if as_json:
+        listed = [{by: name, **rows[name]} for name in order]
+        show_json({"measured_seconds": measure_s, "zones": use.zones, f"{by}s": listed, "sum": whole})
+    else:
+        lines = [*((name, rows[name]) for name in order), ("(sum)", whole)]
+        show_table([by, *SIZES, *AMOUNTS], [[name, *_cells(row)] for name, row in lines])
+    if not use.zones:
+        click.echo("note: no broker has a broker.rack, so replication counts as within one zone", err=True)
+    if use.gaps:
+        raise RafkaError(f"these figures are too low: {'; '.join(use.gaps[:5])}")
+
+
+def _measure(bootstrap: str, measure_s: float) -> "ClusterUse":
+    from rafka.cli.network.connection import BrokerConnection
+    from rafka.cli.network.scripts import run
+    from rafka.client.reports.storage.cost import cluster_use
+    from rafka.client.reports.storage.description import describe_storage
+
+    with BrokerConnection(bootstrap) as wire:
+        first = run(wire, describe_storage)
+    began = time.monotonic()
+    time.sleep(measure_s)
+    with BrokerConnection(bootstrap) as wire:  # a new one: brokers close idle connections
+        last = run(wire, describe_storage)
+        apart_ms = (time.monotonic() - began) * 1000
+        return run(wire, lambda topology: cluster_use(topology, first, last, apart_ms))
+
+
+def _subject(topic: str, by: str) -> str:
+    if by == "topic":
+        return topic
+    return tenant_name(prefix) if (prefix := prefix_of(topic)) else NO_TENANT
+
+
+def _row(use: "TopicUse", prices: "StoragePrices", zones: int, local_ms: int) -> _Row:
+    now = use.cost(prices, zones)
+    is_open = use.may_be_tiered and not use.is_tiered
+    if_tiered = use.tiered(local_ms).cost(prices, zones).total if is_open else None
+    numbers = use.disk_bytes, use.stored_bytes, now.disk, now.store, now.requests, now.traffic, now.total
+    return dict(zip((*SIZES, *AMOUNTS), (*numbers, if_tiered), strict=True))
+
+
+def _sum(rows: list[_Row]) -> _Row:
+    """Add rows. One that cannot become tiered counts with its present cost, unless none can."""
+    whole: _Row = {name: sum(row[name] or 0 for row in rows) for name in (*SIZES, *AMOUNTS)}
+    unchanged = [row["total"] or 0 for row in rows if row["if_tiered"] is None]
+    whole["if_tiered"] = None if len(unchanged) == len(rows) else (whole["if_tiered"] or 0) + sum(unchanged)
+    return whole
+
+
+def _cells(row: _Row) -> list[object]:
+    amounts = (None if row[name] is None else f"{row[name]:.2f}" for name in AMOUNTS)
+    return [*(Size(row[name] or 0) for name in SIZES), *amounts]

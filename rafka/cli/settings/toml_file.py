@@ -1,0 +1,27 @@
+"""A user's TOML file as an instance of a settings class."""
+
+from pathlib import Path
+from typing import TypeVar
+
+from rafka.cli.terminal.text import printable
+from rafka.core.errors import RafkaError
+from rafka.formats.encoding import EncodingError, decode
+from rafka.formats.settings.errors import MalformedFile, SettingError
+from rafka.formats.settings.reader import SettingsReader
+from rafka.formats.settings.toml import line_of, read_toml
+
+T = TypeVar("T")
+
+
+def read_toml_file(file: Path, kind: type[T]) -> T:
+    """Read and check a file. Raises RafkaError, which names the line, and OSError."""
+    try:
+        text = decode(file.read_bytes()).replace("\r\n", "\n")
+    except EncodingError as error:
+        raise RafkaError(f"{file}: {error}") from None
+    try:
+        return SettingsReader(file.parent).read(kind, read_toml(text))
+    except MalformedFile as error:
+        raise RafkaError(printable(error.in_file(file))) from None
+    except SettingError as error:
+        raise RafkaError(printable(f"{file}:{line_of(text, error.path)}: {error}")) from None

@@ -1,0 +1,203 @@
+"""Each topic's monthly cost, from two samples of the brokers' counters and prices. docs/cost.md has the model."""
+
+from collections import Counter, defaultdict
+from collections.abc import Mapping
+from typing import Final
+
+from rafka.client.errors import check
+from rafka.client.network.discovery import fetch_metadata
+from rafka.client.network.topology import Topology
+from rafka.client.reports.durability import topic_configs
+from rafka.client.reports.storage.description import StorageReport
+from rafka.client.script import Steps
+from rafka.core.api.describe_storage_response import DescribedStorageTopic
+from rafka.core.api.metadata_response import MetadataResponse, MetadataResponseTopic
+from rafka.core.config.setting import entries
+from rafka.core.config.topic import MIRROR_STATE, STOPPED
+from rafka.core.errors import ErrorCode
+from rafka.core.metadata.topics.names import BROKERS_TOPICS
+from rafka.core.shape import evolve, value
+
+GIB: Final = 1 << 30
+MONTH_MS: Final = 730 * 3_600_000
+_SETTINGS: Final = ["cleanup.policy", "segment.bytes", "segment.ms", MIRROR_STATE]
+
+
+@value
+class StoragePrices:
+    """The shares are those of clients' bytes that cross zones; None: clients are spread evenly over the racks."""
+
+    disk_gib_month: float
+    store_gib_month: float
+    thousand_puts: float
+    thousand_gets: float
+    cross_zone_gib: float
+    producer_cross_zone_share: float | None = None
+    consumer_cross_zone_share: float | None = None
+
+
+@value
+class MonthlyCost:
+    """Amounts in the currency of the prices."""
+
+    disk: float
+    store: float
+    requests: float
+    traffic: float
+
+    @property
+    def total(self) -> float:
+        """Their sum."""
+        return self.disk + self.store + self.requests + self.traffic
+
+
+@value
+class TopicUse:
+    """The sizes of a topic now, and its traffic in a month at the measured rates.
+
+    led_bytes: on the leaders' disks; copied_bytes: between brokers in different racks.
+    """
+
+    name: str
+    partitions: int
+    is_tiered: bool
+    may_be_tiered: bool
+    segment_bytes: int
+    segment_ms: int
+    disk_bytes: int
+    led_bytes: int
+    stored_bytes: int
+    produced_bytes: float
+    fetched_bytes: float
+    copied_bytes: float
+    gets: float
+
+    @property
+    def closed_bytes(self) -> float:
+        """The size at which a segment is closed, if all partitions are written evenly."""
+        return min(self.segment_bytes, self.produced_bytes / self.partitions * self.segment_ms / MONTH_MS)
+
+    def tiered(self, local_ms: int) -> "TopicUse":
+        """Return the use that the topic would have tiered, if no consumer read what has left the disks."""
+        open_bytes = min(self.led_bytes, self.partitions * self.closed_bytes / 2)
+        local_bytes = min(self.led_bytes, self.produced_bytes * local_ms / MONTH_MS + open_bytes)
+        return evolve(
+            self,
+            is_tiered=True,
+            disk_bytes=round(self.disk_bytes * local_bytes / max(self.led_bytes, 1)),
+            led_bytes=round(local_bytes),
+            stored_bytes=round(self.led_bytes - open_bytes),
+        )
+
+    def cost(self, prices: StoragePrices, zones: int) -> MonthlyCost:
+        """Return the cost in a cluster with so many racks."""
+        even = 1 - 1 / max(zones, 1)
+        producers, consumers = (
+            even if one is None else one
+            for one in (prices.producer_cross_zone_share, prices.consumer_cross_zone_share)
+        )
+        crossing = self.copied_bytes + self.produced_bytes * producers + self.fetched_bytes * consumers
+        puts = self.produced_bytes / self.closed_bytes if self.is_tiered and self.produced_bytes else 0
+        return MonthlyCost(
+            disk=self.disk_bytes / GIB * prices.disk_gib_month,
+            store=self.stored_bytes / GIB * prices.store_gib_month,
+            requests=(puts * prices.thousand_puts + self.gets * prices.thousand_gets) / 1000,
+            traffic=crossing / GIB * prices.cross_zone_gib,
+        )
+
+
+@value
+class ClusterUse:
+    """zones: the number of racks; gaps: a sentence for each thing that the figures lack."""
+
+    topics: list[TopicUse]
+    zones: int
+    gaps: list[str]
+
+
+def cluster_use(
+    topology: Topology, first: StorageReport, last: StorageReport, apart_ms: float
+) -> Steps[ClusterUse]:
+    """Return the use of the topics that the user may describe, from two samples."""
+    metadata = yield from fetch_metadata(None, topology)
+    names = [one.name for one in metadata.topics if one.name and one.partitions]
+    settings: dict[str, dict[str, str]] = {}
+    for result in (yield from topic_configs(names, _SETTINGS)).results if names else ():
+        if result.error_code != ErrorCode.UNKNOWN_TOPIC_OR_PARTITION:
+            check(result.error_code, result.resource_name, result.error_message)
+            settings[result.resource_name] = {one.name: one.value or "" for one in result.configs}
+    return use_of(metadata, settings, (first, last), apart_ms)
+
+
+def use_of(
+    metadata: MetadataResponse,
+    settings: Mapping[str, Mapping[str, str]],
+    samples: tuple[StorageReport, StorageReport],
+    apart_ms: float,
+) -> ClusterUse:
+    """Return the use of the topics that have settings."""
+    first, last = samples
+    racks = {one.node_id: one.rack for one in metadata.brokers if one.rack}
+    sizes, counts = {one.name: one for one in last.topics()}, _counted(first, last)
+    topics, scale = [], MONTH_MS / apart_ms
+    for topic in metadata.topics:
+        name = topic.name or ""
+        if name not in settings or name not in sizes:
+            continue
+        own, size, by_node = settings[name], sizes[name], counts[name]
+        is_followed = own.get(MIRROR_STATE, "") not in ("", STOPPED)
+        copies = _copies(topic, racks)
+        topics.append(
+            TopicUse(
+                name=name,
+                partitions=len(topic.partitions),
+                is_tiered=size.is_tiered,
+                may_be_tiered=not (
+                    "compact" in entries(own["cleanup.policy"]) or is_followed or name in BROKERS_TOPICS
+                ),
+                segment_bytes=int(own["segment.bytes"]),
+                segment_ms=int(own["segment.ms"]),
+                disk_bytes=size.disk_bytes,
+                led_bytes=size.led_bytes,
+                stored_bytes=size.stored_bytes,
+                produced_bytes=scale * sum(one[0] for one in by_node.values()),
+                fetched_bytes=scale * sum(one[1] for one in by_node.values()),
+                copied_bytes=scale * sum(one[0] * copies.get(node, 0) for node, one in by_node.items()),
+                gets=scale * sum(one[2] for one in by_node.values()),
+            )
+        )
+    holders = {node for topic in metadata.topics for one in topic.partitions for node in one.replica_nodes}
+    absent = sorted(holders - (first.answers.keys() & last.answers.keys()))
+    gaps = [f"broker {node} has not answered" for node in absent]
+    gaps += (f"{one.name} waits for its list of objects" for one in sizes.values() if one.unlisted_partitions)
+    return ClusterUse(topics, len(set(racks.values())), gaps)
+
+
+def _counted(first: StorageReport, last: StorageReport) -> Mapping[str, dict[int, tuple[int, ...]]]:
+    """Return the bytes produced, the bytes fetched and the reads of the store, by topic and broker."""
+    found = defaultdict[str, dict[int, tuple[int, ...]]](dict)
+    for node in first.answers.keys() & last.answers.keys():
+        earlier = {one.topic_id: _counters(one) for one in first.answers[node].topics}
+        for row in last.answers[node].topics:
+            now = _counters(row)
+            risen = tuple(
+                new - old for new, old in zip(now, earlier.get(row.topic_id, (0, 0, 0)), strict=True)
+            )
+            found[row.name][node] = now if min(risen) < 0 else risen  # they begin anew with a restart
+    return found
+
+
+def _counters(row: DescribedStorageTopic) -> tuple[int, ...]:
+    return row.produced_bytes, row.fetched_bytes, row.store_reads
+
+
+def _copies(topic: MetadataResponseTopic, racks: Mapping[int, str]) -> dict[int, float]:
+    """Return for each leader how many replicas in other racks its partitions have on average."""
+    led, abroad = Counter[int](), Counter[int]()
+    for one in topic.partitions:
+        home = racks.get(one.leader_id)
+        led[one.leader_id] += 1
+        abroad[one.leader_id] += (
+            sum(racks.get(node, home) != home for node in one.replica_nodes) if home else 0
+        )
+    return {node: abroad[node] / count for node, count in led.items()}
