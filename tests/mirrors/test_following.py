@@ -184,6 +184,27 @@ def test_a_pause_that_may_have_cost_a_tombstone_is_reported_and_verify_finds_the
     assert differences(west, east) == [(1, "only the mirror has it")]
 
 
+def test_a_source_that_has_compacted_a_whole_epoch_away_and_forgotten_it_is_followed():
+    east, west = sites(1, 1)
+    east.admin("create_topic", "t", configs=COMPACTED)
+    west.follow(east)
+    for end, key in enumerate((b"kept", b"k"), 1):
+        east.write("t", (key, b"old"))
+        west.has("t", end)
+        if key == b"k":
+            act(west, MirrorAction.PAUSE)
+        east.hosts[0].crash(power=False)
+        east.serve()
+    compact(east, [(b"k", b"%d" % at) for at in range(4)])
+    east.hosts[0].crash(power=False)
+    del east.hosts[0].disk.files["t-0/leader-epoch-checkpoint"]
+    east.serve()
+    act(west, MirrorAction.RESUME)
+    west.has("t", 6)
+    assert (west.status().problems, differences(west, east)) == ([], [])
+    assert "compacted the offsets 1 to 1 away" in west.status().notices[0]
+
+
 def test_a_recreated_source_topic_is_not_merged_even_after_a_restart():
     east, west = mirrored()
     east.admin("delete_topic", "t")

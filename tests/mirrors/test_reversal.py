@@ -99,3 +99,30 @@ def test_a_topic_that_the_source_has_deleted_is_named_and_the_others_move(change
     west.drive(fail_over("m", ["t"]))
     west.drive(promote("m"), east)
     assert (west.values("t"), west.values("u")) == ([b"one", b"two"], [b"kept", b"still writable"])
+
+
+def test_each_cluster_saves_records_in_a_topic_of_its_own():
+    east, west = mirrored()
+    for former, successor in ((east, west), (west, east), (east, west)):
+        successor.drive(fail_over("m"))
+        former.write("t", former.name.encode())
+        assert follow_back(former, successor).saved == {"t.unmirrored": 1}
+        former.has("t", successor.range("t")[1])
+        assert former.status().problems == []
+    assert (east.values("t.unmirrored"), west.values("t.unmirrored")) == ([b"east"] * 2, [b"west"])
+
+
+def test_the_end_of_a_chain_is_promoted_only_after_its_middle():
+    east, west, north = sites(1, 1, 1)
+    east.admin("create_topic", "t")
+    east.write("t", b"one")
+    west.follow(east)
+    north.follow(west)
+    north.has("t", 1)
+    with pytest.raises(ClientError, match="the source itself mirrors t from another cluster"):
+        north.drive(promote("m"), west)
+    east.write("t", b"two")
+    west.drive(promote("m"), east)
+    west.write("t", b"three")
+    assert north.drive(promote("m"), west).missed == {}
+    assert north.values("t") == [b"one", b"two", b"three"]

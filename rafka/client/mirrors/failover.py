@@ -14,13 +14,14 @@ from rafka.client.mirrors.procedure import (
     freeze,
     offsets_of,
     set_read_only,
+    settings_of,
     status_of,
 )
 from rafka.client.mirrors.status import MirrorStatus, MirrorTopicStatus, alter_mirror, has_mirrors
 from rafka.client.offsets import LATEST, TopicPartition
 from rafka.core.api.alter_mirror_request import AlteredMirrorTopic
 from rafka.core.config.remote.mirror import SOURCE_CLUSTER, TOPIC_PREFIX
-from rafka.core.config.topic import MIRRORING, STOPPING
+from rafka.core.config.topic import MIRROR_STATE, MIRRORING, STOPPING
 from rafka.core.errors import RafkaError
 from rafka.core.metadata.mirrors.model import MirrorAction, MirrorFact
 from rafka.core.shape import value
@@ -113,6 +114,8 @@ def promote(name: str, topics: Sequence[str] = (), still_ms: int = 5_000) -> Mir
             f"or keep it with `rafka mirror failover {name} --topic {min(gone)}`, and promote again"
         )
     is_fenced, frozen = (yield from at(SOURCE, lambda _: has_mirrors())), list[str]()
+    if is_fenced:
+        yield from _need_writable(_source_names(status, topics))
     try:
         yield from _catch_up(name, topics, (yield from _source_ends(status, topics)))
         ends = None
@@ -144,6 +147,16 @@ def _need_health(status: MirrorStatus, topics: Sequence[str]) -> None:
         for one in topic.partitions:
             if MirrorFact.DIVERGED in one.facts:
                 raise ClientError(f"{topic.name}-{one.index}: {one.problem}")
+
+
+def _need_writable(names: list[str]) -> MirrorProcedure[None]:
+    """Refuse a source that is a mirror itself: the writes are at another cluster, and would go on."""
+    for name, own in (yield from at(SOURCE, settings_of, names, [MIRROR_STATE])).items():
+        if own.get(MIRROR_STATE) in (MIRRORING, STOPPING):
+            raise ClientError(
+                f"the source itself mirrors {name} from another cluster, which would go on taking writes: "
+                "promote it at the source first, or fail over"
+            )
 
 
 def _source_names(status: MirrorStatus, topics: Sequence[str]) -> list[str]:

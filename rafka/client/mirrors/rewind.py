@@ -49,13 +49,12 @@ from rafka.core.config.security.encryption import ENCRYPTION_KEY
 from rafka.core.config.setting import INT32_MAX, INT64_MAX
 from rafka.core.config.topic import MIRRORING, STOPPED, STOPPING
 from rafka.core.errors import ErrorCode
-from rafka.core.metadata.mirrors.model import MirrorAction, MirrorFact
+from rafka.core.metadata.mirrors.model import SAVED_SUFFIX, MirrorAction, MirrorFact
 from rafka.core.record.builder import Record, build_batch
 from rafka.core.record.compression import Codecs
 from rafka.core.shape import field, value
 
 TARGET, SOURCE = MirrorSide.TARGET, MirrorSide.SOURCE
-SAVED_SUFFIX: Final = ".unmirrored"
 SAVED_HEADER: Final = "rafka.unmirrored.from"
 """Has the partition and offset that a saved record had: `0:1234`."""
 TIMEOUT_MS: Final = 30_000

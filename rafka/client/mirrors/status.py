@@ -72,6 +72,11 @@ class MirrorPartitionStatus:
                 f"the offsets {found[0]} to {found[1] - 1} were copied after delete.retention.ms, so tombstones or "
                 "markers may be missing: `rafka mirror verify` tells"
             )
+        if found := self.facts.get(MirrorFact.UNPROVEN):
+            yield (
+                f"the source has compacted the offsets {found[0]} to {found[1] - 1} away, and cannot confirm that they "
+                "were the same there: `rafka mirror verify` tells"
+            )
 
 
 @value
@@ -101,6 +106,7 @@ class MirrorStatus:
     own_problems: tuple[str, ...]
     topics: tuple[MirrorTopicStatus, ...]
     is_agreed: bool = True
+    own_notices: tuple[str, ...] = ()
 
     @property
     def followed(self) -> list[tuple[MirrorTopicStatus, MirrorPartitionStatus]]:
@@ -119,7 +125,8 @@ class MirrorStatus:
     @property
     def notices(self) -> list[str]:
         """All that is missing although copying goes on."""
-        return [f"{topic.name}-{one.index}: {what}" for topic, one in self.followed for what in one.notices]
+        places = (f"{topic.name}-{one.index}: {what}" for topic, one in self.followed for what in one.notices)
+        return [*places, *self.own_notices]
 
 
 def _some(names: list[str]) -> str:
@@ -191,8 +198,11 @@ def merged(answers: list[DescribeMirrorsResponse]) -> list[MirrorStatus]:
             synced = max(one.synced_revision for one in views)
             problems = tuple(dict.fromkeys(why for one in views for why in one.problems))
             is_agreed = all(copy.state == one.state for one in topics for copy in copies[one.topic_id])
+            notices = tuple(dict.fromkeys(what for one in views for what in one.notices))
             found.append(
-                MirrorStatus(name, own.state, own.revision, synced, settings, problems, topics, is_agreed)
+                MirrorStatus(
+                    name, own.state, own.revision, synced, settings, problems, topics, is_agreed, notices
+                )
             )
         elif topics:
             found.append(MirrorStatus(name, "deleted", UNKNOWN, UNKNOWN, {}, (), topics))

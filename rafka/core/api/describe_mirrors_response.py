@@ -28,7 +28,7 @@ class DescribedMirrorSetting(Message):
 
 
 class DescribedMirror(Message):
-    __slots__ = ("name", "state", "revision", "settings", "synced_revision", "problems")
+    __slots__ = ("name", "state", "revision", "settings", "synced_revision", "problems", "notices")
     VERSIONS = range(0, 1)
     FLEXIBLE_FROM = 0
     SCHEMA: ClassVar[Schema] = (
@@ -38,6 +38,7 @@ class DescribedMirror(Message):
         ("settings", "[]struct", DescribedMirrorSetting, "0+", "", "", (), False),
         ("synced_revision", "int64", None, "0+", "", "", 0, False),
         ("problems", "[]string", None, "0+", "", "", (), False),
+        ("notices", "[]string", None, "0+", "", "", (), False),
     )
 
     def __init__(
@@ -49,6 +50,7 @@ class DescribedMirror(Message):
         settings: list[DescribedMirrorSetting] | None = None,
         synced_revision: int = 0,
         problems: list[str] | None = None,
+        notices: list[str] | None = None,
     ) -> None:
         self.name: str = name
         self.state: str = state
@@ -56,6 +58,7 @@ class DescribedMirror(Message):
         self.settings: list[DescribedMirrorSetting] = [] if settings is None else settings
         self.synced_revision: int = synced_revision
         self.problems: list[str] = [] if problems is None else problems
+        self.notices: list[str] = [] if notices is None else notices
 
 
 class DescribedMirrorFact(Message):

@@ -113,7 +113,10 @@ TENANT_USAGE: Final = Channel("tenant-usage", INTER_BROKER, ("DescribeConfigs",)
 HASH_TREES: Final = Channel("hash-trees", INTER_BROKER, ("DescribeProducers",), timeout_ms=10_000)
 LAG: Final = Channel("lag", INTER_BROKER, ("DescribeLag", "DescribeConfigs"), timeout_ms=10_000)
 MIRRORED_OFFSETS: Final = Channel(
-    "mirrored-offsets", INTER_BROKER, ("ListOffsets", "OffsetFetch", "OffsetCommit"), timeout_ms=10_000
+    "mirrored-offsets",
+    INTER_BROKER,
+    ("ListOffsets", "ListGroups", "OffsetFetch", "OffsetCommit"),
+    timeout_ms=10_000,
 )
 EXTENTS: Final = Channel("extents", INTER_BROKER, ("UpdateExtents",), timeout_ms=10_000, backoff_ms=10)
 BUSY_CHANNELS: Final = (REPLICA_FETCH, RAFT_FETCH, TRANSACTION_PARTITIONS, TRANSACTION_MARKERS, SHARE_STATE)

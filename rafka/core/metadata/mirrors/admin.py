@@ -40,6 +40,7 @@ from rafka.core.metadata.image import MIRROR, RECOVERING, TOPIC, Image, TopicIma
 from rafka.core.metadata.mirrors.acls import acl_changes
 from rafka.core.metadata.mirrors.guards import may_be_mirrored
 from rafka.core.metadata.mirrors.model import (
+    NOTICES,
     PAUSED,
     REVISION,
     STATE,
@@ -190,7 +191,7 @@ def _without_notices(name: str, image: Image) -> list[Message]:
         record
         for topic in topics_of(image, name, MIRRORING)
         for one in topic.partitions
-        for record in without_facts(image, topic.name, one.index, MirrorFact.SKIPPED, MirrorFact.THINNED)
+        for record in without_facts(image, topic.name, one.index, *NOTICES)
     ]
 
 

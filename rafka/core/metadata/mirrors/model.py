@@ -39,6 +39,8 @@ from rafka.core.types import Uuid
 PAUSED: Final = "paused"
 STATE: Final = "state"
 REVISION: Final = "revision"
+SAVED_SUFFIX: Final = ".unmirrored"
+"""Ends the name of a topic with the records that a rewind has cut off. Each cluster has its own, unmirrored."""
 EPOCHS_AHEAD: Final = 10
 """A mirrored partition's leader epoch is raised this far above the source's, so elections there rarely stall it."""
 _FOLLOWED: Final = (
@@ -76,6 +78,12 @@ class MirrorFact(StrEnum):
     """The start and end of the last records that the source deleted before they were copied."""
     THINNED = "thinned"
     """The start and end of the last offsets that came compacted so late that tombstones may have been among them."""
+    UNPROVEN = "unproven"
+    """The start and end of the last records that the source had compacted away, together with their leader epoch."""
+
+
+NOTICES: Final = (MirrorFact.SKIPPED, MirrorFact.THINNED, MirrorFact.UNPROVEN)
+"""The facts that stop nothing."""
 
 
 @value

@@ -25,6 +25,7 @@ from rafka.core.metadata.image import MIRROR, TOPIC, Image, PartitionImage, Topi
 from rafka.core.metadata.mirrors.acls import acl_changes
 from rafka.core.metadata.mirrors.model import (
     EPOCHS_AHEAD,
+    NOTICES,
     Mirror,
     MirrorFact,
     fact,
@@ -208,7 +209,7 @@ def _finding(topic: TopicImage, reported: ReportedMirrorFact, image: Image) -> l
         # The new epoch keeps new records from a follower that still knows of the rewind, and would cut them off.
         raised = with_epoch(topic, topic.partitions[index], reported.leader_epoch + 1)
         return [fact_record(topic.name, index, MirrorFact.REWIND), raised]
-    is_notice = reported.kind in (MirrorFact.SKIPPED, MirrorFact.THINNED)
+    is_notice = reported.kind in NOTICES
     is_valid = is_notice or (reported.kind == MirrorFact.DIVERGED and _is_from_leader(topic, reported))
     if not is_valid or len(numbers) != 2:
         return []

@@ -4,6 +4,10 @@ It reads as a consumer, so it gets only what the source has committed. Each fetc
 and the source says whether its log still begins with this one (KIP-595). If not, copying stops: only an operator may
 decide to lose committed records. The next fetch leaves while the last response is being replicated, but no further one.
 
+A source that rebuilds its epochs from a compacted log forgets those that have no batch left. So if its answer names an
+older epoch that reaches this log's end, the next fetch starts where that epoch ends here. Only a batch in between shows
+another history.
+
 The log starts where the source's does. If that is beyond its end, a marker that resets the producers (`marker.py`)
 takes the last missing offset. It reaches the followers like any batch, and is deleted with all that lies before it.
 """
@@ -23,7 +27,7 @@ from rafka.core.replication.follower import NO_EPOCH
 from rafka.core.replication.partition import NO_NODE, Partition
 from rafka.core.script import run
 from rafka.core.shape import mutable
-from rafka.core.types import Now, Uuid
+from rafka.core.types import Buffer, Now, Uuid
 
 BACKOFF_NS: Final = 200_000_000
 BATCH_BYTES: Final = 16 << 10
@@ -64,6 +68,8 @@ class PartitionCopier:
     _awaited: int = 0
     """The offset that must be committed before the next fetch."""
     _skip_to: int = 0
+    _doubted: int = -1
+    """The offset from which the source does not know this log's epochs; -1 if it knows them."""
     _goal: tuple[int, int] | None = None
     """An end of the source that is not committed here yet, and when it was seen."""
 
@@ -88,6 +94,8 @@ class PartitionCopier:
         """Begin a fetch: return its offset, the epoch of the record before it, and the source's leader epoch."""
         log = self.partition.log
         end = self._end = log.log_end_offset
+        if self._doubted >= 0:
+            return max(self._doubted, self.source_start), NO_EPOCH, self.leader_epoch
         epoch = log.epochs.at(end - 1) if end > max(log.log_start_offset, self.source_start) else NO_EPOCH
         return max(end, self.source_start), epoch, self.leader_epoch
 
@@ -101,18 +109,40 @@ class PartitionCopier:
         self.source_end = data.high_watermark
         self.wake(self)
         if (parted := data.diverging_epoch).end_offset >= 0:
-            if self.source_start < self._end:
-                self.diverged(min(parted.end_offset, max(log.epoch_end(parted.epoch)[1], 0)), now)
+            shared = min(parted.end_offset, max(log.epoch_end(parted.epoch)[1], 0))
+            if self.source_start < self._end <= parted.end_offset:
+                self._doubted = shared
+            elif self.source_start < self._end:
+                self.diverged(shared, now)
+            return
+        records = data.records if isinstance(data.records, bytes | bytearray | memoryview) else _NOTHING
+        if self._doubted >= 0 and not self._is_doubt_settled(records, now):
             return
         self.problem = ""
         self._is_new = self._is_new and asked > self._end
         self._awaited = self._end
-        records = data.records if isinstance(data.records, bytes | bytearray | memoryview) else _NOTHING
         if len(records) >= HEADER_BYTES:
             self._unread = memoryview(records)
             self._skip_to = min(asked, size_at(records, 0)[0])
         elif data.high_watermark == asked:
             self._skip_to = asked
+
+    def _is_doubt_settled(self, records: Buffer, now: Now) -> bool:
+        """Whether the records from the doubted offset on continue this log. That goes on record first."""
+        partition, doubted = self.partition, (self._doubted, self._end)
+        if self.source_start >= self._end:
+            self._doubted = -1
+        elif len(records) < HEADER_BYTES:
+            return False
+        elif size_at(records, 0)[0] < self._end:
+            self.diverged(self._doubted, now)
+        elif fact(self.node.image, partition.topic, partition.index, MirrorFact.UNPROVEN) == doubted:
+            self._doubted = -1
+            return True
+        else:
+            self.reporter.report(partition, MirrorFact.UNPROVEN, doubted)
+            self.retry_at = now.mono + BACKOFF_NS
+        return False
 
     def out_of_range(self, start: int, end: int, now: Now) -> None:
         """Take the source's start and end offsets, after it has refused the position."""

@@ -1,9 +1,11 @@
 """Copies the offsets that groups have committed at a mirror's source, with their leader epochs and metadata.
 
-    ListGroups ──▶ OffsetFetch ──▶ ListOffsets and OffsetFetch here ──▶ OffsetCommit here
+    ListGroups ──▶ OffsetFetch ──▶ ListOffsets, ListGroups and OffsetFetch here ──▶ OffsetCommit here
 
-An offset is never copied beyond the high watermark here, nor below the group's offset here. A group that has members
-here keeps its own: its coordinator refuses the commit.
+An offset is never copied beyond the high watermark here. One that this broker has placed follows the source in both
+directions. Any other may be a consumer's progress here, so it never goes back. In a mirror with a prefix it does not go
+forward either if consumers have joined the group here: each region may run its own under that name, and they would
+skip records. A group that has members here keeps all its offsets: its coordinator refuses the commit.
 """
 
 from collections.abc import Iterator
@@ -11,7 +13,7 @@ from typing import Final
 
 from rafka.core.api.find_coordinator_request import FindCoordinatorRequest
 from rafka.core.api.list_groups_request import ListGroupsRequest
-from rafka.core.api.list_groups_response import ListGroupsResponse
+from rafka.core.api.list_groups_response import ListedGroup, ListGroupsResponse
 from rafka.core.api.list_offsets_request import ListOffsetsPartition, ListOffsetsRequest, ListOffsetsTopic
 from rafka.core.api.list_offsets_response import ListOffsetsResponse
 from rafka.core.api.offset_commit_request import (
@@ -40,6 +42,7 @@ RENEW_NS: Final = 600_000_000_000
 GROUPS_A_REQUEST: Final = 200
 COMMITS_A_ROUND: Final = 500
 LATEST: Final = -1
+_WITHOUT_MEMBERS: Final = ("", "Empty", "Dead")
 _HAS_MEMBERS: Final = (
     ErrorCode.UNKNOWN_MEMBER_ID,
     ErrorCode.ILLEGAL_GENERATION,
@@ -50,23 +53,30 @@ _Place = tuple[str, Uuid, int]
 """A group, and a partition by this cluster's topic id."""
 _Commit = tuple[int, int, str]
 """Offset, leader epoch and metadata."""
+PlacedOffsets = dict[_Place, int]
+"""The offsets here that are known to have come from the source. They outlast a revision, but not the process."""
 
 
 class GroupRounds(Rounds):
     """The rounds of the one broker that follows a mirror's groups."""
 
-    def __init__(self, node: NodeContext, source: SourceCluster) -> None:
+    def __init__(self, node: NodeContext, source: SourceCluster, placed: PlacedOffsets) -> None:
         super().__init__(node, source, "groups")
+        self._placed = placed
         self._copied: dict[_Place, _Commit] = {}
         """The source's commits that need no more copying."""
         self._renew_at = 0
         self._wanted: dict[_Place, _Commit] = {}
+        self._listed: set[_Place] = set()
+        """The source's commits in the last round."""
         self._has_more = False
 
     def first_stage(self, now: Now) -> None:
         """Ask each broker of the source for its groups."""
         source = self.source
         if now.mono >= self._renew_at:
+            for place in self._placed.keys() - self._listed if self._listed else ():
+                del self._placed[place]
             self._copied, self._renew_at = {}, now.mono + RENEW_NS
         if source.problem or not source.brokers:
             self.finish(now, has_more=True)
@@ -95,7 +105,7 @@ class GroupRounds(Rounds):
         mirrored = {
             source_id(image, one.name): one for one in topics_of(image, source.mirror.name, MIRRORING)
         }
-        self._wanted = {}
+        found: dict[_Place, _Commit] = {}
         for group, topic in self._topics_in(outcomes):
             own = mirrored.get(
                 source.topics[topic.name].topic_id if topic.name in source.topics else topic.topic_id
@@ -105,12 +115,12 @@ class GroupRounds(Rounds):
                 place = group, own.topic_id, one.partition_index
                 commit = one.committed_offset, one.committed_leader_epoch, one.metadata or ""
                 is_valid = not one.error_code and commit[0] >= 0 and 0 <= place[2] < len(own.partitions)
-                if (
-                    is_valid
-                    and self._copied.get(place) != commit
-                    and not is_halted(image, own.name, place[2])
-                ):
-                    self._wanted[place] = commit
+                if is_valid and not is_halted(image, own.name, place[2]):
+                    found[place] = max(
+                        commit, found.get(place, commit)
+                    )  # a former coordinator may answer too
+        self._listed = set(found)
+        self._wanted = {place: one for place, one in found.items() if self._copied.get(place) != one}
         groups = list(dict.fromkeys(place[0] for place in self._wanted))
         if groups and image.topic(CONSUMER_OFFSETS) is None:
             self._has_more = True
@@ -120,7 +130,8 @@ class GroupRounds(Rounds):
             return
         by_node = grouped((self.node.brokers.coordinator_of(CONSUMER_OFFSETS, one), one) for one in groups)
         fetches = [(node_id, one) for node_id, some in by_node.items() for one in _offset_fetches(some)]
-        self.ask([*self._end_lookups(), *fetches], self._commit, now)
+        listings = [(node_id, ListGroupsRequest()) for node_id in by_node]
+        self.ask([*self._end_lookups(), *listings, *fetches], self._commit, now)
 
     def _topics_in(self, outcomes: StageOutcomes) -> Iterator[tuple[str, OffsetFetchResponseTopics]]:
         for _, request, response in outcomes:
@@ -154,9 +165,9 @@ class GroupRounds(Rounds):
             for group, topic in self._topics_in(outcomes)
             for one in topic.partitions
         }
-        responses = [one for _, _, one in outcomes if isinstance(one, OffsetFetchResponse)]
-        known = {group.group_id for one in responses for group in one.groups if not group.error_code}
+        known = self._groups_in(outcomes)
         commits: list[tuple[str, tuple[Uuid, OffsetCommitRequestPartition]]] = []
+        notices: dict[str, str] = {}
         for place, commit in self._wanted.items():
             (group, topic_id, index), topic = place, image.topic_by_id(place[1])
             if topic is None or group not in known or not self._is_copied(topic, index):
@@ -165,9 +176,16 @@ class GroupRounds(Rounds):
                 self.failed("offsets", f"the end of {topic.name}-{index} is not known")
                 continue
             offset, epoch = commit[:2] if commit[0] <= end[0] else end
-            if commit[0] < own.get(place, -1):
-                self._copied[place] = commit
-            elif offset == commit[0] or offset > own.get(place, -1):
+            here, listed = own.get(place, -1), known[group]
+            if listed.group_state not in _WITHOUT_MEMBERS:
+                if here < 0:
+                    notices.setdefault(
+                        group, f"has members here, so its offsets in {topic.name} do not follow"
+                    )
+            elif self._is_own(place, here, commit[0], listed):
+                where = f"{here} in {topic.name}-{index}, where the source has {commit[0]}"
+                notices.setdefault(group, f"keeps its own offset {where}: reset it here if it is to follow")
+            elif offset == commit[0] or offset > here:
                 entry = OffsetCommitRequestPartition(
                     partition_index=index,
                     committed_offset=offset,
@@ -175,9 +193,33 @@ class GroupRounds(Rounds):
                     committed_metadata=commit[2],
                 )
                 commits.append((group, (topic_id, entry)))
+        self.notices = [f"the group {group} {what}" for group, what in notices.items()]
         by_group = list(grouped(commits).items())
         self._has_more = len(by_group) > COMMITS_A_ROUND
         self.ask([self._commit_request(*one) for one in by_group[:COMMITS_A_ROUND]], self._committed, now)
+
+    def _groups_in(self, outcomes: StageOutcomes) -> dict[str, ListedGroup]:
+        """Return the groups whose coordinators here have told their offsets and their state."""
+        listings: dict[Receiver, dict[str, ListedGroup]] = {}
+        for to, request, response in outcomes:
+            if isinstance(response, ListGroupsResponse) and not response.error_code:
+                listings[to] = {one.group_id: one for one in response.groups}
+            elif isinstance(request, ListGroupsRequest):
+                why = response.error_code if isinstance(response, ListGroupsResponse) else response
+                self.failed("the groups here", why)
+        return {
+            group.group_id: listings[to].get(group.group_id) or ListedGroup()
+            for to, _, response in outcomes
+            if isinstance(response, OffsetFetchResponse) and to in listings
+            for group in response.groups
+            if not group.error_code
+        }
+
+    def _is_own(self, place: _Place, here: int, theirs: int, listed: ListedGroup) -> bool:
+        """Whether a group's offset here is to stay, although the source has another."""
+        if here in (-1, theirs, self._placed.get(place)):
+            return False
+        return theirs < here or bool(self.source.mirror.prefix and listed.protocol_type)
 
     def _is_copied(self, topic: TopicImage, index: int) -> bool:
         image = self.node.image
@@ -211,7 +253,9 @@ class GroupRounds(Rounds):
             for topic in request.topics:
                 for one in topic.partitions:
                     place = request.group_id, topic.topic_id, one.partition_index
-                    if one.committed_offset == self._wanted[place][0]:
+                    if not codes:
+                        self._placed[place] = one.committed_offset
+                    if not codes and one.committed_offset == self._wanted[place][0]:
                         self._copied[place] = self._wanted[place]
         has_more, self._has_more = self._has_more, False
         self.finish(now, has_more=has_more)

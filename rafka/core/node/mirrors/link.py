@@ -6,11 +6,11 @@ from zlib import crc32
 from rafka.core.config.topic import MIRROR_STATE, MIRRORING, STOPPING
 from rafka.core.machine import Address
 from rafka.core.metadata.image import TopicImage
-from rafka.core.metadata.mirrors.model import Mirror, MirrorFact, fact, source_id, topics_of
+from rafka.core.metadata.mirrors.model import NOTICES, Mirror, MirrorFact, fact, source_id, topics_of
 from rafka.core.node.context import NodeContext
 from rafka.core.node.mirrors.copier import BACKOFF_NS, PartitionCopier
 from rafka.core.node.mirrors.fetcher import SourceFetcher
-from rafka.core.node.mirrors.group_rounds import GroupRounds
+from rafka.core.node.mirrors.group_rounds import GroupRounds, PlacedOffsets
 from rafka.core.node.mirrors.handover import Handover
 from rafka.core.node.mirrors.reports import FactReporter
 from rafka.core.node.mirrors.rounds import Rounds
@@ -35,6 +35,7 @@ class MirrorLink:
         self.rounds: tuple[Rounds, ...] = ()
         self.fetched_bytes = 0
         self._reporter = FactReporter(node, mirror.name)
+        self._placed: PlacedOffsets = {}
         self._handovers: dict[Partition, Handover] = {}
         self._fetchers: dict[Address, SourceFetcher] = {}
         self._busy: dict[PartitionCopier, None] = {}
@@ -66,7 +67,7 @@ class MirrorLink:
     def count_problems(self) -> int:
         """Count what keeps this broker from copying, and the reports of missed records in the partitions it leads."""
         image, mirror = self.node.image, self.source.mirror
-        kinds = MirrorFact.DIVERGED, MirrorFact.SKIPPED, MirrorFact.THINNED
+        kinds = MirrorFact.DIVERGED, *NOTICES
         reported = sum(
             any(fact(image, topic.name, one.index, kind) for kind in kinds)
             for topic in topics_of(image, mirror.name, MIRRORING)
@@ -86,7 +87,7 @@ class MirrorLink:
             self._end_rounds()
         self.source.mirror = mirror
         if is_syncing and not self.rounds:
-            self.rounds = TopicRounds(node, self.source), GroupRounds(node, self.source)
+            self.rounds = TopicRounds(node, self.source), GroupRounds(node, self.source, self._placed)
         topics = topics_of(image, mirror.name, MIRRORING, STOPPING)
         copiers, handovers, self.copiers, self._handovers = self.copiers, self._handovers, {}, {}
         for topic in topics:

@@ -24,13 +24,15 @@ StageOutcomes = list[tuple[Receiver, Message, Message | str]]
 class Rounds:
     """Runs a round every refresh.interval.ms. A new revision of the mirror gets new `Rounds`.
 
-    problems: those of the last round. is_complete: whether a round has had no failure.
+    problems, notices: those of the last round; a notice holds nothing up.
+    is_complete: whether a round has had no failure.
     """
 
     def __init__(self, node: NodeContext, source: SourceCluster, lane: str) -> None:
         self.node = node
         self.source = source
         self.problems: list[str] = []
+        self.notices: list[str] = []
         self.is_complete = False
         self._lane = lane
         self._failures: list[str] = []

@@ -141,4 +141,5 @@ def _described(link: MirrorLink) -> DescribedMirror:
         ],
         synced_revision=mirror.revision if is_synced else -1,
         problems=[problem for one in link.rounds for problem in one.problems[:PROBLEMS_MAX]],
+        notices=[notice for one in link.rounds for notice in one.notices[:PROBLEMS_MAX]],
     )

@@ -27,14 +27,15 @@ from rafka.core.config.topic import MIRROR_NAME, MIRROR_ORIGINS, MIRROR_STATE, M
 from rafka.core.errors import ConfigError, ErrorCode, code_of
 from rafka.core.message import Message
 from rafka.core.metadata.image import TOPIC
-from rafka.core.metadata.mirrors.model import is_epoch_due, source_id
+from rafka.core.metadata.mirrors.acls import followed_acls, is_echoed
+from rafka.core.metadata.mirrors.model import SAVED_SUFFIX, is_epoch_due, source_id
 from rafka.core.metadata.topics.names import BROKERS_TOPICS
 from rafka.core.node.context import NodeContext
 from rafka.core.node.mirrors.rounds import Receiver, Rounds, StageOutcomes
 from rafka.core.node.mirrors.source import SourceCluster, all_topics
-from rafka.core.security.acl.model import WILDCARD, Acl, AclFilter, PatternType, ResourceType
+from rafka.core.security.acl.model import AclFilter
 from rafka.core.security.acl.wire import acl_fields, acl_of, filter_fields
-from rafka.core.tenant.names import prefix_of, prefix_of_principal
+from rafka.core.tenant.names import prefix_of
 from rafka.core.types import Now, Uuid
 
 FULL_EVERY: Final = 10
@@ -51,6 +52,8 @@ class TopicRounds(Rounds):
         self._count = 0
         self._compared: set[Uuid] = set()
         """The topics whose settings have been read since the last full round began."""
+        self._prefixes: set[str] = set()
+        """Those under which this cluster's topics appear at the source."""
         self._has_acls = False
         self._has_more = False
         self._refusals: dict[str, str] = {}
@@ -94,7 +97,7 @@ class TopicRounds(Rounds):
         if self.node.image.own_config(mirror.prefix + name).get(MIRROR_NAME) == mirror.name:
             return self._is_followed(name, topic)
         is_brokers = topic.is_internal or name in BROKERS_TOPICS or bool(prefix_of(name))
-        return not is_brokers and mirror.topics.selects(name)
+        return not is_brokers and not name.endswith(SAVED_SUFFIX) and mirror.topics.selects(name)
 
     def _is_followed(self, name: str, topic: MetadataResponseTopic) -> bool:
         image, mirror = self.node.image, self.source.mirror
@@ -157,6 +160,8 @@ class TopicRounds(Rounds):
             if all(own.get(key) == settings.get(key) for key in source.mirror.followed_settings):
                 return None
         elif source.own_id in origins:
+            starts = (at for at in range(1, len(name)) if name[at:] in image.topics)
+            self._prefixes.update(name[:at] for at in starts)
             return None
         elif local in image.topics:
             self._refusals[name] = f"this cluster has a topic {local} of its own"
@@ -185,28 +190,15 @@ class TopicRounds(Rounds):
             self._refusals[""] = f"the source does not show them: {code_of(response.error_code).name}"
             return None
         self._refusals.pop("", None)
-        acls = [
-            self._translated(acl_of(one, resource))
-            for resource in response.resources
-            for one in resource.acls
-        ]
-        return [SourceAcl(**acl_fields(one)) for one in acls if one is not None]
-
-    def _translated(self, acl: Acl) -> Acl | None:
-        """Return an ACL with this cluster's names; None if it concerns nothing that is mirrored."""
-        mirror = self.source.mirror
-        is_named = acl.pattern_type == PatternType.LITERAL and acl.name != WILDCARD
-        if prefix_of_principal(acl.principal):
+        theirs = [acl_of(one, resource) for resource in response.resources for one in resource.acls]
+        if is_echoed(theirs, self.source.mirror, self.node.image, self._prefixes):
+            self._has_acls = True
+            self._refusals[""] = (
+                "the source copies this cluster's: turn acls.enable off in one of the mirrors"
+            )
             return None
-        if acl.resource_type == ResourceType.GROUP:
-            return None if is_named and not mirror.groups.selects(acl.name) else acl
-        if acl.resource_type != ResourceType.TOPIC:
-            return acl if acl.resource_type == ResourceType.TRANSACTIONAL_ID else None
-        if is_named and not mirror.topics.selects(acl.name):
-            return None
-        if mirror.prefix and acl.pattern_type == PatternType.LITERAL and not is_named:
-            return acl._replace(name=mirror.prefix, pattern_type=PatternType.PREFIXED)
-        return acl._replace(name=mirror.prefix + acl.name)
+        acls = followed_acls(theirs, self.source.mirror, self.node.image)
+        return [SourceAcl(**acl_fields(one)) for one in acls]
 
     def _updated(self, outcomes: StageOutcomes, now: Now) -> None:
         _, request, response = outcomes[0]

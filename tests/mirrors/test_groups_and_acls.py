@@ -1,0 +1,103 @@
+"""A mirror follows offsets and ACLs without undoing what belongs to this cluster, and says what it leaves alone."""
+
+import pytest
+
+from rafka.client import make_consumer
+from rafka.client.offsets import TopicPartition
+from rafka.core.metadata.mirrors.model import MirrorAction
+from rafka.core.security.acl.model import Acl, AclOperation, ResourceType
+from rafka.sim.clients.scripted_client import Wait
+from tests.mirrors.pair import sites
+from tests.mirrors.test_following import FIRST, act, mirrored
+
+pytestmark = pytest.mark.simulator
+AUTHORIZED = {
+    "authorizer.class.name": "org.apache.kafka.metadata.authorizer.StandardAuthorizer",
+    "super.users": "User:ANONYMOUS",
+}
+
+
+def commit(site, offset, place=FIRST):
+    site.admin("alter_group_offsets", "g", {place: offset})
+    site.world.pass_time(700)
+
+
+def test_a_reset_at_the_source_follows_also_after_the_mirror_was_altered():
+    east, west = mirrored()
+    commit(east, 2)
+    act(west, MirrorAction.PAUSE)
+    commit(east, 0)
+    act(west, MirrorAction.RESUME)
+    assert (west.admin("group_offsets", "g"), west.status().notices) == ({FIRST: 0}, [])
+
+
+def test_a_reset_that_may_undo_progress_here_is_reported_until_it_is_repeated():
+    east, west = mirrored()
+    commit(east, 1)
+    commit(west, 2)
+    commit(east, 0)
+    assert west.admin("group_offsets", "g") == {FIRST: 2}
+    (notice,) = west.status().notices
+    assert notice.startswith("the group g keeps its own offset 2 in t-0, where the source has 0")
+    commit(west, 0)
+    assert west.status().notices == []
+
+
+def test_a_group_that_runs_in_both_regions_skips_nothing():
+    east, west = sites(1, 1, group_initial_rebalance_delay_ms="0")
+    for site in (east, west):
+        site.admin("create_topic", "t")
+        site.write("t", b"one", b"two", b"three")
+    copy = TopicPartition("east.t", 0)
+
+    def consume(machine, client):
+        machine.subscribe(["t"], client.now)
+        yield Wait(1500)
+        machine.close(client.now)
+        yield Wait(100)
+
+    commit(east, 1)
+    west.follow(east, topic_prefix="east.", groups_exclude="g")
+    west.has("east.t", 3)
+    west.run(make_consumer, consume, group_id="g")
+    commit(west, 0, copy)
+    act(west, MirrorAction.ALTER, groups_exclude="")
+    assert west.admin("group_offsets", "g")[copy] == 0
+    assert "keeps its own offset 0 in east.t-0, where the source has 1" in west.status().notices[0]
+
+
+def reading(name, kind=ResourceType.TOPIC, who="ann"):
+    return Acl(f"User:{who}", AclOperation.READ, kind, name)
+
+
+def acls(site):
+    site.world.pass_time(2500)
+    return set(site.admin("describe_acls", None))
+
+
+def test_acls_stay_when_the_selection_narrows_and_spare_this_clusters_own_topics():
+    east, west = sites(1, 1, **AUTHORIZED)
+    for site, name in ((east, "t"), (east, "own"), (west, "own")):
+        site.admin("create_topic", name)
+    first = {reading("t"), reading("future"), reading("g", ResourceType.GROUP)}
+    east.admin("create_acls", [*first, reading("own")])
+    west.follow(east, acls_enable="true")
+    assert acls(west) == first
+    act(west, MirrorAction.ALTER, topics_include="none", groups_include="none")
+    east.admin("create_acls", [reading("t", who="bob"), reading("other")])
+    assert acls(west) == first | {reading("t", who="bob")}
+    east.admin("delete_acls", first)
+    assert acls(west) == {reading("t", who="bob")}
+
+
+def test_acls_that_two_mirrors_copy_from_each_other_do_not_multiply():
+    east, west = sites(1, 1, **AUTHORIZED)
+    east.admin("create_acls", [reading("t")])
+    for site, other in ((east, west), (west, east)):
+        site.admin("create_topic", "t")
+        other.follow(site, topic_prefix=f"{site.name}.", acls_enable="true")
+    assert acls(west) == acls(west) == acls(west) == {reading("east.t")}
+    assert "turn acls.enable off in one" in west.status().problems[0]
+    act(east, MirrorAction.ALTER, acls_enable="false")
+    east.admin("delete_acls", [reading("west.east.t")])
+    assert (acls(west), west.status().problems) == ({reading("east.t")}, [])
