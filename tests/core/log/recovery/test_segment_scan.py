@@ -3,9 +3,9 @@
 import pytest
 
 from rafka.core.config import LogConfig
-from rafka.core.effects import Rename
+from rafka.core.effects import Rename, Unlink
 from rafka.core.errors import CorruptRecord, ErrorCode
-from rafka.core.events import Loaded
+from rafka.core.events import Done, Loaded
 from rafka.core.log.compaction.cleaner import Cleaned
 from rafka.core.log.producers import Duplicate
 from rafka.core.log.recovery.segment_scan import scan
@@ -80,6 +80,25 @@ def test_an_index_that_cannot_be_read_is_made_anew(suffix) -> None:
     assert world.script(world.log.offset_for_timestamp(0, CODECS))[1] == 0
     assert not world.disk.inode(name).bad, "it is another file"
     assert not world.log.is_offline
+
+
+@pytest.mark.parametrize("suffix", [".index", ".timeindex"])
+def test_a_segment_is_closed_though_a_power_loss_has_taken_its_index(suffix) -> None:
+    world = Keyed(LogConfig(segment_bytes=400, index_interval_bytes=0))
+    for n in range(3):
+        world.append((b"%d" % n, bytes(60)))
+    world.settle()
+    world.script(world.log.close())
+    (first,) = world.log.segments
+    assert isinstance(world.disk.perform(Unlink(first.file.replace(".log", suffix))), Done)
+    world.crash()
+    for n in range(3, 9):
+        world.append((b"%d" % n, bytes(60)))
+    world.settle()
+    assert world.log.segments[0].size_bytes == first.size_bytes, "nothing has written the index again"
+    assert [segment.is_kept for segment in world.log.segments] == [True, True, False]
+    assert world.script(world.log.lookup(1)).base_offset == 1
+    assert world.script(world.log.offset_for_timestamp(0, CODECS))[1] == 0
 
 
 def test_a_log_start_that_a_killed_process_has_renamed_is_durable_before_it_is_told() -> None:
