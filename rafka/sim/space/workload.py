@@ -4,7 +4,8 @@
     SP2   a single broker with a full disk ends a transaction
 
 Space comes back only when files are deleted. Meanwhile a transaction is open, the topic may have receipts, and the
-power of all hosts may fail.
+power of all hosts may fail. Retention and trims leave uncommitted records (docs/guarantees.md). If nothing else is
+left, and too few replicas have room to commit them, the operator deletes the topic.
 """
 
 from typing import Any, Final
@@ -103,7 +104,8 @@ class SpaceClients(WorkloadClients):
             yield Wait(_RETRY_MS)  # a replica is out of sync
         for host in filter(_bulk_bytes, world.hosts):
             host.disk.limit(chance.one_of(1, 4, 8) * _RECORD_BYTES)
-        yield from self._fill(route, acks=chance.one_of(-1, 1))
+        acks = chance.one_of(-1, 1)
+        yield from self._fill(route, acks)
         if chance.happens(0.5):
             world.at(world.time_ns + 1, _fail_power, world.hosts)
             yield Wait(_RETRY_MS)
@@ -111,7 +113,7 @@ class SpaceClients(WorkloadClients):
             yield from self._insist(route, None, abort, 5, "SP2")
             yield from self._await_stable(route)
             ledger.count("SP2")
-        yield from self._free(route, chance.one_of("retention.ms", "retention.bytes", "trim", "delete"))
+        yield from self._free(route, chance.one_of("retention.ms", "retention.bytes", "trim", "delete"), acks)
         yield from self._insist(route, SPARE, _produce(SPARE, _RECORD_BYTES), 12, "SP1")
         ledger.count("SP1")
         for host in world.hosts:
@@ -136,18 +138,35 @@ class SpaceClients(WorkloadClients):
                 refusals = 0 if response else refusals + 1
                 yield Wait(_RETRY_MS if refusals else 0)
 
-    def _free(self, route: BrokerRoute, remedy: str) -> WorkloadScript:
+    def _free(self, route: BrokerRoute, remedy: str, acks: int) -> WorkloadScript:
         """Apply a remedy until no disk has the topic's records. A trim is repeated as more of them are committed."""
         until = self._world.time_ns + _PATIENCE_MS * MS
         request, version = _remedy(remedy)
         is_applied = False
         while kept := [host.name for host in self._world.hosts if _bulk_bytes(host) >= _RECORD_BYTES]:
             if self._world.time_ns > until:
+                if is_applied and remedy != "delete" and acks == 1 and self._keeps_only_uncommitted():
+                    self._shared.ledger.count("topics deleted for their uncommitted records")
+                    yield from self._free(route, "delete", acks)
+                    return
                 outcome = "frees nothing on" if is_applied else "is refused, and the records stay on"
                 raise Violation("SP1", f"on full disks, {remedy} {outcome} {', '.join(kept)}")
             if remedy == "trim" or not is_applied:
                 is_applied = bool((yield from _send(route, BULK, request, version)))
             yield Wait(_RETRY_MS)
+
+    def _keeps_only_uncommitted(self) -> bool:
+        """Return whether all committed segments are gone, and too few disks have room for the other records."""
+        nodes: list[Any] = [
+            getattr(host.process and host.process.machine, "core", None) for host in self._world.hosts
+        ]
+        replicas = [one for node in nodes if node and (one := node.partitions.find(BULK, 0))]
+        committed = max(one.high_watermark for one in replicas)
+        logs = [one.log for one in replicas]
+        longest = max(log.durable_offset for log in logs)
+        full = sum(log.durable_offset < longest and log.failed is not None for log in logs)
+        ends = [log.end_of(segment) for log in logs for segment in log.segments if segment.size_bytes]
+        return len(logs) - full < self._shared.knobs.min_isr and all(end > committed for end in ends)
 
     def _await_stable(self, route: BrokerRoute) -> WorkloadScript:
         latest = [ListOffsetsTopic(name=BULK, partitions=[ListOffsetsPartition(timestamp=-1)])]

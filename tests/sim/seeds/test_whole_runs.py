@@ -22,6 +22,7 @@ SEEDS = [
     pytest.param("streams", 103013260, 2500, id="a standby loses its task before it has been promoted"),
     pytest.param("protocol", 103022263, 2500, id="a broker is asked right after its isolation has ended"),
     pytest.param("beyond-budget", 103005276, 2500, id="a start fails while the broker is told to stop"),
+    pytest.param("space", 103021076, 2500, id="uncommitted records fill the leader's disk"),
 ]
 
 

@@ -13,7 +13,7 @@ from rafka.core.node.replicas.manager import RENEW_NS
 from rafka.core.node.replicas.offline_replicas import PROBE_NS, OfflineReplicas
 from tests.core.metadata.cluster import directory_of
 from tests.core.node.brokers import MS, Cluster
-from tests.core.node.replicas.test_manager import Producer
+from tests.core.node.replicas.test_manager import Producer, deletion
 
 pytestmark = pytest.mark.pure  # `Sick` replaces a method of the node's `LogEvents`
 
@@ -306,3 +306,19 @@ def test_what_every_replica_has_is_committed_although_too_few_are_in_sync():
         cluster.start(node_id)
         cluster.wait(1_000)
         assert (cluster.image().isr, cluster[1].ends()) == ((1,), (0, high_watermark, 2))
+
+
+def test_records_for_which_too_few_followers_have_room_go_only_with_their_topic():
+    cluster = Cluster()
+    topic = cluster.topic("t", [1, 2, 3], min_insync_replicas="2")
+    assert Producer(cluster, 1).ask(topic, b"a") == (ErrorCode.NONE, 0)
+    for node_id in (2, 3):
+        Sick(cluster, node_id).is_full = True
+    assert Producer(cluster, 1).ask(topic, b"b", acks=1) == (ErrorCode.NONE, 1)
+    cluster.wait(2_000)
+    cluster[1].connect().send(deletion(-1))
+    cluster.wait(1_000)
+    assert cluster[1].ends() == (1, 1, 2)
+    cluster.controlled.ask(DeleteTopicsRequest(topics=[DeleteTopicState(name="t")]))
+    cluster.run()
+    assert [files(cluster[node_id]) for node_id in (1, 2, 3)] == [[], [], []]
