@@ -118,6 +118,25 @@ def test_a_task_that_is_far_ahead_waits_until_the_slowest_follows():
     assert times_of(cluster) == list(range(2000))
 
 
+def test_a_task_is_idle_however_late_its_news_comes_but_not_without_any():
+    counts = stream("in").key_by(lambda _: "first").window(tumbling("1s")).count().to_stream()
+    topology = counts.key_by(lambda _: "all").window(tumbling("1s")).count().to("out")
+    cluster = Cluster(topology, 2, ahead_records=1, fetch_wait_ms=50)
+    write(cluster, 0, [5] * 20)
+    above = [worker for worker in cluster.workers if "in" in worker.part.input_topics]
+    middle = [worker for worker in cluster.workers if worker.part.order.writes and worker not in above]
+    for _ in range(20):
+        for worker in above:
+            worker.asleep = 60  # a turn every three seconds
+        cluster.run(3050, budget=2)
+    assert len(cluster.rows("out")) == 20
+    assert [worker.pace.is_idle for worker in middle] == [True, True]
+    for worker in above:
+        worker.asleep = 1000
+    cluster.run(3000)
+    assert [worker.pace.is_idle for worker in middle] == [False, False]
+
+
 def test_a_partition_that_was_idle_is_not_overtaken_while_its_task_is_away():
     cluster = Cluster(COUNTS, 2)
     cluster.run(1000)

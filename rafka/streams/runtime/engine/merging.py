@@ -22,7 +22,7 @@ from rafka.streams.timing.clocks import TimePassed, TimeResumed
 from rafka.streams.timing.marks import ProgressMark
 
 CURRENT_MS: Final = 2_000
-"""With the waits that the settings cause, the lag of a task that keeps up."""
+"""With the waits that the settings cause, how long a task that keeps up may go without news of its inputs."""
 
 
 class InputMerger:
@@ -62,6 +62,8 @@ class InputMerger:
         self._at = self._wall_ms = 0
         self._complete_at = self._marked_at = NEVER
         self._lifting = NEVER, NO_TIME
+        self._advance = NEVER, NEVER
+        """When the first lane last became complete for a further `idle_ms`, and up to which time."""
         self._marked: dict[str, tuple[int, Watermark]] = {}
         """By topic, the steps of its lanes and the watermark at the last mark."""
         self._sent: deque[tuple[int, int]] = deque()
@@ -99,6 +101,8 @@ class InputMerger:
         """Tell the steps for how long the task has been up to date. Return whether they were told anything."""
         before, settings = self._complete_at, self._settings
         complete_at = self._complete_at = max(self._complete(self._lanes), before)
+        if (first_at := self._complete(self._lanes[:1])) >= self._advance[1] + max(settings.idle_ms, 1):
+            self._advance = self._at, first_at
         if len(self._lanes) > 1 and complete_at >= self._lifting[0] + settings.idle_ms:
             idle = [lane for lane in self._lanes if lane.active_at < self._lifting[0]]
             for lane in idle:
@@ -181,10 +185,14 @@ class InputMerger:
 
     @property
     def pace(self) -> TaskPace:
-        """How far it is, for the other tasks of its subtopology."""
+        """How far it is, for the other tasks of its subtopology.
+
+        It is idle only while news of its inputs keeps coming. That may lag by any time: each task above adds to it.
+        """
         lane, settings = self._lanes[0], self._settings
         complete_at = self._complete([lane])
-        is_current = self._at - complete_at <= CURRENT_MS + settings.idle_ms + 3 * settings.fetch_wait_ms
+        heard_at = max(complete_at, self._advance[0])
+        is_current = self._at - heard_at <= CURRENT_MS + settings.idle_ms + 3 * settings.fetch_wait_ms
         is_idle = is_current and complete_at >= lane.active_at + settings.idle_ms
         return TaskPace(lane.position, is_idle, self._wall_ms)
 
