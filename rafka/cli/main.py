@@ -35,6 +35,7 @@ GROUPS = (
     },
     {
         "topic": "rafka.cli.topic.commands:topic",
+        "erase": "rafka.cli.topic.erase:erase",
         "group": "rafka.cli.group.commands:group",
         "txn": "rafka.cli.txn.commands:txn",
         "broker": "rafka.cli.broker.commands:broker",

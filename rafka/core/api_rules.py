@@ -32,6 +32,7 @@ class Family(Enum):
     MIRRORS = auto()
     EXTENTS = auto()
     STORAGE = auto()
+    ERASURES = auto()
     SESSIONS = auto()
     CONTROLLER = auto()
     QUORUM_ADMIN = auto()
@@ -140,6 +141,9 @@ _TABLE: Final = {
     Family.STORAGE: {
         "DescribeStorage": CONCURRENT,
     },
+    Family.ERASURES: {
+        "DescribeErasures": CONCURRENT,
+    },
     Family.SESSIONS: {
         "DescribeUser": CONCURRENT,
     },
@@ -169,6 +173,7 @@ _TABLE: Final = {
         "ExpireDelegationToken": EXCLUSIVE | FORWARDED | ONE_ERROR,
         "DescribeDelegationToken": CONCURRENT,
         "RevokeUser": EXCLUSIVE | FORWARDED | ONE_ERROR,
+        "EraseRecords": EXCLUSIVE | FORWARDED | ONE_ERROR,
         "AlterMirror": EXCLUSIVE | FORWARDED | ONE_ERROR,
         "UpdateMirror": CONCURRENT | FORWARDED | ONE_ERROR,
         "SaslHandshake": CONCURRENT | EARLY,

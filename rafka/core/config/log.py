@@ -1,7 +1,12 @@
 """The typed settings of one partition's log, built by `resolve.py`, and the shortcuts that they allow an append."""
 
+from typing import TYPE_CHECKING
+
 from rafka.core.config.throttled import Quota
 from rafka.core.shape import field, value
+
+if TYPE_CHECKING:
+    from rafka.core.config.security.erasures import Erasures
 
 INT64_MAX = (1 << 63) - 1
 SEGMENT_BYTES_MIN = 1 << 20
@@ -41,7 +46,7 @@ _OBEYED = """
 """
 """The shortcuts compare a batch with these themselves."""
 _APPLIED_ELSEWHERE = """
-    is_mirrored
+    erasures is_mirrored
     cleanup_delete compression_gzip_level compression_lz4_level compression_zstd_level delete_retention_ms
     file_delete_delay_ms flush_fsync follower_quota leader_quota min_cleanable_dirty_ratio min_compaction_lag_ms
     min_insync_racks preferred_leader_rack
@@ -144,6 +149,8 @@ class LogConfig:
     is_read_only: bool = False
     is_mirrored: bool = False
     """Its leader copies it from another cluster, with that one's leader epochs and log start. It is read-only."""
+    erasures: "Erasures | None" = None
+    """The topic's list, which grows in place; None until the first."""
 
     reads_all: bool = field(init=False, repr=False)
     """The records of every produced batch are read, whatever its header says."""

@@ -31,6 +31,7 @@ from rafka.core.errors import ConfigError
 NEVER = str(INT64_MAX)
 RECEIPTS = "receipts"
 READ_ONLY = "read.only"
+LEGAL_HOLD = "legal.hold"
 MIRROR_NAME, MIRROR_STATE = "mirror.name", "mirror.state"
 MIRROR_SOURCE, MIRROR_ORIGINS = "mirror.source.topic.id", "mirror.origins"
 MIRRORING, STOPPING, STOPPED = "mirroring", "stopping", "stopped"
@@ -41,7 +42,7 @@ MIRROR_MARKS = {
     MIRROR_STATE: "Whether the topic is mirroring, stopping in a failover, or stopped and takes writes.",
 }
 """The settings that only the controller writes, with their documentation."""
-SHOWN_IF_SET = frozenset((RECEIPTS, READ_ONLY, *MIRROR_MARKS))
+SHOWN_IF_SET = frozenset((RECEIPTS, READ_ONLY, LEGAL_HOLD, *MIRROR_MARKS))
 """Tools that copy a topic's settings to Apache Kafka must not meet these on an ordinary topic."""
 SCHEMA_VALIDATION = {f"confluent.{side}.schema.validation": side for side in ("key", "value")}
 CODECS = ("uncompressed", "zstd", "lz4", "snappy", "gzip", "producer")
@@ -174,6 +175,12 @@ TOPIC_SETTINGS: dict[str, Setting] = table(
         "",
         f"The leader replicas throttled by {LEADER_RATE}: partition:broker,…, or * for all.",
         check=wrong_with_replicas,
+    ),
+    Setting(
+        LEGAL_HOLD,
+        ConfigType.BOOLEAN,
+        "false",
+        "Whether erasures of keys are refused. It stops no retention, compaction or deletion. Rafka's own.",
     ),
     Setting(
         "local.retention.bytes",

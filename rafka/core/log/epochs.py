@@ -3,7 +3,7 @@
 Source: KIP-101; Kafka's `LeaderEpochFileCache`.
 """
 
-from bisect import bisect_right
+from bisect import bisect_left, bisect_right
 
 
 class Epochs:
@@ -47,6 +47,11 @@ class Epochs:
         """Return the epoch that the batch at `offset` has, or the next one would have; -1: unknown."""
         index = bisect_right(self.entries, offset, key=_start) - 1
         return self.entries[index][0] if index >= 0 else -1
+
+    def start_of(self, epoch: int, log_end_offset: int) -> int:
+        """Return the offset from which no batch has an epoch below `epoch`."""
+        index = bisect_left(self.entries, (epoch, -1))
+        return self.entries[index][1] if index < len(self.entries) else log_end_offset
 
     def knows(self, epoch: int) -> bool:
         """Return whether `epoch` has an entry or is the epoch of the last deleted record."""

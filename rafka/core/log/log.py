@@ -71,6 +71,7 @@ class Log(LogState):
     is_current = offsets.is_current
     slices = offsets.slices
     reaches = offsets.reaches
+    needs_load = offsets.needs_load
     aborted_in = offsets.aborted_in
     verify = verification.verify
     verified_lookup = verification.verified_lookup
@@ -113,6 +114,10 @@ class Log(LogState):
     # Compaction, which `compaction/cleaner.py` drives.
     closed_segments = swap.closed_segments
     wait_for_swap = swap.wait_for_swap
+
+    # Erasure, which `erasure/eraser.py` drives. Until it is done, `load` and `read_batch_at` leave erased records out.
+    has_erased_records = offsets.has_erased_records
+    covered_offset = offsets.covered_offset
 
     # One of these ends the use of the log.
     close = shutdown.close

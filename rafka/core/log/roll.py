@@ -36,6 +36,13 @@ def segment_for(log: LogState, header: Header, offset: int, wall_ms: int) -> Seg
     return segment
 
 
+def roll_now(log: LogState) -> None:
+    """Close the last segment without a batch for the next. That gets its file with its first write."""
+    former = log.segments[-1]
+    assert former.size_bytes > 0
+    _begin_segment(log, log.log_end_offset).modified_ms = former.modified_ms
+
+
 def _begin_segment(log: LogState, offset: int) -> Segment:
     former = log.segments[-1] if log.segments else None
     if former is not None:

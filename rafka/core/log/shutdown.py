@@ -24,7 +24,7 @@ def close(log: LogState) -> Script[None]:
     active = log.active
     try:
         if active is not None and log.synced_offset < log.log_end_offset:
-            ensure((yield Sync(active.file, NO_ANSWER)))
+            ensure((yield Sync(log.segment_before(log.log_end_offset).file, NO_ANSWER)))
             ensure((yield SyncDir(log.directory)))
             log.mark_synced(log.log_end_offset)
     except StorageError as error:

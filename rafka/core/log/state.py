@@ -16,7 +16,7 @@ from rafka.core.config import LogConfig
 from rafka.core.config.log import Hold
 from rafka.core.errors import ErrorCode
 from rafka.core.events import DiskEvent
-from rafka.core.log.compaction.removals import Removals
+from rafka.core.log.compaction.removals import LogErasure, Removals
 from rafka.core.log.epochs import Epochs
 from rafka.core.log.formats.chain import NO_PRODUCERS, seed
 from rafka.core.log.formats.producer_snapshot import TransactionSnapshot
@@ -236,6 +236,7 @@ class LogState:
         # ---- compaction, and the work that excludes it -----------------------------------------------
         "first_dirty_offset": "The offset at which the last compaction ended; -1: unknown.",
         "removals": "How far tombstones and markers are gone.",
+        "erasure": "How far erased records are gone.",
         "is_swapping": "Whether a compacted segment is replacing its sources on disk.",
         "is_truncating": "Whether a truncation is in progress.",
         "replays": "The number of scripts that are reading the whole log.",
@@ -304,7 +305,7 @@ class LogState:
         self.start_checkpoint = StartCheckpoint()
         self.deletions: FileDeletions | None = None
         self.first_dirty_offset = -1
-        self.removals = Removals()
+        self.removals, self.erasure = Removals(), LogErasure()
         self.is_swapping = self.is_truncating = False
         self.replays = 0
         self.holds: tuple[Hold, ...] = ()
@@ -330,13 +331,6 @@ class LogState:
         """The first offset that clients can read, in the object store or here; -1: not known yet."""
         start = self.log_start_offset
         return start if self.config.tiering is None or not start else min(self.remote_start, start)
-
-    def needs_load(self, offset: int) -> bool:
-        """Return whether slices from `offset` on cannot be sent from a file, so that `load` must give their bytes.
-
-        A slice that the disk fails to read ends the connection, with the responses for all its other partitions.
-        """
-        return offset < self.log_start_offset or self.is_damaged or bool(self.config.encryption_key_ids)
 
     @property
     def size_bytes(self) -> int:

@@ -126,6 +126,8 @@ def _truncate(log: LogState, location: BatchLocation, offset: int, copies: str |
     if log.first_dirty_offset > end:
         yield from _reset_cleaner_offset(log)
     yield from log.removals.truncate(log.directory, end, log.attempt)
+    copies_covered = copies is not None and end < offsets.covered_offset(log)
+    yield from log.erasure.truncate(log.directory, -1 if copies_covered else end)
     idle = _idle_producers(log, end)
     yield from _reopen_transactions(log, end)
     if kept:
@@ -161,6 +163,7 @@ def _restart(
     log: LogState, offset: int, copies: str | None, states: dict[int, ProducerStateEntry]
 ) -> Script[None]:
     yield from _wait_for_segment_changes(log)
+    yield from log.erasure.truncate(log.directory, -1)
     yield from recovery_point.wait_for_save(log)
     recovery_point.abandon(log, 0)
     gone = list(log.segments)

@@ -128,7 +128,7 @@ def sync_segment(log: LogState, now: Now) -> None:
         log.sync_token = log.out.token(log)
         segment = log.segment_before(target)
         log.out.effects.append(Sync(segment.file, log.sync_token))
-        if not log.queue and recovery_point.is_due(log, segment, now):
+        if not log.queue and segment is log.segments[-1] and recovery_point.is_due(log, segment, now):
             assert target == log.log_end_offset, "the Sync covers all appended batches"
             log.points.unsynced += (recovery_point.take(log, segment, target, is_end=False),)
 

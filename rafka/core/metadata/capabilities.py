@@ -17,7 +17,7 @@ from rafka.core.config.remote.store import STORE_URL
 from rafka.core.config.remote.tiering import is_tiered
 from rafka.core.config.security.encryption import KEY_IDS
 from rafka.core.config.security.topic_bounds import BOUND_SETTINGS
-from rafka.core.config.topic import MIRROR_STATE, READ_ONLY, SCHEMA_VALIDATION
+from rafka.core.config.topic import LEGAL_HOLD, MIRROR_STATE, READ_ONLY, SCHEMA_VALIDATION
 from rafka.core.config.topic import RECEIPTS as RECEIPTS_SETTING
 from rafka.core.errors import ErrorCode
 from rafka.core.events import Requested
@@ -147,6 +147,14 @@ def _has_extents(image: Image) -> bool:
     return REMOTE_EXTENTS in image.topics
 
 
+def _has_erasures(image: Image) -> bool:
+    return bool(image.erasures)
+
+
+def _is_held(own: Mapping[str, str]) -> bool:
+    return own.get(LEGAL_HOLD) == "true"
+
+
 def _has_receipts(own: Mapping[str, str]) -> bool:
     return own.get(RECEIPTS_SETTING) == "on"
 
@@ -209,6 +217,13 @@ TIERING: Final = Capability(
 )
 STORAGE_REPORTS: Final = Capability("descriptions of storage", 200, apis=("DescribeStorage",))
 OBJECT_STORE: Final = Capability("the object store", 1, STORE_FEATURE, _has_extents, is_tiered)
+ERASURES: Final = Capability(
+    "erasures and legal holds",
+    200,
+    is_required=_has_erasures,
+    is_on_topic=_is_held,
+    apis=("EraseRecords", "DescribeErasures"),
+)
 
 CAPABILITIES: Final[tuple[Capability, ...]] = (
     *(ACLS, QUOTAS, SCRAM, TOKENS),
@@ -218,6 +233,7 @@ CAPABILITIES: Final[tuple[Capability, ...]] = (
     RACKS,
     MIRRORS,
     *(TIERING, STORAGE_REPORTS, OBJECT_STORE),
+    ERASURES,
 )
 BY_API: Final = {name: one for one in CAPABILITIES for name in one.apis}
 

@@ -82,6 +82,7 @@ _HANDLERS: Final[dict[str, Callable[[Any, ControllerContext], ControllerResult] 
     "ExpireDelegationToken": ("credentials.delegation_tokens", "expire_token"),
     "DescribeDelegationToken": ("credentials.delegation_tokens", "describe_tokens"),
     "RevokeUser": ("credentials.revocations", "revoke_user"),
+    "EraseRecords": ("topics.erasures", "erase_records"),
     "AlterMirror": ("mirrors.admin", "alter_mirror"),
     "UpdateMirror": ("mirrors.updates", "update_mirror"),
     "SaslHandshake": ("credentials.late_logins", "sasl_handshake"),

@@ -23,6 +23,7 @@ from rafka.core.config.log import LogConfig
 from rafka.core.config.resolve import Layers, broker_origins, log_config
 from rafka.core.config.topic import TOPIC_SETTINGS
 from rafka.core.message import Message
+from rafka.core.metadata import opaque_records
 from rafka.core.metadata.configs.records import fold_config
 from rafka.core.metadata.features import ELR_FEATURE
 from rafka.core.metadata.opaque_records import CONFIG, QUOTA, OpaqueRecords, apply_opaque, config_key
@@ -237,6 +238,7 @@ class Image:
     """The end of each broker's last block. Only the requesting process needs it, so snapshots omit it."""
     carried: OpaqueRecords = field(factory=dict)
     """Records that this version ignores but preserves for other nodes."""
+    erasures: opaque_records.ErasureLists = field(factory=dict, eq=False)
     acls: AclIndex = field(factory=AclIndex, eq=False)
     colliding: dict[str, list[str]] = field(factory=dict)
     """Topics whose names have a dot or an underscore, by the name with all dots made underscores."""
@@ -321,7 +323,7 @@ class Image:
         found = self._log_configs.get(key)
         if found is None:
             found = self._log_configs[key] = log_config(own, self.layers())
-        return found
+        return evolve(found, erasures=self.erasures[topic]) if topic in self.erasures else found
 
     def forget_log_configs(self) -> None:
         """Invalidate the cached log configurations."""
@@ -371,6 +373,7 @@ class Image:
             return
         del self.topics[topic.name]
         self.topic_configs.pop(topic.name, None)
+        self.erasures.pop(topic.name, None)
         for setting in [one for one in self.carried if one[:3] == (CONFIG, TOPIC, topic.name)]:
             del self.carried[setting]
         key = unified(topic.name)
@@ -419,6 +422,7 @@ class Image:
             if record.resource_name not in self.topics:
                 return
             is_obeyed = fold_config(self.topic_configs, TOPIC_SETTINGS, record)
+            opaque_records.apply_erasure(self.erasures, record.resource_name, record.name, record.value)
             self.changes.configured.append(record.resource_name)
         elif record.resource_type == BROKER:
             is_obeyed = fold_config(self.broker_configs, STORED_SETTINGS, record)
@@ -589,7 +593,5 @@ def _check_partition(index: int, partition: PartitionImage) -> None:
     assert len(dict.fromkeys(partition.replicas)) == len(partition.replicas)
     assert partition.leader == NO_LEADER or partition.leader in partition.isr
     assert all(one in partition.replicas and one not in partition.isr for one in partition.elr)
-    assert all(one in partition.replicas for one in partition.adding_replicas)
-    assert all(one in partition.replicas for one in partition.removing_replicas)
-    assert partition.leader_epoch >= 0
-    assert partition.partition_epoch >= 0
+    assert all(one in partition.replicas for one in partition.adding_replicas + partition.removing_replicas)
+    assert min(partition.leader_epoch, partition.partition_epoch) >= 0

@@ -7,9 +7,12 @@ Source: Kafka's `AclsImage`, `ScramImage`, `DelegationTokenImage`, `ClientQuotas
 """
 
 from collections.abc import Mapping
-from typing import Any, Final
+from typing import TYPE_CHECKING, Any, Final
 
 from rafka.core.message import Message
+
+if TYPE_CHECKING:
+    from rafka.core.config.security.erasures import Erasures
 
 EntityKey = tuple[object, ...]
 """A record type, and the fields that identify an entity of that type."""
@@ -18,6 +21,9 @@ CONFIG: Final = 4
 QUOTA: Final = 14
 USER: Final = 125
 """The resource type of the ConfigRecords that store revocations, which the image keeps here."""
+ERASURE: Final = "rafka.erasure."
+"""Begins the names of a topic's erasures, which the image keeps here and also parses."""
+ErasureLists = dict[str, "Erasures"]
 _KEY_FIELDS: Final = {10: ("token_id",), 11: ("name", "mechanism"), 18: ("id",)}
 """The identifying fields of DelegationTokenRecord, UserScramCredentialRecord and AccessControlEntryRecord."""
 _REMOVED_TYPES: Final = {26: 10, 22: 11, 19: 18}
@@ -42,6 +48,17 @@ def apply_opaque(carried: OpaqueRecords, record: Message) -> None:
         carried.pop(key, None)
     else:
         carried[key] = record
+
+
+def apply_erasure(lists: ErasureLists, topic: str, name: str, text: str | None) -> None:
+    """Add a topic's ConfigRecord to its list, if it is an erasure."""
+    if name.startswith(ERASURE):
+        from rafka.core.config.security.erasures import Erasures
+
+        known = lists.get(topic) or Erasures()
+        known.add(name.removeprefix(ERASURE), text)
+        if known.entries:
+            lists[topic] = known
 
 
 def config_key(resource_type: int, resource: str, name: str) -> EntityKey:

@@ -42,6 +42,7 @@ _DATA = (
     "controllers",
     "features",
     "carried",
+    "erasures",
     "next_producer_id",
     "restored_offset",
     "first_producer_id",
@@ -105,7 +106,8 @@ def _compare(old: Image, new: Image) -> None:
                 changes.led.append((topic, index))
                 if partition.leader_epoch != before[index].leader_epoch:
                     changes.unclean.append((topic, index))  # the leaders in between are unknown
-        if old.topic_configs.get(topic.name) != new.topic_configs.get(topic.name):
+        is_erased = topic.name in old.erasures or topic.name in new.erasures  # its logs need the new list
+        if is_erased or old.topic_configs.get(topic.name) != new.topic_configs.get(topic.name):
             changes.configured.append(topic.name)
     if old.broker_configs != new.broker_configs:
         changes.configured.append("")

@@ -59,6 +59,7 @@ class LogManager:
     _has_ended: bool = False
 
     def __attrs_post_init__(self) -> None:
+        self.partitions.codecs = self.codecs
         self._pool = ScriptPool(self.out, LOGS_AT_ONCE)
         self._retention = Sweep(self.out.alarms, self._retain, self._schedule_retention)
         self._survey = Sweep(self.out.alarms, self._consider, self._clean_dirtiest)
@@ -127,7 +128,7 @@ class LogManager:
         partition = self.partitions.of_log(log)
         if partition is None or not log.config.cleanup_compact:
             return best
-        if log.is_offline or log.replays or log in self.uncleanable:
+        if log.is_offline or log.replays or log.erasure.is_rewriting or log in self.uncleanable:
             return best
         found = survey(log, min(partition.last_stable_offset, log.compactable_offset), now.wall)
         return dirtiest([found] if best is None else [best, found])

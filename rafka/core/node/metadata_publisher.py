@@ -51,7 +51,7 @@ class MetadataPublisher:
         """Apply the whole image, once start-up has opened the logs."""
         self.dynamic.apply(self.image, self.out, now)
         self.events.leadership_changed(self.replicas.begin(now), now)
-        self.services.metadata_changed(list(self.image.topic_configs), now)
+        self.services.metadata_changed(list(self.image.topic_configs | self.image.erasures), now)
 
     def reply(self, replies: list[Reply]) -> None:
         """Send the replies of a decision that the image has just taken, once the local logs reflect it."""

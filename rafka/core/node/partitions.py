@@ -17,6 +17,7 @@ from rafka.core.log.log import IndexCache, Log
 from rafka.core.log.traffic import Traffic
 from rafka.core.machine import Outbox
 from rafka.core.record.batch import Batch
+from rafka.core.record.compression import Codecs
 from rafka.core.record.encryption import NO_KEYS, Keyring
 from rafka.core.replication.partition import Partition
 from rafka.core.script import run
@@ -43,6 +44,8 @@ class Partitions:
     """The closed partitions whose log's deletion has not begun, by directory."""
     unopened: deque[tuple[Uuid, int]] = field(factory=deque)
     """The topic id and index of the new partitions that wait for their turn to be opened."""
+    codecs: Codecs | None = None
+    """For the erasures of their logs."""
     _dirty: list[Partition] = field(factory=list)
     _by_name: dict[str, dict[int, Partition]] = field(factory=dict)
     _by_id: dict[Uuid, dict[int, Partition]] = field(factory=dict)
@@ -82,7 +85,7 @@ class Partitions:
         if directory in self.unowned:
             self._put_aside(directory, topic_id)
         log = Log(directory, self.out, config, (topic_id, index), self._restored)
-        log.keyring = self.keyring
+        log.keyring, log.erasure.codecs = self.keyring, self.codecs
         log.journal = None if self.journal is None else self.journal.queue
         log.traffic = self._traffic.setdefault(topic_id, log.traffic)
         return Partition(topic, topic_id, index, log)

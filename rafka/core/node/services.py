@@ -172,6 +172,11 @@ SERVICES: Final = {
     ),
     "tiering": ServiceRow("tiering.service:TieringService", if_changed=_has_tiering, uses=("extents",)),
     "storage": ServiceRow("tiering.descriptions:StorageDescriber", families=(Family.STORAGE,)),
+    "erasure": ServiceRow(
+        "erasure.service:ErasureService",
+        if_changed=lambda image, _: bool(image.erasures),
+        families=(Family.ERASURES,),
+    ),
     "telemetry": ServiceRow("config.telemetry:TelemetryHandler", families=(Family.TELEMETRY,)),
 }
 

@@ -30,7 +30,7 @@ from rafka.core.config.settings import Settings
 from rafka.core.coordinator.shard import ShardDecision
 from rafka.core.counters import Histogram
 from rafka.core.events import Requested
-from rafka.core.log.compaction.removals import Removals
+from rafka.core.log.compaction.removals import LogErasure, Removals
 from rafka.core.log.log import Log
 from rafka.core.log.segment import Segment
 from rafka.core.log.state import FileDeletions, PendingWrite, RecoveryPoints, StartCheckpoint
@@ -110,6 +110,7 @@ ADDED: AddedFields = {
         "journalled_offset": 0,
         "altered_offset": 0,
         "removals": Removals(),
+        "erasure": LogErasure(),
         "points": RecoveryPoints(),
         "start_checkpoint": StartCheckpoint(),
         "deletions": FileDeletions(),

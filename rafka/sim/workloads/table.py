@@ -40,6 +40,7 @@ TABLE: dict[str, tuple[str, str]] = {
     "stretch": ("rafka.sim.stretch.workload", "two sites and a witness, and the loss of a site"),
     "upgrade": ("rafka.sim.upgrade.workload", "upgrades from the previous release, and rollbacks to it"),
     "tiering": ("rafka.sim.tiering.workload", "tiered topics, with an object store that fails"),
+    "erasure": ("rafka.sim.erasure.workload", "keys that are erased while replicas move and fail"),
 }
 """The module and a line of help, by the name of the workload's profile."""
 

@@ -17,6 +17,7 @@ from rafka.sim.zoo import (
     streams,
     transactions,
 )
+from rafka.sim.zoo.erasure import bugs as erasure
 from rafka.sim.zoo.geo import sites
 from rafka.sim.zoo.journal import bugs as journal
 from rafka.sim.zoo.registry import Bug, Bugs
@@ -35,6 +36,7 @@ FAMILIES: tuple[Bugs, ...] = (
     share_groups.BUGS,
     receipts.BUGS,
     tiering.BUGS,
+    erasure.BUGS,
     protocol.BUGS,
     native.BUGS,
     raft.BUGS,

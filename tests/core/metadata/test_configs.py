@@ -64,7 +64,10 @@ def alter(world, *steps, kind=TOPIC, name="t", validate_only=False):
 
 @pytest.mark.parametrize("version", range(1, 5))
 def test_a_topic_shows_every_setting_with_its_source(version):
-    result = described(with_topic(retention_ms="60000", receipts="off", read_only="false"), version=version)
+    result = described(
+        with_topic(retention_ms="60000", receipts="off", read_only="false", legal_hold="false"),
+        version=version,
+    )
     configs = {c.name: c for c in result.configs}
     assert sorted(configs) == sorted(TOPIC_SETTINGS.keys() - MIRROR_MARKS)
     mine, other = configs["retention.ms"], configs["segment.bytes"]
@@ -125,7 +128,7 @@ def test_synonyms_and_documentation_come_when_asked_for():  # KIP-226, KIP-569
 
 @pytest.mark.parametrize("keys", [None, []])
 def test_no_keys_are_all_keys(keys):
-    found = described(with_topic(receipts="on", read_only="false"), keys=keys).configs
+    found = described(with_topic(receipts="on", read_only="false", legal_hold="false"), keys=keys).configs
     assert len(found) == len(TOPIC_SETTINGS) - len(MIRROR_MARKS)
 
 

@@ -15,14 +15,17 @@ batch stays, so that recovery can check that a segment ends where the next begin
 
 In an encrypted log every copied batch gets the topic's current key, so that older keys can be retired.
 
+An erasure uses the copying alone, for one segment and with a filter of its own (`thin_out`).
+
 After every step the cleaner checks that its segments are unchanged. If retention, a truncation or a deletion has
 intervened, it stops and removes its copy.
 
 Sources: Kafka's `LogCleanerManager`, `Cleaner`; KIP-58 (min lag), KIP-354 (max lag), KIP-534 (tombstones).
 """
 
-from collections.abc import Iterable, Sequence
+from collections.abc import Callable, Iterable, Sequence
 
+from rafka.core.config.log import RECEIPTS_HOLD
 from rafka.core.effects import Read, Unlink, Write
 from rafka.core.errors import CorruptRecord, RafkaError, StorageError
 from rafka.core.log.compaction.record_filter import OffsetMap, compact, discard, is_past_horizon
@@ -36,6 +39,7 @@ from rafka.core.log.read.batches import BATCH_NS
 from rafka.core.log.recovery import recovery_point
 from rafka.core.log.retention import latest_ms
 from rafka.core.log.segment import RELATIVE_OFFSET_MAX, Segment
+from rafka.core.log.state import NEVER
 from rafka.core.record.batch import ENCRYPTED, HEADER_BYTES, Batch, Header, check, size_at
 from rafka.core.record.compression import Codecs
 from rafka.core.record.encryption import DecryptionError, MissingKey
@@ -49,6 +53,9 @@ STEP_BYTES = 64 << 10
 BATCH_BYTES_MAX = 1 << 30
 GROWING_BYTES_MAX = 1 << 30
 """Plain batches of a larger segment stay plain: encrypted, they might outgrow the positions of an index."""
+
+BatchThinner = Callable[[memoryview, Header], CpuSteps[Buffer]]
+"""Returns what is left of a stored batch, at least its header."""
 
 
 @value
@@ -131,12 +138,27 @@ def clean(
 
     map_bytes: the size limit of the `OffsetMap` (log.cleaner.dedupe.buffer.size).
     """
+    found.log.erasure.is_rewriting = True
     try:
         return (yield from _Cleaner(found, OffsetMap(map_bytes), codecs, wall_ms).run())
     except CleaningAborted:
         return None
     except (CorruptRecord, DecryptionError, StorageError) as error:
         return None if found.log.is_offline else Uncleanable(error)
+    finally:
+        found.log.erasure.is_rewriting = False
+
+
+def thin_out(log: Log, segment: Segment, thinned: BatchThinner) -> Script[None]:
+    """Replace a closed segment by its filtered batches. Raises CleaningAborted, and what `clean` reports."""
+    assert log.erasure.codecs is not None
+    found = LogToClean(log, segment.base_offset, log.end_of(segment), 0, segment.size_bytes, is_overdue=True)
+    yield from _Cleaner(found, OffsetMap(0), log.erasure.codecs, WallMs(0), thinned).replace(segment)
+
+
+def erasable_offset(log: Log) -> int:
+    """Return the offset up to which an erasure may change batches. Uploads wait for it, so only receipts hold it."""
+    return log.hold(RECEIPTS_HOLD).compact_to if log.config.receipts else NEVER
 
 
 @mutable
@@ -147,6 +169,7 @@ class _Cleaner:
     offsets: OffsetMap
     codecs: Codecs
     wall_ms: WallMs
+    thinned: BatchThinner | None = None
     _generation: int = 0
     _before: int = 0
     _after: int = 0
@@ -176,10 +199,15 @@ class _Cleaner:
             ensure((yield Unlink(file)))
         return Cleaned(end, self._before, self._after)
 
+    def replace(self, segment: Segment) -> Script[None]:
+        self._generation = self.log.generation
+        yield from self._rewrite([segment], self.found.end_offset)
+
     def check(self, segments: Sequence[Segment]) -> None:
         """Raise CleaningAborted if the segments were changed or removed, or another script uses their files."""
         log = self.log
-        is_held = log.compactable_offset < self.found.end_offset  # a hold may have come meanwhile
+        allowed = log.compactable_offset if self.thinned is None else erasable_offset(log)
+        is_held = allowed < self.found.end_offset  # a hold may have come meanwhile
         is_busy = log.is_offline or log.is_truncating or log.replays > 0 or is_held
         is_free = not is_busy and all(one.is_kept for one in segments)
         if not is_free or log.generation != self._generation or not has_segments(log, segments):
@@ -239,9 +267,9 @@ class _Cleaner:
                     self.log.producers.is_changed = (
                         True  # the snapshot describes the indexes of aborted transactions
                     )
-                yield from recovery_point.save_now(
-                    self.log, new, self.log.end_of(new), is_end=True, is_newest=False
-                )
+                end = self.log.end_of(new)
+                is_newest = end == self.log.log_end_offset and self.thinned is not None
+                yield from recovery_point.save_now(self.log, new, end, is_end=True, is_newest=is_newest)
         except (CleaningAborted, CorruptRecord, DecryptionError, StorageError):
             if new.file.endswith(CLEANED) and not self.log.is_offline:
                 yield Unlink(new.file)  # if that fails, the next start removes it
@@ -280,7 +308,11 @@ class _Cleaner:
                         may_grow and self.log.config.encryption_key_ids
                     )
                     rewrite = self._reencrypted if is_encrypted and not header.is_control else self._compacted
-                    steps = rewrite(batch, header, is_last=header.last_offset + 1 == end)
+                    is_last = header.last_offset + 1 == end
+                    thinned = self.thinned
+                    steps = (
+                        rewrite(batch, header, is_last=is_last) if thinned is None else thinned(batch, header)
+                    )
                     left = yield from self._paced(steps, group)
                     is_changed = is_changed or left is None or (left is not batch and left != batch)
                     if left is not None:

@@ -23,7 +23,7 @@ steps (`core/record/stream.py`), so their decompressed size is not limited.
 Sources: Kafka's `Cleaner` and `MemoryRecords.filterTo`; KIP-534 (delete horizon); KAFKA-5490 (last sequence).
 """
 
-from collections.abc import Iterator
+from collections.abc import Container, Iterator
 from operator import itemgetter
 from struct import Struct
 
@@ -138,6 +138,30 @@ def compact(  # noqa: PLR0913 – the last three are options
     if header.is_log_append_time or newest > max(header.max_timestamp, now):
         newest = header.max_timestamp  # a future timestamp that was never validated must not stop retention
     return _sealed(header, attributes, base, newest, count, body)
+
+
+def without_keys(
+    batch: memoryview, header: Header, keys: Container[bytes], codecs: Codecs, bytes_max: int
+) -> CpuSteps[Buffer]:
+    """Return a readable batch without the records of some keys; its header if none is left. Raises TooLarge."""
+    stream = RecordStream(batch, header, codecs)
+    count, newest = 0, NO_TIMESTAMP
+    for _, records, cost in stream:
+        if deltas := [one[3] for one in records if one[5] is None or one[5] not in keys]:
+            count, newest = count + len(deltas), max(newest, header.base_timestamp + max(deltas))
+        yield cost
+    if not count:
+        return _emptied(header)
+
+    def remaining() -> Iterator[bytes]:
+        for data, records, _ in stream:
+            yield b"".join([data[one[0] : one[2]] for one in records if one[5] is None or one[5] not in keys])
+
+    limit = max(bytes_max, 3 * len(batch))
+    why = f"the rest of the batch at offset {header.base_offset} takes more than {limit} bytes: raise {UNPACK_LIMIT}"
+    body = yield from compressed(remaining, header.codec, codecs, limit, why=why)
+    newest = header.max_timestamp if header.is_log_append_time else min(newest, header.max_timestamp)
+    return _sealed(header, header.attributes, header.base_timestamp, newest, count, body)
 
 
 def discard(

@@ -9,17 +9,30 @@ Nothing is kept for a replica that is away.
 The offset is raised by the log's own cleaner, and by gaps in the batches of a leader, which may have had anything.
 Only committed records are compacted, so an in-sync replica is never below it. `removal-offset-checkpoint` is written
 before a swap or a recovery point, and recovery finds the gaps in the batches that it reads.
+
+`LogErasure` says the same of erased records; the package `erasure` removes them.
 """
 
 from collections.abc import Callable, Mapping
-from typing import Any, Final
+from typing import TYPE_CHECKING, Any, Final
 
-from rafka.core.effects import SyncDir
-from rafka.core.log.formats.checkpoint import REMOVED_UP_TO, log_start_text, replace
+from rafka.core.effects import SyncDir, Unlink
+from rafka.core.log.directory import ensure
+from rafka.core.log.formats.checkpoint import (
+    ERASED_UP_TO,
+    REMOVED_UP_TO,
+    ErasureProgress,
+    log_start_text,
+    replace,
+)
 from rafka.core.record.batch import Header
+from rafka.core.record.compression import Codecs
 from rafka.core.script import Script
 from rafka.core.shape import mutable, value
 from rafka.core.types import File
+
+if TYPE_CHECKING:
+    from rafka.core.config.security.erasures import Erasures
 
 NOTHING_HELD: Final = 1 << 63
 _NO_FOLLOWERS: Final[Mapping[int, Any]] = {}
@@ -123,3 +136,43 @@ class Removals:
         finally:
             self._is_saving = False
         self._saved_offset = offset
+
+
+@mutable
+class LogErasure:
+    """How far a log's files are free of erased records, and what the work on that needs of others."""
+
+    codecs: Codecs | None = None
+    progress: ErasureProgress | None = None
+    has_file: bool = False
+    """Whether the checkpoint may exist."""
+    truncations: int = 0
+    is_rewriting: bool = False
+    """Whether the cleaner or the eraser is at work. They take turns."""
+    wanted_offset: int = 0
+    """The batches below it are about to be rewritten, for which receipts must keep their hashes first."""
+
+    def checked(self, erasures: "Erasures | None") -> ErasureProgress | None:
+        """Return the progress if it is about this list."""
+        progress = self.progress
+        if progress is None or erasures is None or erasures.mark(progress.erasures) != progress.mark:
+            return None
+        return progress
+
+    def is_behind(self, erasures: "Erasures", covered_offset: int) -> bool:
+        """Return whether the files may have records that a list covers."""
+        progress = self.checked(erasures)
+        if progress is None or progress.erasures < len(erasures.entries):
+            return True
+        return not progress.is_final and progress.offset < covered_offset
+
+    def truncate(self, directory: File, end_offset: int) -> Script[None]:
+        """Take the progress back, durably, if other covered batches may follow an offset. Raises StorageError."""
+        self.truncations += 1
+        progress = self.progress
+        if progress is None or end_offset < progress.offset + progress.is_final:
+            self.progress = None
+            if self.has_file:
+                ensure((yield Unlink(File(f"{directory}/{ERASED_UP_TO}"))))
+                ensure((yield SyncDir(directory)))
+                self.has_file = False

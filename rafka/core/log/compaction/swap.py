@@ -108,6 +108,8 @@ def _replace(log: LogState, old: Sequence[Segment], new: Segment) -> None:
     first = log.segment_index(old[0].base_offset)
     log.tail.advance(log.end_of(old[-1]))
     log.segments[first : first + len(old)] = [new]
+    if log.end_of(new) == log.written_offset:  # an erasure has rolled it, and nothing has followed
+        log.written_position = new.size_bytes
     log.invalidate_lookups()
 
 

@@ -7,6 +7,7 @@ a line, its fields separated by a space:
     cleaner-offset-checkpoint      topic, partition, offset
     removal-offset-checkpoint      topic, partition, offset
     leader-epoch-checkpoint        leader epoch, the first offset of that epoch
+    erasure-checkpoint             two entries with the fields of `ErasureProgress`
 
 The log start offset is Kafka's file for a whole data directory with the one entry of this log, kept in the
 log's own directory: so a log depends on no other. Replacing is crash-safe: the new text is written beside the
@@ -14,6 +15,7 @@ old and synced before it takes its name. Source: Kafka's `CheckpointFile`, `Lead
 """
 
 from itertools import pairwise
+from typing import NamedTuple
 
 from rafka.core.effects import Rename, Sync, SyncDir, Unlink, Write
 from rafka.core.errors import StorageError
@@ -25,11 +27,37 @@ from rafka.core.types import NO_ANSWER, File
 LOG_START = "log-start-offset-checkpoint"
 CLEANED_UP_TO = "cleaner-offset-checkpoint"
 REMOVED_UP_TO = "removal-offset-checkpoint"
+ERASED_UP_TO = "erasure-checkpoint"
 EPOCHS = "leader-epoch-checkpoint"
 TEMPORARY = ".tmp"
 """The suffix of files that are being written. Recovery deletes them."""
 
 CheckpointEntries = list[tuple[int, int]]
+
+
+class ErasureProgress(NamedTuple):
+    """No file of a log has records below `offset` that the topic's first `erasures` cover. mark: of that list.
+
+    is_final: the batch at the offset is of a later epoch, so no more covered ones can follow.
+    """
+
+    erasures: int
+    mark: int
+    offset: int
+    is_final: bool
+
+
+def progress_text(progress: ErasureProgress) -> bytes:
+    """Write the progress of erasure."""
+    return epochs_text([(progress.erasures, progress.mark), (progress.offset, int(progress.is_final))])
+
+
+def progress_in(text: bytes) -> ErasureProgress | None:
+    """Parse the progress of erasure; None if the text is malformed."""
+    found = _lines(text, fields=2)
+    if found is None or len(found) != 2:
+        return None
+    return ErasureProgress(*found[0], found[1][0], is_final=found[1][1] == 1)
 
 
 def log_start_text(directory: File, offset: int) -> bytes:
@@ -87,7 +115,7 @@ def forget(directory: File) -> Script[None]:
     Recovery then reads all its batches.
     """
     entries = (yield from entries_of(directory)) or []
-    suffixes = (CHAIN, LOG_START, CLEANED_UP_TO, REMOVED_UP_TO)
+    suffixes = (CHAIN, LOG_START, CLEANED_UP_TO, REMOVED_UP_TO, ERASED_UP_TO)
     stale = [one.name for one in entries if one.name.endswith(suffixes)]
     for name in stale:
         ensure((yield Unlink(File(f"{directory}/{name}"))))

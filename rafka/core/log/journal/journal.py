@@ -45,12 +45,14 @@ SYNCS_AT_THE_END: Final = 64
 class JournalFile:
     """One file. size_bytes: of its frames. logs: those with entries, each with the base offset of the first segment."""
 
-    __slots__ = ("id", "is_reused", "is_sealed", "logs", "path", "size_bytes")
+    __slots__ = ("id", "is_purged", "is_reused", "is_sealed", "logs", "path", "size_bytes")
 
     def __init__(self, file_id: bytes, *, is_reused: bool) -> None:
         self.id = file_id
         self.path = path_of(file_id)
         self.is_reused = is_reused
+        self.is_purged = False
+        """Whether it may have erased records, so that it goes soon and is not reused."""
         self.is_sealed = False
         """Whether it must take no more frames, under any id."""
         self.size_bytes = 0
@@ -78,6 +80,7 @@ class Journal:
         self._failed: list[LogState] = []
         self._is_working = False
         """Whether a script is creating or removing a file."""
+        self._purges_next_frame = False
         self._paused_until = 0
         self._retry_at = 0
         self._frame: list[tuple[LogState, PendingWrite]] = []
@@ -89,6 +92,19 @@ class Journal:
     def files(self) -> list[JournalFile]:
         """Its files, oldest first."""
         return [file for file in (self._closed, self._open, self._spare) if file is not None]
+
+    @property
+    def is_purging(self) -> bool:
+        """Whether a write from before the last `purge` may still be in a file."""
+        return self._purges_next_frame or any(file.is_purged for file in self.files)
+
+    def purge(self) -> None:
+        """Remove all writes so far from the disk soon, also those that a reused file has yet to overwrite."""
+        self._purges_next_frame = bool(self.queue.writes)
+        for file in self.files:
+            file.is_purged = file.is_purged or file.is_reused or file.size_bytes > 0
+        self.queue.is_checkpoint_due = self.queue.is_checkpoint_due or self.is_purging
+        self.out.alarms.set(self._wake, MonoNs(0))
 
     def begin(self) -> None:
         """Start, once the journal of the last process is replayed."""
@@ -116,9 +132,12 @@ class Journal:
     def _write_frame(self, now: Now) -> None:
         queue, file, out = self.queue, self._open, self.out
         writes, queue.writes = queue.writes, []
+        is_purged, self._purges_next_frame = self._purges_next_frame, False
         if file is None or not queue.is_open:
             self._give_back(writes, now)
             return
+        if is_purged:
+            file.is_purged = queue.is_checkpoint_due = True
         parts: list[Buffer] = []
         for log, chunk in writes:
             path = chunk.segment.file.encode()
@@ -204,13 +223,13 @@ class Journal:
         queue, former = self.queue, self._open
         if former is not None and not (former.is_sealed or queue.is_checkpoint_due):
             return
-        queue.is_checkpoint_due = False
         self._closed, self._open = former, None
         if is_wanted:
             self._open, self._spare = self._spare, None
         elif former is None:
             self._closed, self._spare = self._spare, None
         queue.is_open = self._open is not None
+        queue.is_checkpoint_due = self._open is not None and self._open.is_purged
         self._unsynced = [] if former is None else list(former.logs)
         self.out.alarms.clear(self._expire)
         if (former is not None and former.size_bytes) or (self._open is not None and self._open.is_reused):
@@ -246,13 +265,14 @@ class Journal:
             yield from replay.read_writes(self.out, file.id, file.size_bytes, writes)
             yield from replay.restore(writes, segments)
         self._failed = []
-        if may_reuse and self._spare is None and file.size_bytes >= self.file_bytes and not file.is_sealed:
+        is_reusable = file.size_bytes >= self.file_bytes and not (file.is_sealed or file.is_purged)
+        if may_reuse and self._spare is None and is_reusable:
             spare = JournalFile(self.entropy.bytes(ID_BYTES), is_reused=True)
             file.is_sealed = True  # if a step fails, the next attempt removes it
             ensure((yield Rename(file.path, spare.path)))
             file.path = spare.path
             ensure((yield SyncDir(JOURNAL)))
-            self._spare = spare
+            self._spare, spare.is_purged = spare, file.is_purged
         else:
             yield from replay.remove_files([file.path])
         self._closed = None

@@ -75,7 +75,7 @@ def _decrypt(log: LogState, data: memoryview, into: bytearray) -> CpuSteps[None]
 def recall(log: LogState, generation: int, slices: Sequence[FileSlice]) -> bytes | None:
     """Return the result of `load` at once if it is the last write, and have the next write kept for this reader."""
     piece, kept = slices[0], log.kept_write
-    if log.config.encryption_key_ids or len(slices) > 1:
+    if log.config.encryption_key_ids or len(slices) > 1 or offsets.has_erased_records(log):
         return None
     log.is_awaited = log.is_awaited or piece.position + piece.length == log.written_position
     if kept is None or kept.generation != generation or kept.file != piece.file:
@@ -134,7 +134,7 @@ def hash_batches(log: LogState, offset: int, *, is_urgent: bool) -> Script[list[
         piece = yield from _slice_at(log, offset, OFF_LOOP_BYTES)
         if isinstance(piece, ErrorCode):
             return piece
-        if not log.needs_load(offset) and not (is_urgent and piece.length <= ON_LOOP_BYTES):
+        if not offsets.needs_load(log, offset) and not (is_urgent and piece.length <= ON_LOOP_BYTES):
             hashed = yield from _hash_off_loop(log, piece)
             if hashed and all(header.codec != ENCRYPTED for header, _, _ in hashed):
                 return hashed

@@ -81,6 +81,34 @@ def slices(
     return [FileSlice(location.file, location.position, length)] if length > 0 else []
 
 
+def needs_load(log: LogState, offset: int) -> bool:
+    """Return whether slices from `offset` on cannot be sent from a file, so that `load` must give their bytes.
+
+    A slice that the disk fails to read ends the connection, with the responses for all its other partitions.
+    """
+    is_changed = bool(log.config.encryption_key_ids) or hides_erased(log, offset)
+    return offset < log.log_start_offset or log.is_damaged or is_changed
+
+
+def hides_erased(log: LogState, offset: int) -> bool:
+    """Return whether batches from `offset` on may have erased records, which readers must not get."""
+    return log.config.erasures is not None and has_erased_records(log) and offset < covered_offset(log)
+
+
+def has_erased_records(log: LogState) -> bool:
+    """Return whether the local files may have records that are erased."""
+    erasures = log.config.erasures
+    if erasures is None or erasures.epoch_of(log.identity[1]) < 0:
+        return False
+    return log.erasure.is_behind(erasures, covered_offset(log))
+
+
+def covered_offset(log: LogState) -> int:
+    """Return the end of the batches that erasures cover."""
+    epoch = -1 if log.config.erasures is None else log.config.erasures.epoch_of(log.identity[1])
+    return log.epochs.start_of(epoch, log.log_end_offset)
+
+
 def reaches(log: LogState, piece: FileSlice, end_offset: int) -> bool:
     """Return whether a result of `slices` reaches `end_offset`. If it does not, more data is available."""
     end_offset = min(end_offset, log.written_offset)

@@ -52,11 +52,13 @@ from rafka.core.log.formats.chain import (
 from rafka.core.log.formats.checkpoint import (
     CLEANED_UP_TO,
     EPOCHS,
+    ERASED_UP_TO,
     LOG_START,
     REMOVED_UP_TO,
     TEMPORARY,
     epochs_in,
     log_start_in,
+    progress_in,
     replace,
 )
 from rafka.core.log.formats.producer_snapshot import (
@@ -182,6 +184,7 @@ class _LogLoader:
         log.removals.load((yield from self._offset_in(REMOVED_UP_TO, sizes)), log.first_dirty_offset)
         bases = yield from self._bases(sizes, start)
         if not bases and start is None:
+            yield from self._read_erasure(sizes)
             return  # an empty directory is made and synced again: it may not be durable
         log.mark_directory_created()
         if start is not None and bases[:1] != [start]:  # only the checkpoint records this start offset
@@ -198,9 +201,18 @@ class _LogLoader:
         log.start_checkpoint.offset = log.log_start_offset
         log.epochs.advance(log.log_start_offset)
         yield from log.removals.truncate(log.directory, log.log_end_offset, log.attempt)
+        yield from self._read_erasure(sizes)
         log.mark_altered(NEVER if log.needs_originals else 0)
         if IDENTITY not in sizes and log.identity[0] != ZERO_UUID:
             yield from self._restore_identity()
+
+    def _read_erasure(self, sizes: dict[str, int]) -> Script[None]:
+        """Load the progress of erasure, unless the log has lost batches below it."""
+        log = self.log
+        if ERASED_UP_TO in sizes:
+            text = yield from content(File(f"{log.directory}/{ERASED_UP_TO}"), sizes[ERASED_UP_TO])
+            log.erasure.progress, log.erasure.has_file = progress_in(text), True
+            yield from log.erasure.truncate(log.directory, log.log_end_offset)
 
     def _restore_identity(self) -> Script[None]:
         """Write `partition.metadata` again: a power failure can keep the first segment's name and lose this one."""

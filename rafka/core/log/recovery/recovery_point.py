@@ -98,6 +98,15 @@ def save_synced(log: LogState, synced_offset: int, now: Now) -> None:
         log.points.background = None if save.finished else save
 
 
+def save_end(log: LogState, segment: Segment, now: Now) -> None:
+    """Have a rolled segment's last point saved soon, also if a truncation or a failure has taken it."""
+    points, end, synced = log.points, log.end_of(segment), log.segment_synced_offset()
+    is_taken = any(one.segment is segment and one.is_end for one in (*points.to_save, *points.unsynced))
+    if end <= synced and not is_taken:
+        points.to_save += (take(log, segment, end, is_end=True, is_newest=False),)
+    save_synced(log, synced, now)
+
+
 def save_now(
     log: LogState, segment: Segment, end_offset: int, *, is_end: bool, is_newest: bool = True
 ) -> Script[None]:

@@ -4,20 +4,22 @@ Only a leader reads there, once it has its list of extents. Until then such a re
 """
 
 from collections.abc import Sequence
+from functools import partial
 from typing import TYPE_CHECKING, Final
 
 from rafka.core.config import LogConfig
 from rafka.core.errors import ErrorCode
 from rafka.core.log import retention
 from rafka.core.log.formats.txn_index import AbortedRange
-from rafka.core.log.read import batch_scan, batches
+from rafka.core.log.read import batch_scan, batches, offsets
 from rafka.core.log.read.batch_scan import BatchScan, ScannedBatch
 from rafka.core.log.state import LogState
-from rafka.core.record.batch import Batch
+from rafka.core.record.batch import HEADER_BYTES, Batch
 from rafka.core.record.compression import Codecs
+from rafka.core.record.stream import CpuBudget
 from rafka.core.script import Script
 from rafka.core.shape import evolve
-from rafka.core.types import File, FileSlice
+from rafka.core.types import Buffer, File, FileSlice
 
 if TYPE_CHECKING:
     from rafka.core.log.read.excerpt import Excerpt
@@ -68,7 +70,26 @@ def scan_batches(log: LogState, offset: int, end: int) -> Script[BatchScan | Err
 def load(
     log: LogState, generation: int, slices: Sequence[FileSlice], into: bytearray, *, decrypts: bool = True
 ) -> Script[bool | ErrorCode]:
-    """Like `batches.load`, also for slices of the batches that `scan_batches` has found in chunks."""
+    """Like `batches.load`, also for slices of the batches that `scan_batches` has found in chunks.
+
+    If it `decrypts`, it also leaves out erased records.
+    """
+    is_filtered = decrypts and offsets.has_erased_records(log)
+    result = yield from _load(log, generation, slices, into, decrypts=decrypts)
+    if is_filtered:
+        into[:] = yield from _visible(log, bytes(into))
+    return result
+
+
+def _visible(log: LogState, plain: Buffer) -> Script[bytearray]:
+    from rafka.core.log.erasure.batch_filter import visible
+
+    return (yield from CpuBudget().run(visible(log, plain), partial(batches.pause, log)))
+
+
+def _load(
+    log: LogState, generation: int, slices: Sequence[FileSlice], into: bytearray, *, decrypts: bool
+) -> Script[bool | ErrorCode]:
     if not any(piece.file.startswith(_CHUNK) for piece in slices):
         return (yield from batches.load(log, generation, slices, into, decrypts=decrypts))
     for piece in slices:
@@ -90,8 +111,12 @@ def load(
 
 
 def read_batch_at(log: LogState, offset: int) -> Script[memoryview | ErrorCode | None]:
-    """Read, check and decrypt the batch that holds an offset; None if it was deleted or compacted away."""
+    """Read, check and decrypt the batch that holds an offset; None if it was deleted, compacted away or erased."""
+    is_filtered = offsets.hides_erased(log, offset)
     found = None if is_remote(log, offset) else (yield from batch_scan.read_batch_at(log, offset))
+    if is_filtered and isinstance(found, memoryview):
+        left = yield from _visible(log, found)
+        return memoryview(bytes(left)) if len(left) > HEADER_BYTES else None
     if found is not None or not is_remote(log, offset):  # it may have left the disk during the read
         return found
     chunk = yield from _chunk_at(log, offset)

@@ -52,7 +52,7 @@ from rafka.core.metadata.configs.topic_bounds import refusal_of_bounds
 from rafka.core.metadata.configs.topic_configs import checked, refused
 from rafka.core.metadata.decision import ControllerContext, ControllerResult, Refusal
 from rafka.core.metadata.image import BROKER, CLIENT_METRICS, GROUP, RECEIPT_FACTS, TOPIC, Image
-from rafka.core.metadata.opaque_records import config_key
+from rafka.core.metadata.opaque_records import ERASURE, config_key
 from rafka.core.metadata.tenants.admin import alter_tenant
 from rafka.core.metadata.tenants.limits import reserve_group_settings
 from rafka.core.metadata.tenants.settings import TENANT_SETTINGS
@@ -214,6 +214,7 @@ def _altered(
         for one in steps
         if one.config_operation == ConfigOperation.DELETE
         and config_key(kind, key, one.name) in context.image.carried
+        and not one.name.startswith(ERASURE)
     )
     outcome = with_racks(resource, after, records, context.image) if kind in (TOPIC, BROKER) else records
     if isinstance(outcome, Refusal) or not context.image.has_elr:

@@ -342,6 +342,8 @@ class TreeKeeper:
         if now.mono < self._survey_at:
             return None
         self._survey_at = now.mono + SURVEY_NS
+        if self.hold.compact_to < log.erasure.wanted_offset <= tree.end:
+            return self._keep_hashes(tree, log.erasure.wanted_offset)
         if log.config.cleanup_compact:
             found = survey(log, min(self.partition.last_stable_offset, tree.end), now.wall)
             if found.is_due and found.end_offset > self.hold.compact_to:

@@ -13,6 +13,7 @@ from typing import Final
 from rafka.core.api.describe_producers_request import DescribeProducersRequest
 from rafka.core.errors import ErrorCode, RafkaError
 from rafka.core.events import Requested
+from rafka.core.log.log import Log
 from rafka.core.node.receipts.keeper import TreeKeeper, guarded
 from rafka.core.node.receipts.publisher import FactPublisher
 from rafka.core.receipts.batches import (
@@ -34,7 +35,7 @@ from rafka.core.record.reader import RecordRow
 from rafka.core.record.stream import CpuBudget
 from rafka.core.script import Script, run
 from rafka.core.shape import field, mutable
-from rafka.core.types import Now, uuid_text
+from rafka.core.types import Buffer, Now, uuid_text
 
 WAIT_MS_MAX: Final = 60_000
 ENCLOSED_BYTES_MAX: Final = 8 << 20
@@ -275,6 +276,8 @@ class Prover:
         if self._awaited(request) is not None:
             return None
         self._check_outcome(header, offset)
+        if with_record and _is_erased(self.keeper.log, header, batch.records.rows[offset][0]):
+            raise _removed(offset)
         index = offset - header.base_offset
         siblings = [(level, index >> height ^ 1) for height, level in enumerate(levels)]
         receipt: ProofDocument = {
@@ -364,9 +367,17 @@ def _checked_size(tree: HashTree, size: int) -> int:
     return size
 
 
+def _is_erased(log: Log, header: Header, key: Buffer | None) -> bool:
+    erasures = log.config.erasures
+    if erasures is None or key is None:
+        return False
+    return bool(erasures.erased([bytes(key)], log.identity[1], header.leader_epoch))
+
+
 def _removed(offset: int) -> ProofRefusal:
     return ProofRefusal(
-        ErrorCode.INVALID_RECORD, f"Compaction or retention has removed the record at offset {offset}."
+        ErrorCode.INVALID_RECORD,
+        f"Compaction, retention or an erasure has removed the record at offset {offset}.",
     )
 
 

@@ -305,7 +305,8 @@ class Archiver:
     def _due_range(self, wall_ms: int) -> range:
         """Return the offsets of the next upload; none if no upload is due."""
         log, stable = self.partition.log, self.partition.last_stable_offset
-        start, tiering = max(self.end_offset, log.log_start_offset), log.config.tiering
+        start = max(self.end_offset, log.log_start_offset)
+        tiering = None if log.has_erased_records() else log.config.tiering
         return range(
             start, start if tiering is None else policy.upload_end(log, tiering, start, stable, wall_ms)
         )

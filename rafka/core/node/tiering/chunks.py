@@ -10,6 +10,7 @@ from typing import Final
 from rafka.core.effects import GetObject
 from rafka.core.errors import ErrorCode
 from rafka.core.events import Failed, Loaded
+from rafka.core.log.erasure.batch_filter import is_covered, visible
 from rafka.core.log.formats.txn_index import AbortIndex
 from rafka.core.log.log import Log
 from rafka.core.log.tiered.chunk import RemoteChunk
@@ -32,8 +33,8 @@ DECRYPTION_NS: Final = 15_000
 OVERHEAD_BYTES: Final = 1 << 10
 INDEX: Final = -1
 
-ChunkKey = tuple[bytes, Extent, int]
-"""The id of the reading topic, an extent, and the number of its chunk or INDEX."""
+ChunkKey = tuple[bytes, Extent, int, int]
+"""The id of the reading topic, an extent, the number of its chunk or INDEX, and the erasures that filter it."""
 
 
 @value
@@ -60,12 +61,12 @@ class ChunkCache:
 
     def index(self, log: Log, extent: Extent) -> LoadedIndex | None:
         """Return an index if it is in memory."""
-        found = self._use((log.identity[0], extent, INDEX))
+        found = self._use(_key(log, extent, INDEX))
         return found if isinstance(found, LoadedIndex) else None
 
     def chunk(self, log: Log, extent: Extent, number: int) -> RemoteChunk | None:
         """Return a chunk if it is in memory."""
-        found = self._use((log.identity[0], extent, number))
+        found = self._use(_key(log, extent, number))
         return found if isinstance(found, RemoteChunk) else None
 
     def load_index(
@@ -82,7 +83,7 @@ class ChunkCache:
             return data
         index = index_in(bytes(data))
         loaded = LoadedIndex(index, AbortIndex(index.aborted))
-        self._keep((log.identity[0], extent, INDEX), loaded)
+        self._keep(_key(log, extent, INDEX), loaded)
         return loaded
 
     def load_chunk(
@@ -99,7 +100,7 @@ class ChunkCache:
         )
         if isinstance(data, ErrorCode):
             return data
-        is_foreign = extent.topic_id != log.identity[0]
+        is_foreign, key = extent.topic_id != log.identity[0], _key(log, extent, number)
         try:
             chunk = yield from CpuBudget().run(
                 _divided(log, data, loaded.aborted, is_foreign=is_foreign), log.pause
@@ -109,8 +110,8 @@ class ChunkCache:
             return (
                 ErrorCode.KAFKA_STORAGE_ERROR if isinstance(error, MissingKey) else ErrorCode.CORRUPT_MESSAGE
             )
-        self._keep((log.identity[0], extent, number), chunk)
-        self._keep((log.identity[0], extent, INDEX), loaded)
+        self._keep(key, chunk)
+        self._keep(_key(log, extent, INDEX), loaded)
         return chunk
 
     def _read(
@@ -158,8 +159,13 @@ class ChunkCache:
             self.size_bytes -= self._entries.pop(next(iter(self._entries)))[1]
 
 
+def _key(log: Log, extent: Extent, number: int) -> ChunkKey:
+    erasures = None if number == INDEX else log.config.erasures
+    return log.identity[0], extent, number, 0 if erasures is None else len(erasures.entries)
+
+
 def _divided(log: Log, stored: bytes, aborted: AbortIndex, *, is_foreign: bool) -> CpuSteps[RemoteChunk]:
-    """Find the batches of a chunk whose CRC is right, and decrypt them.
+    """Find the batches of a chunk whose CRC is right, decrypt them, and leave out erased records.
 
     Those of another topic get epoch 0. A consumer that saw a higher one would take this topic's leaders for deposed.
     """
@@ -168,7 +174,7 @@ def _divided(log: Log, stored: bytes, aborted: AbortIndex, *, is_foreign: bool) 
     while position < len(view):
         header = Header(view, position)
         end, cost_ns = position + header.size_bytes, BATCH_NS
-        if not is_changed and (is_foreign or header.codec == ENCRYPTED):
+        if not is_changed and (is_foreign or header.codec == ENCRYPTED or is_covered(log, header)):
             is_changed = True
             plain += view[:position]
         if is_changed:
@@ -177,7 +183,7 @@ def _divided(log: Log, stored: bytes, aborted: AbortIndex, *, is_foreign: bool) 
             if is_foreign:
                 batch = bytearray(batch)
                 patch(batch, header.base_offset, 0)
-            plain += batch
+            plain += batch if log.config.erasures is None else (yield from visible(log, batch))
         position = end
         chunk.end_offsets.append(header.last_offset + 1)
         chunk.positions.append(len(plain) if is_changed else end)

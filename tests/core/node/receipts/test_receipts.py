@@ -176,7 +176,7 @@ def test_compaction_keeps_the_receipts_of_what_remains_and_frees_the_other_hashe
     for offset in (0, 3):
         assert receipt(world, offset) == (
             ErrorCode.INVALID_RECORD,
-            f"Compaction or retention has removed the record at offset {offset}.",
+            f"Compaction, retention or an erasure has removed the record at offset {offset}.",
         )
     (size_bytes,) = (size for name, size in files(world).items() if name.endswith(".hashes"))
     assert size_bytes <= (3 + 2 * 8) * 44

@@ -69,6 +69,9 @@ def test_an_invalid_request_gets_an_answer_whatever_the_rights(api):
 )
 def test_a_hidden_topic_and_a_missing_one_get_the_same_answer_in_the_same_steps(api):
     fields = {f"{api}.name": NAME, "topic_names": (NAME,), "Metadata.allow_auto_topic_creation": True}
+    fields["EraseRecords.topic_id"] = bytes(
+        16
+    )  # it is named by its name; the id only guards against a new topic
     requests = {
         version: request_of(api, version, b"named by its id.", **fields) for version in versions_of(api)
     }

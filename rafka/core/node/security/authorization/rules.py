@@ -57,6 +57,8 @@ _TABLE: Final = {
     "ListOffsets": _rule(_each(rights.DESCRIBE_TOPIC)),
     "OffsetForLeaderEpoch": _rule(topics.leader_epochs),
     "DeleteRecords": _rule(_each(rights.DELETE_TOPIC)),
+    "EraseRecords": _rule(topics.erase),
+    "DescribeErasures": _rule(topics.describe_erasures),
     "DescribeProducers": _rule(topics.producers_or_proof, after=[topics.visible_history]),
     # Topics and settings
     "Metadata": _rule(

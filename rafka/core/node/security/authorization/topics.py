@@ -129,6 +129,18 @@ def leader_epochs(access: RequestAccess, body: Any) -> Any:
     return access.withhold(body, check)
 
 
+def erase(access: RequestAccess, body: Any) -> Any:
+    """Require Delete on the topic."""
+    access.require(rights.DELETE_TOPIC, body.topic)
+    return body
+
+
+def describe_erasures(access: RequestAccess, body: Any) -> Any:
+    """Require Describe on the topic, and Read for the list, in which keys can be guessed."""
+    access.require(rights.DESCRIBE_TOPIC if body.list_from < 0 else rights.READ_TOPIC, body.topic)
+    return body
+
+
 def producers_or_proof(access: RequestAccess, body: Any) -> Any:
     """Require Read on the topic. Write will do for a document without a record, and a tree is for brokers."""
     if body.proof_kind == ProofKind.REPLICA:

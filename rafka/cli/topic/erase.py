@@ -1,0 +1,154 @@
+"""`rafka erase`: remove the records of keys from every copy of a topic, and report each copy."""
+
+import binascii
+import json
+import os
+import time
+from base64 import b64decode
+from pathlib import Path
+
+import click
+
+from rafka.cli.command import Command
+from rafka.cli.network.pool import ConnectionPool
+from rafka.cli.network.scripts import perform
+from rafka.cli.options import suggested, with_broker
+from rafka.cli.terminal.output import json_of, show_json, show_rows
+from rafka.client.erasure import ErasedCopy, adopt_erasures, erase_keys, erasure_status, list_erasures
+from rafka.core.config.security.erasures import erasure_in
+from rafka.core.errors import RafkaError
+from rafka.core.types import Uuid
+from rafka.formats.timestamps import duration_ms
+
+PENDING = 3
+"""The exit code while a copy may still have the records."""
+POLL_S_MAX = 1.0
+
+
+def _read_wait(_ctx: click.Context, _param: click.Parameter, text: str | None) -> int | None:
+    found = None if text is None else duration_ms(text)
+    if text is not None and found is None:
+        raise click.BadParameter(f"{text!r} is not a duration such as 0s, 90s or 15m")
+    return None if found is None else round(found)
+
+
+@click.command(
+    cls=Command,
+    short_help="Remove a key's records from every copy of a topic.",
+    examples=[
+        "rafka erase visits --key p-17",
+        "rafka erase visits --status",
+        "rafka erase visits --export > visits.erasures",
+        "rafka erase visits --import visits.erasures",
+    ],
+)
+@click.argument("topic", shell_complete=suggested("topics"))
+@click.option("-k", "--key", "keys", multiple=True, help="Erase the records with this key. Repeatable.")
+@click.option("--base64", "is_base64", is_flag=True, help="Decode the keys from base64.")
+@click.option("--status", "is_status", is_flag=True, help="Only report how far the topic's erasures are.")
+@click.option(
+    "--export", "is_export", is_flag=True, help="Print the list of erasures, to keep beside backups."
+)
+@click.option(
+    "--import",
+    "saved",
+    metavar="FILE",
+    type=click.Path(exists=True, dir_okay=False, path_type=Path),
+    help="Apply an exported list again, after a restore.",
+)
+@click.option(
+    "--wait",
+    "wait_ms",
+    metavar="DURATION",
+    callback=_read_wait,
+    help="How long to wait for pending copies.  [default: 60s; 0s with --status]",
+)
+@with_broker
+def erase(  # noqa: PLR0913 – one parameter for each option
+    *,
+    topic: str,
+    keys: tuple[str, ...],
+    is_base64: bool,
+    is_status: bool,
+    is_export: bool,
+    saved: Path | None,
+    wait_ms: int | None,
+    bootstrap: str,
+    as_json: bool,
+) -> None:
+    """Remove the records that TOPIC has with a key, in all partitions. This cannot be undone.
+
+    Offsets stay, and so do later records of the key. The brokers go on if the command ends. The exit code is 0 if
+    every copy is done, and 3 while one is pending.
+    """
+    if bool(keys) + is_status + is_export + (saved is not None) != 1:
+        raise click.UsageError("give exactly one of --key, --status, --export and --import")
+    wanted = [_decoded(key) if is_base64 else os.fsencode(key) for key in keys]
+    listed = None if saved is None else _read_list(saved, topic)
+    if wait_ms is None:
+        wait_ms = 0 if is_status else 60_000
+    with ConnectionPool(bootstrap, [topic]) as cluster:
+        if is_export:
+            topic_id, erasures = perform(cluster, list_erasures, topic)
+            click.echo(json_of({"topic": topic, "topic_id": topic_id.hex(), "erasures": erasures}))
+            return
+        count = 0
+        if listed is not None:
+            count = perform(cluster, adopt_erasures, topic, *listed)
+        elif wanted:
+            count = perform(cluster, erase_keys, topic, wanted)
+        count, copies = _await_copies(cluster, topic, count, wait_ms)
+    _report(topic, count, copies, as_json=as_json)
+
+
+def _decoded(key: str) -> bytes:
+    try:
+        return b64decode(key, validate=True)
+    except (binascii.Error, ValueError) as error:
+        raise click.UsageError(f"a key is not base64: {error}") from error
+
+
+def _read_list(file: Path, topic: str) -> tuple[Uuid, list[str]]:
+    """Return the topic id and the erasures of an exported list. Raises RafkaError."""
+    try:
+        saved = json.loads(file.read_bytes())
+        name, topic_id, erasures = saved["topic"], bytes.fromhex(saved["topic_id"]), saved["erasures"]
+        if not isinstance(erasures, list) or not all(map(erasure_in, erasures)):
+            raise ValueError("an entry is malformed")  # noqa: TRY301
+    except OSError as error:
+        raise RafkaError(f"{file}: {error.strerror}") from error
+    except (ValueError, KeyError, TypeError, RecursionError) as error:
+        raise RafkaError(f"{file} is not the output of `rafka erase --export`: {error}") from error
+    if name != topic:
+        raise RafkaError(f"{file} has the erasures of the topic {name!r}")
+    return Uuid(topic_id), erasures
+
+
+def _await_copies(
+    cluster: ConnectionPool, topic: str, count: int, wait_ms: int
+) -> tuple[int, list[ErasedCopy]]:
+    until, pause_s = time.monotonic() + wait_ms / 1000, 0.05
+    while True:
+        count, copies = perform(cluster, erasure_status, topic, count)
+        if not any(one.pending for one in copies) or time.monotonic() >= until:
+            return count, copies
+        time.sleep(max(0, min(pause_s, until - time.monotonic())))
+        pause_s = min(1.5 * pause_s, POLL_S_MAX)
+
+
+def _report(topic: str, count: int, copies: list[ErasedCopy], *, as_json: bool) -> None:
+    rows = [
+        {"copy": one.name, "state": "pending" if one.pending else "done", "why": one.pending or None}
+        for one in copies
+    ]
+    pending = sum(bool(one.pending) for one in copies)
+    if as_json:
+        show_json({"topic": topic, "erasures": count, "done": not pending, "copies": rows})
+    elif not rows:
+        click.echo(f"{topic} has no erasures")
+    else:
+        show_rows(rows, rare=["why"])
+    if pending:
+        later = f"`rafka erase {topic} --status` reports them later"
+        click.echo(f"{pending} of {len(copies)} copies are pending: {later}", err=True)
+        raise click.exceptions.Exit(PENDING)

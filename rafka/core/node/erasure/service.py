@@ -1,0 +1,235 @@
+"""Erasure on one broker: it runs a pass over each replica that lacks one, and tells how far every copy is.
+
+One step runs at a time, and the replicas take turns. The journal may have any small write of the last minutes, also of
+records that their log no longer has. So it is purged with each new erasure, finished pass and removed replica.
+"""
+
+import re
+from typing import Final
+
+from rafka.core.api.describe_erasures_request import DescribeErasuresRequest
+from rafka.core.api.describe_erasures_response import DescribeErasuresResponse, PartitionErasure
+from rafka.core.client_identity import ClientIdentity
+from rafka.core.config.remote.tiering import is_tiered
+from rafka.core.config.setting import INT64_MAX
+from rafka.core.effects import List, Reply
+from rafka.core.errors import CorruptRecord, ErrorCode, RafkaError
+from rafka.core.events import DiskEvent, Listed, Requested
+from rafka.core.log.directory import ROOT
+from rafka.core.log.erasure.eraser import Eraser, next_pass
+from rafka.core.machine import bind
+from rafka.core.metadata.image import PartitionImage, TopicImage
+from rafka.core.metadata.topics.erasures import ERASURES_AT_ONCE, erasures_of
+from rafka.core.node.context import NodeContext
+from rafka.core.node.script_pool import ScriptPool
+from rafka.core.record.compression import TooLarge
+from rafka.core.replication.partition import Partition
+from rafka.core.script import Script, run, until
+from rafka.core.shape import mutable
+from rafka.core.sweep import Sweep
+from rafka.core.types import MonoNs, Now, Uuid
+
+MS: Final = 1_000_000
+BUSY_NS: Final = 50 * MS
+IDLE_NS: Final = 1_000 * MS
+"""The time between two looks at the replicas, while one has work and otherwise."""
+RETRY_NS: Final = 200 * MS
+DOUBLINGS_MAX: Final = 8
+VISIT_NS: Final = 10_000
+_DIRECTORY: Final = re.compile(r"(.*)-([0-9]+)(?:\.([0-9a-f]{32})-(?:delete|stray))?")
+
+
+@mutable(repr=False)
+class ReplicaErasure:
+    """The work on one replica. problem: what it waits for, or its last failure."""
+
+    eraser: Eraser | None = None
+    problem: str = ""
+    failures: int = 0
+    retry_at: int = 0
+    is_queued: bool = False
+
+
+class ErasureService:
+    """It is built with the first erasure, or the first request."""
+
+    def __init__(self, node: NodeContext) -> None:
+        self._node = node
+        self._counts: dict[Uuid, int] = {}
+        """How many erasures of each topic it has seen."""
+        self._work: dict[Partition, ReplicaErasure] = {}
+        self._steps = ScriptPool(node.out, 1)
+        self._sweep: Sweep[Partition] = Sweep(node.out.alarms, self._visit, self._schedule)
+        self._is_serving = False
+
+    # ---- hooks ---------------------------------------------------------------------------------------
+
+    def on_begin(self, now: Now) -> None:
+        """Begin to work."""
+        self._is_serving = True
+        self._check(now)
+
+    def on_end(self, _now: Now) -> None:
+        """Begin no more steps. The one in progress ends as soon as it may."""
+        self._is_serving = False
+        self._sweep.cancel()
+        self._node.out.alarms.clear(self._check)
+
+    def on_metadata(self, topics: list[str], _now: Now) -> None:
+        """Look for new erasures, and for replicas that have left."""
+        node, image = self._node, self._node.image
+        for topic in image.changes.deleted:
+            self._counts.pop(topic.topic_id, None)
+        for name in topics:
+            count = len(erasures_of(image, name))
+            if count and count != self._counts.get(image.topics[name].topic_id):
+                self._counts[image.topics[name].topic_id] = count
+                self._purge_journal()
+                self._drop_chunks(name)
+                node.out.alarms.set(self._check, MonoNs(0))
+        if any(
+            topic.name in image.erasures and image.node_id not in topic.partitions[index].replicas
+            for topic, index in image.changes.led
+        ):
+            self._purge_journal()
+
+    def _purge_journal(self) -> None:
+        if self._node.partitions.journal is not None:
+            self._node.partitions.journal.purge()
+
+    def _drop_chunks(self, topic: str) -> None:
+        """Make positions in chunks of the object store stale: a chunk is filtered when it is loaded."""
+        for partition in (self._node.partitions.by_name(topic) or {}).values():
+            if partition.log.config.tiering is not None and not self._node.is_opening(partition):
+                partition.log.invalidate_lookups()
+
+    # ---- passes --------------------------------------------------------------------------------------
+
+    def _check(self, now: Now) -> None:
+        node = self._node
+        if self._is_serving:
+            found = (
+                one for name in node.image.erasures for one in (node.partitions.by_name(name) or {}).values()
+            )
+            self._sweep.begin(dict.fromkeys([*self._work, *found]), now)
+
+    def _schedule(self, now: Now) -> None:
+        if self._work or self._node.image.erasures:
+            self._node.out.alarms.set(self._check, MonoNs(now.mono + (BUSY_NS if self._work else IDLE_NS)))
+
+    def _visit(self, partition: Partition, now: Now) -> int:
+        node, log = self._node, partition.log
+        is_open = node.partitions.of_log(log) is partition and not node.is_opening(partition)
+        if not is_open or log.is_offline or not log.has_erased_records():
+            self._work.pop(partition, None)
+            return VISIT_NS
+        work = self._work.setdefault(partition, ReplicaErasure())
+        if not work.is_queued and now.mono >= work.retry_at:
+            work.is_queued = True
+            self._steps.add(self._step(partition, work), bind(self._stepped, (partition, work)))
+        return VISIT_NS
+
+    def _step(self, partition: Partition, work: ReplicaErasure) -> Script[RafkaError | str | None]:
+        """Run a replica's next step; return its failure, or what it waits for."""
+        log, following = partition.log, partition.following
+        if not self._is_serving or log.is_offline:
+            return "the log is closed"
+        if work.eraser is None or not work.eraser.is_current:
+            is_behind = following is not None and log.covered_offset() < following.leaders_watermark
+            is_behind = is_behind and log.covered_offset() == log.log_end_offset
+            work.eraser = None if is_behind or log.is_truncating else next_pass(log, partition.high_watermark)
+        if work.eraser is None:
+            return "the replica is catching up, or its last records are not committed yet"
+        step = work.eraser.next_step(partition.high_watermark, self._node.router.stages.now)
+        if isinstance(step, str):
+            return step
+        return (yield from until(lambda: log.is_offline or not (self._is_serving or log.is_swapping), step))
+
+    def _stepped(
+        self, stepped: tuple[Partition, ReplicaErasure], result: RafkaError | str | None, now: Now
+    ) -> None:
+        partition, work = stepped
+        log, work.is_queued = partition.log, False
+        if isinstance(result, RafkaError) and not log.is_offline:
+            if str(result) != work.problem:
+                self._node.out.note("error", "erasure failed", log=log.directory, reason=str(result))
+            if isinstance(result, CorruptRecord) and not isinstance(result, TooLarge):
+                log.mark_damaged()
+            work.retry_at = now.mono + (RETRY_NS << min(work.failures, DOUBLINGS_MAX))
+            work.failures += 1
+        work.problem = "" if result is None else str(result)
+        if work.eraser is not None and log.erasure.progress == work.eraser.goal:
+            self._node.out.note("info", "log erased", log=log.directory, erasures=work.eraser.goal.erasures)
+            work.eraser, work.failures = None, 0
+            self._purge_journal()
+        if result is None and self._is_serving:
+            self._visit(partition, now)
+
+    # ---- DescribeErasures ----------------------------------------------------------------------------
+
+    def handle(self, event: Requested, _client: ClientIdentity, _now: Now) -> None:
+        """Answer once the data directory is listed."""
+        run(_list_root(), self._node.out, bind(self._answer, event))
+
+    def _answer(self, event: Requested, listed: DiskEvent, _now: Now) -> None:
+        request = event.body
+        assert isinstance(request, DescribeErasuresRequest)
+        topic = self._node.image.topic(request.topic)
+        if topic is None:
+            response = DescribeErasuresResponse(error_code=ErrorCode.UNKNOWN_TOPIC_OR_PARTITION)
+        elif not isinstance(listed, Listed):
+            why = "The data directory cannot be listed."
+            response = DescribeErasuresResponse(error_code=ErrorCode.KAFKA_STORAGE_ERROR, error_message=why)
+        else:
+            response = self._describe(topic, request.list_from)
+            names = (one.name for one in listed.entries if one.is_dir)
+            response.leftovers = sorted(name for name in names if self._is_leftover(topic, name))
+        self._node.out.effects.append(Reply(event.conn, event.correlation, response))
+
+    def _describe(self, topic: TopicImage, list_from: int) -> DescribeErasuresResponse:
+        image, journal = self._node.image, self._node.partitions.journal
+        erasures = erasures_of(image, topic.name)
+        listed = erasures[list_from : list_from + ERASURES_AT_ONCE] if list_from >= 0 else ()
+        is_seen = len(erasures) == self._counts.get(topic.topic_id, 0)
+        return DescribeErasuresResponse(
+            topic_id=topic.topic_id,
+            metadata_offset=image.offset,
+            count=len(erasures),
+            erasures=[one.text for one in listed],
+            brokers=sorted(image.brokers),
+            is_tiered=is_tiered(image.own_config(topic.name)),
+            is_journal_pending=journal is not None and (journal.is_purging or not is_seen),
+            partitions=[self._partition(topic, one) for one in topic.partitions],
+        )
+
+    def _partition(self, topic: TopicImage, state: PartitionImage) -> PartitionErasure:
+        found = PartitionErasure(
+            replicas=list(state.replicas), leader_id=state.leader, leader_epoch=state.leader_epoch
+        )
+        partition = (self._node.partitions.by_id(topic.topic_id) or {}).get(state.index)
+        if partition is None or self._node.is_opening(partition) or partition.log.is_offline:
+            return found
+        log, work = partition.log, self._work.get(partition)
+        progress = log.erasure.checked(log.config.erasures)
+        found.end_offset, found.problem = log.covered_offset(), "" if work is None else work.problem
+        # A pass counts once the journal has been told of its end.
+        is_ending = work is not None and work.eraser is not None and work.eraser.goal == progress
+        if log.config.erasures is not None and log.config.erasures.epoch_of(state.index) < 0:
+            found.erased_count, found.erased_offset = len(log.config.erasures.entries), INT64_MAX
+        elif progress is not None and not is_ending and not log.is_truncating:
+            found.erased_count = progress.erasures
+            is_final = progress.is_final or found.end_offset <= progress.offset < partition.high_watermark
+            found.erased_offset = INT64_MAX if is_final else progress.offset
+        return found
+
+    def _is_leftover(self, topic: TopicImage, name: str) -> bool:
+        """Return whether a directory may have records of a topic, and is none of this broker's replicas."""
+        parts = _DIRECTORY.fullmatch(name)
+        if parts is None or parts[3] is not None:
+            return parts is not None and (parts[1] == topic.name or parts[3] == topic.topic_id.hex())
+        states = topic.partitions[int(parts[2]) : int(parts[2]) + 1]
+        return parts[1] == topic.name and not any(self._node.image.node_id in one.replicas for one in states)
+
+
+def _list_root() -> Script[DiskEvent]:
+    return (yield List(ROOT))

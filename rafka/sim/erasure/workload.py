@@ -1,0 +1,315 @@
+"""Writers and readers of keyed topics, a client that erases keys, and an operator who moves and trims the topics."""
+
+from collections.abc import Callable
+from functools import partial
+from typing import Any, Final
+
+from rafka.client.erasure import copies_of
+from rafka.client.receipts import parse_document
+from rafka.core.api.create_topics_request import CreatableTopic, CreatableTopicConfig, CreateTopicsRequest
+from rafka.core.api.delete_records_request import (
+    DeleteRecordsPartition,
+    DeleteRecordsRequest,
+    DeleteRecordsTopic,
+)
+from rafka.core.api.describe_erasures_request import DescribeErasuresRequest
+from rafka.core.api.end_txn_request import EndTxnRequest
+from rafka.core.api.erase_records_request import EraseRecordsRequest
+from rafka.core.api.fetch_request import FetchPartition, FetchRequest, FetchTopic
+from rafka.core.api.init_producer_id_request import InitProducerIdRequest
+from rafka.core.api.metadata_request import MetadataRequest
+from rafka.core.config.security.erasures import erasure_in, key_hash
+from rafka.core.effects import Unlink
+from rafka.core.errors import ErrorCode
+from rafka.core.log.directory import STRAY
+from rafka.core.node.requests.partition_queries import EARLIEST, LATEST
+from rafka.core.receipts.documents import ProofKind
+from rafka.core.receipts.requests import proof_request
+from rafka.core.record.builder import Record, build_batch
+from rafka.core.record.hashing import record_hash
+from rafka.core.types import File, Uuid
+from rafka.sim.clients.broker_route import RETRY_MS, BrokerRoute, RoutedClients, RoutedScript
+from rafka.sim.clients.scripted_client import (
+    DropConnection,
+    SimClient,
+    Wait,
+    WorkloadScript,
+    WorkloadSubscript,
+)
+from rafka.sim.clients.shared_state import SharedState
+from rafka.sim.erasure.oracle import COMPACTED, KEPT, UNCLEAN, AskedErasure, ErasureOracle
+from rafka.sim.fault_profiles import SURVIVABLE, SWARM, Profile
+from rafka.sim.knobs import Knob
+from rafka.sim.oracles.ledger import Violation
+from rafka.sim.random_streams import RandomStream
+from rafka.sim.receipts.workload import moves
+from rafka.sim.tiering.workload import BROKER_SETTINGS
+from rafka.sim.tiering.workload import _listed as listed_offset
+from rafka.sim.tiering.workload import _send as send_batch
+from rafka.sim.workloads.interface import Workload, WorkloadClients
+from rafka.sim.world.process import MS
+from rafka.sim.world.store import STORE_FAULTS
+from rafka.sim.world.world import World
+
+ERASERS: Final = Knob("erasers", "The clients that erase keys, with writers, a reader and an operator.")
+_COMMON: Final = {"flush": "fsync", "retention.ms": "-1", "retention.bytes": "-1"}
+_TOPICS: Final = {
+    KEPT: _COMMON | {"receipts": "on"},
+    COMPACTED: _COMMON
+    | {"cleanup.policy": "compact", "min.cleanable.dirty.ratio": "0.01", "segment.ms": "200"},
+    UNCLEAN: {"unclean.leader.election.enable": "true", "min.insync.replicas": "1", "retention.ms": "-1"},
+}
+_KEYS: Final = [b"k%d" % number for number in range(6)]
+_PATIENCE_NS: Final = 50_000 * MS
+_SAMPLES: Final = 4
+
+
+class ErasureClients(WorkloadClients):
+    """The clients of some topics with one partition each."""
+
+    def __init__(self, world: World, shared: SharedState, chance: RandomStream) -> None:
+        self._world = world
+        self._shared = shared
+        self._oracle = ErasureOracle(world, shared.ledger, shared.codecs)
+        self._clients = RoutedClients(world, chance)
+        self._time_ms = 1000
+
+    def set_up(self) -> None:
+        """Start the client that creates the topics."""
+        self._clients.start("er-set-up", self._set_up, timeout_ms=0)
+
+    def factories(self) -> dict[str, Callable[[], SimClient]]:
+        """Return the function that starts the next incarnation of each client."""
+        scripts: dict[str, RoutedScript] = {"er-producer": self._produce, "er-reader": self._read}
+        scripts |= {"er-operator": self._operate, "er-watcher": self._watch}
+        scripts |= {f"er-eraser-{number}": self._erase for number in range(self._shared.knobs[ERASERS])}
+        if not self._shared.knobs.flush_os:  # otherwise a coordinator may grant an epoch twice
+            scripts["er-transactor"] = self._transact
+        return {name: partial(self._clients.start, name, script, 900) for name, script in scripts.items()}
+
+    def drain(self) -> None:
+        """Start the client that waits for all erasures, and reads everything."""
+        self._clients.start("er-final", self._check_all, timeout_ms=5_000)
+
+    def _set_up(self, _name: str, route: BrokerRoute, chance: RandomStream) -> WorkloadScript:
+        for topic in _TOPICS:
+            while not (yield from route.to_leader(topic, 0)):
+                yield from route.ask(_creation())
+            for _ in range(4):
+                yield from self._append(route, topic, chance)
+        while not (yield from route.to_coordinator(KEPT, 1)):
+            yield Wait(RETRY_MS)
+
+    # ---- records -------------------------------------------------------------------------------------
+
+    def _produce(self, _name: str, route: BrokerRoute, chance: RandomStream) -> WorkloadScript:
+        while not self._shared.is_over:
+            topic = chance.one_of(*_TOPICS)
+            for _ in range(chance.one_of(1, 3) if (yield from route.to_leader(topic, 0)) else 0):
+                yield from self._append(route, topic, chance)
+            yield Wait(chance.below(150) + self._shared.rest_ms)
+
+    def _transact(self, _name: str, route: BrokerRoute, chance: RandomStream) -> WorkloadScript:
+        while not self._shared.is_over:
+            request = InitProducerIdRequest(transactional_id=KEPT, transaction_timeout_ms=1200)
+            begun = (yield from route.to_coordinator(KEPT, 1)) and (yield from route.ask(request, 5))
+            topic = chance.one_of(KEPT, COMPACTED)
+            if begun and not begun.error_code and (yield from route.to_leader(topic, 0)):
+                producer = {"producer_id": begun.producer_id, "producer_epoch": begun.producer_epoch}
+                yield from self._append(route, topic, chance, transactional=True, base_sequence=0, **producer)
+                yield Wait(chance.one_of(0, 100, 500))
+                if (yield from route.to_coordinator(KEPT, 1)):
+                    end = EndTxnRequest(transactional_id=KEPT, committed=chance.happens(0.5), **producer)
+                    yield from route.ask(end, 5)
+            yield Wait(100 + chance.below(500) + self._shared.rest_ms)
+
+    def _append(
+        self, route: BrokerRoute, topic: str, chance: RandomStream, **fields: Any
+    ) -> WorkloadSubscript:
+        shared, keys = self._shared, _KEYS if topic == COMPACTED else [None, *_KEYS]
+        self._time_ms += 30
+        records = [
+            self._oracle.record(topic, chance.one_of(*keys), self._time_ms)
+            for _ in range(chance.one_of(1, 2, 5))
+        ]
+        codec = chance.one_of(0, shared.knobs.codec)  # only plain values can be found in files
+        batch = bytes(build_batch(records, timestamp=1, codec=codec, codecs=shared.codecs, **fields))
+        offset = yield from send_batch(route, topic, batch, KEPT if fields else None)
+        if offset is not None:
+            self._oracle.acknowledged(topic, records, offset)
+
+    def _read(self, _name: str, route: BrokerRoute, chance: RandomStream) -> WorkloadScript:
+        while not self._shared.is_over:
+            yield Wait(chance.below(150) + self._shared.rest_ms)
+            recent = [one.topic for one in self._oracle.asked[-2:]]
+            yield from self._unread(route, chance.one_of(*_TOPICS, *recent, *recent), chance, fetches=5)
+
+    def _unread(
+        self, route: BrokerRoute, topic: str, chance: RandomStream, fetches: int
+    ) -> WorkloadSubscript:
+        """Read a topic from its start; return what has kept that from reaching the end."""
+        found = yield from route.to_leader(topic, 0)
+        offset = found and (yield from listed_offset(route, topic, EARLIEST))
+        end = None if offset is None else (yield from listed_offset(route, topic, LATEST))
+        while end is not None and offset < end and fetches:
+            epoch, fetches = found.partitions[0].leader_epoch, fetches - 1
+            wanted = FetchPartition(
+                fetch_offset=offset,
+                current_leader_epoch=epoch,
+                partition_max_bytes=chance.one_of(300, 1 << 20),
+            )
+            request = FetchRequest(
+                topics=[FetchTopic(topic=topic, partitions=[wanted])], max_wait_ms=300, min_bytes=1
+            )
+            response = yield from route.ask(request, 12)
+            if not response or (data := response.responses[0].partitions[0]).error_code:
+                break
+            offset = self._oracle.fetched(topic, offset, epoch, data)
+        if end is None or offset < end or end <= max(self._oracle.kept.get(topic, ()), default=-1):
+            return Violation("ER3", f"{topic} cannot be read at offset {offset}, and ends at {end}")
+        return None
+
+    # ---- erasures ------------------------------------------------------------------------------------
+
+    def _erase(self, _name: str, route: BrokerRoute, chance: RandomStream) -> WorkloadScript:
+        while not self._shared.is_over:
+            topic, key = chance.one_of(*_TOPICS), chance.one_of(*_KEYS)
+            if found := (yield from route.to_leader(topic, 0)):
+                asked, hashes = self._oracle.asking(topic, key), [Uuid(key_hash(key, found.topic_id))]
+                request = EraseRecordsRequest(topic=topic, topic_id=found.topic_id, key_hashes=hashes)
+                response = yield from route.ask(request)
+                if response and not response.error_code:
+                    asked.count = response.count
+                    yield from self._learn_epoch(route, asked)
+            yield Wait(100 + chance.below(900) + self._shared.rest_ms)
+
+    def _learn_epoch(self, route: BrokerRoute, asked: AskedErasure) -> WorkloadSubscript:
+        response = yield from route.ask(DescribeErasuresRequest(topic=asked.topic, list_from=asked.count - 1))
+        if response and response.erasures and (listed := erasure_in(response.erasures[0])):
+            asked.epoch = listed.epoch
+
+    def _watch(self, _name: str, route: BrokerRoute, chance: RandomStream) -> WorkloadScript:
+        while not self._shared.is_over:
+            yield Wait(chance.below(100) + self._shared.rest_ms)
+            if waiting := [one for one in self._oracle.asked if one.count and not one.is_done]:
+                yield from self._unfinished(route, chance.one_of(*waiting), chance)
+
+    def _unfinished(self, route: BrokerRoute, asked: AskedErasure, chance: RandomStream) -> WorkloadSubscript:
+        """Ask every broker, as the command does; return a copy that is pending."""
+        cluster, answers = (yield from route.ask(MetadataRequest(topics=[]))), {}
+        for broker in sorted(cluster.brokers if cluster else (), key=lambda _: chance.draw()):
+            route.client.address = broker.host, broker.port
+            yield DropConnection()
+            answer = yield from route.ask(DescribeErasuresRequest(topic=asked.topic))
+            if answer and not answer.error_code:
+                answers[broker.node_id] = answer
+        if not answers:
+            return Violation("ER4", f"no broker describes {asked.topic}")
+        for copy in copies_of(asked.topic, asked.count, answers):
+            if copy.pending:
+                return Violation("ER4", f"{copy.name} is pending: {copy.pending}")
+        asked.is_done = True
+        self._shared.ledger.count("ER4")
+        self._oracle.search()
+        return None
+
+    def _operate(self, _name: str, route: BrokerRoute, chance: RandomStream) -> WorkloadScript:
+        knobs = self._shared.knobs
+        while not self._shared.is_over:
+            yield Wait(200 + chance.below(900))
+            if chance.happens(0.2) and (yield from route.to_leader(UNCLEAN, 0)):
+                offset = chance.one_of(LATEST, chance.below(40))
+                wanted = DeleteRecordsTopic(name=UNCLEAN, partitions=[DeleteRecordsPartition(offset=offset)])
+                yield from route.ask(DeleteRecordsRequest(topics=[wanted], timeout_ms=500))
+            elif knobs.nodes > 1 and not self._shared.rest_ms:
+                nodes = sorted(range(1, knobs.nodes + 1), key=lambda _: chance.draw())[: knobs.replicas]
+                for request in moves(chance.one_of(*_TOPICS), nodes):
+                    yield from route.ask(request)
+
+    # ---- the end -------------------------------------------------------------------------------------
+
+    def _check_all(self, _name: str, route: BrokerRoute, chance: RandomStream) -> WorkloadScript:
+        until = self._world.time_ns + _PATIENCE_NS
+        self._oracle.search()
+        for asked in {
+            one.topic: one for one in sorted(self._oracle.asked, key=lambda one: one.count)
+        }.values():
+            while asked.count and (wrong := (yield from self._unfinished(route, asked, chance))):
+                self._remove_named(str(wrong))
+                yield from self._bear(wrong, until)
+        for asked in self._oracle.asked:
+            asked.is_done = asked.count > 0
+        self._oracle.search()
+        for topic in _TOPICS:
+            while wrong := (yield from self._unread(route, topic, chance, fetches=1000)):
+                yield from self._bear(wrong, until)
+        known = list(self._oracle.kept[KEPT].values())
+        for record in known[:: 1 + len(known) // _SAMPLES]:
+            while wrong := (yield from self._unproved(route, record)):
+                yield from self._bear(wrong, until)
+
+    def _remove_named(self, report: str) -> None:
+        """Do as a report tells an operator: remove a stray directory, or a copy that a power failure has torn."""
+        for host in self._world.hosts:
+            for name in sorted(host.disk.files, reverse=True):
+                top = name.partition("/")[0]
+                if (top.endswith(STRAY) and top in report) or (name and f" {name} cannot be read" in report):
+                    host.disk.perform(Unlink(File(name)))
+
+    def _bear(self, wrong: Violation, until: int) -> WorkloadSubscript:
+        if self._world.time_ns > until:
+            raise wrong
+        yield Wait(300)
+
+    def _unproved(self, route: BrokerRoute, record: Record) -> WorkloadSubscript:
+        request = proof_request(ProofKind.RECEIPT, (KEPT, 0), wait_ms=500, offset=record.offset)
+        response = (yield from route.to_leader(KEPT, 0)) and (yield from route.ask(request))
+        result = response and response.topics[0].partitions[0]
+        if response and result.error_code == ErrorCode.INVALID_RECORD and "abort" in result.error_message:
+            return None
+        wanted = record_hash(record.offset, record.timestamp or 0, record.key, record.value, ()).hex()
+        if not response or not response.proof or parse_document(response.proof)["hash"] != wanted:
+            return Violation("ER5", f"{KEPT}: offset {record.offset} has no right receipt: {result}")
+        self._shared.ledger.count("ER5")
+        return None
+
+
+def _creation() -> CreateTopicsRequest:
+    topics = [
+        CreatableTopic(
+            name=name,
+            num_partitions=1,
+            replication_factor=-1,
+            configs=[CreatableTopicConfig(name=key, value=text) for key, text in own.items()],
+        )
+        for name, own in _TOPICS.items()
+    ]
+    return CreateTopicsRequest(topics=topics, timeout_ms=1000)
+
+
+WORKLOAD: Final = Workload(
+    profile=Profile(
+        "erasure",
+        {**SURVIVABLE, **dict.fromkeys(STORE_FAULTS, SWARM)},
+        knobs={
+            ERASERS.name: 1,
+            "producers": 1,
+            "readers": 0,
+            "groups": 0,
+            "topics": 1,
+            "has_admin": False,
+            "compacts": False,
+        },
+    ),
+    knobs=[ERASERS],
+    promises={
+        "ER1": "No file or object has an erased value once every copy is reported done",
+        "ER2": "No leader that knows of an erasure gives its records to a reader",
+        "ER3": "An erasure leaves every other record at its offset",
+        "ER4": "Every erasure ends",
+        "ER5": "An erasure leaves the other records their receipts",
+    },
+    clients=ErasureClients,
+    settings=BROKER_SETTINGS,
+    faults=STORE_FAULTS,
+)

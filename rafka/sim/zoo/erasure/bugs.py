@@ -1,0 +1,60 @@
+"""Bugs of erasure."""
+
+from typing import Any
+
+from rafka.core.config.log import RECEIPTS_HOLD
+from rafka.core.config.security.erasures import Erasures
+from rafka.core.log import file_deletion
+from rafka.core.log.compaction import cleaner
+from rafka.core.log.erasure import eraser
+from rafka.core.log.erasure.eraser import Eraser
+from rafka.core.log.journal.journal import Journal
+from rafka.core.log.read import offsets
+from rafka.core.log.state import NEVER
+from rafka.core.script import Script
+from rafka.sim.zoo.registry import Plant, family
+
+BUGS, bug = family("erasure", "erasure")
+_OWN = "design"
+
+
+@bug("ES01", _OWN, "the journal keeps its copies of erased records", "ER1", journal_bytes=4000)
+def _keeps_journal(plant: Plant) -> None:
+    plant.patch(Journal, "purge", lambda *_: plant.hit())
+
+
+@bug("ES02", _OWN, "readers get erased records until the replica is rewritten", "ER2")
+def _shows_erased(plant: Plant) -> None:
+    plant.replace_result(offsets, "hides_erased", lambda *_: False)
+
+
+@bug("ES03", _OWN, "an erasure also takes the later records of its key", "ER3")
+def _ignores_epochs(plant: Plant) -> None:
+    def erased(original: Any, erasures: Erasures, keys: Any, index: int, leader_epoch: int) -> Any:
+        if original(erasures, keys, index, -1) != original(erasures, keys, index, leader_epoch):
+            plant.hit()
+        return original(erasures, keys, index, -1)
+
+    plant.patch(Erasures, "erased", erased)
+
+
+@bug("ES04", _OWN, "replaced segments wait for file.delete.delay.ms", "ER1")
+def _keeps_replaced(plant: Plant) -> None:
+    def nothing(*_: Any) -> Script[None]:
+        plant.hit()
+        yield from ()
+
+    plant.patch(file_deletion, "delete_pending", nothing)
+    plant.patch(Eraser, "_clear", nothing)
+
+
+@bug("ES06", _OWN, "batches are rewritten before their hashes are kept", "ER5")
+def _passes_receipts(plant: Plant) -> None:
+    def erasable(_original: Any, log: Any) -> int:
+        if log.config.receipts and log.hold(RECEIPTS_HOLD).compact_to < log.erasure.wanted_offset:
+            plant.hit()
+        log.erasure.wanted_offset = 0
+        return NEVER
+
+    plant.patch(cleaner, "erasable_offset", erasable)
+    plant.patch(eraser, "erasable_offset", erasable)

@@ -1,0 +1,88 @@
+"""`rafka erase` on three real nodes. Afterwards no file of theirs has the planted value."""
+
+import json
+import shutil
+
+from confluent_kafka import Consumer, Producer, TopicPartition
+
+from tests.cli.command import in_process
+from tests.clients.support import PATIENCE, until
+from tests.process.cluster import Cluster
+
+PLANTED, KEY = b"planted-4f1c9e", "patient-7d2a"
+RECORDS = 300
+
+
+def rafka(cluster, *words):
+    done = in_process(*words, "-b", cluster.bootstrap)
+    return done.returncode, done.stdout
+
+
+def holders(directory):
+    def has_it(file):
+        try:
+            content = file.read_bytes()
+        except (FileNotFoundError, IsADirectoryError):
+            return False
+        return PLANTED in content or KEY.encode() in content
+
+    return sorted(
+        str(one.relative_to(directory)) for one in directory.rglob("*") if one.is_file() and has_it(one)
+    )
+
+
+def fill(cluster, topic):
+    producer = Producer({"bootstrap.servers": cluster.bootstrap, "enable.idempotence": True})
+    for number in range(RECORDS):
+        is_planted = number % 10 == 9
+        producer.produce(topic, PLANTED if is_planted else b"%d" % number, KEY if is_planted else "other", 0)
+        if number % 50 == 49:
+            assert producer.flush(PATIENCE) == 0
+
+
+def offsets(cluster, topic):
+    """Read to the end with librdkafka, which must get past the erased records."""
+    settings = {"bootstrap.servers": cluster.bootstrap, "group.id": "none", "enable.partition.eof": True}
+    consumer, found = Consumer(settings | {"enable.auto.commit": False}), []
+    consumer.assign([TopicPartition(topic, 0, 0)])
+    while not (message := consumer.poll(PATIENCE)).error():
+        found.append(message.offset())
+    consumer.close()
+    assert message.offset() == RECORDS
+    return found
+
+
+def test_a_key_leaves_every_file_and_returns_neither_with_a_replica_nor_with_a_restore(tmp_path):
+    others = [number for number in range(RECORDS) if number % 10 != 9]
+    with Cluster(tmp_path / "cluster", {}) as cluster:
+        cluster.create("visits", 1)
+        fill(cluster, "visits")
+        cluster("down")
+        for node in cluster.directory.glob("node-?"):
+            shutil.copytree(node, tmp_path / "backup" / node.name)
+        cluster("up")
+        cluster("kill", "3")
+        code, text = rafka(cluster, "erase", "visits", "--key", KEY, "--wait", "0s")
+        assert code == 3, text
+
+        def waiting():
+            report = json.loads(rafka(cluster, "erase", "visits", "--status", "--json")[1])
+            return [one["copy"] for one in report["copies"] if one["state"] == "pending"]
+
+        until(lambda: waiting() == ["visits-0 on broker 3", "other files of broker 3"], "the others are done")
+        assert {name.partition("/")[0] for name in holders(cluster.directory)} == {"node-3"}
+        assert offsets(cluster, "visits") == others
+        cluster("restart", "3")
+        assert rafka(cluster, "erase", "visits", "--status", "--wait", "60s")[0] == 0
+        assert holders(cluster.directory) == []
+
+        (tmp_path / "list").write_text(rafka(cluster, "erase", "visits", "--export")[1])
+        cluster("down")
+        for node in (tmp_path / "backup").iterdir():
+            shutil.rmtree(cluster.directory / node.name)
+            (shutil.copytree(node, cluster.directory / node.name) / ".restored").touch()
+        cluster("up")
+        assert holders(cluster.directory)
+        assert rafka(cluster, "erase", "visits", "--import", tmp_path / "list")[0] == 0
+        assert holders(cluster.directory) == []
+        assert offsets(cluster, "visits") == others
