@@ -1,9 +1,8 @@
 """Clusters of real brokers in one simulated world, and an operator who waits for each step."""
 
-from rafka.client import ClientEnvironment, make_admin, make_producer
+from rafka.client import make_producer
 from rafka.client.batches.produce import produce_request
-from rafka.client.errors import ClientError, TimedOut
-from rafka.client.mirrors.procedure import MirrorSide, Patience, offsets_of, partitions_of
+from rafka.client.mirrors.procedure import offsets_of, partitions_of
 from rafka.client.mirrors.reading import read_from
 from rafka.client.mirrors.status import alter_mirror, describe_mirrors
 from rafka.client.offsets import EARLIEST, LATEST, TopicPartition
@@ -11,12 +10,11 @@ from rafka.client.script import call
 from rafka.core.api.produce_response import ProduceResponse
 from rafka.core.errors import ErrorCode
 from rafka.core.metadata.mirrors.model import MirrorAction
-from rafka.core.node.startup import Stage
 from rafka.core.record.builder import Record, build_batch
 from rafka.net.compression import Compression
-from rafka.sim.clients.library_driver import WALL_MS, LibraryClient
-from rafka.sim.random_streams import RandomStream
-from rafka.sim.world.cluster import PORT, cluster
+from rafka.sim.clients.library_driver import WALL_MS
+from rafka.sim.mirrors.site import OperatedCluster
+from rafka.sim.world.cluster import cluster
 from rafka.sim.world.world import World
 
 CODECS = Compression()
@@ -29,72 +27,13 @@ SETTINGS = {
 }
 
 
-class Site:
+class Site(OperatedCluster):
     """One cluster. Its methods return once their work is done."""
-
-    def __init__(self, world, name):
-        self.world, self.name, self.hosts = world, name, world.clusters[name]
-        self.servers = [f"{host.address}:{PORT}" for host in self.hosts]
-        self.clients = 0
-
-    def run(self, make, user, **settings):
-        """Run `user(machine, client)`, a generator of pending results, and return its result."""
-        self.clients += 1
-        name, results = f"{self.name}-client-{self.clients}", []
-        chance = RandomStream(self.world.seed, name)
-        machine = make(
-            self.servers, {"request_timeout_ms": 1000} | settings, ClientEnvironment(entropy=chance)
-        )
-
-        def steps():
-            try:
-                results.append((yield from user(machine, client)))
-            except ClientError as error:
-                results.append(error)
-
-        client = LibraryClient(name, machine, steps, self.world, chance)
-        self.world.join(client)
-        self.world.run(lambda: results)
-        if isinstance(results[0], ClientError):
-            raise results[0]
-        return results[0]
-
-    def admin(self, method, *args, **named):
-        def user(machine, client):
-            yield (pending := getattr(machine, method)(*args, client.now, **named))
-            return pending.result()
-
-        return self.run(make_admin, user)
-
-    def script(self, script, *args, **named):
-        return self.admin("perform", lambda at: script(at.topology, *args, **named), about="a script")
 
     def follow(self, source, name="m", **settings):
         given = {key.replace("_", "."): text for key, text in settings.items()}
         given = {"bootstrap.servers": ",".join(source.servers), "refresh.interval.ms": "200"} | given
         self.script(alter_mirror, name, MirrorAction.CREATE, given)
-
-    def status(self, name="m"):
-        return self.script(describe_mirrors, name)[0]
-
-    def drive(self, procedure, source=None, patience_ms=20_000):
-        """Run a procedure with this cluster as its target."""
-        outcome, until_ns = None, self.world.time_ns + patience_ms * 1_000_000
-        while True:
-            try:
-                step = (
-                    procedure.throw(outcome) if isinstance(outcome, ClientError) else procedure.send(outcome)
-                )
-            except StopIteration as end:
-                return end.value
-            if isinstance(step, Patience):
-                self.world.pass_time(step.ms)
-                outcome = TimedOut(step.why) if self.world.time_ns > until_ns else None
-                continue
-            try:
-                outcome = (self if step.side is MirrorSide.TARGET else source).script(step.script)
-            except ClientError as error:
-                outcome = error
 
     def write(self, topic, *values, index=0, acks=-1, timestamp_ms=0, **header):
         """Append one batch of values or (key, value) pairs; return its offset, or the error."""
@@ -143,9 +82,6 @@ class Site:
         """Return what a read_committed consumer sees."""
         return [row[1] for one in self.batches(topic, index, 1) for row in one.rows(CODECS, 0, 1 << 62)]
 
-    def nodes(self):
-        return [host.process.machine.core for host in self.hosts if host.is_up]
-
     def logs(self, topic, index=0):
         return [found.log for node in self.nodes() if (found := node.partitions.find(topic, index))]
 
@@ -170,7 +106,7 @@ class Site:
         for host in self.hosts:
             if host.process is None or not host.process.is_alive:
                 host.start()
-        self.until(lambda: [one.startup.stage for one in self.nodes()] == [Stage.SERVING] * len(self.hosts))
+        self.until(lambda: self.is_serving)
 
 
 def sites(*sizes, seed=1, **settings):

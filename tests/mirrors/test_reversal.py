@@ -8,8 +8,9 @@ from rafka.client.mirrors.rewind import reverse
 from rafka.client.mirrors.status import alter_mirror
 from rafka.client.mirrors.verify import verify
 from rafka.core.metadata.mirrors.model import MirrorAction
+from rafka.core.node.quorum.restored_copy import RESTORED
 from tests.mirrors.pair import CODECS, sites
-from tests.mirrors.test_following import mirrored
+from tests.mirrors.test_following import COMPACTED, FIRST, act, compact, mirrored
 
 pytestmark = pytest.mark.simulator
 
@@ -126,3 +127,29 @@ def test_the_end_of_a_chain_is_promoted_only_after_its_middle():
     west.write("t", b"three")
     assert north.drive(promote("m"), west).missed == {}
     assert north.values("t") == [b"one", b"two", b"three"]
+
+
+def test_a_reversal_brings_back_a_value_that_was_compacted_for_one_that_it_cuts_off():
+    east, west = mirrored(configs=COMPACTED)
+    west.drive(fail_over("m"))
+    compact(east, [(b"k", b"never copied"), (b"other", b"1"), (b"other", b"2")])
+    assert b"two" not in east.values("t")
+    follow_back(east, west)
+    east.has("t", 3)
+    assert (east.values("t")[-1], east.values("t.unmirrored")[0]) == (b"two", b"never copied")
+
+
+def test_a_reversal_saves_what_replaced_the_records_that_the_source_lost_before_the_failover():
+    east, west = mirrored()
+    (host,), backup = east.hosts, east.hosts[0].disk.copy()
+    east.write("t", b"lost")
+    west.has("t", 3)
+    act(west, MirrorAction.PAUSE)
+    host.crash(power=False)
+    host.disk.hold({**backup, RESTORED: b""})
+    east.serve()
+    east.until(lambda: east.write("t", b"instead") == 2)
+    west.drive(fail_over("m"))
+    assert follow_back(east, west).cuts == {FIRST: 2}
+    east.has("t", 4)
+    assert (east.values("t"), east.values("t.unmirrored")) == ([b"one", b"two", b"lost"], [b"instead"])

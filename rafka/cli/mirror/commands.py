@@ -88,7 +88,7 @@ def _unmatched(status: MirrorStatus) -> list[str]:
     ]
 
 
-def _find_source(clusters: MirrorClusters, name: str) -> None:
+def find_source(clusters: MirrorClusters, name: str) -> None:
     """Take the mirror's own addresses, if no option has named others."""
     if clusters.source.servers:
         return
@@ -103,7 +103,7 @@ def _find_source(clusters: MirrorClusters, name: str) -> None:
 
 @click.group(
     cls=LazyGroup,
-    elsewhere={},
+    elsewhere={"rehearse": "rafka.cli.mirror.rehearse:rehearse"},
     short_help="Follow topics of another cluster, and fail over.",
     examples=["rafka mirror create east --from east-1:9092", "rafka mirror promote east"],
 )
@@ -282,7 +282,7 @@ def promote(
     Apache Kafka has no read-only topics: stop its producers first. If the command gives up, nothing has changed.
     """
     with clusters_of(bootstrap, source) as clusters:
-        _find_source(clusters, name)
+        find_source(clusters, name)
         done = clusters.run(moves.promote(name, topics, int(still_for * 1000)), timeout)
     show_stopped(name, done.topics, {"source_is_read_only": done.is_fenced}, as_json=as_json)
     if done.is_fenced and not as_json:
@@ -361,7 +361,7 @@ def verify(
     The exit code is 1 if there is one.
     """
     with clusters_of(bootstrap, source) as clusters:
-        _find_source(clusters, name)
+        find_source(clusters, name)
         found = clusters.run(compare(name, topics, Compression()))
     rows = [
         (*one.place, one.start, one.end, one.offset if one.difference else None, one.difference or None)

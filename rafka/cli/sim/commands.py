@@ -122,7 +122,7 @@ class _SimGroup(LazyGroup):
     "time_ms",
     type=click.IntRange(min=0),
     help="How long faults last, in virtual ms.  "
-    "[default: the profile's: 10000, stretch 4000, protocol 3000, topologies 2500, exhaustive 300]",
+    "[default: the profile's: 10000, stretch 4000, mirrors 3000, protocol 3000, topologies 2500, exhaustive 300]",
 )
 @click.option(
     "--clients",

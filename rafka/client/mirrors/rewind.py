@@ -21,6 +21,7 @@ from rafka.client.mirrors.procedure import (
     existing_topics,
     freeze,
     offsets_of,
+    partitions_of,
     settings_of,
     status_of,
 )
@@ -37,6 +38,12 @@ from rafka.core.api.list_groups_request import ListGroupsRequest
 from rafka.core.api.list_groups_response import ListGroupsResponse
 from rafka.core.api.offset_commit_response import OffsetCommitResponse
 from rafka.core.api.offset_fetch_response import OffsetFetchResponse
+from rafka.core.api.offset_for_leader_epoch_request import (
+    OffsetForLeaderEpochRequest,
+    OffsetForLeaderPartition,
+    OffsetForLeaderTopic,
+)
+from rafka.core.api.offset_for_leader_epoch_response import OffsetForLeaderEpochResponse
 from rafka.core.api.produce_response import ProduceResponse
 from rafka.core.config.remote.mirror import (
     LOGIN_SETTINGS,
@@ -65,7 +72,7 @@ _OF_ONE_DIRECTION: Final = {*LOGIN_SETTINGS, SERVERS, SOURCE_CLUSTER, "replicati
 
 @value
 class PartitionCut:
-    """aborted: the transactions below the offset that the source's history aborts; their first offsets by producer."""
+    """aborted: the transactions below the offset that the source may abort; their first offsets by producer."""
 
     offset: int
     aborted: Mapping[int, int] = field(factory=dict)
@@ -130,11 +137,45 @@ def reverse(
         yield from at(TARGET, alter_mirror, name, MirrorAction.CREATE, inherited | wanted)
     if stopped:
         yield from freeze(TARGET, [one.name for one in stopped], [])
+    yield from _lower_cuts(cuts, stopped)
     rewound = [
         AlteredMirrorTopic(name=one.name, source_topic_id=one.topic_id, origins=[source_id])
         for one in stopped
     ]
     return (yield from _rewind(name, rewound, cuts, codecs))
+
+
+def _lower_cuts(
+    cuts: dict[TopicPartition, PartitionCut], stopped: Sequence[MirrorTopicStatus]
+) -> MirrorProcedure[None]:
+    """Move the cuts back to where the histories parted, if that was before the failover."""
+    for one in stopped:
+        failover_epoch = one.partitions[0].facts[MirrorFact.EPOCH][0]
+        for place in [place for place in cuts if place.topic == one.name and cuts[place].offset]:
+            if 0 <= (shared := (yield from _shared_end(place, failover_epoch))) < cuts[place].offset:
+                cuts[place] = PartitionCut(shared, (yield from _open_at(place, shared)))
+
+
+def _shared_end(place: TopicPartition, failover_epoch: int) -> MirrorProcedure[int]:
+    """Return where the last copied epoch ends here; -1 if that is unknown.
+
+    It is below the failover's cut if this cluster had lost records before, and has others in their place.
+    """
+    copied_epoch, _ = yield from at(SOURCE, _epoch_end, place, failover_epoch - 1)
+    return -1 if copied_epoch < 0 else (yield from at(TARGET, _epoch_end, place, copied_epoch))[1]
+
+
+def _epoch_end(topology: Topology, place: TopicPartition, epoch: int) -> Steps[tuple[int, int]]:
+    """Return a log's last leader epoch up to this one, and its end."""
+    yield from partitions_of(topology, [place.topic])
+    wanted = OffsetForLeaderPartition(partition=place.partition, leader_epoch=epoch)
+    request = OffsetForLeaderEpochRequest(
+        replica_id=-1, topics=[OffsetForLeaderTopic(topic=place.topic, partitions=[wanted])]
+    )
+    response = yield from call(request, OffsetForLeaderEpochResponse, node=topology.leader(*place))
+    (found,) = response.topics[0].partitions
+    check(found.error_code, str(place))
+    return found.leader_epoch, found.end_offset
 
 
 def _outdates(own: MirrorTopicStatus, theirs: MirrorTopicStatus) -> bool:
@@ -198,13 +239,30 @@ def _create(topology: Topology, wanted: CreatableTopic) -> Steps[None]:
 
 def truncate(name: str, codecs: Codecs) -> MirrorProcedure[Rewinding]:
     """Cut the partitions whose source has lost records, so that they follow it again."""
-    cuts = {
-        TopicPartition(topic.name, one.index): PartitionCut(one.facts[MirrorFact.DIVERGED][0])
-        for topic, one in (yield from status_of(name)).followed
-        if MirrorFact.DIVERGED in one.facts
-    }
+    cuts = {}
+    for topic, one in (yield from status_of(name)).followed:
+        if MirrorFact.DIVERGED in one.facts:
+            place, offset = TopicPartition(topic.name, one.index), one.facts[MirrorFact.DIVERGED][0]
+            cuts[place] = PartitionCut(offset, (yield from _open_at(place, offset)))
     topics = [AlteredMirrorTopic(name=one) for one in dict.fromkeys(place.topic for place in cuts)]
     return (yield from _rewind(name, topics, cuts, codecs))
+
+
+def _open_at(place: TopicPartition, cut: int) -> MirrorProcedure[dict[int, int]]:
+    """Return the first offsets of the transactions that a cut leaves open: the source's history may abort them."""
+    offset = (yield from at(TARGET, offsets_of, [place.topic], EARLIEST))[place]
+    end = min(cut, (yield from at(TARGET, offsets_of, [place.topic]))[place])
+    found: dict[int, int] = {}
+    while offset < end:
+        if not (batches := (yield from at(TARGET, read_from, place, offset, 0))):
+            raise ClientError(f"{place} has lost the offset {offset} meanwhile: try again")
+        for header in (one.header for one in batches if one.header.base_offset < cut):
+            if header.is_control:
+                found.pop(header.producer_id, None)
+            elif header.is_transactional:
+                found.setdefault(header.producer_id, header.base_offset)
+        offset = batches[-1].header.last_offset + 1
+    return found
 
 
 def _rewind(
@@ -221,9 +279,17 @@ def _rewind(
         yield Patience("the last records are not replicated yet")
     groups = yield from at(TARGET, _move_groups_back, cuts)
     saved = yield from _save(cuts, ends, codecs)
+    policies = yield from at(TARGET, settings_of, names, ["cleanup.policy"])
+    # Compaction may have removed older values in favour of those that are cut off, so such a log is copied anew.
+    offsets = {
+        place: 0
+        if ends[place] > cut.offset and "compact" in policies[place.topic]["cleanup.policy"]
+        else cut.offset
+        for place, cut in cuts.items()
+    }
     for topic in topics:
         places = sorted(place for place in ends if place.topic == topic.name)
-        topic.offsets = [cuts[place].offset if place in cuts else -1 for place in places]
+        topic.offsets = [offsets.get(place, -1) for place in places]
     revision = yield from at(TARGET, alter_mirror, name, MirrorAction.REWIND, None, topics)
     while True:
         followed = (yield from status_of(name, revision=revision)).followed

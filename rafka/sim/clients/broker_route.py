@@ -1,7 +1,8 @@
 """Scripted clients that find their way to the leaders and coordinators of a cluster."""
 
 from collections import Counter
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
+from functools import partial
 from typing import Final
 
 from rafka.core.api.find_coordinator_request import FindCoordinatorRequest
@@ -27,13 +28,15 @@ class BrokerRoute:
     """The single connection of a script, which follows leaders and coordinators."""
 
     client: ScriptedClient
+    any_broker: Callable[[], Address | None] = staticmethod(lambda: None)
+    """Returns the address to try when there is no better one; None leaves that to the world."""
 
     def ask(self, request: Message, version: int | None = None) -> WorkloadSubscript:
         """Send a request to the current broker. After a lost connection return None, and try any broker next."""
         self.client.version = version
         response = yield from ask(request)
         if response is None:
-            self.client.address = None
+            self.client.address = self.any_broker()
         return response
 
     def to_leader(self, topic: str, index: int) -> WorkloadSubscript:
@@ -53,7 +56,7 @@ class BrokerRoute:
 
     def _dial(self, address: Address | None) -> WorkloadSubscript:
         if address is None or address != self.client.address:
-            self.client.address = address
+            self.client.address = address or self.any_broker()
             yield DropConnection()
         if address is None:
             yield Wait(RETRY_MS)
@@ -64,9 +67,13 @@ RoutedScript = Callable[[str, BrokerRoute, RandomStream], WorkloadScript]
 
 
 class RoutedClients:
-    """Starts scripts, each incarnation with its own name, route and random stream."""
+    """Starts scripts, each incarnation with its own name, route and random stream.
 
-    def __init__(self, world: World, chance: RandomStream) -> None:
+    brokers: the addresses of their cluster, if the world has several.
+    """
+
+    def __init__(self, world: World, chance: RandomStream, brokers: Sequence[Address] = ()) -> None:
+        self._brokers = brokers
         self._world = world
         self._chance = chance
         self._incarnations: Counter[str] = Counter()
@@ -79,4 +86,7 @@ class RoutedClients:
             own, script(own, route, self._chance.fork(own)), timeout_ms=timeout_ms
         )
         route.client.entity = name
+        if self._brokers:
+            route.any_broker = partial(self._chance.fork(f"{own} brokers").one_of, *self._brokers)
+            route.client.address = route.any_broker()
         return route.client

@@ -69,7 +69,8 @@ class Job:
             turns = [(self.profile, self.nodes or 1)]
         else:
             sizes = [self.nodes] if self.nodes else NODES_BY_TURN
-            names = [name for name in TABLE if workload_named(name).unavailable() is None]
+            rows = {name: workload_named(name) for name in TABLE}
+            names = [name for name, one in rows.items() if one.is_in_all and one.unavailable() is None]
             turns = [(name, n) for n in sizes for name in (*names, *(OF_CLUSTERS if n > 1 else ()))]
         return [Job(name, self.time_ms, self.clients, nodes) for name, nodes in turns]
 

@@ -75,3 +75,5 @@ class Workload:
     """For a workload with phases of its own: builds the run, from the arguments of `Run`."""
     unavailable: Callable[[], str | None] = lambda: None
     """Returns why it cannot run on this machine. `--profile all` then leaves it out."""
+    is_in_all: bool = True
+    """Whether `--profile all` gives it seeds."""

@@ -41,6 +41,7 @@ TABLE: dict[str, tuple[str, str]] = {
     "upgrade": ("rafka.sim.upgrade.workload", "upgrades from the previous release, and rollbacks to it"),
     "tiering": ("rafka.sim.tiering.workload", "tiered topics, with an object store that fails"),
     "erasure": ("rafka.sim.erasure.workload", "keys that are erased while replicas move and fail"),
+    "mirrors": ("rafka.sim.mirrors.workload", "three clusters with mirrors, failovers and failbacks"),
 }
 """The module and a line of help, by the name of the workload's profile."""
 

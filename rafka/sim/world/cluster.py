@@ -13,7 +13,7 @@ from rafka.core.types import Now, Uuid
 from rafka.net.assembly import peers_of, protocol_of
 from rafka.net.compression import Compression
 from rafka.net.server import Limits
-from rafka.sim.world.broker import CheckedBroker
+from rafka.sim.world.broker import CheckedBroker, beyond_bounds
 from rafka.sim.world.process import Boot
 
 CLUSTER = "c2ltdWxhdGVkLWNsdXN0ZXI"
@@ -42,9 +42,18 @@ def node_settings(number: int, address: str) -> dict[str, str]:
     }
 
 
-def cluster(addresses: Sequence[str], pairs: Mapping[str, str], cluster_id: str = CLUSTER) -> list[Boot]:
-    """Return a boot function for each address or name of a host. pairs: the settings that all nodes have."""
-    nodes = [Settings.from_pairs({**node_settings(*place), **pairs}) for place in enumerate(addresses, 1)]
+def cluster(
+    addresses: Sequence[str],
+    pairs: Mapping[str, str],
+    cluster_id: str = CLUSTER,
+    beyond: Mapping[str, str] | None = None,
+) -> list[Boot]:
+    """Return a boot function for each address or name of a host.
+
+    pairs: the settings that all nodes have; beyond: further ones, outside their valid ranges.
+    """
+    given = ({**node_settings(*place), **pairs} for place in enumerate(addresses, 1))
+    nodes = [beyond_bounds(Settings.from_pairs(one), beyond or {}) for one in given]
     voters = VoterSet(Voter(ReplicaKey(one.node_id, _disk(one)), controller_endpoints(one)) for one in nodes)
     return [_boot(one, voters, cluster_id) for one in nodes]
 

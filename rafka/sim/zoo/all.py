@@ -18,7 +18,7 @@ from rafka.sim.zoo import (
     transactions,
 )
 from rafka.sim.zoo.erasure import bugs as erasure
-from rafka.sim.zoo.geo import sites
+from rafka.sim.zoo.geo import mirrors, sites
 from rafka.sim.zoo.journal import bugs as journal
 from rafka.sim.zoo.registry import Bug, Bugs
 from rafka.sim.zoo.remote import tiering
@@ -44,6 +44,7 @@ FAMILIES: tuple[Bugs, ...] = (
     replication.BUGS,
     controllers.BUGS,
     sites.BUGS,
+    mirrors.BUGS,
     upgrade.BUGS,
 )
 BUGS: dict[str, Bug] = {name: bug for bugs in FAMILIES for name, bug in bugs.items()}

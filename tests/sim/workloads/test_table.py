@@ -114,14 +114,15 @@ def test_workloads_with_listeners_of_their_own_go_together():
 def test_any_round_of_seeds_has_every_workload_on_one_node_and_on_three(row):
     job = Job("all")
     turns = Counter((one.profile, one.nodes) for one in map(job.of_seed, range(7, 7 + len(job.turns()))))
-    clusters = {(name, 3): 1 for name in (*TABLE, "operator", "outage")}
-    assert turns == {(name, 1): 3 for name in TABLE} | clusters
-    assert [(one.profile, one.nodes) for one in Job("all", nodes=1).turns()] == [(name, 1) for name in TABLE]
+    names = [name for name in TABLE if name != "mirrors"]
+    clusters = {(name, 3): 1 for name in (*names, "operator", "outage")}
+    assert turns == {(name, 1): 3 for name in names} | clusters
+    assert [(one.profile, one.nodes) for one in Job("all", nodes=1).turns()] == [(name, 1) for name in names]
 
 
 def test_a_failure_among_all_workloads_has_the_command_that_repeats_it(row, monkeypatch):
     monkeypatch.setattr(toy, "RACK", "garden")
-    seed = len(TABLE) - 1
+    seed = [one.profile for one in Job("all").turns()].index("toy")
     result = typed("--seeds", f"{seed}..{seed + 1}", "--profile", "all", "--time", "200", "--json")
     failed, passed = json.loads(result.stdout)
     assert (result.exit_code, passed["violation"]) == (1, "")

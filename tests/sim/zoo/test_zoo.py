@@ -18,7 +18,7 @@ from rafka.sim.run import run
 from rafka.sim.shrink import case_from
 from rafka.sim.zoo import controllers, hunt, replication
 from rafka.sim.zoo.all import ABSENT, BUGS, OPEN
-from rafka.sim.zoo.geo import sites
+from rafka.sim.zoo.geo import mirrors, sites
 from rafka.sim.zoo.hunt import (
     NEAR,
     TIME_MS,
@@ -36,7 +36,7 @@ from rafka.sim.zoo.table import as_dict, lines, markdown
 ROOT = Path(__file__).parents[3]
 PACKAGE = ROOT / "rafka"
 KNOWN = recorded()
-IN_CLUSTERS = {**replication.BUGS, **controllers.BUGS, **sites.BUGS, "T45": BUGS["T45"]}
+IN_CLUSTERS = {**replication.BUGS, **controllers.BUGS, **sites.BUGS, **mirrors.BUGS, "T45": BUGS["T45"]}
 """Bugs that need three brokers. A seed takes a second, so few but those that most seeds expose run here."""
 ALWAYS = (BUGS.keys() - IN_CLUSTERS.keys()) | {"I16", "I19", "I20"}
 AT_ONCE = [name for name, known in KNOWN.items() if name in ALWAYS or known.seed <= 2]

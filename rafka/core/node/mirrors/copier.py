@@ -236,6 +236,13 @@ class PartitionCopier:
             self.diverged(min(header.base_offset, self._end), now)
         elif header.last_offset - end > RELATIVE_OFFSET_MAX:
             self.fail(f"the source has no record between the offsets {end} and {header.base_offset}", now)
+        elif (
+            header.resets_producers
+            and header.base_offset > end > 0
+            and not self.partition.log.config.cleanup_compact
+        ):
+            # The source is a mirror that has skipped records, and has yet to move its start.
+            return self._is_loss_recorded(end, header.last_offset + 1)
         else:
             return (
                 header.leader_epoch <= self.partition.leader_epoch
@@ -276,15 +283,9 @@ class PartitionCopier:
 
     def _skip(self, now: Now) -> None:
         """Move the log's end towards the source's start, once the loss is on record."""
-        partition, log, end = self.partition, self.partition.log, self._end
-        if not self._is_new:
-            known = fact(self.node.image, partition.topic, partition.index, MirrorFact.SKIPPED)
-            is_known = bool(known) and known[0] <= end < known[1]
-            if not is_known or known[1] < self.source_start:
-                start = known[0] if is_known else end
-                self.reporter.report(partition, MirrorFact.SKIPPED, (start, self.source_start))
-            if not is_known:
-                return
+        log, end = self.partition.log, self._end
+        if not self._is_new and not self._is_loss_recorded(end, self.source_start):
+            return
         if log.log_start_offset < end and log.transactions is not None and log.transactions.open:
             return  # the marker would show their records as committed
         offset = min(self._skip_to - 1, end + RELATIVE_OFFSET_MAX)
@@ -293,6 +294,16 @@ class PartitionCopier:
         marker = memoryview(build_marker(PRODUCER_RESET, now.wall))
         patch(marker, offset, max(log.epochs.latest, 0))
         self._append([(marker, Header(marker))], now)
+        self._is_new = self._is_new and self._end < self._skip_to
+
+    def _is_loss_recorded(self, start: int, end: int) -> bool:
+        """Report that some offsets were never copied, and return whether the metadata has their start."""
+        partition = self.partition
+        known = fact(self.node.image, partition.topic, partition.index, MirrorFact.SKIPPED)
+        is_known = bool(known) and known[0] <= start < known[1]
+        if not is_known or known[1] < end:
+            self.reporter.report(partition, MirrorFact.SKIPPED, (known[0] if is_known else start, end))
+        return is_known
 
     def _notice_thinning(self, batches: list[Batch], now: Now) -> None:
         """Report gaps that arrive after a wait in which the source's cleaner may have removed tombstones."""

@@ -1,0 +1,96 @@
+"""`rafka mirror rehearse`: a failover and a failback in the simulator."""
+
+import click
+
+from rafka.cli.command import Command
+from rafka.cli.mirror.commands import find_source, with_name, with_topics
+from rafka.cli.mirror.output import warn
+from rafka.cli.mirror.source import OtherCluster, clusters_of, with_source
+from rafka.cli.options import with_broker
+from rafka.cli.terminal.output import show_json, show_table
+from rafka.client.mirrors.layout import layout_of
+from rafka.client.mirrors.procedure import status_of
+from rafka.formats.units import counted
+
+COLUMNS = ("topic", "partitions", "records_per_second", "lag_now", "lost")
+
+
+@click.command(
+    cls=Command,
+    short_help="Try a failover and a failback in the simulator.",
+    examples=["rafka mirror rehearse east", "rafka mirror rehearse east --round-trip 80 --cut-for 10"],
+)
+@with_name
+@with_topics
+@with_source
+@click.option(
+    "--round-trip",
+    type=click.IntRange(0, 500),
+    default=50,
+    show_default=True,
+    metavar="MS",
+    help="The round trip between the clusters.",
+)
+@click.option(
+    "--cut-for",
+    type=click.IntRange(0, 60),
+    default=0,
+    show_default=True,
+    metavar="SECONDS",
+    help="How long the source takes writes without its link, before it is lost.",
+)
+@click.option(
+    "--sample-for",
+    type=click.IntRange(1, 60),
+    default=3,
+    show_default=True,
+    metavar="SECONDS",
+    help="How long to measure the writes at the source.",
+)
+@with_broker
+def rehearse(
+    *,
+    name: str,
+    topics: tuple[str, ...],
+    source: OtherCluster,
+    round_trip: int,
+    cut_for: int,
+    sample_for: int,
+    bootstrap: str,
+    as_json: bool,
+) -> None:
+    """Simulate the loss of the source of the mirror NAME, and show what is lost and how long each command takes.
+
+    The simulated clusters have the real ones' brokers, partitions, replicas and rates. The real ones are only read.
+    """
+    from rafka.sim.mirrors import rehearsal
+
+    with clusters_of(bootstrap, source) as clusters:
+        find_source(clusters, name)
+        status = clusters.run(status_of(name))
+        layout = clusters.run(layout_of(status, topics, sample_for * 1000))
+    done = rehearsal.rehearse(layout, round_trip, cut_for * 1000)
+    rows = []
+    for topic, lost in done.lost.items():
+        rates = [rate for place, rate in layout.rates.items() if place.topic == topic]
+        rows.append((topic, len(rates), round(sum(rates)), layout.lag[topic], lost))
+    times = {"failover": done.failover_ms, "reverse": done.reverse_ms, "promote": done.promote_ms}
+    problems = status.problems if status.state == "mirroring" else [f"the mirror is {status.state}"]
+    if as_json:
+        about = {
+            "mirror": name,
+            "source_brokers": layout.source_brokers,
+            "target_brokers": layout.target_brokers,
+        }
+        listed = [dict(zip(COLUMNS, row, strict=True)) for row in rows]
+        seconds = {step: ms / 1000 for step, ms in times.items()}
+        show_json(about | {"topics": listed, "saved": done.saved, "seconds": seconds, "problems": problems})
+        return
+    sides = f"{counted(layout.source_brokers, 'broker')} at the source and {layout.target_brokers} here"
+    click.echo(f"simulated {sides}, with a round trip of {round_trip} ms\n")
+    show_table(COLUMNS, rows)
+    lost_text = counted(sum(done.lost.values()), "acknowledged record")
+    click.echo(f"\nfailover  {times['failover'] / 1000:.2f} s, without {lost_text}")
+    click.echo(f"reverse   {times['reverse'] / 1000:.2f} s, saving {counted(done.saved, 'record')}")
+    click.echo(f"promote   {times['promote'] / 1000:.2f} s, to move the writes back")
+    warn(f"{one}; a failover now would also lose lag_now, and what follows it" for one in problems)

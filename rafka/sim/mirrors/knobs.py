@@ -1,0 +1,17 @@
+"""The knobs of a run with mirrors."""
+
+from typing import Final
+
+from rafka.sim.knobs import Knob
+
+STEPS: Final = ("promote", "failover", "trim", "outage", "restore", "recreate")
+MIRRORS: Final = Knob(
+    "mirrors",
+    "Whether the hosts are three clusters with mirrors. --nodes counts them all: 3, 5, 7 or 9, by default the seed's.",
+    default=False,
+)
+STEP: Final = Knob(
+    "mirror_step",
+    f"The only step of the mirrors' operator, from 1: {', '.join(STEPS)}. With 0 the seed chooses each.",
+    highest=len(STEPS),
+)

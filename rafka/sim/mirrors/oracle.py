@@ -1,0 +1,211 @@
+"""Checks the replicas of several clusters after each turn of a node. `workload.py` lists the promises."""
+
+from collections.abc import Iterable
+from typing import Final
+
+from rafka.client.offsets import Position, TopicPartition
+from rafka.core.config.topic import MIRROR_STATE, MIRRORING
+from rafka.core.metadata.image import Image
+from rafka.core.metadata.mirrors.model import SAVED_SUFFIX, MirrorFact, fact, source_id
+from rafka.core.node.node import Node
+from rafka.core.replication.partition import Partition
+from rafka.core.types import Uuid
+from rafka.sim.mirrors.history import PartitionHistory, StoredBatch, StoredRecord, stored_batches
+from rafka.sim.oracles.ledger import Ledger, Violation
+from rafka.sim.oracles.node_probe import OPENED
+from rafka.sim.world.disk import SimDisk
+
+COMPACTED_AWAY: Final = "compacted at the source in favour of a record that a failover or restore has lost"
+SeenReplicas = dict[Partition, tuple[int, ...]]
+
+
+class MirrorOracle:
+    """The histories of all partitions, by topic id and index. Methods raise Violation."""
+
+    def __init__(self, ledger: Ledger) -> None:
+        self.ledger = ledger
+        self.histories: dict[tuple[Uuid, int], PartitionHistory] = {}
+        self.has_forked = False
+        """Whether a failover or a restore has happened."""
+        self._given_up: list[tuple[PartitionHistory, StoredRecord]] = []
+
+    def named(self, place: TopicPartition, cluster: str = "") -> list[PartitionHistory]:
+        """Return the histories under a name, in one cluster or in all. A recreated topic comes last."""
+        key = str(place)
+        return [one for one in self.histories.values() if one.key == key and cluster in ("", one.cluster)]
+
+    # ---- after each turn -----------------------------------------------------------------------------
+
+    def turned(self, cluster: str, node: Node, disk: SimDisk, seen: SeenReplicas) -> None:
+        """Check the replicas of a node that have changed. seen: their state at the last call."""
+        if node.startup.stage not in OPENED:
+            return
+        for partition in node.partitions:
+            log = partition.log
+            state = (
+                partition.high_watermark,
+                log.log_start_offset,
+                node.image.offset,
+                partition.following is None,
+            )
+            if (
+                seen.get(partition) == state
+                or log.is_offline
+                or log.is_truncating
+                or node.replicas.is_opening(partition)
+            ):
+                continue
+            seen[partition] = state
+            if (
+                not partition.topic.startswith("__")
+                and node.image.topic_by_id(partition.topic_id) is not None
+            ):
+                self._check(self._history(cluster, partition), partition, node.image, disk)
+
+    def _history(self, cluster: str, partition: Partition) -> PartitionHistory:
+        place = partition.topic_id, partition.index
+        if place not in self.histories:
+            key = f"{partition.topic}-{partition.index}"
+            self.histories[place] = PartitionHistory(cluster, key, partition.log.config.cleanup_compact)
+        return self.histories[place]
+
+    def _check(self, history: PartitionHistory, partition: Partition, image: Image, disk: SimDisk) -> None:
+        topic, index, log = partition.topic, partition.index, partition.log
+        state = image.own_config(topic).get(MIRROR_STATE)
+        source = self.histories.get((source_id(image, topic), index)) if state else None
+        if state == MIRRORING and log.log_start_offset > history.start:
+            self.ledger.count("MR3")
+            if source is None or log.log_start_offset > source.start:
+                raise Violation("MR3", f"{history} starts at {log.log_start_offset}, after its source")
+        history.start = max(history.start, log.log_start_offset)
+        history.skipped.add(fact(image, topic, index, MirrorFact.SKIPPED))
+        if partition.following is not None or partition.leader_epoch < history.cut_epoch:
+            return
+        is_newest = partition.leader_epoch >= history.leader_epoch
+        history.leader_epoch = max(history.leader_epoch, partition.leader_epoch)
+        if fact(image, topic, index, MirrorFact.DIVERGED) and not (
+            source and (source.has_lost or self.has_forked)
+        ):
+            raise Violation("MR2", f"{history} has stopped as diverged, and its source has lost nothing")
+        for offset in fact(image, topic, index, MirrorFact.REWIND) if is_newest else ():
+            self._rewound(history, offset, partition.leader_epoch)
+        own_from = fact(image, topic, 0, MirrorFact.EPOCH) if state != MIRRORING else ()
+        for stored in stored_batches(log, disk, history.end, partition.high_watermark):
+            if state is None or (own_from and stored.header.leader_epoch >= own_from[0]):
+                stored.before = history.newest
+                history.add(_again(stored, history), stored)
+            else:
+                history.add(self._original(stored, history, source), stored)
+
+    def _rewound(self, history: PartitionHistory, offset: int, leader_epoch: int) -> None:
+        before = [one for one in history.needed() if one.offset in history.offsets]
+        history.cut(offset)
+        history.cut_epoch = leader_epoch
+        kept = set(history.visible())
+        self._given_up += [(history, one) for one in before if one not in kept]
+
+    def _original(
+        self, copy: StoredBatch, history: PartitionHistory, source: PartitionHistory | None
+    ) -> StoredBatch:
+        """Return the source's batch that a mirror has committed."""
+        self.ledger.count("MR1")
+        where = f"offset {copy.header.base_offset} of {history}"
+        known = [] if source is None else source.ever.get(copy.end, [])
+        found = [one for one in known if copy.is_copy_of(one, is_compacted=history.is_compacted)]
+        if not found and copy.header.resets_producers and source is not None and copy.end <= source.start:
+            copy.is_gap = True
+            found = [copy]
+        if not found:
+            raise Violation("MR1", f"the source has not committed the batch at {where}")
+        batch = found[-1]
+        shared = next((one for one in batch.ancestry() if one.end <= history.end), None)
+        is_after_gap = any(one.is_gap for one in batch.ancestry() if one.end > history.end)
+        if batch.is_gap:
+            self._check_gap(batch, history)
+        elif not is_same_place(shared, history.newest) and not is_after_gap:
+            raise Violation("MR2", f"the batch at {where} continues another history")
+        elif batch.header.base_offset > history.end and not history.is_compacted:
+            raise Violation("MR1", f"the batches from offset {history.end} to {where} are missing")
+        return batch
+
+    def _check_gap(self, gap: StoredBatch, history: PartitionHistory) -> None:
+        is_copied = any(gap in one.ever.get(gap.end, ()) for one in self.histories.values())
+        if is_copied and gap.end == history.end + 1:
+            self.ledger.excuse("one missed record that only the middle of a chain reports", 1)
+        elif history.end:
+            self.ledger.count("MR4")
+            if not any(one and one[0] <= history.end < one[1] for one in history.skipped):
+                raise Violation("MR4", f"{history} skips from {history.end} to {gap.end} without a report")
+
+    # ---- what clients and the operator are told ------------------------------------------------------
+
+    def acknowledged(self, cluster: str, place: TopicPartition, offset: int, content: bytes) -> None:
+        """Check the acknowledgement of a batch with one record."""
+        self.ledger.count("MR5")
+        batches = (one for history in self.named(place, cluster) for one in history.ever.get(offset + 1, ()))
+        if not any(record.value == content for one in batches for record in one.records):
+            raise Violation("MR5", f"{content!r} is acknowledged at {offset} of {place}, and is not there")
+
+    def group_offset(self, cluster: str, place: TopicPartition, found: Position) -> None:
+        """Check an offset that a mirror has copied."""
+        self.ledger.count("MR6")
+        end = max((end for one in self.named(place, cluster) for end in one.ever), default=0)
+        if found.offset > end:
+            raise Violation(
+                "MR6", f"a group is at {found.offset} of {place} in the {cluster}, which ends at {end}"
+            )
+        epochs = {
+            one.header.leader_epoch for each in self.named(place) for one in each.ever.get(found.offset, ())
+        }
+        is_deleted = any(found.offset <= one.start for one in self.named(place))
+        is_unknown = found.leader_epoch < 0 and (is_deleted or self.has_forked)  # a rewind commits no epoch
+        if found.offset and found.leader_epoch not in epochs and not is_unknown:
+            raise Violation(
+                "MR6", f"a group's offset in {place} is {found}, and the record has epoch {epochs}"
+            )
+
+    def promoted(self, former: PartitionHistory, successor: PartitionHistory) -> None:
+        """Check that a promotion has lost and hidden nothing."""
+        self.ledger.count("MR7")
+        if lost := set(former.needed()).difference(successor.visible()):
+            raise Violation("MR7", f"{successor} is promoted without {min(lost)}")
+
+    def rewinds_ended(self, kept: Iterable[PartitionHistory]) -> None:
+        """Check that all that rewinds have cut off or hidden is saved. kept: the partitions that take writes."""
+        saved = (one for one in self.histories.values() if SAVED_SUFFIX in one.key)
+        values = {record.value for one in (*kept, *saved) for record in one.visible()}
+        given_up, self._given_up = self._given_up, []
+        for history, record in given_up:
+            self.ledger.count("MR8")
+            if record.value not in values:
+                raise Violation("MR8", f"{history} has given up {record}, which is saved nowhere")
+
+    def ended(self, partition: Partition, disk: SimDisk, writer: PartitionHistory) -> None:
+        """Check a replica at rest against the partition that takes the writes."""
+        history, log = self.histories[partition.topic_id, partition.index], partition.log
+        if not is_same_place(history.newest, writer.newest):
+            raise Violation("MR2", f"{history} does not end with the last batch of {writer}")
+        batches = {one.end: one for one in (*history.batches(), *writer.batches())}
+        stored = list(stored_batches(log, disk, log.log_start_offset, history.end))
+        for one in stored:
+            known = [batches[one.end]] if one.end in batches else history.ever.get(one.end, [])
+            if not any(one.is_copy_of(each, is_compacted=history.is_compacted) for each in known):
+                raise Violation(
+                    "MR1", f"a replica of {history} has another batch at {one.header.base_offset}"
+                )
+        for record in set(history.needed()).difference(record for one in stored for record in one.records):
+            if record.offset in history.offsets or not self.has_forked:
+                raise Violation("MR1", f"a replica of {history} lacks {record}")
+            self.ledger.excuse(COMPACTED_AWAY, 1)
+        self.ledger.count("replicas compared")
+
+
+def _again(stored: StoredBatch, history: PartitionHistory) -> StoredBatch:
+    """Return a batch as it was first committed, if a restore has brought it back."""
+    known = history.ever.get(stored.end, ())
+    return next((one for one in known if one.data == stored.data and one.before is stored.before), stored)
+
+
+def is_same_place(one: StoredBatch | None, other: StoredBatch | None) -> bool:
+    """Whether two histories end alike. One that ends with a gap has no record to differ in."""
+    return one is other or any(batch is not None and batch.is_gap for batch in (one, other))

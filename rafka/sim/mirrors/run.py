@@ -1,0 +1,310 @@
+"""One simulated run of three clusters that are far apart, and mirror each other.
+
+    1  boot; the east gets topics and records, and the west and the north mirror them
+    2  the operator takes a step (`steps.py`) for each second of the run's time. Faults strike during its first second
+    3  the writes end; the operator truncates what has diverged, and both mirrors must catch up
+    4  every replica is compared with what was committed
+
+Each cluster has one node or three, and a nemesis of its own. The oracles of a single cluster are off.
+"""
+
+import time
+from collections.abc import Iterable
+from functools import partial
+from itertools import combinations
+from typing import Final
+
+from rafka.client.mirrors.verify import verify
+from rafka.client.offsets import Position, TopicPartition
+from rafka.core.machine import Entropy
+from rafka.core.shape import evolve
+from rafka.core.types import Now
+from rafka.net.compression import Compression
+from rafka.sim.chaos.nemesis import NEMESIS_MS, Nemesis
+from rafka.sim.chaos.sites import SITE_FAULTS, SiteFaults
+from rafka.sim.clients.broker_route import RoutedClients
+from rafka.sim.clients.shared_state import SharedState
+from rafka.sim.mirrors.clients import BUSY, IDLE, MOVED, PLACES, POLL_MS, READERS, ClusterApplications
+from rafka.sim.mirrors.knobs import STEP, STEPS
+from rafka.sim.mirrors.oracle import MirrorOracle, SeenReplicas, is_same_place
+from rafka.sim.mirrors.site import MIRROR, OperatedCluster
+from rafka.sim.mirrors.steps import MirrorOperator
+from rafka.sim.oracles.ledger import Ledger, Violation
+from rafka.sim.outcome import Outcome
+from rafka.sim.profile import Profile, ProfileError, knobs_of, levels_of
+from rafka.sim.random_streams import RandomStream
+from rafka.sim.runs.single_node import outcome_of, violation_of
+from rafka.sim.transactions.oracle import BALANCES, JOURNAL
+from rafka.sim.workloads.interface import Wrap
+from rafka.sim.world.broker import CheckedBroker
+from rafka.sim.world.cluster import PORT, cluster
+from rafka.sim.world.host import Host
+from rafka.sim.world.process import MS, Boot
+from rafka.sim.world.world import Stuck, World
+
+NAMES: Final = ("east", "west", "north")
+STEP_MS: Final = 1000
+CLIENT_TIMEOUT_MS: Final = 700
+SEGMENT_BYTES_MAX: Final = 4000
+SETTINGS: Final = {
+    "auto.create.topics.enable": "false",
+    "group.initial.rebalance.delay.ms": "0",
+    "offsets.topic.num.partitions": "1",
+    "transaction.state.log.num.partitions": "1",
+    "transaction.abort.timed.out.transaction.cleanup.interval.ms": "300",
+    "log.retention.ms": "-1",
+    "log.retention.check.interval.ms": "500",
+    "log.cleaner.backoff.ms": "200",
+    "log.cleaner.delete.retention.ms": "3600000",
+    "replica.fetch.wait.max.ms": "500",
+    "replica.fetch.backoff.ms": "200",
+}
+
+
+class MirrorRun:
+    """The world, the clients, the nemeses and the operator of one run."""
+
+    def __init__(
+        self,
+        seed: int,
+        profile: Profile,
+        only: Iterable[str] | None,
+        time_ms: int | None,
+        _clients: int | None,
+        keep_trace: bool,
+        _history: bool,
+        wrap: Wrap | None,
+    ) -> None:
+        self._began_s = time.process_time()
+        self.seed, self._profile = seed, profile
+        self._time_ms = profile.time_ms if time_ms is None else time_ms
+        chance = self._chance = RandomStream(seed, "mirrors")
+        knobs = knobs_of(profile, chance.fork("knobs"))
+        nodes = knobs.nodes if knobs.nodes > 1 else chance.fork("nodes").one_of(3, 3, 3, 3, 5, 5, 5, 7)
+        if nodes not in (3, 5, 7, 9):
+            raise ProfileError(f"three clusters with mirrors have 3, 5, 7 or 9 nodes together, not {nodes}")
+        self._knobs = knobs.changed({"nodes": nodes})
+        order = chance.fork("sizes")
+        large = sorted(NAMES, key=lambda name: order.draw() + (name == "north") / 2)[: (nodes - 3) // 2]
+        boots = {name: self._boots(name, 3 if name in large else 1, wrap) for name in NAMES}
+        levels = levels_of(profile, chance.fork("levels"), nodes)
+        world = self.world = World(seed, boots, keep_trace=keep_trace, levels=levels, only=only)
+        world.book.add_kinds(SITE_FAULTS)
+        self._ledger = Ledger(world.disk, {})
+        self._oracle = MirrorOracle(self._ledger)
+        self._clusters = [OperatedCluster(world, name, POLL_MS) for name in NAMES]
+        self._nemeses = {
+            name: Nemesis(world, chance.fork(name), respite_ms=knobs.respite_ms, cluster=name)
+            for name in NAMES
+        }
+        self._site_faults = SiteFaults(
+            self._nemeses["east"], chance.fork("sites"), world.clusters, self._start
+        )
+        self._clients = {
+            one.name: RoutedClients(
+                world, chance.fork(f"{one.name} clients"), [(host.address, PORT) for host in one.hosts]
+            )
+            for one in self._clusters
+        }
+        self._writing: dict[str, ClusterApplications] = {}
+        self._operator = MirrorOperator(
+            self._clusters, self._oracle, chance.fork("operator"), self._connect()
+        )
+        self._operator.begin_writes, self._operator.end_writes = self._begin_writes, self._end_writes
+        self._phase = "boot"
+
+    def _boots(self, name: str, size: int, wrap: Wrap | None) -> list[Boot]:
+        factors = {
+            f"{one}.replication.factor": str(size)
+            for one in ("default", "offsets.topic", "transaction.state.log")
+        }
+        least = dict.fromkeys(("min.insync.replicas", "transaction.state.log.min.isr"), str(size // 2 + 1))
+        beyond = {"log.segment.bytes": str(min(self._knobs.segment_bytes, SEGMENT_BYTES_MAX))}
+        hosts = [f"{name}-{number}" for number in range(1, size + 1)]
+        plain = cluster(hosts, SETTINGS | factors | least, f"{name}-cluster", beyond)
+        boots: list[Boot] = [partial(self._boot, one, name, at) for at, one in enumerate(plain)]
+        return boots if wrap is None else list(map(wrap, boots))
+
+    def _boot(self, boot: Boot, name: str, at: int, entropy: Entropy, now: Now) -> CheckedBroker:
+        broker, seen = boot(entropy, now), SeenReplicas()
+        assert isinstance(broker, CheckedBroker)
+        broker.on_turn = lambda _: self._oracle.turned(
+            name, broker.core, self.world.clusters[name][at].disk, seen
+        )
+        return broker
+
+    def _connect(self) -> dict[str, str]:
+        """Draw the ways between the sites, and return the settings of the mirrors."""
+        sites, one_of = self.world.sites, self._chance.fork("ways").one_of
+        for one in self._clusters:
+            sites.place(one.name, [host.name for host in one.hosts])
+        for pair in combinations(NAMES, 2):
+            sites.connect(
+                *pair, round_trip_ms=one_of(2, 30, 80, 300), bytes_per_s=one_of(0, 0, 1 << 20, 30_000)
+            )
+        return {
+            "refresh.interval.ms": one_of("500", "1000"),
+            "fetch.max.bytes": one_of("600", "1048576", "1048576"),
+            "bytes.per.second": one_of("0", "0", "0", "20000"),
+        }
+
+    def outcome(self) -> Outcome:
+        """Run all phases, and return the outcome."""
+        violation = ""
+        try:
+            self._begin()
+            steps = self._chance.fork("steps")
+            for _ in range(max(self._time_ms // STEP_MS, 1)):
+                drawn = steps.one_of(*STEPS, *STEPS[:2])
+                self._step(
+                    STEPS[self._knobs[STEP] - 1] if self._knobs[STEP] else drawn, steps.below(STEP_MS // 2)
+                )
+            self._verify()
+        except Violation as broken:
+            violation = str(broken)
+        except Stuck as stuck:
+            violation = f"LV: {self._phase} does not end: {stuck}"
+        except Exception as error:  # noqa: BLE001 – any exception in the broker is a finding
+            violation = violation_of(error, self._phase)
+        outcome = outcome_of(
+            self.world, self._profile, self._knobs, violation, self._began_s, self._ledger.counts
+        )
+        return evolve(outcome, excused=self._ledger.excused)
+
+    # ---- phases --------------------------------------------------------------------------------------
+
+    def _begin(self) -> None:
+        operator, (east, west, _) = self._operator, self._clusters
+        self._await_nodes()
+        for name in (JOURNAL, BALANCES):
+            operator.create_topic(name)
+        self._begin_writes(east)
+        operator.wait(
+            lambda: (
+                ""
+                if operator.history(east, BUSY).end > 2 and operator.history(east, IDLE).end
+                else "no writes"
+            )
+        )
+        if self._chance.fork("empty").happens(0.5):
+            operator.delete_records(IDLE)
+        east.admin("alter_group_offsets", MOVED, {BUSY: 1})
+        operator.create_mirrors()
+        operator.wait(lambda: "" if operator.history(west, BUSY).end > 2 else "nothing is copied")
+        operator.wait(lambda: "" if west.admin("group_offsets", MOVED) else "no offset is copied")
+        west.admin("alter_group_offsets", MOVED, {BUSY: 2})
+        for one in map(self._applications, NAMES):
+            script = partial(one.watch, partial(self._saw_offset, one.cluster))
+            self._clients[one.cluster].start(f"{one.cluster}-watcher", script, CLIENT_TIMEOUT_MS)
+
+    def _step(self, name: str, delay_ms: int) -> None:
+        self._phase, world = name, self.world
+        world.book.quiet = False
+        for nemesis in self._nemeses.values():
+            nemesis.begin()
+        self._site_faults.begin()
+        until_ns = world.time_ns + min(self._time_ms, STEP_MS) * MS
+        world.at(until_ns, self._heal, None)
+        world.pass_time(delay_ms)
+        getattr(self._operator, name)()
+        self._ledger.count(f"steps: {name}")
+        world.pass_time(max(until_ns - world.time_ns, 0) // MS + 2 * NEMESIS_MS)
+        self._await_nodes()
+
+    def _heal(self, _: None) -> None:
+        for nemesis in self._nemeses.values():
+            nemesis.heal()
+
+    def _start(self, host: Host) -> None:
+        self._nemeses[host.name.partition("-")[0]].start(host)
+
+    def _await_nodes(self) -> None:
+        self._operator.wait(
+            lambda: "" if all(one.is_serving for one in self._clusters) else "a node does not serve"
+        )
+
+    def _verify(self) -> None:
+        self._phase, operator = "verify", self._operator
+        self._end_writes(operator.writer)
+        operator.wait(self._unsettled)
+        operator.rewinds_ended()
+        for one in self._clusters:
+            for host, node in zip(one.hosts, one.nodes(), strict=True):
+                for place in PLACES:
+                    partition = node.partitions.find(*place)
+                    assert partition is not None
+                    self._oracle.ended(partition, host.disk, operator.history(operator.writer, place))
+        for one, source in operator.sources.items() if not self._ledger.excused else ():
+            found = operator.insist("verify", partial(_differences, one, source))
+            if found:
+                raise Violation("MR1", f"`rafka mirror verify` in the {one.name}: {found[0]}")
+        self._phase = "done"
+
+    def _unsettled(self) -> str:
+        """Return what keeps the clusters from having the same, after a repair of what has diverged."""
+        operator = self._operator
+        operator.repair()
+        for place in PLACES:
+            last = operator.history(operator.writer, place)
+            replicas = {one: [node.partitions.find(*place) for node in one.nodes()] for one in self._clusters}
+            for one, own in replicas.items():
+                history = operator.history(one, place)
+                if history.end != last.end or not is_same_place(history.newest, last.newest):
+                    return f"{history} ends at {history.end}, and not as {last} at {last.end}: {operator.problems(one)}"
+                source = operator.sources.get(one, one)
+                start = min((each.log.log_start_offset for each in replicas[source] if each), default=0)
+                for each in own:
+                    if (
+                        each is None
+                        or each.log.durable_offset != last.end
+                        or each.log.log_end_offset != last.end
+                    ):
+                        return f"a replica of {history} is behind"
+                    if each.log.log_start_offset < start:
+                        return f"MR3: a replica of {history} starts before its source, which does at {start}"
+                    if each.log.transactions is not None and each.log.transactions.open:
+                        return f"a transaction stays open in {history}"
+        for one, source in operator.sources.items():
+            status = one.status()
+            own_offsets, theirs = (each.admin("group_offsets", READERS) for each in (one, source))
+            is_reported = any(f"group {READERS} " in notice for notice in status.notices)
+            ends = {place: operator.history(one, place).end for place in theirs}
+            if not is_reported and any(
+                own_offsets.get(place) != min(at, ends[place]) for place, at in theirs.items()
+            ):
+                return (
+                    f"MR6: the readers are at {own_offsets} in the {one.name}, and at {theirs} at its source"
+                )
+            if status.problems:
+                return status.problems[0]
+        return ""
+
+    # ---- clients -------------------------------------------------------------------------------------
+
+    def _applications(self, name: str) -> ClusterApplications:
+        shared = SharedState(self.world, self._ledger, self._knobs, self._chance, rest_ms=150)
+        return ClusterApplications(name, shared, self._oracle)
+
+    def _begin_writes(self, at: OperatedCluster) -> None:
+        own = self._writing[at.name] = self._applications(at.name)
+        for role, script in (("writer", own.write), ("transactor", own.transact), ("reader", own.read)):
+            name = f"{at.name}-{role}"
+            self._nemeses[at.name].clients[name] = self._clients[at.name].start(
+                name, script, CLIENT_TIMEOUT_MS
+            )
+
+    def _end_writes(self, at: OperatedCluster) -> None:
+        self._writing.pop(at.name).shared.is_over = True
+        for client in self._nemeses[at.name].clients.values():
+            client.kill()
+
+    def _saw_offset(self, name: str, group: str, place: TopicPartition, found: Position) -> None:
+        if group == READERS:
+            self._oracle.group_offset(name, place, found)
+        elif name == "west" and found.offset < 2:
+            raise Violation("MR6", f"the group that has moved to the west is back at {found.offset}")
+
+
+def _differences(mirror: OperatedCluster, source: OperatedCluster) -> list[str]:
+    found = mirror.drive(verify(MIRROR, (), Compression()), source)
+    return [f"{one.place} at {one.offset}: {one.difference}" for one in found if one.difference]

@@ -1,0 +1,149 @@
+"""A simulated cluster with an operator, whose calls advance the world until their work is done."""
+
+from collections.abc import Callable, Generator, Mapping
+from contextlib import closing
+from typing import Any, Concatenate, ParamSpec, TypeVar
+
+from rafka.client import ClientEnvironment, make_admin
+from rafka.client.errors import ClientError, TimedOut
+from rafka.client.mirrors.procedure import MirrorProcedure, MirrorSide, Patience
+from rafka.client.mirrors.status import MirrorStatus, describe_mirrors
+from rafka.client.network.topology import Topology
+from rafka.client.outputs import Pending
+from rafka.client.script import Steps
+from rafka.core.node.node import Node
+from rafka.core.node.startup import Stage
+from rafka.sim.clients.library_driver import LibraryClient, User, UserStep
+from rafka.sim.random_streams import RandomStream
+from rafka.sim.world.cluster import PORT
+from rafka.sim.world.process import MS
+from rafka.sim.world.world import World
+
+T = TypeVar("T")
+P = ParamSpec("P")
+MIRROR = "m"
+ClientUser = Callable[[Any, LibraryClient], Generator[UserStep, None, T]]
+
+
+class _Command:
+    """The client of one command, which keeps its connections from one call to the next."""
+
+    def __init__(
+        self, at: "OperatedCluster", make: Callable[..., Any], settings: Mapping[str, object]
+    ) -> None:
+        at.commands += 1
+        self._world, name = at.world, f"{at.name}-client-{at.commands}"
+        chance = RandomStream(at.world.seed, name)
+        machine = make(
+            at.servers, {"request_timeout_ms": 1000, **settings}, ClientEnvironment(entropy=chance)
+        )
+        self._client = LibraryClient(name, machine, self._steps, at.world, chance)
+        self._client.entity = f"{at.name}-operator"
+        self._results: list[Any] = []
+
+    def call(self, user: ClientUser[T]) -> T:
+        self._user, self._results = user, []
+        self._client.start()
+        self._world.run(lambda: bool(self._results))
+        if isinstance(self._results[0], ClientError):
+            raise self._results[0]
+        result: T = self._results[0]
+        return result
+
+    def _steps(self) -> User:
+        try:
+            self._results.append((yield from self._user(self._client.machine, self._client)))
+        except ClientError as error:
+            self._results.append(error)
+        yield Pending[None]()
+
+    def close(self) -> None:
+        self._client.hang_up()
+        self._client.kill()
+
+
+def _calling(method: str, *args: object, **named: object) -> ClientUser[Any]:
+    def user(machine: Any, client: LibraryClient) -> Generator[UserStep, None, Any]:
+        yield (pending := getattr(machine, method)(*args, client.now, **named))
+        return pending.result()
+
+    return user
+
+
+def _performing(script: Callable[[Topology], Steps[T]]) -> ClientUser[T]:
+    return _calling("perform", lambda at: script(at.topology), about="a script")
+
+
+class OperatedCluster:
+    """One of a world's clusters. Its methods raise ClientError. poll_ms: the least pause of a procedure that waits."""
+
+    def __init__(self, world: World, name: str, poll_ms: int = 0) -> None:
+        self.world, self.name, self.hosts = world, name, world.clusters[name]
+        self.servers = [f"{host.address}:{PORT}" for host in self.hosts]
+        self.commands = 0
+        self._poll_ms = poll_ms
+
+    def run(self, make: Callable[..., Any], user: ClientUser[T], **settings: object) -> T:
+        """Run the user of a new client's machine, and return its result."""
+        with closing(_Command(self, make, settings)) as command:
+            return command.call(user)
+
+    def admin(self, method: str, *args: object, **named: object) -> Any:
+        """Call a method of the admin client."""
+        return self.run(make_admin, _calling(method, *args, **named))
+
+    def script(
+        self, script: Callable[Concatenate[Topology, P], Steps[T]], *args: P.args, **named: P.kwargs
+    ) -> T:
+        """Run a client's script, with retries."""
+        return self.run(make_admin, _performing(lambda topology: script(topology, *args, **named)))
+
+    def status(self, name: str = MIRROR) -> MirrorStatus:
+        """Describe a mirror."""
+        if not (found := self.script(describe_mirrors, name)):
+            raise ClientError(f"the {self.name} has no mirror {name}")
+        return found[0]
+
+    def drive(
+        self,
+        procedure: MirrorProcedure[T],
+        source: "OperatedCluster | None" = None,
+        patience_ms: int = 20_000,
+    ) -> T:
+        """Run a procedure with this cluster as its target."""
+        outcome: object = None
+        until_ns = self.world.time_ns + patience_ms * MS
+        with (
+            closing(_Command(self, make_admin, {})) as own,
+            closing(_Command(source or self, make_admin, {})) as other,
+        ):
+            while True:
+                try:
+                    step = (
+                        procedure.throw(outcome)
+                        if isinstance(outcome, ClientError)
+                        else procedure.send(outcome)
+                    )
+                except StopIteration as end:
+                    result: T = end.value
+                    return result
+                if isinstance(step, Patience):
+                    self.world.pass_time(max(step.ms, self._poll_ms))
+                    outcome = TimedOut(step.why) if self.world.time_ns > until_ns else None
+                    continue
+                try:
+                    outcome = (own if step.side is MirrorSide.TARGET else other).call(
+                        _performing(step.script)
+                    )
+                except ClientError as error:
+                    outcome = error
+
+    def nodes(self) -> list[Node]:
+        """Return the nodes that listen."""
+        processes: list[Any] = [host.process for host in self.hosts if host.is_up]
+        return [one.machine.core for one in processes]
+
+    @property
+    def is_serving(self) -> bool:
+        """Whether all nodes serve."""
+        return [one.startup.stage for one in self.nodes()] == [Stage.SERVING] * len(self.hosts)

@@ -1,0 +1,285 @@
+"""What the operator of three clusters does to them, with the procedures of `rafka mirror`.
+
+The east and the west take the writes in turn, and each follows the other meanwhile. The north always follows the same
+one, so it is the end of a chain or a second mirror. A command that fails is repeated, as a person would repeat it.
+"""
+
+from collections.abc import Callable
+from functools import partial
+from typing import Final, TypeVar
+
+from rafka.client.errors import BrokerError, ClientError, check
+from rafka.client.mirrors.failover import fail_over, promote
+from rafka.client.mirrors.rewind import reverse, truncate
+from rafka.client.mirrors.status import alter_mirror
+from rafka.client.network.topology import Topology
+from rafka.client.offsets import TopicPartition
+from rafka.client.script import Steps, call
+from rafka.core.api.delete_topics_request import DeleteTopicsRequest, DeleteTopicState
+from rafka.core.api.delete_topics_response import DeleteTopicsResponse
+from rafka.core.config.remote.mirror import SERVERS
+from rafka.core.config.topic import MIRRORING
+from rafka.core.errors import ErrorCode
+from rafka.core.metadata.mirrors.model import MirrorAction, MirrorFact
+from rafka.core.node.quorum.restored_copy import RESTORED
+from rafka.core.types import Uuid
+from rafka.net.compression import Compression
+from rafka.sim.mirrors.clients import BUSY, IDLE, PLACES
+from rafka.sim.mirrors.history import PartitionHistory
+from rafka.sim.mirrors.oracle import MirrorOracle
+from rafka.sim.mirrors.site import MIRROR, OperatedCluster
+from rafka.sim.oracles.ledger import Violation
+from rafka.sim.random_streams import RandomStream
+from rafka.sim.transactions.oracle import BALANCES, JOURNAL
+from rafka.sim.world.process import MS
+
+T = TypeVar("T")
+LIMIT_MS: Final = 30_000
+"""The time in which a command must succeed, or a condition hold. The faults of a step end long before."""
+PAUSE_MS: Final = 250
+PATIENCE_MS: Final = 6_000
+
+
+class MirrorOperator:
+    """writer: the cluster that takes the writes. standby: the one of the east and the west that follows it."""
+
+    def __init__(
+        self,
+        clusters: list[OperatedCluster],
+        oracle: MirrorOracle,
+        chance: RandomStream,
+        settings: dict[str, str],
+    ) -> None:
+        self.writer, self.standby, self.north = clusters
+        self._north_source = chance.one_of(self.standby, self.standby, self.writer)
+        self._world, self._oracle, self._chance, self._settings = self.writer.world, oracle, chance, settings
+        self._retention_bytes = chance.one_of(-1, -1, -1, 1500)
+        self._deleted: set[Uuid] = set()
+        self.begin_writes: Callable[[OperatedCluster], None] = lambda _: None
+        self.end_writes: Callable[[OperatedCluster], None] = lambda _: None
+
+    @property
+    def sources(self) -> dict[OperatedCluster, OperatedCluster]:
+        """The source of each cluster that has a running mirror, upstream first."""
+        return {self.standby: self.writer, self.north: self._north_source}
+
+    def history(self, cluster: OperatedCluster, place: TopicPartition) -> PartitionHistory:
+        """Return what a cluster has committed in its newest partition of a name."""
+        found = self._oracle.named(place, cluster.name)
+        return found[-1] if found else PartitionHistory(cluster.name, str(place), is_compacted=False)
+
+    def insist(self, what: str, attempt: Callable[[], T], done_if: ErrorCode | None = None) -> T | None:
+        """Repeat a command until it succeeds, or fails with the error of a repetition."""
+        until_ns = self._world.time_ns + LIMIT_MS * MS
+        while True:
+            try:
+                return attempt()
+            except ClientError as error:
+                if isinstance(error, BrokerError) and error.code == done_if:
+                    return None
+                if self._world.time_ns > until_ns:
+                    name, _, why = str(error).partition(": ")
+                    named = (name, why) if name.startswith("MR") else ("LV", f"{what}: {error}")
+                    raise Violation(*named) from error
+            self._world.pass_time(PAUSE_MS)
+
+    def wait(self, unmet: Callable[[], str]) -> None:
+        """Wait until nothing is missing. unmet: returns what is, after the name of a promise if it breaks one."""
+
+        def attempt() -> None:
+            if why := unmet():
+                raise ClientError(why)
+
+        self.insist("waiting", attempt)
+
+    def _linger(self) -> None:
+        self._world.pass_time(self._chance.one_of(0, 100, 400, 900))
+
+    # ---- setting up ----------------------------------------------------------------------------------
+
+    def create_topic(self, name: str) -> None:
+        """Create a topic where the writes are."""
+        configs = {"retention.bytes": str(self._retention_bytes)}
+        if name == BALANCES:
+            configs = {"cleanup.policy": "compact", "min.cleanable.dirty.ratio": "0", "segment.ms": "200"}
+        count = sum(one.topic == name for one in PLACES)
+        create = partial(self.writer.admin, "create_topic", name, partitions=count, configs=configs)
+        self.insist("creating a topic", create, ErrorCode.TOPIC_ALREADY_EXISTS)
+
+    def create_mirrors(self) -> None:
+        """Create both mirrors, and wait for their topics."""
+        for cluster, source in self.sources.items():
+            self._alter(cluster, MirrorAction.CREATE, self._following(source))
+        self.wait(self._lacks_topic)
+
+    def _following(self, source: OperatedCluster) -> dict[str, str]:
+        return self._settings | {SERVERS: ",".join(source.servers)}
+
+    def _alter(
+        self, cluster: OperatedCluster, action: MirrorAction, settings: dict[str, str] | None = None
+    ) -> None:
+        self.insist(action.name.lower(), partial(cluster.script, alter_mirror, MIRROR, action, settings))
+
+    def _lacks_topic(self) -> str:
+        for cluster in self.sources:
+            nodes = cluster.nodes()
+            if len(nodes) < len(cluster.hosts) or any(
+                {JOURNAL, BALANCES} - one.image.topics.keys() for one in nodes
+            ):
+                return f"the {cluster.name} lacks a topic"
+        return ""
+
+    # ---- steps ---------------------------------------------------------------------------------------
+
+    def promote(self) -> None:
+        """Move the writes without a loss, and turn the mirror round."""
+
+        def attempt() -> None:
+            self.repair()
+            self.standby.drive(promote(MIRROR), self.writer, PATIENCE_MS)
+
+        self.insist("promote", attempt)
+        for place in PLACES:
+            self._oracle.promoted(self.history(self.writer, place), self.history(self.standby, place))
+        self._turn_round()
+
+    def failover(self) -> None:
+        """Cut the writer off one way or both, and fail over while it goes on."""
+        sites, names = self._world.sites, (self.writer.name, self.standby.name)
+        paths = self._chance.one_of(
+            sites.around(names[0]), sites.paths(*names), sites.paths(*names[::-1]), []
+        )
+        cut = self._world.links.cut(paths)
+        self._linger()
+        self._oracle.has_forked = True
+        self.insist("failover", lambda: self.standby.drive(fail_over(MIRROR), None, PATIENCE_MS))
+        self._world.links.heal(cut)
+        self._turn_round()
+
+    def _turn_round(self) -> None:
+        self.writer, self.standby = self.standby, self.writer
+        self.begin_writes(self.writer)
+        self._linger()
+        self.end_writes(self.standby)
+        procedure = partial(reverse, MIRROR, self._following(self.writer), (), Compression())
+        self.insist("reverse", lambda: self.standby.drive(procedure(), self.writer, PATIENCE_MS))
+        self.wait(self._is_rewinding)
+        self.rewinds_ended()
+
+    def _is_rewinding(self) -> str:
+        """A repeated command does not wait for the truncation that its first attempt began."""
+        status = self.standby.status()
+        is_cut = all(MirrorFact.REWIND not in one.facts for _, one in status.followed)
+        return "" if is_cut and len(status.followed) == len(PLACES) else "the rewind goes on"
+
+    def problems(self, cluster: OperatedCluster) -> list[str]:
+        """Return the problems of a cluster's mirror."""
+        return cluster.status().problems if cluster in self.sources else []
+
+    def rewinds_ended(self) -> None:
+        """Have the oracle check what was saved."""
+        self._oracle.rewinds_ended(self.history(self.writer, place) for place in PLACES)
+
+    def trim(self) -> None:
+        """Delete all records of a partition at the writer, perhaps some that a paused mirror lacks."""
+        paused = self._chance.one_of([], [self.standby], [self.north])
+        for cluster in paused:
+            self._alter(cluster, MirrorAction.PAUSE)
+        self._linger()
+        for place in (BUSY, IDLE):
+            self.delete_records(place)
+        for cluster in paused:
+            self._alter(cluster, MirrorAction.RESUME)
+
+    def delete_records(self, place: TopicPartition) -> None:
+        """Delete what the writer has committed in a partition."""
+        ends = {place: self.history(self.writer, place).end}
+        self.insist("deleting records", partial(self.writer.admin, "delete_records", ends))
+
+    def outage(self) -> None:
+        """Pause a mirror while its source compacts and then loses power, and restart the mirror's brokers."""
+        cluster = self._chance.one_of(*self.sources)
+        self._restart(self.sources[cluster])
+        self._linger()
+        self._alter(cluster, MirrorAction.PAUSE)
+        for one in (self.sources[cluster], self.sources[cluster], cluster):
+            self._restart(one)
+            self._linger()
+        self._alter(cluster, MirrorAction.RESUME)
+
+    def _restart(self, cluster: OperatedCluster) -> None:
+        for host in cluster.hosts:
+            if host.process is not None and host.process.is_alive:
+                host.crash(power=True)
+                host.start()
+
+    def restore(self) -> None:
+        """Put the writer's disks back to a backup, so that it loses records that the mirrors have."""
+        hosts = self.writer.hosts
+        backups = [host.disk.copy() for host in hosts]
+        own = [one for one in self._oracle.histories.values() if one.cluster == self.writer.name]
+        ends = [one.end for one in own]
+        self._linger()
+        self.end_writes(self.writer)
+        self._oracle.has_forked = True
+        for host, files in zip(hosts, backups, strict=True):
+            if host.process is not None:
+                host.crash(power=False)
+            host.disk.hold({**files, RESTORED: b""})
+        for history, end in zip(own, ends, strict=True):
+            history.cut(end)
+            history.leader_epoch = -1
+        for host in hosts:
+            host.start()
+        self.begin_writes(self.writer)
+
+    def recreate(self) -> None:
+        """Delete a topic at the writer and create it again. Each mirror must say so, and then copies it anew."""
+        self._delete(self.writer)
+        self.create_topic(JOURNAL)
+        for cluster in self.sources:
+            if self._chance.happens(0.5):
+                self._restart(cluster)
+            self.wait(partial(self._is_unaware, cluster))
+            self._delete(cluster)
+        self.wait(self._lacks_topic)
+        self.wait(self._has_old_topic)
+
+    def _delete(self, cluster: OperatedCluster) -> None:
+        """Delete by id, so that a late request cannot strike the topic's successor."""
+        topic_id = next(
+            key[0] for key, one in self._oracle.histories.items() if one is self.history(cluster, BUSY)
+        )
+        self.insist("deleting a topic", partial(cluster.script, delete_by_id, topic_id))
+        self._deleted.add(topic_id)
+
+    def _is_unaware(self, cluster: OperatedCluster) -> str:
+        found = (one for topic, one in cluster.status().followed if topic.name == JOURNAL)
+        is_told = any("created it again" in one.problem or MirrorFact.DIVERGED in one.facts for one in found)
+        return "" if is_told else f"the {cluster.name} does not report the new topic"
+
+    def _has_old_topic(self) -> str:
+        nodes = (node for cluster in (self.writer, *self.sources) for node in cluster.nodes())
+        return (
+            "a broker has the old topic"
+            if any(self._deleted & one.image.topics_by_id.keys() for one in nodes)
+            else ""
+        )
+
+    def repair(self) -> None:
+        """Truncate the partitions that have diverged. Raises ClientError."""
+        for cluster in self.sources:
+            status = cluster.status()
+            if status.state == MIRRORING and any(
+                MirrorFact.DIVERGED in one.facts for _, one in status.followed
+            ):
+                cluster.drive(truncate(MIRROR, Compression()), None, PATIENCE_MS)
+                self._oracle.ledger.count("truncations")
+
+
+def delete_by_id(_topology: Topology, topic_id: Uuid) -> Steps[None]:
+    """Delete a topic, unless it is gone."""
+    request = DeleteTopicsRequest(topics=[DeleteTopicState(name=None, topic_id=topic_id)], timeout_ms=1000)
+    (result,) = (yield from call(request, DeleteTopicsResponse)).responses
+    if result.error_code != ErrorCode.UNKNOWN_TOPIC_ID:
+        check(result.error_code, JOURNAL)

@@ -1,0 +1,39 @@
+"""Three clusters that mirror each other: see `run.py`."""
+
+from typing import Any, Final
+
+from rafka.sim.chaos.sites import SITE_FAULTS
+from rafka.sim.fault_profiles import ALL, DAMAGING, FAILING, LYING, REPLACING, SWARM, Profile, swarm
+from rafka.sim.mirrors.knobs import MIRRORS, STEP
+from rafka.sim.workloads.interface import Simulation, Workload
+
+
+def _mirror_run(*arguments: Any) -> Simulation:
+    from rafka.sim.mirrors.run import MirrorRun  # a run of one node does without the modules of clusters
+
+    return MirrorRun(*arguments)
+
+
+WORKLOAD: Final = Workload(
+    profile=Profile(
+        "mirrors",
+        swarm(*(one for one in ALL if one != "clock"), without=FAILING + DAMAGING + LYING + REPLACING)
+        | dict.fromkeys(SITE_FAULTS, SWARM),
+        time_ms=3000,
+        flush_os=0.0,
+        knobs={MIRRORS.name: True},
+    ),
+    knobs=[MIRRORS, STEP],
+    promises={
+        "MR1": "Below its high watermark a mirror holds exactly the batches that its source has committed",
+        "MR2": "A mirror never joins two histories, and stops as diverged only if there are two",
+        "MR3": "A mirror's log start offset follows its source's, and never passes it",
+        "MR4": "Records that the source deleted before they were copied are reported with their offsets",
+        "MR5": "After a failover, no producer is taken for one of the source",
+        "MR6": "A copied group offset has its leader epoch, is within the mirror, and undoes no progress there",
+        "MR7": "A promotion loses no record and tears no transaction",
+        "MR8": "A rewind saves every record that it cuts off or hides",
+    },
+    run=_mirror_run,
+    is_in_all=False,
+)

@@ -1,0 +1,221 @@
+"""Bugs of mirrors."""
+
+from typing import Any
+
+from rafka.client.mirrors import failover, rewind
+from rafka.core.node.mirrors import group_rounds, handover
+from rafka.core.node.mirrors.copier import PartitionCopier
+from rafka.core.node.mirrors.group_rounds import GroupRounds
+from rafka.core.node.mirrors.link import MirrorLink
+from rafka.core.record.batch import Header, patch
+from rafka.core.record.marker import PRODUCER_RESET, ProducerIdAndEpoch, TransactionMarker
+from rafka.sim.zoo.registry import Plant, family
+
+PROMOTE, FAILOVER, TRIM, OUTAGE, RESTORE, RECREATE = range(1, 7)
+BUGS, bug = family("mirrors", "calm", mirrors=True, nodes=3, segment_bytes=500)
+
+
+@bug(
+    "MR01",
+    "redpanda#31659",
+    "a failover keeps the state of the source's producers",
+    "MR5",
+    mirror_step=FAILOVER,
+)
+def _keeps_producers(plant: Plant) -> None:
+    def harmless(original: Any, marker: TransactionMarker, wall: int) -> Any:
+        if marker is PRODUCER_RESET:
+            plant.hit()
+            marker = TransactionMarker(ProducerIdAndEpoch(1 << 40, 0), True, 0)
+        return original(marker, wall)
+
+    plant.patch(handover, "build_marker", harmless)
+
+
+@bug("MR02", "redpanda#30785", "a mirror's new leader starts its log at its end", "MR3", mirror_step=OUTAGE)
+def _trims_at_an_election(plant: Plant) -> None:
+    def began(original: Any, copier: PartitionCopier) -> None:
+        original(copier)
+        if end := copier.partition.log.log_end_offset:
+            plant.hit()
+            copier.source_start = end
+
+    plant.patch(PartitionCopier, "__attrs_post_init__", began)
+
+
+@bug("MR03", "redpanda#30996", "the log start follows only together with records", "MR3", mirror_step=TRIM)
+def _trims_only_when_busy(plant: Plant) -> None:
+    def trim(original: Any, copier: PartitionCopier, now: Any) -> None:
+        if copier._unread:
+            original(copier, now)
+        elif copier.source_start > copier.partition.log.log_start_offset:
+            plant.hit()
+
+    plant.patch(PartitionCopier, "_trim", trim)
+
+
+@bug("MR04", "redpanda#12486", "a mirror closes the gaps of a compacted topic", "MR1", mirror_step=OUTAGE)
+def _closes_gaps(plant: Plant) -> None:
+    def append(original: Any, copier: PartitionCopier, batches: Any, now: Any) -> None:
+        log, (view, header) = copier.partition.log, batches[0]
+        if log.config.cleanup_compact and header.base_offset > log.log_end_offset:
+            plant.hit()
+            moved = memoryview(bytearray(view))
+            patch(moved, log.log_end_offset, header.leader_epoch)
+            batches = [(moved, Header(moved)), *batches[1:]]
+        original(copier, batches, now)
+
+    plant.patch(PartitionCopier, "_append", append)
+
+
+@bug(
+    "MR05",
+    "apache/kafka#13178",
+    "a group's offset is copied beyond the mirror's end",
+    "MR6",
+    mirror_step=TRIM,
+)
+def _passes_the_end(plant: Plant) -> None:
+    plant.replace_result(group_rounds, "_ends_in", lambda ends, _: dict.fromkeys(ends, (1 << 60, 0)))
+
+
+@bug(
+    "MR06",
+    "apache/kafka#13178",
+    "a group that is ahead at the mirror is moved back",
+    "MR6",
+    mirror_step=OUTAGE,
+)
+def _moves_a_group_back(plant: Plant) -> None:
+    plant.replace_result(GroupRounds, "_is_own", lambda *_: False)
+
+
+@bug(
+    "MR07",
+    "KAFKA-12635",
+    "the mirror of an empty partition stays behind its source's start",
+    "LV",
+    mirror_step=TRIM,
+)
+def _stays_behind_an_empty_source(plant: Plant) -> None:
+    def received(original: Any, copier: PartitionCopier, *arguments: Any) -> None:
+        original(copier, *arguments)
+        if not copier._unread and copier._skip_to > copier._end:
+            plant.hit()
+            copier._skip_to = 0
+
+    plant.patch(PartitionCopier, "received", received)
+
+
+@bug(
+    "MR08",
+    "apache/kafka#23091",
+    "records that retention has taken are skipped silently",
+    "MR4",
+    mirror_step=TRIM,
+)
+def _skips_silently(plant: Plant) -> None:
+    def skip(original: Any, copier: PartitionCopier, now: Any) -> None:
+        if not copier._is_new:
+            plant.hit()
+        copier._is_new = True
+        original(copier, now)
+
+    plant.patch(PartitionCopier, "_skip", skip)
+
+
+@bug(
+    "MR09",
+    "apache/kafka#22248",
+    "a recreated source topic is followed by its name",
+    "MR1",
+    "LV",
+    "MR2",
+    mirror_step=RECREATE,
+)
+def _follows_the_name(plant: Plant) -> None:
+    def leader_of(original: Any, link: MirrorLink, copier: PartitionCopier) -> Any:
+        topic = link.source.topics.get(copier.partition.topic)
+        if topic is not None and topic.topic_id != copier.source_id:
+            plant.hit()
+            copier.source_id, copier.leader_epoch = topic.topic_id, -1
+        return original(link, copier)
+
+    plant.patch(MirrorLink, "_leader_of", leader_of)
+
+
+@bug(
+    "MR10",
+    "apache/kafka#23183",
+    "group offsets are copied without their leader epochs",
+    "MR6",
+    mirror_step=TRIM,
+)
+def _drops_epochs(plant: Plant) -> None:
+    def request(original: Any, rounds: GroupRounds, group: str, entries: Any) -> Any:
+        plant.hit()
+        for _, entry in entries:
+            entry.committed_leader_epoch = -1
+        return original(rounds, group, entries)
+
+    plant.patch(GroupRounds, "_commit_request", request)
+
+
+@bug(
+    "MR11",
+    "KIP-1279",
+    "a chain's end takes a new producer with a known id for a duplicate",
+    "MR1",
+    mirror_step=FAILOVER,
+)
+def _deduplicates(plant: Plant) -> None:
+    firsts: dict[tuple[object, int], int] = {}
+
+    def append(original: Any, copier: PartitionCopier, batches: Any, now: Any) -> None:
+        for at, (_, header) in enumerate(batches[:-1]):
+            place = copier.partition, header.producer_id
+            is_first = header.base_sequence == 0 and not header.is_transactional
+            if is_first and firsts.setdefault(place, header.base_offset) != header.base_offset:
+                plant.hit()
+                batches = [*batches[:at], *batches[at + 1 :]]
+                break
+        original(copier, batches, now)
+
+    plant.patch(PartitionCopier, "_append", append)
+
+
+@bug(
+    "MR12",
+    "KIP-595",
+    "a mirror does not ask whether the source still has its records",
+    "MR2",
+    mirror_step=RESTORE,
+)
+def _never_diverges(plant: Plant) -> None:
+    plant.replace_result(PartitionCopier, "position", lambda right, _: (right[0], -1, right[2]))
+    plant.patch(PartitionCopier, "diverged", lambda *_: plant.hit())
+
+
+@bug(
+    "MR13",
+    "here",
+    "a promotion does not wait for the source's last records",
+    "MR7",
+    "MR6",
+    mirror_step=PROMOTE,
+)
+def _promotes_early(plant: Plant) -> None:
+    def drain(_original: Any, status: Any, *_: Any) -> Any:
+        plant.hit()
+        yield from ()
+        return status, {}
+
+    plant.patch(failover, "_drain", drain)
+    plant.patch(failover, "freeze", lambda *_: iter(()))
+
+
+@bug("MR14", "here", "a reversal saves nothing of every second batch", "MR8", mirror_step=FAILOVER)
+def _saves_too_little(plant: Plant) -> None:
+    plant.replace_result(
+        rewind.PartitionCut, "loses", lambda right, _, batch: right and batch.header.base_offset % 2 == 0
+    )
