@@ -73,6 +73,10 @@ def _fields(message: Any) -> dict[str, object]:
             continue
         if kind == "uuid":
             content = urlsafe_b64encode(content).rstrip(b"=").decode()
+        elif name in ("key_hashes", "adopted"):  # a guess of an erased key could be confirmed by them
+            content = len(content)
+        elif kind == "[]uuid":
+            content = [urlsafe_b64encode(one).rstrip(b"=").decode() for one in content]
         elif name in _ACL_CODES and hasattr(message, "permission_type"):
             content = _ACL_CODES[name](content).label
         elif name == "value" and kind == "string" and message.name not in _PUBLIC_SETTINGS:

@@ -1,5 +1,6 @@
 """Erasure on one broker, as its clients and its disk see it."""
 
+import json
 from random import Random
 
 import pytest
@@ -12,6 +13,7 @@ from rafka.core.effects import MakeDir, Write
 from rafka.core.errors import ErrorCode
 from rafka.core.log.erasure.eraser import Eraser
 from rafka.core.metadata.snapshot import records_of_image, restore
+from rafka.core.node.routing.summary import request_summary
 from rafka.core.record.batch import split, stamp
 from rafka.core.record.builder import Record, build_batch, records_of
 from rafka.core.recording.frozen import freeze, thaw
@@ -202,3 +204,17 @@ def test_a_partition_that_is_added_later_is_not_covered():
         set(),
     ]
     assert erasures.epoch_of(1) == -1
+
+
+def test_an_audited_broker_erases_and_logs_only_how_many_keys():
+    world = World(
+        audit_log_enable="true",
+        authorizer_class_name="org.apache.kafka.metadata.authorizer.StandardAuthorizer",
+        super_users="User:ANONYMOUS",
+    )
+    world.create("t")
+    write(world, ADA)
+    assert erase(world, ADA.key).count == 1
+    assert settle(world) == {}
+    request = EraseRecordsRequest(topic="t", key_hashes=[bytes(range(16))])
+    assert json.loads(request_summary(request))["key_hashes"] == 1
