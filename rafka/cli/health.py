@@ -96,6 +96,7 @@ def as_data(found: ClusterHealth, troubles: list[str]) -> dict[str, object]:
         **_faults(found.faults),
         **({"mirrors": list(found.mirrors)} if found.mirrors else {}),
         **({"store": list(found.store)} if found.store else {}),
+        **({"backup": list(found.backup)} if found.backup else {}),
         "unchecked": dict(found.unchecked),
     }
 

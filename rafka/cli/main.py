@@ -70,6 +70,8 @@ GROUPS = (
         "metrics": "rafka.cli.broker.metrics:metrics",
         "bench": "rafka.cli.bench.command:bench",
         "balance": "rafka.cli.balance.command:balance",
+        "backup": "rafka.cli.backup.commands:backup",
+        "restore": "rafka.cli.backup.restore:restore",
         "mirror": "rafka.cli.mirror.commands:mirror",
         "quorum": "rafka.cli.quorum:quorum",
         "upgrade": "rafka.cli.cluster.upgrade:upgrade",

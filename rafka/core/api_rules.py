@@ -33,6 +33,7 @@ class Family(Enum):
     EXTENTS = auto()
     STORAGE = auto()
     ERASURES = auto()
+    BACKUP = auto()
     SESSIONS = auto()
     CONTROLLER = auto()
     QUORUM_ADMIN = auto()
@@ -143,6 +144,10 @@ _TABLE: Final = {
     },
     Family.ERASURES: {
         "DescribeErasures": CONCURRENT,
+    },
+    Family.BACKUP: {
+        "BackUpLogs": CONCURRENT,
+        "DescribeBackup": CONCURRENT,
     },
     Family.SESSIONS: {
         "DescribeUser": CONCURRENT,

@@ -95,6 +95,11 @@ ALERTS: Final = (
         "Its log output names the object and the offsets. Restore the object, or add the key.",
     ),
     AlertRule(
+        "RafkaBackupBehind", "rafka_backup_delay_seconds{JOB} > 0", "10m", "warning",
+        _NODE + " has made no restore point for {{ $value | humanizeDuration }} too long.",
+        "`rafka backup status` says why. Every partition needs a leader, and the object store must take writes.",
+    ),
+    AlertRule(
         "RafkaRecordsRefused", f'rate(rafka_request_errors_total{{JOB,api="Produce",error=~"{_REFUSED}"}}[5m]) > 0',
         "10m", "warning",
         _NODE + " refuses records with {{ $labels.error }}.",

@@ -335,6 +335,14 @@ DAMAGED_READS = Metric(
     COUNTER,
     "Reads that met a missing or damaged object, or could not decrypt it.",
 )
+BACKUP_AGE = Metric(
+    "rafka_backup_age_seconds",
+    GAUGE,
+    "The age of the last restore point; before the first, of the attempt. 0 unless this broker coordinates a backup.",
+)
+BACKUP_DELAY = Metric(
+    "rafka_backup_delay_seconds", GAUGE, "How far that age exceeds twice `backup.interval.ms`."
+)
 
 RECEIPT_DOCUMENTS = Metric(
     "rafka_receipt_documents_total", COUNTER, "Heads, receipts and other documents given."

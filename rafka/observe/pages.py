@@ -37,7 +37,7 @@ from rafka.observe.receipts import put_receipts
 from rafka.observe.share_groups import put_share_groups
 from rafka.observe.tally import CodecCounters, Tally
 from rafka.observe.tenants import put_tenants
-from rafka.observe.tiering import put_tiering
+from rafka.observe.tiering import put_backup, put_tiering
 from rafka.observe.topic_labels import TopicLabels
 
 if TYPE_CHECKING:
@@ -124,6 +124,7 @@ class Pages:
         put_receipts(page, self._node)
         self._put_store(page)
         yield from put_tiering(page, self._node, now)
+        put_backup(page, self._node, now)
         for metric, number in process:
             page.one(metric, number)
         return page

@@ -214,8 +214,18 @@ def damaged_object(site):
         yield lambda: site.single.ask(FetchRequest(topics=[wanted]))
 
 
+@contextmanager
+def backup_of_a_damaged_object(site):
+    with damaged_object(site), BrokerConnection(site.single.bootstrap) as wire:
+        everyone = configs.ConfigTarget(configs.BROKER, "")
+        configs.alter(wire, everyone, {"backup.enable": "true", "backup.interval.ms": "100"})
+        yield
+        configs.alter(wire, everyone, {"backup.enable": None})
+
+
 FAULTS = {
     "RafkaStoredRecordsUnreadable": damaged_object,
+    "RafkaBackupBehind": backup_of_a_damaged_object,
     "RafkaStoreFailing": unmounted_store,
     "RafkaUploadsBehind": too_few_brokers_for_the_lists,
     "RafkaMirrorBehind": mirror_of_itself,

@@ -81,13 +81,13 @@ def format_(  # noqa: PLR0913 – one parameter for each option
     A single node needs no formatting: `rafka run` does it at the first start.
     """
     given = read_settings(sources, read_pairs(pairs, "--set"), partial(click.echo, err=True))
-    cluster_id = _add_options(given, data_dir, node_id, cluster_id)
+    cluster_id = add_options(given, data_dir, node_id, cluster_id)
     if standalone + no_initial_controllers + (initial_controllers is not None) > 1:
         raise click.UsageError("give one of --standalone, --initial-controllers and --no-initial-controllers")
     from rafka.core.node.quorum.bootstrap import formatted, only_voter
     from rafka.io.storage.datadir import format_data_dir, identity_of, random_uuid, uuid_text
 
-    settings, voters, directory_id = _first_voters(given, initial_controllers, is_alone=standalone)
+    settings, voters, directory_id = first_voters(given, initial_controllers, is_alone=standalone)
     if directory_id is None:
         directory_id = random_uuid()
     is_silent = not (standalone or initial_controllers or no_initial_controllers)
@@ -148,7 +148,7 @@ def _first_users(values: tuple[str, ...], *, is_first_voter: bool) -> "list[Mess
     return [parse_add_scram(one, SystemEntropy()) for one in values]
 
 
-def _add_options(
+def add_options(
     given: dict[str, str], data_dir: str | None, node_id: int | None, cluster_id: str | None
 ) -> str | None:
     """Add the options that stand for settings; return the cluster id, from either."""
@@ -164,7 +164,7 @@ def _add_options(
     return given.get(CLUSTER_ID, "").strip() or None
 
 
-def _first_voters(
+def first_voters(
     given: dict[str, str], text: str | None, *, is_alone: bool
 ) -> "tuple[Settings, VoterSet, Uuid | None]":
     """Return the settings, the initial voters, and this node's directory id if the voters name one."""

@@ -19,6 +19,7 @@ from rafka.client.reports.probes.service import ServiceFaults, service_faults
 from rafka.client.reports.quorum import QuorumStatus, describe_quorum
 from rafka.client.reports.receipts import ReceiptIncident, receipt_incidents
 from rafka.client.reports.replication import UnhealthyPartition, reassignments, unhealthy_partitions
+from rafka.client.reports.storage.backup import backup_notices
 from rafka.client.reports.storage.description import StorageReport, ask_for_storage
 from rafka.client.script import Steps
 from rafka.core.api.api_versions_response import ApiVersionsResponse
@@ -67,6 +68,8 @@ class ClusterHealth:
     racks: RackRules = field(factory=RackRules)
     store: Sequence[str] = ()
     """The problems of the object store. They leave the cluster healthy: new keys need a rolling restart."""
+    backup: Sequence[str] = ()
+    """The age of the last restore point, and what delays the next. A late one leaves the cluster healthy too."""
 
     @property
     def is_healthy(self) -> bool:
@@ -93,6 +96,7 @@ def cluster_health(topology: Topology) -> Steps[ClusterHealth]:
     prober.silent.update(silent)
     mirrors = yield from _mirror_problems(prober, versions)
     store = yield from _store_problems(prober, versions)
+    backup = yield from backup_notices(prober, versions)
     faults = yield from service_faults(prober, metadata.topics)
     unreachable = {
         one.node_id: (one.host, one.port) for one in metadata.brokers if one.node_id in prober.silent
@@ -117,6 +121,7 @@ def cluster_health(topology: Topology) -> Steps[ClusterHealth]:
         and all(release_in(one) and not is_unfinalized(one) for one in versions.values()),
         racks=racks,
         store=store,
+        backup=backup,
     )
 
 

@@ -86,6 +86,7 @@ def notices(found: ClusterHealth) -> Iterator[str]:
     yield from _receipt_lines([one for one in found.receipts if one.is_past])
     yield from found.mirrors
     yield from found.store
+    yield from found.backup
     for what, why in found.unchecked.items():
         yield f"{what} not checked: {why}"
 

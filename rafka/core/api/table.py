@@ -104,6 +104,8 @@ ROWS: tuple[tuple[int, str, int, int, int, tuple[str, ...], bool], ...] = (
     (10010, "DescribeUpgrade", 0, 0, 0, ("broker",), False),
     (10020, "UpdateExtents", 0, 0, 0, ("broker",), False),
     (10021, "DescribeStorage", 0, 0, 0, ("broker",), False),
+    (10030, "BackUpLogs", 0, 0, 0, ("broker",), False),
+    (10031, "DescribeBackup", 0, 0, 0, ("broker",), False),
     (10040, "EraseRecords", 0, 0, 0, ("broker", "controller"), False),
     (10041, "DescribeErasures", 0, 0, 0, ("broker",), False),
 )

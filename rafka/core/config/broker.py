@@ -14,7 +14,7 @@ from rafka.core.config.log import UNPACK_BYTES, UNPACK_BYTES_HIGH, UNPACK_LIMIT,
 from rafka.core.config.observability import OBSERVABILITY_ROWS
 from rafka.core.config.quorum import ROWS, address_of
 from rafka.core.config.remote.racks import RACK_ROWS
-from rafka.core.config.remote.store import STORE_ROWS
+from rafka.core.config.remote.store import BACKUP_ROWS, STORE_ROWS
 from rafka.core.config.remote.tiering import TIERING_ROWS
 from rafka.core.config.security.audit import AUDIT_ROWS
 from rafka.core.config.security.authorization import AUTHORIZATION_ROWS
@@ -468,6 +468,7 @@ BROKER_SETTINGS: dict[str, Setting] = table(
     *OBSERVABILITY_ROWS,
     *STORE_ROWS,
     *TIERING_ROWS,
+    *BACKUP_ROWS,
     *QUOTA_ROWS,
     *AUDIT_ROWS,
     *ROWS,

@@ -33,7 +33,7 @@ from rafka.core.config.quorum import (
     static_voters,
 )
 from rafka.core.config.remote.racks import check_static_racks
-from rafka.core.config.remote.store import store_warnings
+from rafka.core.config.remote.store import check_static_backup, store_warnings
 from rafka.core.config.remote.tiering import check_system
 from rafka.core.config.resolve import Layers, log_config
 from rafka.core.config.security.audit import check_audit
@@ -191,6 +191,7 @@ class Settings:
         check_audit(given)
         check_bounds(given)
         check_static_racks(given)
+        check_static_backup(given)
         check_system(given)
         warnings += check_group_protocols(given) + authorization_warnings(given)
         warnings += (*login_warnings(given), *store_warnings(given))

@@ -81,6 +81,7 @@ class Log(LogState):
     recall = batches.recall
     read_batch_at = tiered.read_batch_at
     read_batches = tiered.read_batches
+    read_stored = batches.read_stored
     hash_batches = batches.hash_batches
     replay = replay.replay
     pause = batches.pause

@@ -13,7 +13,7 @@ from typing import Final
 
 from rafka.core.api import APIS
 from rafka.core.config.remote.racks import CLUSTER_WIDE, LEADER_RACK
-from rafka.core.config.remote.store import STORE_URL
+from rafka.core.config.remote.store import STORE_URL, is_backed_up
 from rafka.core.config.remote.tiering import is_tiered
 from rafka.core.config.security.encryption import KEY_IDS
 from rafka.core.config.security.topic_bounds import BOUND_SETTINGS
@@ -155,6 +155,15 @@ def _is_held(own: Mapping[str, str]) -> bool:
     return own.get(LEGAL_HOLD) == "true"
 
 
+def has_backup(image: Image) -> bool:
+    """Whether the cluster is backed up."""
+    return is_backed_up(image.broker_configs.get("", {}))
+
+
+def _needs_store(image: Image) -> bool:
+    return _has_extents(image) or has_backup(image)
+
+
 def _has_receipts(own: Mapping[str, str]) -> bool:
     return own.get(RECEIPTS_SETTING) == "on"
 
@@ -216,7 +225,14 @@ TIERING: Final = Capability(
     "tiered topics", 200, is_required=_has_extents, is_on_topic=is_tiered, apis=("UpdateExtents",)
 )
 STORAGE_REPORTS: Final = Capability("descriptions of storage", 200, apis=("DescribeStorage",))
-OBJECT_STORE: Final = Capability("the object store", 1, STORE_FEATURE, _has_extents, is_tiered)
+OBJECT_STORE: Final = Capability("the object store", 1, STORE_FEATURE, _needs_store, is_tiered)
+BACKUPS: Final = Capability(
+    "backups",
+    200,
+    is_required=has_backup,
+    apis=("BackUpLogs", "DescribeBackup"),
+    undo="run `rafka backup disable`",
+)
 ERASURES: Final = Capability(
     "erasures and legal holds",
     200,
@@ -234,6 +250,7 @@ CAPABILITIES: Final[tuple[Capability, ...]] = (
     MIRRORS,
     *(TIERING, STORAGE_REPORTS, OBJECT_STORE),
     ERASURES,
+    BACKUPS,
 )
 BY_API: Final = {name: one for one in CAPABILITIES for name in one.apis}
 
@@ -272,6 +289,16 @@ def topic_refusal(topic: str, own: Mapping[str, str], context: ControllerContext
         if is_new and (refusal := capability_refusal(one, context)):
             return refusal
     return None
+
+
+def backup_refusal(cluster: Mapping[str, str], context: ControllerContext) -> Refusal | None:
+    """Return an error if the wanted settings of all brokers switch on a backup that some node cannot make."""
+    if not is_backed_up(cluster) or has_backup(context.image):
+        return None
+    if STORE_URL not in context.settings.given:
+        why = f"A backup needs an object store: start every node with {STORE_URL}."
+        return Refusal(ErrorCode.INVALID_CONFIG, why)
+    return capability_refusal(BACKUPS, context) or capability_refusal(OBJECT_STORE, context)
 
 
 def forwarding_refusal(request: Requested, image: Image, leader_id: int) -> Refusal | None:

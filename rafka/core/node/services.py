@@ -29,6 +29,7 @@ from rafka.core.config.setting import INT32_MAX
 from rafka.core.config.settings import Settings
 from rafka.core.config.topic import RECEIPTS
 from rafka.core.events import Requested
+from rafka.core.metadata.capabilities import has_backup
 from rafka.core.metadata.image import BROKER_LOGGER, Image
 from rafka.core.metadata.opaque_records import QUOTA
 from rafka.core.metadata.topics.names import REMOTE_EXTENTS
@@ -42,6 +43,7 @@ from rafka.core.types import ConnId, Now
 if TYPE_CHECKING:
     from rafka.core.node.audit.stage import AuditStage
     from rafka.core.node.authentication.sasl import Authentication
+    from rafka.core.node.backup.service import BackupService
     from rafka.core.node.cluster.protection_monitor import ProtectionMonitor
     from rafka.core.node.config.telemetry import TelemetryHandler
     from rafka.core.node.lag.monitor import LagMonitor
@@ -177,6 +179,12 @@ SERVICES: Final = {
         if_changed=lambda image, _: bool(image.erasures),
         families=(Family.ERASURES,),
     ),
+    "backup": ServiceRow(
+        "backup.service:BackupService",
+        if_changed=lambda image, _: has_backup(image),
+        families=(Family.BACKUP,),
+        checks=("EndTxn",),
+    ),
     "telemetry": ServiceRow("config.telemetry:TelemetryHandler", families=(Family.TELEMETRY,)),
 }
 
@@ -186,6 +194,7 @@ class VisibleServices(TypedDict):
 
     audit: "AuditStage | None"
     authentication: "Authentication | None"
+    backup: "BackupService | None"
     lag: "LagMonitor | None"
     mirrors: "MirrorService | None"
     protections: "ProtectionMonitor | None"

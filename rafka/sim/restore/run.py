@@ -8,6 +8,7 @@
 A single node is a lone broker or a combined one, by its seed. Other runs' oracles assume one history, and are off.
 """
 
+from collections.abc import Iterable
 from functools import partial
 from typing import Final
 
@@ -89,7 +90,7 @@ class RestoreRun(ReplicatedRun):
         self._stop_all(is_clean=False)
         discarded = [host.disk.copy() for host in hosts]
         for key in KEYS:
-            self._oracle.restored(key, _replicas(backups, key), _replicas(discarded, key))
+            self._oracle.restored(key, replicas_of(backups, key), replicas_of(discarded, key))
         for host, files in zip(hosts, backups, strict=True):
             host.disk.hold({**files, RESTORED: b""})
         self.ledger.count("backups restored")
@@ -155,7 +156,7 @@ class RestoreRun(ReplicatedRun):
         """Return the log of each partition, once its replicas are equal and have no open transaction."""
         disks, logs = [host.disk.copy() for host in self.world.hosts], {}
         for key in KEYS:
-            first, *others = _replicas(disks, key) or [StoredLog()]
+            first, *others = replicas_of(disks, key) or [StoredLog()]
             if first.open or any(other != first for other in others):
                 return None
             logs[key] = first
@@ -181,5 +182,6 @@ class RestoreRun(ReplicatedRun):
         ).script()
 
 
-def _replicas(disks: list[DiskCopy], key: str) -> list[StoredLog]:
+def replicas_of(disks: Iterable[DiskCopy], key: str) -> list[StoredLog]:
+    """Read a partition from each of the disks that have it."""
     return [stored_log(files, key) for files in disks if key in files]

@@ -120,6 +120,16 @@ class SimStore:
         self.objects[name] = data
         self._modified_ms[name] = self._clock.time_ns // MS
 
+    def answer_at_once(self, effect: StoreEffect) -> DiskEvent:
+        """Get or list without a request, and so without faults."""
+        if isinstance(effect, ListObjects):
+            return self._list(effect)
+        assert isinstance(effect, GetObject)
+        if effect.name not in self.objects:
+            return _failed(effect, StoreFailure.NOT_FOUND)
+        data = self.objects[effect.name][effect.position : effect.position + effect.length]
+        return Loaded(File(effect.name), effect.token, data)
+
     def lose(self, name: str) -> None:
         """Remove an object at once, without a request."""
         del self.objects[name], self._modified_ms[name], self.names[bisect_left(self.names, name)]
@@ -212,9 +222,10 @@ class SimStore:
                 return self._list(effect)
 
     def _get(self, effect: GetObject) -> DiskEvent:
-        if effect.name not in self.objects:
-            return _failed(effect, StoreFailure.NOT_FOUND)
-        data = self.objects[effect.name][effect.position : effect.position + effect.length]
+        answer = self.answer_at_once(effect)
+        if not isinstance(answer, Loaded):
+            return answer
+        data = answer.data
         if data and (strength := self._strikes("garbled")):
             at = self._chance.below(len(data))
             data = data[:at] if strength > 0.5 else data[:at] + bytes([data[at] ^ 1]) + data[at + 1 :]

@@ -18,6 +18,7 @@ NEVER_GRANTED = {
     "AlterMirror",  # needs the address of another cluster
     "PushTelemetry",  # needs the id of a subscription
     "UpdateExtents",  # needs a tiered topic
+    "BackUpLogs",  # needs a backup
     "SaslHandshake",
     "SaslAuthenticate",
     *(f"{verb}DelegationToken" for verb in ("Create", "Renew", "Expire", "Describe")),

@@ -1,10 +1,11 @@
-"""The broker settings of the object store."""
+"""The broker settings of the object store, and of the backups in it."""
 
 import re
 from collections.abc import Iterator, Mapping
 from typing import Final
 
 from rafka.core.config.setting import ConfigType, Setting
+from rafka.core.errors import ConfigError
 
 STORE_URL: Final = "remote.storage.url"
 STORE_ENDPOINT: Final = "remote.storage.endpoint"
@@ -14,6 +15,19 @@ STORE_SECRET_KEY: Final = "remote.storage.secret.key"  # noqa: S105 – a name
 STORE_SESSION_TOKEN: Final = "remote.storage.session.token"  # noqa: S105 – a name
 STORE_CA_FILE: Final = "remote.storage.ca.file"
 STORE_TIMEOUT: Final = "remote.storage.timeout.ms"
+BACKUP_ENABLE: Final = "backup.enable"
+BACKUP_INTERVAL: Final = "backup.interval.ms"
+BACKUP_FULL_INTERVAL: Final = "backup.full.interval.ms"
+BACKUP_RETENTION: Final = "backup.retention.ms"
+BACKUP_BUNDLE: Final = "backup.bundle.bytes"
+BACKUP_SETTINGS: Final = (
+    BACKUP_ENABLE,
+    BACKUP_INTERVAL,
+    BACKUP_FULL_INTERVAL,
+    BACKUP_RETENTION,
+    BACKUP_BUNDLE,
+)
+"""Any broker may come to coordinate the backup, so only the metadata log can set these."""
 
 
 def _url(text: str) -> str | None:
@@ -69,6 +83,61 @@ STORE_ROWS: Final = (
         low=100,
     ),
 )
+BACKUP_ROWS: Final = (
+    Setting(
+        BACKUP_ENABLE,
+        ConfigType.BOOLEAN,
+        "false",
+        "Whether the cluster is backed up to the object store. Rafka's own.",
+        dynamic=True,
+    ),
+    Setting(
+        BACKUP_INTERVAL,
+        ConfigType.LONG,
+        "10000",
+        "The time between two restore points. Rafka's own.",
+        low=100,
+        dynamic=True,
+    ),
+    Setting(
+        BACKUP_FULL_INTERVAL,
+        ConfigType.LONG,
+        "86400000",
+        "How often a backup copies all records anew, so that older copies can expire. Rafka's own.",
+        low=1000,
+        dynamic=True,
+    ),
+    Setting(
+        BACKUP_RETENTION,
+        ConfigType.LONG,
+        "604800000",
+        "How far back a cluster can be restored at least. Rafka's own.",
+        low=1000,
+        dynamic=True,
+    ),
+    Setting(
+        BACKUP_BUNDLE,
+        ConfigType.INT,
+        str(16 << 20),
+        "The size of a backup's objects. A broker has up to eight in memory. Rafka's own.",
+        low=1,
+        high=256 << 20,
+        dynamic=True,
+    ),
+)
+
+
+def is_backed_up(cluster: Mapping[str, str]) -> bool:
+    """Return whether the settings of all brokers switch the backup on."""
+    return cluster.get(BACKUP_ENABLE) == "true"
+
+
+def check_static_backup(given: Mapping[str, str]) -> None:
+    """Refuse a setting of the backup at the start of one node. Raises: ConfigError."""
+    for name in BACKUP_SETTINGS:
+        if name in given:
+            remedy = "run `rafka backup enable` once the cluster is up"
+            raise ConfigError(name, given[name], "all nodes must have the same value", remedy)
 
 
 def store_warnings(given: Mapping[str, str]) -> Iterator[str]:

@@ -18,6 +18,7 @@ from collections.abc import Sequence
 from typing import Final
 
 from rafka.core.api.describe_transactions_request import DescribeTransactionsRequest
+from rafka.core.api.end_txn_request import EndTxnRequest
 from rafka.core.api.find_coordinator_request import FindCoordinatorRequest
 from rafka.core.api.init_producer_id_request import InitProducerIdRequest
 from rafka.core.api.init_producer_id_response import InitProducerIdResponse
@@ -144,6 +145,16 @@ class TransactionShard:
     def is_idle(self) -> bool:
         """Whether no request, record or marker is under way."""
         return not self._active and not self._ready
+
+    @property
+    def is_committing(self) -> bool:
+        """Whether a commit is under way: asked for, being recorded, or lacking markers."""
+        parked = (event.body for one in self._active.values() for _, event in one.parked)
+        states = [self.states[key] for key in self.unfinished]
+        states += [state for _, _, state in self._writes.values() if state is not None]
+        return any(one.status is TransactionStatus.PREPARE_COMMIT for one in states) or any(
+            isinstance(body, EndTxnRequest) and body.committed for body in parked
+        )
 
     # ---- the log -----------------------------------------------------------------------------------
 

@@ -93,6 +93,11 @@ def read_batches(log: LogState, offset: int, size_bytes: int) -> Script[list[Bat
     return (yield from search.with_retries(log, partial(_batches_at, log, offset, size_bytes)))
 
 
+def read_stored(log: LogState, offset: int, size_bytes: int) -> Script[list[Batch] | ErrorCode]:
+    """Like `read_batches`, but leave encrypted batches as they are. It needs no key."""
+    return (yield from search.with_retries(log, partial(_stored_at, log, offset, size_bytes)))
+
+
 def batch_timestamp(log: LogState, offset: int) -> Script[int | ErrorCode]:
     """Read the max_timestamp of the batch that holds `offset`."""
     found = yield from batch_header(log, offset)
@@ -189,13 +194,18 @@ def _bytes_at(log: LogState, offset: int, size_bytes: int) -> Script[memoryview 
 
 
 def _batches_at(log: LogState, offset: int, size_bytes: int) -> Script[list[Batch] | ErrorCode]:
+    found = yield from _stored_at(log, offset, size_bytes)
+    return found if isinstance(found, ErrorCode) else [log.keyring.decrypt(one) for one in found]
+
+
+def _stored_at(log: LogState, offset: int, size_bytes: int) -> Script[list[Batch] | ErrorCode]:
     data = yield from _bytes_at(log, offset, size_bytes)
     if isinstance(data, ErrorCode):
         return data
     batches: list[Batch] = []
     while not batches or (len(data) >= HEADER_BYTES and size_at(data, 0)[1] <= len(data)):
         header = check(data)
-        batches.append(log.keyring.decrypt((data[: header.size_bytes], header)))
+        batches.append((data[: header.size_bytes], header))
         data = data[header.size_bytes :]
     return batches
 

@@ -32,6 +32,7 @@ from rafka.core.config.cordoned import CORDONED, wrong_with_cordon
 from rafka.core.config.group import GROUP_SETTINGS, group_text
 from rafka.core.config.inert import STORED_SETTINGS
 from rafka.core.config.remote.racks import CLUSTER_WIDE
+from rafka.core.config.remote.store import BACKUP_SETTINGS
 from rafka.core.config.resolve import Layers, effective, topic_value
 from rafka.core.config.security.topic_bounds import BOUND_SETTINGS
 from rafka.core.config.setting import ConfigType, Setting, entries
@@ -41,7 +42,7 @@ from rafka.core.errors import ConfigError, ErrorCode
 from rafka.core.grouping import repeated
 from rafka.core.message import Message
 from rafka.core.message.wire import STRING_LENGTH_MAX
-from rafka.core.metadata.capabilities import RACKS, capability_refusal, names_racks
+from rafka.core.metadata.capabilities import RACKS, backup_refusal, capability_refusal, names_racks
 from rafka.core.metadata.configs.describe_configs import node_id_in, refusal_of_broker
 from rafka.core.metadata.configs.group_configs import group_checked
 from rafka.core.metadata.configs.racks import new_epochs, with_racks
@@ -378,7 +379,8 @@ def _broker_checked(
         return _bad(
             f"Cannot update these configs at default cluster level, broker id must be specified: {what}"
         )
-    if resource[1] and (shared := [name for name in (*BOUND_SETTINGS, *CLUSTER_WIDE) if name in wanted]):
+    cluster_wide = (*BOUND_SETTINGS, *CLUSTER_WIDE, *BACKUP_SETTINGS)
+    if resource[1] and (shared := [name for name in cluster_wide if name in wanted]):
         return _bad(f"{shared[0]} applies to the whole cluster: set it for all brokers, without a broker id")
     is_other = bool(resource[1]) and int(resource[1]) != context.node_id
     layers = context.image.layers()
@@ -401,7 +403,8 @@ def _broker_checked(
         return _bad(refused(error).message or "")
     if names_racks(layer) and not names_racks(own) and (refusal := capability_refusal(RACKS, context)):
         return refusal
-    return refusal_of_bounds(layers.merged(), after.merged(), context) or layer
+    refusal = backup_refusal(layer, context) if not resource[1] else None
+    return refusal or refusal_of_bounds(layers.merged(), after.merged(), context) or layer
 
 
 def _explained(name: str) -> str:

@@ -63,7 +63,7 @@ _TABLE = {
     "TransactionalId.Describe": "DescribeTransactions",
     "User.CreateTokens": "CreateDelegationToken",
     "Cluster.Describe": """DescribeAcls DescribeLogDirs DescribeQuorum ListPartitionReassignments
-        DescribeUpgrade DescribeStorage DescribeUserScramCredentials""",
+        DescribeUpgrade DescribeStorage DescribeBackup DescribeUserScramCredentials""",
     "Cluster.DescribeConfigs": "DescribeClientQuotas ListConfigResources DescribeMirrors DescribeLag DescribeUser",
     "Cluster.AlterConfigs": "AlterClientQuotas RevokeUser",
     "Cluster.Alter": """AlterMirror CreateAcls DeleteAcls AlterReplicaLogDirs ElectLeaders AlterPartitionReassignments
@@ -71,7 +71,7 @@ _TABLE = {
     "Cluster.ClusterAction": """WriteTxnMarkers Vote BeginQuorumEpoch EndQuorumEpoch FetchSnapshot UpdateRaftVoter
         Envelope AlterPartition BrokerRegistration BrokerHeartbeat AllocateProducerIds ControllerRegistration
         AssignReplicasToDirs InitializeShareGroupState ReadShareGroupState WriteShareGroupState DeleteShareGroupState
-        UpdateMirror ReadShareGroupStateSummary UpdateExtents""",
+        UpdateMirror ReadShareGroupStateSummary UpdateExtents BackUpLogs""",
 }
 NEEDED = {api: tuple(rights.split()) for rights, apis in _TABLE.items() for api in apis.split()}
 _FIELDS = {

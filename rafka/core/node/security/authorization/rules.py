@@ -101,7 +101,8 @@ _TABLE: Final = {
     "CreateDelegationToken": _rule(cluster.create_token),
     "DescribeDelegationToken": _rule(after=[cluster.visible_tokens]),
     """DescribeAcls DescribeLogDirs DescribeQuorum DescribeUserScramCredentials
-    DescribeUpgrade DescribeStorage ListPartitionReassignments""": _rule(_whole(rights.DESCRIBE_CLUSTER)),
+    DescribeUpgrade DescribeStorage DescribeBackup
+    ListPartitionReassignments""": _rule(_whole(rights.DESCRIBE_CLUSTER)),
     """DescribeClientQuotas ListConfigResources DescribeMirrors DescribeLag
     DescribeUser""": _rule(_whole(rights.DESCRIBE_CLUSTER_CONFIGS)),
     "AlterClientQuotas RevokeUser": _rule(_whole(rights.ALTER_CLUSTER_CONFIGS)),
@@ -111,7 +112,7 @@ _TABLE: Final = {
     """Envelope Vote BeginQuorumEpoch EndQuorumEpoch FetchSnapshot UpdateRaftVoter AlterPartition AllocateProducerIds
     BrokerRegistration BrokerHeartbeat ControllerRegistration AssignReplicasToDirs InitializeShareGroupState
     ReadShareGroupState WriteShareGroupState DeleteShareGroupState UpdateMirror
-    ReadShareGroupStateSummary UpdateExtents""": _rule(_whole(rights.CLUSTER_ACTION)),
+    ReadShareGroupStateSummary UpdateExtents BackUpLogs""": _rule(_whole(rights.CLUSTER_ACTION)),
 }
 ACCESS_RULES: Final = {name: rule for names, rule in _TABLE.items() for name in names.split()}
 """The rules by API name."""

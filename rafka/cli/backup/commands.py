@@ -1,0 +1,245 @@
+"""`rafka backup`: switch the continuous backup on and off, see how it does, and list and check what is in the store."""
+
+import time
+from typing import Final
+
+import click
+
+from rafka.cli.backup.store import BackupReader, given_settings, point_at, with_store, with_time
+from rafka.cli.broker.configs import ConfigTarget, alter
+from rafka.cli.command import CommandGroup
+from rafka.cli.network.connection import BrokerConnection
+from rafka.cli.network.retry import persist
+from rafka.cli.network.scripts import run
+from rafka.cli.options import Seconds, with_broker, with_json
+from rafka.cli.terminal.output import show_json, show_listing
+from rafka.cli.terminal.progress import ProgressLine
+from rafka.cli.timestamps import read_duration
+from rafka.client.reports.storage.backup import backup_text, describe_backup, is_late
+from rafka.core.api.describe_backup_response import DescribeBackupResponse
+from rafka.core.backup.metadata import image_of
+from rafka.core.backup.points import read_state
+from rafka.core.backup.replay import plan_replay, replay
+from rafka.core.backup.rows import PartitionKey
+from rafka.core.config.remote import store
+from rafka.core.errors import RafkaError
+from rafka.core.metadata.image import BROKER
+from rafka.core.record.batch import Batch
+from rafka.core.script import Script
+from rafka.formats.timestamps import iso
+from rafka.formats.units import counted, size_text
+
+POLL_S: Final = 0.1
+_ALL_BROKERS: Final = ConfigTarget(BROKER, "")
+
+
+@click.group(
+    cls=CommandGroup,
+    short_help="Back up a running cluster to an object store.",
+    examples=["rafka backup enable", "rafka backup status", "rafka backup list --store /mnt/store"],
+)
+def backup() -> None:
+    """Back up a running cluster to the object store of remote.storage.url. `rafka restore` brings it back."""
+
+
+@backup.command(
+    short_help="Begin the backup, or change its times.",
+    examples=["rafka backup enable", "rafka backup enable --every 1m --keep 30d --full-every 7d"],
+)
+@click.option(
+    "--every",
+    callback=read_duration,
+    metavar="DURATION",
+    help="Make a restore point this often. [at first: 10s]",
+)
+@click.option(
+    "--keep", callback=read_duration, metavar="DURATION", help="Keep restore points this long. [at first: 7d]"
+)
+@click.option(
+    "--full-every",
+    callback=read_duration,
+    metavar="DURATION",
+    help="Copy all records anew this often. [at first: 1d]",
+)
+@with_broker
+def enable(
+    *, every: int | None, keep: int | None, full_every: int | None, bootstrap: str, as_json: bool
+) -> None:
+    """Begin to back up the cluster: first all its records, and from then on what is new.
+
+    Every node needs the same remote.storage.url.
+    """
+    times = {
+        store.BACKUP_INTERVAL: every,
+        store.BACKUP_RETENTION: keep,
+        store.BACKUP_FULL_INTERVAL: full_every,
+    }
+    changes = {name: str(ms) for name, ms in times.items() if ms is not None}
+    with BrokerConnection(bootstrap) as wire:
+        alter(wire, _ALL_BROKERS, {store.BACKUP_ENABLE: "true", **changes})
+    if as_json:
+        show_json({"enabled": True})
+    else:
+        click.echo("the backup is on")
+
+
+@backup.command(short_help="Stop the backup, and keep its restore points.", examples=["rafka backup disable"])
+@with_broker
+def disable(*, bootstrap: str, as_json: bool) -> None:
+    """Stop the backup. Its restore points stay in the store, and do not expire until it is enabled again."""
+    with BrokerConnection(bootstrap) as wire:
+        alter(wire, _ALL_BROKERS, {store.BACKUP_ENABLE: None})
+    if as_json:
+        show_json({"enabled": False})
+    else:
+        click.echo("the backup is off; its restore points stay in the store")
+
+
+@backup.command(
+    short_help="Show the age of the last restore point.",
+    examples=["rafka backup status", "rafka backup status --wait 60"],
+)
+@click.option(
+    "--wait",
+    "wait_s",
+    type=Seconds(),
+    default=0,
+    metavar="SECONDS",
+    help="Wait this long for a restore point that has all that is acknowledged by now.",
+)
+@with_broker
+@click.pass_context
+def status(ctx: click.Context, *, wait_s: float, bootstrap: str, as_json: bool) -> None:
+    """Show the age of the last restore point, and why the last attempt has failed.
+
+    The exit code is 1 if the backup is off, has no restore point, or is more than a minute late.
+    """
+    found = _awaited(bootstrap, wait_s) if wait_s else _described(bootstrap)
+    if as_json:
+        show_json(_as_data(found))
+    else:
+        click.echo(backup_text(found) if found.is_enabled else "the backup is off: run `rafka backup enable`")
+    ctx.exit(0 if found.is_enabled and found.point_ms >= 0 and not is_late(found) else 1)
+
+
+@backup.command(
+    "list",
+    short_help="List the backups in a store, or their restore points.",
+    examples=[
+        "rafka backup list --store /mnt/store",
+        "rafka backup list --config server.properties --points",
+    ],
+)
+@with_store
+@click.option("--points", "lists_points", is_flag=True, help="List every restore point.")
+@with_json
+def list_(
+    *,
+    url: str | None,
+    sources: tuple[str, ...],
+    pairs: tuple[str, ...],
+    source: str | None,
+    lists_points: bool,
+    as_json: bool,
+) -> None:
+    """List the backups in a store, each with its first and last restore point. It needs no running cluster."""
+    reader = BackupReader(given_settings(url, sources, pairs))
+    found = reader.catalogues(source)
+    if lists_points:
+        points = [
+            (iso(point.time_ms), one.source, point.chain.number) for one in found for point in one.points
+        ]
+        show_listing(["time", "source", "full_copy"], points, as_json=as_json)
+        return
+    rows = [
+        (
+            one.source,
+            reader.cluster_id(one),
+            len(one.points),
+            *(iso(one.points[at].time_ms) for at in (0, -1)),
+        )
+        for one in found
+    ]
+    show_listing(["source", "cluster_id", "points", "first", "last"], rows, as_json=as_json)
+
+
+@backup.command(
+    short_help="Read and check all that a restore would need.",
+    examples=[
+        "rafka backup verify --store /mnt/store",
+        "rafka backup verify --config server.properties --at 2d",
+    ],
+)
+@with_store
+@with_time
+@with_json
+def verify(
+    *,
+    url: str | None,
+    sources: tuple[str, ...],
+    pairs: tuple[str, ...],
+    source: str | None,
+    at_ms: int | None,
+    as_json: bool,
+) -> None:
+    """Download a restore point and check every batch, without writing anything. It needs no running cluster.
+
+    The exit code is 1 if an object is missing or damaged.
+    """
+    reader = BackupReader(given_settings(url, sources, pairs))
+    point = point_at(reader.catalogue(source), at_ms)
+    state = reader.run(read_state(point))
+    image_of(state.metadata)
+    plan = reader.run(plan_replay(point, state.cuts))
+    done_bytes = 0
+    with ProgressLine("checked") as progress:
+
+        def take(_key: PartitionKey, batches: list[Batch]) -> Script[None]:
+            nonlocal done_bytes
+            done_bytes += sum(len(view) for view, _ in batches)
+            progress.tell(f"{size_text(done_bytes)} of {size_text(plan.size_bytes)}")
+            yield from ()
+
+        reader.run(replay(plan, take))
+    if as_json:
+        show_json({"time": iso(point.time_ms), "partitions": len(state.cuts), "bytes": done_bytes})
+    else:
+        what = f"{counted(len(state.cuts), 'partition')}, {size_text(done_bytes)}"
+        click.echo(f"the restore point of {iso(point.time_ms)} is whole: {what}")
+
+
+def _described(bootstrap: str) -> DescribeBackupResponse:
+    def ask() -> DescribeBackupResponse:
+        with BrokerConnection(bootstrap) as wire:
+            return run(wire, describe_backup)
+
+    return persist(ask, lambda: None)
+
+
+def _awaited(bootstrap: str, wait_s: float) -> DescribeBackupResponse:
+    """Wait for two new points: the first may have been cut already."""
+    until, found = time.monotonic() + wait_s, _described(bootstrap)
+    seen, new = found.point_ms, 0
+    while found.is_enabled and new < 2:
+        if time.monotonic() > until:
+            raise RafkaError(
+                f"the awaited restore point has not come within {wait_s:g} s; {backup_text(found)}"
+            )
+        time.sleep(POLL_S)
+        found = _described(bootstrap)
+        seen, new = max(seen, found.point_ms), new + (found.point_ms > seen)
+    return found
+
+
+def _as_data(found: DescribeBackupResponse) -> dict[str, object]:
+    has_point = found.point_ms >= 0
+    return {
+        "enabled": found.is_enabled,
+        "source": found.source,
+        "coordinator": found.coordinator_id if found.is_enabled else None,
+        "interval_ms": found.interval_ms,
+        "last_point": iso(found.point_ms) if has_point else None,
+        "age_ms": found.age_ms if has_point else None,
+        "full_copy_bytes": found.full_copy_bytes if found.full_copy_bytes >= 0 else None,
+        "problem": found.problem or None,
+    }

@@ -1,0 +1,196 @@
+"""`rafka restore`: make the data directory of a new node from a restore point."""
+
+import shutil
+from hashlib import blake2b
+from pathlib import Path
+from typing import Final
+
+import click
+
+from rafka.cli.backup.store import BackupReader, given_settings, point_at, with_store, with_time
+from rafka.cli.command import Command
+from rafka.cli.node.storage import DEFAULT_DATA_DIR, add_options, first_voters
+from rafka.cli.options import directories, with_json
+from rafka.cli.terminal.output import show_json
+from rafka.cli.terminal.progress import ProgressLine
+from rafka.core.backup.metadata import image_of, switched_off
+from rafka.core.config.quorum import BROKER, CONTROLLER
+from rafka.core.config.settings import Settings
+from rafka.core.effects import Rename, SyncDir, Unlink
+from rafka.core.errors import RafkaError
+from rafka.core.log.directory import ROOT, ensure
+from rafka.core.node.backup.restore import Restoration, RestoredLogs, plan_restoration
+from rafka.core.node.quorum.bootstrap import only_voter
+from rafka.core.raft.voters import NO_VOTERS, VoterSet
+from rafka.core.shape import value
+from rafka.core.types import File, Uuid
+from rafka.formats.timestamps import iso
+from rafka.formats.units import counted, size_text
+from rafka.io.storage.datadir import LOCK, META, format_data_dir, random_uuid, uuid_text
+from rafka.io.storage.script_runner import ReadWriteRunner
+
+UNFINISHED: Final = "unfinished-restore"
+"""The folder of a data directory in which a restore works. No broker starts on such a directory."""
+
+
+@value
+class _NewNode:
+    """voters: None if the node gets its metadata from others. brokers: of the whole cluster."""
+
+    settings: Settings
+    voters: VoterSet | None
+    directory_id: Uuid
+    brokers: list[int]
+
+
+def _read_brokers(_ctx: click.Context, _param: click.Parameter, text: str | None) -> list[int] | None:
+    if text is None:
+        return None
+    parts = [one.strip() for one in text.split(",")]
+    if not all(one.isascii() and one.isdigit() and len(one) < 10 for one in parts):
+        raise click.BadParameter(f"{text!r} is not a list of node ids such as 1,2,3")
+    return sorted(set(map(int, parts)))
+
+
+@click.command(
+    cls=Command,
+    short_help="Restore a node or a cluster to a point in time.",
+    examples=[
+        "rafka restore --store /mnt/store --data-dir restored",
+        "rafka restore --config server.properties --at 2026-03-01T12:00:00Z --data-dir restored",
+    ],
+)
+@with_store
+@with_time
+@click.option(
+    "--data-dir",
+    metavar="DIR",
+    shell_complete=directories,
+    help="The directory to fill, which must be empty or new. [default: log.dirs, or ./data]",
+)
+@click.option("--node-id", type=click.IntRange(min=0), help="The id of this node. [default: node.id]")
+@click.option(
+    "--brokers",
+    callback=_read_brokers,
+    metavar="ID,…",
+    help="All brokers of the new cluster; the same on each node. [default: this node alone]",
+)
+@click.option(
+    "--initial-controllers",
+    metavar="ID@HOST:PORT:DIRECTORY-ID,…",
+    help="The first voters, as for `rafka format`; the same on each of them.",
+)
+@with_json
+def restore(  # noqa: PLR0913 – one parameter for each option
+    *,
+    url: str | None,
+    sources: tuple[str, ...],
+    pairs: tuple[str, ...],
+    source: str | None,
+    at_ms: int | None,
+    data_dir: str | None,
+    node_id: int | None,
+    brokers: list[int] | None,
+    initial_controllers: str | None,
+    as_json: bool,
+) -> None:
+    """Fill a new data directory from a backup. `rafka run` then starts a new cluster with the old one's contents.
+
+    For several nodes, run it on each in place of `rafka format`, with the same --at and --brokers. It only reads the
+    store, and the old cluster may keep running.
+    """
+    given = given_settings(url, sources, pairs)
+    cluster_id = add_options(given, data_dir, node_id, None)
+    node = _new_node(given, brokers, initial_controllers)
+    path = Path(node.settings.log_dirs or DEFAULT_DATA_DIR)
+    _need_empty(path)
+    reader = BackupReader(given, str(path / UNFINISHED))
+    catalogue = reader.catalogue(source)
+    restoration = reader.run(plan_restoration(catalogue, point_at(catalogue, at_ms), node.brokers))
+    point, state = restoration.point, restoration.state
+    if cluster_id == state.cluster_id:
+        raise RafkaError(
+            "cluster.id is that of the old cluster, whose nodes could join the new one: remove it"
+        )
+    cluster_id = cluster_id or _shared_id(restoration, node.brokers)
+    logs = _fill(path, reader, restoration, node, cluster_id)
+    notes = switched_off(image_of(state.metadata))
+    if as_json:
+        told = {"time": iso(point.time_ms), "data_dir": str(path), "cluster_id": cluster_id}
+        counts = {"partitions": logs.partitions, "bytes": logs.size_bytes, "abort_markers": logs.aborted}
+        show_json({**told, **counts, "switched_off": notes})
+        return
+    what = f"{counted(logs.partitions, 'partition')}, {size_text(logs.size_bytes)}"
+    click.echo(f"{path} is restored to {iso(point.time_ms)}: {what}, cluster.id={cluster_id}")
+    for note in (*notes, "the new cluster has no backup until `rafka backup enable`"):
+        click.echo(note, err=True)
+
+
+def _new_node(given: dict[str, str], brokers: list[int] | None, controllers: str | None) -> _NewNode:
+    if not given.get("process.roles"):
+        settings = Settings.from_pairs(given)
+        if controllers is not None or brokers not in (None, [settings.node_id]):
+            raise click.UsageError(
+                "a node of a cluster needs its settings: give its --config, with process.roles"
+            )
+        return _NewNode(settings, NO_VOTERS, random_uuid(), [settings.node_id])
+    settings, named, directory_id = first_voters(given, controllers, is_alone=False)
+    directory_id, roles = directory_id or random_uuid(), settings.membership.roles
+    if brokers is None and (controllers is not None or len(roles) == 1):
+        raise click.UsageError("give the ids of all brokers of the new cluster with --brokers")
+    brokers = brokers or [settings.node_id]
+    if (settings.node_id in brokers) != (BROKER in roles):
+        raise click.UsageError(f"--brokers contradicts the process.roles of this node, {settings.node_id}")
+    voters = named if CONTROLLER in roles else None
+    if voters is not None and controllers is None:
+        if brokers != [settings.node_id]:
+            raise click.UsageError("this node is a controller: give --initial-controllers")
+        voters = only_voter(settings, directory_id)
+    return _NewNode(settings, voters, directory_id, brokers)
+
+
+def _shared_id(restoration: Restoration, brokers: list[int]) -> str:
+    """Return a cluster id that nodes share only if they have restored the same, so that others cannot join."""
+    erasures = sum(len(one.entries) for one in restoration.image.erasures.values())
+    digest = bytearray(
+        blake2b(f"{restoration.point.name} {brokers} {erasures}".encode(), digest_size=16).digest()
+    )
+    digest[0] &= 0x7F  # its text must not begin with "-"
+    return uuid_text(bytes(digest))
+
+
+def _need_empty(path: Path) -> None:
+    try:
+        others = sorted({one.name for one in path.iterdir()} - {"lost+found"}) if path.exists() else []
+    except OSError as error:
+        raise RafkaError(f"data directory {path} cannot be used: {error.strerror}") from error
+    if UNFINISHED in others:
+        raise RafkaError(f"data directory {path} has a restore that runs, or was killed: then empty it")
+    if others:
+        raise RafkaError(f"data directory {path} is not empty: choose an empty or a new one")
+
+
+def _fill(
+    path: Path, reader: BackupReader, restoration: Restoration, node: _NewNode, cluster_id: str
+) -> RestoredLogs:
+    """Build the directory in a folder of its own, and move it up. meta.properties comes last."""
+    work, node_id = path / UNFINISHED, node.settings.node_id
+    files = {} if node.voters is None else restoration.metadata_files(node.voters)
+    format_data_dir(str(work), cluster_id, node_id, node.directory_id, files)
+    try:
+        with ProgressLine("restored") as progress:
+            script = restoration.write_logs(
+                node_id, lambda done, total: progress.tell(f"{size_text(done)} of {size_text(total)}")
+            )
+            logs = reader.run(script)
+    except BaseException:
+        shutil.rmtree(work, ignore_errors=True)
+        raise
+    (work / LOCK).unlink()
+    above = ReadWriteRunner(str(path))
+    for names in ([one.name for one in work.iterdir() if one.name != META], [META]):
+        for name in names:
+            ensure(above.perform(Rename(File(f"{UNFINISHED}/{name}"), File(name))))
+        ensure(above.perform(SyncDir(ROOT)))
+    ensure(above.perform(Unlink(File(UNFINISHED))))
+    return logs

@@ -1,0 +1,121 @@
+"""How the commands reach a backup: straight in the object store, since its cluster may be gone."""
+
+import time
+from collections.abc import Callable, Mapping
+from functools import partial
+from pathlib import Path
+from typing import Any, Final, TypeVar
+
+import click
+
+from rafka.cli.options import read_pairs, with_settings
+from rafka.cli.settings.sources import read_settings, with_config
+from rafka.cli.timestamps import read_moment
+from rafka.core.backup.catalogue import Catalogue, read_catalogue, read_sources
+from rafka.core.backup.names import PointId
+from rafka.core.backup.points import read_state
+from rafka.core.backup.reads import BackupError
+from rafka.core.config.remote.store import STORE_ROWS, STORE_URL
+from rafka.core.config.settings import Settings
+from rafka.core.effects import DiskEffect, GetObject, ListObjects, StoreEffect
+from rafka.core.events import DiskEvent
+from rafka.core.store.failures import StoreFailure, backoff_ns, failure_of
+from rafka.formats.timestamps import iso
+from rafka.io.storage.object_store import StoreClient, store_of
+from rafka.io.storage.script_runner import ReadWriteRunner
+
+T = TypeVar("T")
+F = TypeVar("F", bound=Callable[..., Any])
+ATTEMPTS: Final = 8
+"""For a request to a store that is away or throttles."""
+
+
+def with_store(command: F) -> F:
+    """Give a command `--store`, `--config`, `--set` and `--source`."""
+    url = click.option("--store", "url", metavar="URL|DIR", help=f"The object store. [default: {STORE_URL}]")
+    source = click.option(
+        "--source",
+        metavar="ID",
+        help="Which backup, if the store has several; `rafka backup list` names them.",
+    )
+    settings = with_settings("One broker setting, such as a key of the store; wins over --config.")
+    return url(with_config(settings(source(command))))
+
+
+def with_time(command: F) -> F:
+    """Give a command `--at`, as `at_ms`."""
+    return click.option(
+        "--at",
+        "at_ms",
+        callback=read_moment,
+        metavar="TIME",
+        help="Take the last restore point up to this time, such as 2026-03-01T12:00:00Z or 15m. [default: the last]",
+    )(command)
+
+
+def given_settings(url: str | None, sources: tuple[str, ...], pairs: tuple[str, ...]) -> dict[str, str]:
+    """Return the broker settings that the options give. Raises RafkaError."""
+    given = read_settings(sources, read_pairs(pairs, "--set"), partial(click.echo, err=True))
+    if url is not None:
+        given[STORE_URL] = url if "://" in url else str(Path(url).absolute())
+    if STORE_URL not in given:
+        raise click.UsageError(f"name the object store: give --store, or a --config that has {STORE_URL}")
+    return given
+
+
+class BackupReader(ReadWriteRunner):
+    """Runs scripts that read the store, and perhaps write below a directory. Methods raise RafkaError."""
+
+    def __init__(self, given: Mapping[str, str], root: str = ".") -> None:
+        super().__init__(root)
+        own = {row.name: given[row.name] for row in STORE_ROWS if row.name in given}
+        self._client = StoreClient(store_of(Settings.from_pairs(own)), root)
+
+    def perform(self, effect: DiskEffect | StoreEffect) -> DiskEvent:
+        """Perform one effect and answer it."""
+        if isinstance(effect, DiskEffect):
+            return super().perform(effect)
+        assert isinstance(effect, GetObject | ListObjects), "no command changes a backup"
+        answer, failures = self._client.perform(effect), 1
+        while failures < ATTEMPTS and failure_of(answer) in (
+            StoreFailure.UNAVAILABLE,
+            StoreFailure.THROTTLED,
+        ):
+            time.sleep(backoff_ns(failures) / 1e9)
+            answer, failures = self._client.perform(effect), failures + 1
+        return answer
+
+    def catalogues(self, source: str | None) -> list[Catalogue]:
+        """List the backups that have a restore point. source: a backup's id or its cluster's; None: all."""
+        found = [self.run(read_catalogue(one)) for one in self.run(read_sources())]
+        usable = [one for one in found if one.points]
+        chosen = [one for one in usable if source in (None, one.source)]
+        chosen = chosen or [one for one in usable if self.cluster_id(one) == source]
+        if not chosen:
+            whose = "" if source is None else f" of {source}"
+            raise BackupError(
+                f"the store has no restore point{whose}: check its address, or `rafka backup status`"
+            )
+        return chosen
+
+    def cluster_id(self, catalogue: Catalogue) -> str:
+        """Return the id of the cluster that has made a backup."""
+        return self.run(read_state(catalogue.points[-1])).cluster_id
+
+    def catalogue(self, source: str | None) -> Catalogue:
+        """List the only such backup."""
+        first, *others = self.catalogues(source)
+        if others:
+            raise BackupError(
+                f"the store has {1 + len(others)} backups: choose one from `rafka backup list` with --source"
+            )
+        return first
+
+
+def point_at(catalogue: Catalogue, at_ms: int | None) -> PointId:
+    """Return the last restore point up to a time. Raises BackupError."""
+    point = catalogue.points[-1] if at_ms is None else catalogue.at(at_ms)
+    if point is None:
+        first = iso(catalogue.points[0].time_ms)
+        raise BackupError(f"no restore point is as old as {iso(at_ms)}: the first is of {first}")
+    return point

@@ -1,0 +1,110 @@
+"""The metadata that a restore point keeps, and the metadata of the new cluster that is made from it.
+
+Topics keep their ids, which encrypted batches depend on. The new cluster has no nodes yet, and nothing that would let
+it act in the name of its origin: no backup, no mirror, no receipts, and no list of objects.
+"""
+
+from collections.abc import Iterable, Iterator, Sequence
+from typing import Final
+
+from rafka.core.backup.reads import BackupError
+from rafka.core.backup.rows import Cut
+from rafka.core.config.remote.store import BACKUP_ENABLE
+from rafka.core.config.topic import MIRROR_MARKS, MIRROR_STATE, READ_ONLY, RECEIPTS
+from rafka.core.message import Message
+from rafka.core.metadata.image import BROKER, MIRROR, NO_BROKER, NO_LEADER, RECEIPT_FACTS, TOPIC, Image
+from rafka.core.metadata.records import decode, encode
+from rafka.core.metadata.snapshot import records_of_image
+from rafka.core.metadata.topics.names import REMOTE_EXTENTS, TRANSACTION_STATE
+from rafka.core.stored.config_record import ConfigRecord
+from rafka.core.stored.partition_record import PartitionRecord
+from rafka.core.stored.producer_ids_record import ProducerIdsRecord
+from rafka.core.stored.register_broker_record import RegisterBrokerRecord
+from rafka.core.stored.register_controller_record import RegisterControllerRecord
+from rafka.core.stored.topic_record import TopicRecord
+from rafka.core.types import ZERO_UUID, NodeId
+
+NOT_COPIED: Final = (TRANSACTION_STATE, REMOTE_EXTENTS)
+"""A restore point has no undecided transaction, and has the tiered records themselves."""
+_TIES: Final = ("rafka.mirror.", "rafka.fork.")
+"""How the names of the records begin that tie a topic to another one."""
+
+
+def kept_metadata(image: Image) -> list[bytes]:
+    """Encode what a restore point keeps of an image."""
+    nodes = (RegisterBrokerRecord, RegisterControllerRecord)
+    return [encode(one) for one in records_of_image(image) if not isinstance(one, nodes)]
+
+
+def image_of(metadata: Iterable[bytes]) -> Image:
+    """Return the image of a restore point. Raises BackupError."""
+    records = [decode(one) for one in metadata]
+    if None in records:
+        raise BackupError("the restore point has metadata of a later Rafka: use that one")
+    return _folded(one for one in records if one is not None)
+
+
+def restored_image(old: Image, cuts: Iterable[Cut], brokers: Sequence[int]) -> Image:
+    """Return the first metadata of a cluster with these brokers, each of which has all records of its replicas."""
+    return _folded(_restored_records(old, {one.key: one for one in cuts}, sorted(brokers)))
+
+
+def switched_off(old: Image) -> list[str]:
+    """Return a sentence for each thing that the restored cluster does not go on with."""
+    configs = old.topic_configs
+    receipts = [name for name, own in configs.items() if own.get(RECEIPTS) == "on"]
+    nodes = [name for name in old.broker_configs if name]
+    told = (
+        ("mirrors are removed, and their topics take writes", list(old.mirror_configs)),
+        ("receipts are off", receipts),
+        ("the settings of single brokers are left out", nodes),
+    )
+    return [f"{what}: {', '.join(names)}" for what, names in told if names]
+
+
+def _folded(records: Iterable[Message]) -> Image:
+    image = Image(NodeId(NO_BROKER), {}, "")
+    for record in records:
+        image.apply(record)
+    return image
+
+
+def _restored_records(
+    old: Image, cuts: dict[tuple[bytes, int], Cut], brokers: list[int]
+) -> Iterator[Message]:
+    """The image ignores the partitions and settings of a topic that is left out."""
+    placed = {node for topic in old.topics.values() for one in topic.partitions for node in one.replicas}
+    keeps_places, turn = placed == set(brokers), 0
+    for record in records_of_image(old):
+        if isinstance(record, PartitionRecord) and (cut := cuts.get((record.topic_id, record.partition_id))):
+            replicas = [one for one in record.replicas if one not in record.removing_replicas]
+            if not keeps_places:
+                count = min(len(replicas), len(brokers))
+                replicas, turn = [brokers[(turn + at) % len(brokers)] for at in range(count)], turn + 1
+            yield PartitionRecord(
+                topic_id=record.topic_id,
+                partition_id=record.partition_id,
+                replicas=replicas,
+                isr=replicas,
+                leader=NO_LEADER,
+                leader_epoch=max(record.leader_epoch, cut.last_epoch),
+                partition_epoch=0,
+                directories=[ZERO_UUID] * len(replicas),
+            )
+        elif _is_restored(record, old):
+            yield record
+    yield ProducerIdsRecord(broker_id=NO_BROKER, next_producer_id=old.next_producer_id)
+
+
+def _is_restored(record: Message, old: Image) -> bool:
+    if isinstance(record, TopicRecord):
+        return record.name not in NOT_COPIED
+    if not isinstance(record, ConfigRecord):
+        return not isinstance(record, PartitionRecord | ProducerIdsRecord)
+    kind, resource, name = record.resource_type, record.resource_name, record.name
+    if kind == BROKER:
+        return not resource and name != BACKUP_ENABLE
+    if kind == TOPIC:
+        is_mirrors = name in MIRROR_MARKS or (name == READ_ONLY and MIRROR_STATE in old.own_config(resource))
+        return name != RECEIPTS and not is_mirrors and not name.startswith(_TIES)
+    return kind not in (MIRROR, RECEIPT_FACTS)

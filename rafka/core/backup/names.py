@@ -1,0 +1,82 @@
+"""The names of a backup's objects.
+
+    backups/<source>/chains/<chain>                            empty; without it the chain does not count
+    backups/<source>/points/<chain>/<number>-<time>-<nonce>    a restore point (`points.py`)
+    backups/<source>/data/<chain>/<nonce>                      a bundle: the pieces that one broker has copied at once
+
+A chain, `<number>-<time>-<nonce>`, is a full copy and what was appended to the logs since. It needs no object of
+another chain. Names of chains sort by their numbers. Objects never change, and no name is used twice.
+"""
+
+import re
+from hashlib import blake2b
+from typing import Final, NamedTuple
+
+ROOT: Final = "backups"
+CHAINS, POINTS, DATA = "chains", "points", "data"
+CHAIN: Final = re.compile(r"(\d{8})-(\d{13})-[0-9a-f]{8}")
+SOURCE: Final = re.compile(r"[0-9a-f]{16}")
+_POINT: Final = re.compile(rf"{ROOT}/(\w+)/{POINTS}/([\w-]+)/(\d{{10}})-(\d{{13}})-([0-9a-f]{{8}})")
+
+
+class ChainId(NamedTuple):
+    """A chain of a source."""
+
+    source: str
+    text: str
+
+    @property
+    def number(self) -> int:
+        """One more than that of the newest chain that its maker knew."""
+        return int(self.text[:8])
+
+    @property
+    def begun_ms(self) -> int:
+        """When its full copy began."""
+        return int(self.text[9:22])
+
+    def folder(self, kind: str) -> str:
+        """Return the folder of its points or bundles, or for CHAINS the name of its marker."""
+        return f"{ROOT}/{self.source}/{kind}/{self.text}"
+
+    def bundle(self, nonce: int) -> str:
+        """Return the name of a bundle."""
+        return f"{self.folder(DATA)}/{nonce:016x}"
+
+
+class PointId(NamedTuple):
+    """A restore point. It has nothing that happened after `time_ms`. number: how many points it builds on."""
+
+    time_ms: int
+    chain: ChainId
+    number: int
+    nonce: int
+
+    @property
+    def name(self) -> str:
+        """The name in the store."""
+        return f"{self.chain.folder(POINTS)}/{self.number:010d}-{self.time_ms:013d}-{self.nonce:08x}"
+
+
+def source_of(cluster_id: str, first_producer_id: int) -> str:
+    """Return the folder of a cluster. Any restore changes the second argument, so a copy has a folder of its own."""
+    return blake2b(f"{first_producer_id} {cluster_id}".encode(), digest_size=8).hexdigest()
+
+
+def new_chain(source: str, number: int, wall_ms: int, nonce: int) -> ChainId:
+    """Return the id of a chain that begins now."""
+    return ChainId(source, f"{number:08d}-{wall_ms:013d}-{nonce:08x}")
+
+
+def chain_of(name: str) -> ChainId | None:
+    """Return the chain of an object; None if it is of none."""
+    parts = name.split("/")
+    return ChainId(parts[1], parts[3]) if len(parts) > 3 and CHAIN.fullmatch(parts[3]) else None
+
+
+def point_of(name: str) -> PointId | None:
+    """Parse an object's name; None if it is no restore point's."""
+    parts, chain = _POINT.fullmatch(name), chain_of(name)
+    if parts is None or chain is None:
+        return None
+    return PointId(int(parts[4]), chain, int(parts[3]), int(parts[5], 16))

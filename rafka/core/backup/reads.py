@@ -1,0 +1,68 @@
+"""Reads of the store for scripts that end with a sentence if they cannot go on."""
+
+from collections.abc import Callable
+from typing import Final
+
+from rafka.core.effects import OBJECTS_MAX, GetObject, ListObjects
+from rafka.core.errors import RafkaError
+from rafka.core.events import DiskEvent, Entry, Failed, Listed, Loaded
+from rafka.core.record.crc32c import crc32c
+from rafka.core.script import Script
+from rafka.core.store.failures import StoreFailure
+
+READS_MAX: Final = 4
+"""How often the same bytes are read before they count as damaged."""
+
+
+class BackupError(RafkaError):
+    """A backup cannot be made, read or restored."""
+
+
+class DamagedBackup(BackupError):
+    """An object is missing, or is not what was written. Trying again does not help."""
+
+
+def ensure_stored(answer: DiskEvent) -> None:
+    """Raise BackupError if a request to the store has failed."""
+    if isinstance(answer, Failed):
+        if answer.errno == StoreFailure.NOT_FOUND:
+            raise DamagedBackup(f"the object {answer.file} is missing")
+        raise BackupError(f"the object store fails to {answer.op} {answer.file}: {answer.text}")
+
+
+def read_until(name: str, position: int, length: int, is_intact: Callable[[bytes], bool]) -> Script[bytes]:
+    """Read a range, again if it was damaged on the way. Raises BackupError."""
+    for _ in range(READS_MAX):
+        answer = yield GetObject(name, position, length)
+        ensure_stored(answer)
+        assert isinstance(answer, Loaded)
+        if len(answer.data) == length and is_intact(answer.data):
+            return answer.data
+    raise DamagedBackup(f"the object {name} is damaged: the {length} bytes at {position} fail their check")
+
+
+def read_checked(name: str, position: int, length: int, crc: int) -> Script[bytes]:
+    """Read a range with a known CRC. Raises BackupError."""
+    if not length:
+        return b""
+    return (yield from read_until(name, position, length, lambda data: crc32c(data) == crc))
+
+
+def page_of(folder: str, after: str) -> Script[list[Entry]]:
+    """List the next objects of a folder. Raises BackupError."""
+    answer = yield ListObjects(folder, after)
+    ensure_stored(answer)
+    assert isinstance(answer, Listed)
+    return answer.entries
+
+
+def each_name(folder: str, take: Callable[[str], None]) -> Script[None]:
+    """Give `take` the name of each object in a folder. Raises BackupError."""
+    after = ""
+    while True:
+        page = yield from page_of(folder, after)
+        for entry in page:
+            take(entry.name)
+        if len(page) < OBJECTS_MAX:
+            return
+        after = page[-1].name

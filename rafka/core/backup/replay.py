@@ -1,0 +1,88 @@
+"""Reads the records of a restore point: first which pieces it needs, newest first, then their bytes, oldest first.
+
+A partition that was copied anew has older pieces in the chain too. They are passed over, since the new ones already
+reach back to its start. Memory grows with the partitions and the points, and not with the pieces.
+"""
+
+from collections.abc import Callable, Iterable
+from functools import partial
+from itertools import groupby
+
+from rafka.core.backup.names import PointId
+from rafka.core.backup.points import read_pieces
+from rafka.core.backup.reads import DamagedBackup, read_until
+from rafka.core.backup.rows import Cut, PartitionKey, Piece
+from rafka.core.record.batch import Batch, split
+from rafka.core.record.crc32c import crc32c
+from rafka.core.script import Script
+from rafka.core.shape import value
+
+TakeBatches = Callable[[PartitionKey, list[Batch]], Script[None]]
+
+
+@value
+class ReplayPlan:
+    """points: those with needed pieces, oldest first. firsts: the point's number and the place of each first piece."""
+
+    points: list[PointId]
+    firsts: dict[PartitionKey, tuple[int, int]]
+    size_bytes: int
+
+
+def plan_replay(point: PointId, cuts: Iterable[Cut]) -> Script[ReplayPlan]:
+    """Find the pieces of some of a point's partitions. Raises BackupError."""
+    lacking = {
+        one.key: (one.start_offset, one.end_offset) for one in cuts if one.start_offset < one.end_offset
+    }
+    points, firsts, size_bytes = [], {}, 0
+    step: PointId | None = point
+    while lacking and step is not None:
+        pieces, parent = yield from read_pieces(step)
+        before = size_bytes
+        for place, piece in reversed(list(enumerate(pieces))):
+            if piece.key not in lacking:
+                continue
+            start, end = lacking[piece.key]
+            if piece.end_offset != end:
+                raise DamagedBackup(f"{step.name} has a piece that ends at {piece.end_offset}, not at {end}")
+            size_bytes += piece.size_bytes
+            lacking[piece.key] = start, piece.start_offset
+            if piece.start_offset <= start:
+                del lacking[piece.key]
+                firsts[piece.key] = step.number, place
+        if size_bytes > before:
+            points.append(step)
+        step = parent
+    if lacking:
+        raise DamagedBackup(
+            f"the chain of {point.name} lacks the first records of {len(lacking)} partition(s)"
+        )
+    return ReplayPlan(points[::-1], firsts, size_bytes)
+
+
+def replay(plan: ReplayPlan, take: TakeBatches) -> Script[None]:
+    """Give `take` the checked batches of each partition, in order. The first may lie below its start.
+
+    It costs one request for each bundle. Raises BackupError.
+    """
+    for point in plan.points:
+        pieces, _ = yield from read_pieces(point)
+        needed = (
+            piece
+            for place, piece in enumerate(pieces)
+            if piece.key in plan.firsts and plan.firsts[piece.key] <= (point.number, place)
+        )
+        for bundle, together in groupby(needed, key=lambda one: one.bundle):
+            group = list(together)
+            start, end = group[0].position, group[-1].position + group[-1].size_bytes
+            data = yield from read_until(point.chain.bundle(bundle), start, end - start, partial(_fit, group))
+            for piece in group:
+                yield from take(piece.key, split(_part(data, piece, start)))
+
+
+def _part(data: bytes, piece: Piece, start: int) -> memoryview:
+    return memoryview(data)[piece.position - start :][: piece.size_bytes]
+
+
+def _fit(pieces: list[Piece], data: bytes) -> bool:
+    return all(crc32c(_part(data, one, pieces[0].position)) == one.crc for one in pieces)

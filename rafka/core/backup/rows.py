@@ -1,0 +1,100 @@
+"""What a backup knows of a partition, as rows of fixed size: the same in requests and in the store."""
+
+from collections.abc import Iterable
+from struct import Struct
+from typing import Final, NamedTuple
+
+from rafka.core.types import Buffer, Uuid
+
+PartitionKey = tuple[Uuid, int]
+"""A topic id and a partition."""
+
+_CUT: Final = Struct(">16siiqqi")
+_PROGRESS: Final = Struct(">qqiq")
+_PIECE: Final = Struct(">16siqqiqqqqI")
+_WANTED: Final = Struct(f"{_CUT.size}s{_PROGRESS.size}s")
+WANTED_BYTES: Final = _WANTED.size
+OUTDATED: Final = -1
+"""The end offset of a piece that says: the log does not continue what is copied."""
+
+
+class Cut(NamedTuple):
+    """The committed offsets of a partition at one moment. last_epoch: of the last record; -1: unknown."""
+
+    topic_id: Uuid
+    partition: int
+    leader_epoch: int
+    start_offset: int
+    end_offset: int
+    last_epoch: int
+
+    @property
+    def key(self) -> PartitionKey:
+        """Its partition."""
+        return self.topic_id, self.partition
+
+
+class Progress(NamedTuple):
+    """The offsets that a chain has copied of a partition.
+
+    least_end: compaction may have removed some of these records in favour of later ones, up to this offset. No
+    restore point may end below it.
+    """
+
+    start_offset: int
+    end_offset: int
+    last_epoch: int = -1
+    least_end: int = 0
+
+
+class Piece(NamedTuple):
+    """Consecutive batches of a partition, and their place in a bundle. The offsets are as in `Progress`."""
+
+    topic_id: Uuid
+    partition: int
+    start_offset: int
+    end_offset: int
+    last_epoch: int = -1
+    least_end: int = 0
+    bundle: int = 0
+    position: int = 0
+    size_bytes: int = 0
+    crc: int = 0
+
+    @property
+    def key(self) -> PartitionKey:
+        """Its partition."""
+        return self.topic_id, self.partition
+
+
+def cut_rows(cuts: Iterable[Cut]) -> bytes:
+    """Encode cuts."""
+    return b"".join(_CUT.pack(*one) for one in cuts)
+
+
+def cuts_in(rows: Buffer) -> list[Cut]:
+    """Decode cuts."""
+    return [Cut._make(row) for row in _CUT.iter_unpack(rows)]
+
+
+def piece_rows(pieces: Iterable[Piece]) -> bytes:
+    """Encode pieces."""
+    return b"".join(_PIECE.pack(*one) for one in pieces)
+
+
+def pieces_in(rows: Buffer) -> list[Piece]:
+    """Decode pieces."""
+    return [Piece._make(row) for row in _PIECE.iter_unpack(rows)]
+
+
+def wanted_rows(wanted: Iterable[tuple[Cut, Progress]]) -> bytes:
+    """Encode what a leader is asked to copy: from the end of the progress to the end of the cut."""
+    return b"".join(_CUT.pack(*cut) + _PROGRESS.pack(*progress) for cut, progress in wanted)
+
+
+def wanted_in(rows: Buffer) -> list[tuple[Cut, Progress]]:
+    """Decode such rows."""
+    return [
+        (Cut._make(_CUT.unpack(cut)), Progress._make(_PROGRESS.unpack(progress)))
+        for cut, progress in _WANTED.iter_unpack(rows)
+    ]

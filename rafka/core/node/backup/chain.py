@@ -1,0 +1,192 @@
+"""Adds restore points to one chain: cut the cluster, have the leaders copy what is new, and store the point.
+
+What was copied for an attempt that fails is kept for the next, so a full copy of many hours survives any number of
+elections. Its first attempt is seldom a restore point: retention and compaction have moved on meanwhile.
+"""
+
+from collections import deque
+from collections.abc import Callable
+from typing import Final
+
+from rafka.core.api.back_up_logs_request import BackUpLogsRequest
+from rafka.core.backup.names import ChainId, PointId
+from rafka.core.backup.points import PointState, encode_point
+from rafka.core.backup.reads import BackupError, ensure_stored
+from rafka.core.backup.rows import (
+    OUTDATED,
+    Cut,
+    PartitionKey,
+    Piece,
+    Progress,
+    piece_rows,
+    pieces_in,
+    wanted_rows,
+)
+from rafka.core.effects import PutObject
+from rafka.core.events import PeerEvent, Unanswered
+from rafka.core.node import channels
+from rafka.core.node.backup.round import ClusterCut, Round, response_or_reason
+from rafka.core.node.backup.steps import Step
+from rafka.core.node.context import NodeContext
+from rafka.core.script import Script, run
+from rafka.core.shape import field, mutable
+from rafka.core.types import Now, Token
+
+BUNDLES_AT_ONCE: Final = 4
+"""For each broker that one bundle has not been enough for."""
+PARTITIONS_MAX: Final = 5_000
+"""In one request."""
+
+
+@mutable(repr=False)
+class ChainWriter:
+    """on_attempt: takes the writer after each attempt. point: the last one stored. problem: of the last attempt."""
+
+    node: NodeContext
+    cluster_id: str
+    chain: ChainId
+    on_attempt: Callable[["ChainWriter", Now], None]
+    point: PointId | None = None
+    progress: dict[PartitionKey, Progress] = field(factory=dict)
+    problem: str = ""
+    copied_bytes: int = 0
+    _session: int = 0
+    _pieces: bytearray = field(factory=bytearray)
+    """The rows of those since `point`."""
+    _round: Round | None = None
+    _queues: dict[int, deque[Cut]] = field(factory=dict)
+    """By leader: the partitions that are behind their cut, and in no request."""
+    _asked: dict[Token, tuple[int, list[Cut]]] = field(factory=dict)
+    _cut: ClusterCut | None = None
+    _obstacle: str = ""
+    """Why the present attempt will give no restore point."""
+    _is_stopped: bool = False
+
+    def resume(self, point: PointId, cuts: list[Cut]) -> None:
+        """Go on from a stored point."""
+        self.point = point
+        self.progress = {one.key: Progress(one.start_offset, one.end_offset, one.last_epoch) for one in cuts}
+
+    def attempt(self, now: Now) -> None:
+        """Try to add a point. The last attempt must have ended."""
+        self._session = self._session or 1 + self.node.entropy.below(1 << 62)
+        self._obstacle, self._round = "", Round(self.node.brokers, self._session, self._was_cut)
+        self._round.begin(now)
+
+    def stop(self) -> None:
+        """Begin nothing more, and report nothing."""
+        self._is_stopped, self._asked = True, {}
+        if self._round is not None:
+            self._round.cancel()
+
+    def _end(self, problem: str, now: Now) -> None:
+        self._round = self._cut = None
+        self.problem = problem
+        if not self._is_stopped:
+            self.on_attempt(self, now)
+
+    # ---- the copy ------------------------------------------------------------------------------------
+
+    def _was_cut(self, result: ClusterCut | str, now: Now) -> None:
+        if isinstance(result, str):
+            self._end(result, now)
+            return
+        self._cut, self._queues = result, {}
+        self.progress = {cut.key: _continued(self.progress.get(cut.key), cut) for cut, _ in result.cuts}
+        for cut, leader in result.cuts:
+            if self.progress[cut.key].end_offset < cut.end_offset:
+                self._queues.setdefault(leader, deque()).append(cut)
+        for leader in self._queues:
+            self._ask(leader, 1)
+        self._conclude(now)
+
+    def _ask(self, leader: int, at_once: int) -> None:
+        queue = self._queues[leader]
+        for room in range(at_once - sum(one[0] == leader for one in self._asked.values()), 0, -1):
+            cuts = [queue.popleft() for _ in range(min(-(-len(queue) // room), PARTITIONS_MAX))]
+            if cuts:
+                rows = wanted_rows((one, self.progress[one.key]) for one in cuts)
+                request = BackUpLogsRequest(
+                    step=Step.COPY, session=self._session, chain=self.chain.text, rows=rows
+                )
+                self._asked[self.node.brokers.send(self, leader, request, channels.BACKUP_COPIES)] = (
+                    leader,
+                    cuts,
+                )
+
+    def answered(self, event: PeerEvent, now: Now) -> None:
+        """Take a leader's pieces, and ask it for the next."""
+        if event.token not in self._asked:
+            return
+        leader, cuts = self._asked.pop(event.token)
+        response, queue = response_or_reason(event, leader), self._queues[leader]
+        if isinstance(response, str):
+            self._obstacle = response
+            queue.clear()
+            if isinstance(event, Unanswered):  # it may yet be served, and must not vouch for a later one
+                self._session = 1 + self.node.entropy.below(1 << 62)
+        else:
+            pieces = pieces_in(response.rows)
+            queue += [cut for cut, piece in zip(cuts, pieces, strict=False) if self._take(cut, piece)]
+            queue += cuts[len(pieces) :]
+            self._ask(leader, BUNDLES_AT_ONCE)
+        self._conclude(now)
+
+    def _take(self, cut: Cut, piece: Piece) -> bool:
+        """Return whether more of the partition is to be copied for this cut."""
+        before = self.progress.pop(cut.key)
+        if piece.end_offset != OUTDATED:
+            least_end = max(before.least_end, piece.least_end)
+            self.progress[cut.key] = Progress(
+                before.start_offset, piece.end_offset, piece.last_epoch, least_end
+            )
+            self._pieces += piece_rows([piece] if piece.size_bytes else [])
+            self.copied_bytes += piece.size_bytes
+            if piece.end_offset < cut.end_offset and piece.size_bytes:
+                return True
+            if least_end <= cut.end_offset:
+                return False
+        topic = self.node.image.topic_by_id(cut.topic_id)
+        name = "a partition" if topic is None else f"{topic.name}-{cut.partition}"
+        self._obstacle = self._obstacle or f"records of {name} were removed before they were copied"
+        return False
+
+    # ---- the point -----------------------------------------------------------------------------------
+
+    def _conclude(self, now: Now) -> None:
+        if self._asked or self._cut is None:
+            return
+        if self._obstacle:
+            self._end(self._obstacle, now)
+            return
+        number = 0 if self.point is None else self.point.number + 1
+        point = PointId(self._cut.time_ms, self.chain, number, self.node.entropy.below(1 << 32))
+        run(self._store(point, self._cut), self.node.out, self._end)
+
+    def _store(self, point: PointId, whole: ClusterCut) -> Script[str]:
+        """A put that fails may land later. That point is right too, and the next one does not build on it."""
+        cuts = [
+            cut._replace(
+                start_offset=max(cut.start_offset, copied.start_offset), last_epoch=copied.last_epoch
+            )
+            for cut, _ in whole.cuts
+            for copied in (self.progress[cut.key],)
+        ]
+        state = PointState(self.cluster_id, cuts, whole.metadata)
+        try:
+            ensure_stored(
+                (yield PutObject(point.name, encode_point(point, self.point, bytes(self._pieces), state)))
+            )
+        except BackupError as error:
+            return str(error)
+        self.point, self._pieces = point, bytearray()
+        return ""
+
+
+def _continued(copied: Progress | None, cut: Cut) -> Progress:
+    """Return what is copied of a partition; nothing if retention has passed it, or the log has lost some of it."""
+    if copied is not None and max(cut.start_offset, copied.start_offset) < copied.end_offset:
+        has_diverged = copied.end_offset == cut.end_offset and cut.last_epoch not in (-1, copied.last_epoch)
+        if max(copied.end_offset, copied.least_end) <= cut.end_offset and not has_diverged:
+            return copied
+    return Progress(cut.start_offset, cut.start_offset)

@@ -1,0 +1,182 @@
+"""The broker that decides when restore points are made, when a new chain begins, and when old ones are deleted.
+
+Its state comes from the store alone. Nothing keeps a second coordinator out, because two do no harm: each point
+names its parent, and `backup/catalogue.py` deletes safely whatever the others do. A new chain takes over once it has
+its first point. Until then the old one goes on.
+"""
+
+from typing import Final
+
+from rafka.core.backup.catalogue import Catalogue, expire, read_catalogue
+from rafka.core.backup.names import CHAINS, ChainId, PointId, new_chain
+from rafka.core.backup.points import read_state
+from rafka.core.backup.reads import BackupError, DamagedBackup, ensure_stored
+from rafka.core.backup.rows import Cut
+from rafka.core.config.remote.store import BACKUP_FULL_INTERVAL, BACKUP_INTERVAL, BACKUP_RETENTION
+from rafka.core.config.resolve import broker_number
+from rafka.core.effects import PutObject
+from rafka.core.machine import bind
+from rafka.core.node.backup.chain import ChainWriter
+from rafka.core.node.context import NodeContext
+from rafka.core.script import Script, run, until
+from rafka.core.shape import field, mutable
+from rafka.core.store.failures import backoff_ns
+from rafka.core.types import MonoNs, Now
+
+MS: Final = 1_000_000
+LISTING_MS_MAX: Final = 3_600_000
+"""The store is listed at least this often, and four times in the retention time."""
+FAILURES_REPORTED: Final = 6
+"""The number of failed attempts in a row that is logged."""
+
+
+@mutable(repr=False)
+class BackupCoordinator:
+    """writer: of the chain with the last point. full: of a chain that has none yet. since_ms: when it began."""
+
+    node: NodeContext
+    cluster_id: str
+    source: str
+    since_ms: int
+    writer: ChainWriter | None = None
+    full: ChainWriter | None = None
+    _store_problem: str = ""
+    _has_listed: bool = False
+    _chains: int = 0
+    """The highest known number of a chain."""
+    _list_at: int = 0
+    _is_busy: bool = False
+    _is_stopped: bool = False
+    _store_failures: int = 0
+    _attempts: dict[ChainId, tuple[int, int]] = field(factory=dict)
+    """When the last attempt of each writer began, and the failures in a row."""
+
+    @property
+    def point_ms(self) -> int:
+        """The time of the last restore point; -1: none is known."""
+        return -1 if self.writer is None or self.writer.point is None else self.writer.point.time_ms
+
+    @property
+    def problem(self) -> str:
+        """Why the last attempt at a restore point, a full copy or a deletion has failed; empty: none has."""
+        problems = [one.problem for one in (self.writer, self.full) if one is not None]
+        return next(filter(None, [*problems, self._store_problem]), "")
+
+    def age_ms(self, wall_ms: int) -> int:
+        """Return the age of the last restore point; without one, for how long this coordinator has tried."""
+        return max(0, wall_ms - (self.since_ms if self.point_ms < 0 else self.point_ms))
+
+    def stop(self) -> None:
+        """Begin nothing more."""
+        self._is_stopped = True
+        self.node.out.alarms.clear(self.check)
+        for writer in (self.writer, self.full):
+            self._drop(writer)
+
+    def _setting(self, name: str) -> int:
+        return broker_number(name, self.node.image.layers())
+
+    # ---- the store -----------------------------------------------------------------------------------
+
+    def check(self, now: Now) -> None:
+        """Begin a chain, or list the store, if that is due."""
+        if self._is_busy or self._is_stopped:
+            return
+        writer = self.writer
+        is_old = writer is None or now.wall - writer.chain.begun_ms >= self._setting(BACKUP_FULL_INTERVAL)
+        if self._has_listed and is_old and self.full is None:
+            script = self._begin_chain(now)
+        elif now.mono >= self._list_at:
+            script = self._list(now)
+        else:
+            self.node.out.alarms.set(self.check, MonoNs(self._list_at))
+            return
+        self._is_busy = True
+        run(until(lambda: self._is_stopped, _problem_of(script)), self.node.out, self._checked)
+
+    def _checked(self, problem: str | None, now: Now) -> None:
+        if problem is not None:
+            self._is_busy, self._store_problem = False, problem
+            self._store_failures = self._store_failures + 1 if problem else 0
+            self._report(self._store_failures, problem)
+            self.node.out.alarms.set(self.check, MonoNs(now.mono + backoff_ns(self._store_failures)))
+
+    def _begin_chain(self, now: Now) -> Script[None]:
+        chain = new_chain(self.source, self._chains + 1, now.wall, self.node.entropy.below(1 << 32))
+        ensure_stored((yield PutObject(chain.folder(CHAINS), [b""])))
+        self._chains = chain.number
+        self.full = self._start(chain)
+
+    def _list(self, now: Now) -> Script[None]:
+        catalogue = yield from read_catalogue(self.source)
+        self._chains = max([self._chains, *(one.number for one in catalogue.chains)])
+        if self.writer is not None and self.writer.chain not in catalogue.chains:
+            self.writer = self._drop(self.writer)
+        if self.full is not None and self.full.chain not in catalogue.chains:
+            self.full = self._drop(self.full)
+        if self.writer is None and (last := (yield from self._last_point(catalogue))) and self.writer is None:
+            self.writer = self._start(last[0].chain)
+            self.writer.resume(*last)
+        self._has_listed, retention_ms = True, self._setting(BACKUP_RETENTION)
+        yield from expire(catalogue, now.wall - retention_ms)
+        self._list_at = now.mono + min(LISTING_MS_MAX, retention_ms // 4) * MS
+
+    def _last_point(self, catalogue: Catalogue) -> Script[tuple[PointId, list[Cut]] | None]:
+        """Return the point to go on from. Without one, a new chain begins."""
+        point = max(catalogue.points, key=lambda one: (one.chain, one.time_ms), default=None)
+        try:
+            return None if point is None else (point, (yield from read_state(point)).cuts)
+        except DamagedBackup as error:
+            self.node.out.note("error", "backup damaged", reason=str(error))
+            return None
+
+    # ---- the writers ---------------------------------------------------------------------------------
+
+    def _start(self, chain: ChainId) -> ChainWriter:
+        writer = ChainWriter(self.node, self.cluster_id, chain, self._attempted)
+        self._attempts[chain] = 0, 0
+        self.node.out.alarms.set(bind(self._attempt, chain), MonoNs(0))
+        return writer
+
+    def _drop(self, writer: ChainWriter | None) -> ChainWriter | None:
+        if writer is not None:
+            writer.stop()
+            self._attempts.pop(writer.chain, None)
+            self.node.out.alarms.clear(bind(self._attempt, writer.chain))
+        return None
+
+    def _attempt(self, chain: ChainId, now: Now) -> None:
+        """Begin a writer's next attempt if it is due. The interval may change while it waits."""
+        began, failures = self._attempts[chain]
+        due = began + self._setting(BACKUP_INTERVAL) * MS if began and not failures else 0
+        if now.mono < due:
+            self.node.out.alarms.set(bind(self._attempt, chain), MonoNs(min(due, now.mono + 1_000 * MS)))
+            return
+        self._attempts[chain] = now.mono, failures
+        next(one for one in (self.writer, self.full) if one is not None and one.chain == chain).attempt(now)
+
+    def _attempted(self, writer: ChainWriter, now: Now) -> None:
+        began, failures = self._attempts[writer.chain]
+        failures = failures + 1 if writer.problem else 0
+        self._attempts[writer.chain] = began, failures
+        self._report(failures, writer.problem)
+        if writer is self.full and writer.point is not None:
+            self._drop(self.writer)
+            self.writer, self.full = writer, None
+            self.node.out.note("info", "full backup done", source=self.source, bytes=writer.copied_bytes)
+        pause_ns = min(backoff_ns(failures), self._setting(BACKUP_INTERVAL) * MS)
+        self.node.out.alarms.set(bind(self._attempt, writer.chain), MonoNs(now.mono + pause_ns))
+        if not self._store_failures:
+            self.check(now)
+
+    def _report(self, failures: int, problem: str) -> None:
+        if failures == FAILURES_REPORTED:
+            self.node.out.note("warning", "backup failing", reason=problem)
+
+
+def _problem_of(script: Script[None]) -> Script[str]:
+    try:
+        yield from script
+    except BackupError as error:
+        return str(error)
+    return ""

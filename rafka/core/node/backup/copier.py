@@ -1,0 +1,145 @@
+"""A leader's part in copying: it reads its logs from where a chain has them up to a cut, and uploads one bundle.
+
+It keeps nothing between two requests, and holds no record back from retention. Batches stay as they are stored, so
+those of an encrypted topic are ciphertext. Each is checked on its way.
+"""
+
+from collections.abc import Iterable
+from typing import Final
+
+from rafka.core.api.back_up_logs_response import BackUpLogsResponse
+from rafka.core.backup.names import ChainId
+from rafka.core.backup.reads import BackupError, ensure_stored, read_checked
+from rafka.core.backup.rows import OUTDATED, Cut, Piece, Progress, piece_rows
+from rafka.core.effects import PutObject
+from rafka.core.errors import ErrorCode
+from rafka.core.log.compaction.removals import FollowerFetch
+from rafka.core.log.log import ON_LOOP_BYTES, Log
+from rafka.core.node.partitions import Partitions
+from rafka.core.record.batch import Batch, patch, split
+from rafka.core.record.builder import empty_batch
+from rafka.core.record.crc32c import crc32c_from
+from rafka.core.replication.partition import Partition
+from rafka.core.script import Script
+from rafka.core.shape import field, mutable
+from rafka.core.store.layout import index_in
+
+TOMBSTONES_NS: Final = 60_000_000_000
+"""How long the cleaner keeps tombstones and markers for a copy that has not come back."""
+_GAP_MAX: Final = 1 << 30
+
+
+@mutable(repr=False)
+class Copier:
+    """One request. session: the sender's; mono_ns: when it came.
+
+    The bundle ends with the read that takes it to `bundle_bytes`.
+    """
+
+    partitions: Partitions
+    chain: ChainId
+    session: int
+    bundle: int
+    bundle_bytes: int
+    mono_ns: int
+    _parts: list[bytes] = field(factory=list)
+    _size_bytes: int = 0
+
+    def copy(self, wanted: Iterable[tuple[Cut, Progress]]) -> Script[BackUpLogsResponse]:
+        """Return a piece for each of the first partitions, as many as fit."""
+        pieces = []
+        try:
+            for cut, progress in wanted:
+                pieces.append((yield from self._piece(cut, progress)))
+                if self._size_bytes >= self.bundle_bytes:
+                    break
+            if self._parts:
+                ensure_stored((yield PutObject(self.chain.bundle(self.bundle), self._parts)))
+        except BackupError as error:
+            return BackUpLogsResponse(error_code=ErrorCode.KAFKA_STORAGE_ERROR, reason=str(error))
+        return BackUpLogsResponse(rows=piece_rows(pieces))
+
+    def _piece(self, cut: Cut, progress: Progress) -> Script[Piece]:
+        partition, offset = self._led(cut), progress.end_offset
+        log, is_empty = partition.log, progress.start_offset == offset
+        outdated = Piece(*cut.key, offset, OUTDATED)
+        has_diverged = offset > log.log_start_offset and log.epochs.at(offset - 1) != progress.last_epoch
+        if (has_diverged and not is_empty) or not self._may_continue(partition, offset, is_empty=is_empty):
+            return outdated
+        piece = Piece(*cut.key, offset, offset, progress.last_epoch, 0, self.bundle, self._size_bytes)
+        while piece.end_offset < cut.end_offset and self._size_bytes < self.bundle_bytes:
+            reached = piece.end_offset
+            batches = yield from _read(log, reached, min(ON_LOOP_BYTES, self.bundle_bytes), piece.last_epoch)
+            self._led(cut)
+            if batches is None:
+                return outdated
+            first, is_first = batches[0][1], is_empty and reached == offset
+            if not is_first and (first.base_offset < reached or first.leader_epoch < piece.last_epoch):
+                return outdated
+            piece = self._extended(piece, batches, cut, partition)
+            if piece.end_offset == reached:
+                break
+        return piece if self._may_continue(partition, offset, is_empty=False) else outdated
+
+    def _extended(self, piece: Piece, batches: list[Batch], cut: Cut, partition: Partition) -> Piece:
+        """Add the batches below the cut to a piece and to the bundle."""
+        end, epoch, is_thinned, views = piece.end_offset, piece.last_epoch, False, []
+        for view, header in batches:
+            if header.last_offset >= cut.end_offset:
+                break
+            if header.last_offset < end or header.leader_epoch < epoch:  # no CRC covers these
+                raise BackupError(f"{partition.log.directory} has a batch out of order at offset {end}")
+            is_thinned = is_thinned or header.base_offset > end or header.count <= header.last_offset_delta
+            end, epoch = header.last_offset + 1, header.leader_epoch
+            views.append(view)
+        least_end, data = piece.least_end, b"".join(views)
+        if not views:  # compaction has removed all up to the cut
+            least_end = max(partition.high_watermark, cut.end_offset + 1)
+        elif is_thinned and not partition.log.config.is_mirrored:
+            least_end = partition.high_watermark
+        self._parts += [data] if data else []
+        self._size_bytes += len(data)
+        size_bytes, crc = piece.size_bytes + len(data), crc32c_from(piece.crc, data)
+        return piece._replace(
+            end_offset=end, last_epoch=epoch, least_end=least_end, size_bytes=size_bytes, crc=crc
+        )
+
+    def _led(self, cut: Cut) -> Partition:
+        partition = (self.partitions.by_id(cut.topic_id) or {}).get(cut.partition)
+        if partition is None or partition.following is not None or partition.leader_epoch != cut.leader_epoch:
+            raise BackupError("a partition was deleted, or has a new leader")
+        return partition
+
+    def _may_continue(self, partition: Partition, offset: int, *, is_empty: bool) -> bool:
+        """Like a follower, a copy must not miss the tombstone or marker of a record that it has."""
+        log = partition.log
+        if not log.config.cleanup_compact and not log.removals.offset:
+            return True
+        reader = -1 - self.chain.number % 2  # two chains are copied at a time
+        fetch = FollowerFetch(reader, self.session, partition.leader_epoch, offset, is_empty)
+        return log.removals.admits(fetch, self.mono_ns + TOMBSTONES_NS)
+
+
+def _read(log: Log, offset: int, size_bytes: int, last_epoch: int) -> Script[list[Batch] | None]:
+    """Read stored batches from the first that ends after an offset; None if that offset is deleted."""
+    found = None if log.is_remote(offset) else (yield from log.read_stored(offset, size_bytes))
+    if isinstance(found, list):
+        return found
+    if offset < log.earliest_offset:
+        return None
+    if not log.is_remote(offset) or log.remote is None:
+        raise BackupError(f"{log.directory} cannot be read at offset {offset}")
+    extent = log.remote.extents.after(offset)
+    if extent is None:  # an unclean election has lost these offsets
+        gap = empty_batch(offset, min(log.log_start_offset, offset + _GAP_MAX))
+        patch(gap, offset, max(last_epoch, 0))
+        return split(memoryview(gap))
+    name = extent.object_id.name
+    index = index_in((yield from read_checked(name, extent.size_bytes, extent.index_bytes, extent.index_crc)))
+    number = next(at for at, one in enumerate(index.chunks) if one.end_offset > offset)
+    start, chunk = index.chunks[number - 1].end_position if number else 0, index.chunks[number]
+    data = bytearray((yield from read_checked(name, start, chunk.end_position - start, chunk.crc)))
+    if extent.topic_id != log.identity[0]:  # its readers see epoch 0 too
+        for view, header in split(memoryview(data)):
+            patch(view, header.base_offset, 0)
+    return [one for one in split(memoryview(data)) if one[1].last_offset >= offset]

@@ -1,0 +1,164 @@
+"""A leader's part in cutting a restore point: every step of `steps.py` but the copy."""
+
+from typing import Final
+
+from rafka.core.api.back_up_logs_request import BackUpLogsRequest
+from rafka.core.api.back_up_logs_response import BackUpLogsResponse
+from rafka.core.backup.rows import Cut, cut_rows
+from rafka.core.client_identity import ClientIdentity
+from rafka.core.effects import Reply
+from rafka.core.errors import ErrorCode
+from rafka.core.events import Requested
+from rafka.core.metadata.topics.names import REMOTE_EXTENTS, TRANSACTION_STATE
+from rafka.core.node.backup.steps import Step, step_of
+from rafka.core.node.context import NodeContext
+from rafka.core.replication.partition import Partition
+from rafka.core.shape import field, mutable
+from rafka.core.types import MonoNs, Now
+
+MS: Final = 1_000_000
+HOLD_NS: Final = 1_000 * MS
+"""The longest that a round lets commits wait."""
+PROOF_NS: Final = 5_000 * MS
+POLL_NS_MAX: Final = 200 * MS
+
+
+@mutable
+class _Waiting:
+    """A HOLD that waits for commits under way, or a CONFIRM that waits for the followers of `unproven`."""
+
+    event: Requested
+    response: BackUpLogsResponse
+    since: int
+    unproven: list[tuple[Partition, int]] | None = None
+    """Each with the leader epoch of its cut."""
+
+
+@mutable(repr=False)
+class Cutter:
+    """first_count: random, so that the count of commits does not repeat after a restart."""
+
+    node: NodeContext
+    first_count: int
+    _holds: dict[int, int] = field(factory=dict)
+    """When each session's hold ends."""
+    _held: list[tuple[Requested, ClientIdentity]] = field(factory=list)
+    _waiting: list[_Waiting] = field(factory=list)
+    _commits: int = 0
+
+    def handle(self, event: Requested, now: Now) -> None:
+        """Answer a step, at once or when it is done."""
+        request = event.body
+        assert isinstance(request, BackUpLogsRequest)
+        step = Step(request.step)
+        led = [one for one in self.node.partitions if one.following is None and one.topic != REMOTE_EXTENTS]
+        if step not in (Step.PROBE, Step.CONFIRM):
+            led = [one for one in led if step_of(one.topic) is step]
+        response = BackUpLogsResponse(reason=next(filter(None, map(self._obstacle, led)), ""))
+        if step is not Step.PROBE:
+            response.rows = cut_rows(map(cut_of, led))
+        if step is Step.CONFIRM and self._is_committing():
+            response.reason = "a transaction was committed while the logs were cut"
+        response.commits = self._count()
+        if step in (Step.CONFIRM, Step.RELEASE):
+            self._holds.pop(request.session, None)
+        if response.reason or step not in (Step.HOLD, Step.CONFIRM):
+            self._reply(event, response)
+        elif step is Step.HOLD:
+            self._holds[request.session] = now.mono + HOLD_NS
+            self._waiting.append(_Waiting(event, response, now.mono))
+        else:
+            self._waiting.append(
+                _Waiting(event, response, now.mono, [(one, one.leader_epoch) for one in led])
+            )
+        self._poll(now)
+
+    def holds(self, event: Requested, client: ClientIdentity) -> bool:
+        """Keep a commit until the holds have ended; return False if there is none."""
+        if self._holds:
+            self._held.append((event, client))
+        return bool(self._holds)
+
+    def stop(self, now: Now) -> None:
+        """End all holds."""
+        self._holds.clear()
+        self._poll(now)
+
+    def _poll(self, now: Now) -> None:
+        self._holds = {session: until for session, until in self._holds.items() if now.mono < until}
+        if not self._holds:
+            held, self._held = self._held, []
+            for event, client in held:
+                self.node.router.serve(event, client, now)
+        self._waiting = [one for one in self._waiting if not self._has_ended(one, now)]
+        pauses = (min(max((now.mono - one.since) // 2, MS), POLL_NS_MAX) for one in self._waiting)
+        times = [*self._holds.values(), *(now.mono + pause for pause in pauses)]
+        if times:
+            self.node.out.alarms.set(self._poll, MonoNs(min(times)))
+
+    def _has_ended(self, waiting: _Waiting, now: Now) -> bool:
+        """Answer a request if it is done, or has waited for too long."""
+        response, waited_ns = waiting.response, now.mono - waiting.since
+        if waiting.unproven is None:
+            if self._is_committing():
+                if waited_ns < HOLD_NS:
+                    return False
+                response.reason = "a commit does not end: see `rafka txn list`"
+            response.commits = self._count()
+        else:
+            waiting.unproven = [one for one in waiting.unproven if not _has_led(*one, waiting.since)]
+            if waiting.unproven:
+                if waited_ns < PROOF_NS:
+                    for partition, _ in waiting.unproven:
+                        partition.changed()  # a fetch session skips an idle partition
+                    return False
+                response.reason = (
+                    f"a replica of {waiting.unproven[0][0].log.directory} does not follow its leader"
+                )
+        self._reply(waiting.event, response)
+        return True
+
+    def _reply(self, event: Requested, response: BackUpLogsResponse) -> None:
+        response.metadata_offset = self.node.image.offset
+        if response.reason:
+            response.error_code, response.rows = ErrorCode.OFFSET_NOT_AVAILABLE, b""
+        self.node.out.effects.append(Reply(event.conn, event.correlation, response))
+
+    def _obstacle(self, partition: Partition) -> str:
+        """Return why a partition's high watermark may lack committed records, or its shard a commit."""
+        log, leading = partition.log, partition.leading
+        if log.is_offline:
+            return f"{log.directory} is offline"
+        is_loading = self.node.is_opening(partition) or log.earliest_offset < 0
+        if partition.topic == TRANSACTION_STATE:
+            runtime = self.node.coordinators.find(TRANSACTION_STATE)
+            is_loading = is_loading or runtime is None or partition.index not in runtime.shards
+        is_behind = leading is not None and not leading.is_caught_up
+        return f"the leader of {log.directory} is not ready" if is_loading or is_behind else ""
+
+    def _is_committing(self) -> bool:
+        runtime = self.node.coordinators.find(TRANSACTION_STATE)
+        return runtime is not None and any(shard.is_committing for shard in runtime.shards.values())
+
+    def _count(self) -> int:
+        """All shards of a broker share their counts."""
+        runtime = self.node.coordinators.find(TRANSACTION_STATE)
+        if runtime is not None and runtime.shards:
+            self._commits = next(iter(runtime.shards.values())).counts.committed
+        return self.first_count + self._commits
+
+
+def cut_of(partition: Partition) -> Cut:
+    """Return the committed offsets of a partition that this broker leads."""
+    log, end = partition.log, partition.high_watermark
+    start = min(log.earliest_offset, end)
+    return Cut(
+        partition.topic_id, partition.index, partition.leader_epoch, start, end, log.epochs.at(end - 1)
+    )
+
+
+def _has_led(partition: Partition, leader_epoch: int, time_ns: int) -> bool:
+    """Return whether no other broker can have led a partition up to a time."""
+    leading = partition.leading
+    is_leader = partition.following is None and partition.leader_epoch == leader_epoch
+    return is_leader and (leading is None or leading.proven_ns > time_ns)

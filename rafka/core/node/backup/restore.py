@@ -1,0 +1,96 @@
+"""Fills the data directory of one node of a new cluster from a restore point.
+
+Each node does this by itself, and all compute the same metadata. The first voters get it as a snapshot, and the
+directory is marked as a restored copy: so the first controller skips the origin's producer ids and leader epochs
+(`quorum/restore_records.py`). The store is only read.
+"""
+
+from collections.abc import Callable, Sequence
+from typing import Final
+
+from rafka.core.backup.catalogue import Catalogue
+from rafka.core.backup.erasures import newest_erasures
+from rafka.core.backup.log_files import LogFiles
+from rafka.core.backup.metadata import image_of, restored_image
+from rafka.core.backup.names import PointId
+from rafka.core.backup.points import PointState, read_state
+from rafka.core.backup.replay import plan_replay, replay
+from rafka.core.backup.rows import PartitionKey
+from rafka.core.metadata.image import Image
+from rafka.core.metadata.topics.erasures import erasure_records
+from rafka.core.node.partitions import directory_of
+from rafka.core.node.quorum.config import DIRECTORY
+from rafka.core.node.quorum.image_snapshot import encode_image
+from rafka.core.node.quorum.restored_copy import RESTORED
+from rafka.core.raft.messages import SnapshotId
+from rafka.core.raft.storage.files import snapshot_file
+from rafka.core.raft.voters import VoterSet
+from rafka.core.record.batch import Batch
+from rafka.core.script import Script
+from rafka.core.shape import value
+
+FIRST_SNAPSHOT: Final = SnapshotId(1, 1)
+
+
+@value
+class RestoredLogs:
+    """What a node has got. aborted: open transactions, counted once for each of its partitions."""
+
+    partitions: int
+    size_bytes: int
+    aborted: int
+
+
+@value
+class Restoration:
+    """A restore point, and the metadata of the cluster that is made from it."""
+
+    point: PointId
+    state: PointState
+    image: Image
+
+    def metadata_files(self, voters: VoterSet) -> dict[str, bytes]:
+        """Return the files of a first voter, by name. voters: empty for a node on its own."""
+        time_ms = self.point.time_ms
+        snapshot = encode_image(
+            self.image, FIRST_SNAPSHOT.epoch, voters, contained_ms=time_ms, wall_ms=time_ms
+        )
+        return {snapshot_file(DIRECTORY, FIRST_SNAPSHOT): snapshot, RESTORED: b""}
+
+    def write_logs(self, node_id: int, on_progress: Callable[[int, int], None]) -> Script[RestoredLogs]:
+        """Download a broker's replicas. on_progress: takes the bytes so far, and all.
+
+        Raises BackupError and StorageError.
+        """
+        logs: dict[PartitionKey, LogFiles] = {}
+        for cut in self.state.cuts:
+            topic = self.image.topics_by_id[cut.topic_id]
+            if node_id in topic.partitions[cut.partition].replicas:
+                segment_bytes = self.image.log_config(topic.name).segment_bytes
+                logs[cut.key] = LogFiles(directory_of(topic.name, cut.partition), cut, segment_bytes)
+        plan = yield from plan_replay(self.point, [one.cut for one in logs.values()])
+        done_bytes = 0
+
+        def take(key: PartitionKey, batches: list[Batch]) -> Script[None]:
+            nonlocal done_bytes
+            yield from logs[key].append(batches)
+            done_bytes += sum(len(view) for view, _ in batches)
+            on_progress(done_bytes, plan.size_bytes)
+
+        used = [one for one in logs.values() if one.cut.end_offset]
+        for log in used:
+            yield from log.begin()
+        yield from replay(plan, take)
+        for log in used:
+            yield from log.end(self.point.time_ms)
+        return RestoredLogs(len(logs), plan.size_bytes, sum(one.aborted for one in used))
+
+
+def plan_restoration(catalogue: Catalogue, point: PointId, brokers: Sequence[int]) -> Script[Restoration]:
+    """Plan a cluster with these brokers. Raises BackupError."""
+    state = yield from read_state(point)
+    image = restored_image(image_of(state.metadata), state.cuts, brokers)
+    for topic_id, erasures in (yield from newest_erasures(catalogue, point, image.topics_by_id)).items():
+        for record in erasure_records(image, image.topics_by_id[topic_id], erasures):
+            image.apply(record)
+    return Restoration(point, state, image)

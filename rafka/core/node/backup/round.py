@@ -1,0 +1,141 @@
+"""Cuts all partitions of a cluster consistently: the steps of `steps.py`, up to CONFIRM."""
+
+from collections.abc import Callable
+from typing import Final
+
+from rafka.core.api.back_up_logs_request import BackUpLogsRequest
+from rafka.core.api.back_up_logs_response import BackUpLogsResponse
+from rafka.core.backup.metadata import NOT_COPIED, kept_metadata
+from rafka.core.backup.rows import Cut, PartitionKey, cuts_in
+from rafka.core.errors import code_of
+from rafka.core.events import Answered, PeerEvent
+from rafka.core.metadata.image import NO_LEADER, Image
+from rafka.core.metadata.topics.names import REMOTE_EXTENTS
+from rafka.core.node import channels
+from rafka.core.node.backup.steps import Step, step_of
+from rafka.core.node.broker_client import BrokerClient
+from rafka.core.shape import field, mutable, value
+from rafka.core.types import MonoNs, Now, Token
+
+METADATA_WAIT_NS: Final = 2_000_000_000
+_POLL_NS: Final = 20_000_000
+CHANGED: Final = "a partition was created, or has a new leader"
+
+
+@value
+class ClusterCut:
+    """The cuts of all copied partitions, each with its leader, and the metadata, as of `time_ms`."""
+
+    time_ms: int
+    cuts: list[tuple[Cut, int]]
+    metadata: list[bytes]
+
+
+def response_or_reason(event: PeerEvent, node_id: int) -> BackUpLogsResponse | str:
+    """Return a broker's response, or a sentence about its failure."""
+    if not isinstance(event, Answered):
+        return f"broker {node_id} does not answer: {event.reason}"
+    body = event.body
+    assert isinstance(body, BackUpLogsResponse)
+    return f"broker {node_id}: {body.reason or code_of(body.error_code).name}" if body.error_code else body
+
+
+@mutable(repr=False)
+class Round:
+    """on_done: takes the result, or why there is none."""
+
+    brokers: BrokerClient
+    session: int
+    on_done: Callable[[ClusterCut | str, Now], None]
+    _step: Step = Step.PROBE
+    _leaders: dict[Step, dict[int, None]] = field(factory=dict)
+    _asked: dict[Token, int] = field(factory=dict)
+    _cuts: dict[PartitionKey, tuple[Cut, int]] = field(factory=dict)
+    _confirmed: dict[PartitionKey, tuple[int, int]] = field(factory=dict)
+    """The leader and its epoch."""
+    _commits: dict[int, int] = field(factory=dict)
+    _metadata_offset: int = -1
+    _wait_until: int = 0
+
+    def begin(self, now: Now) -> None:
+        """Ask for the first step."""
+        everyone: dict[int, None] = {}
+        for topic in self.brokers.image.topics.values():
+            for one in topic.partitions if topic.name != REMOTE_EXTENTS else ():
+                if one.leader == NO_LEADER:
+                    self.on_done(f"{topic.name}-{one.index} has no leader", now)
+                    return
+                self._leaders.setdefault(step_of(topic.name), {})[one.leader] = everyone[one.leader] = None
+        self._leaders[Step.PROBE] = self._leaders[Step.CONFIRM] = everyone
+        self._ask(now)
+
+    def cancel(self) -> None:
+        """Give no result, and end the hold."""
+        self._asked = {}
+        self.brokers.out.alarms.clear(self._conclude)
+        for node_id in self._leaders.get(Step.HOLD, ()) if Step.HOLD <= self._step < Step.CONFIRM else ():
+            self._send(node_id, Step.RELEASE)
+        self._step = Step.RELEASE
+
+    def answered(self, event: PeerEvent, now: Now) -> None:
+        """Take a broker's response, and go on once all have answered."""
+        node_id = self._asked.pop(event.token, None)
+        if node_id is None:
+            return
+        response = response_or_reason(event, node_id)
+        reason = response if isinstance(response, str) else self._take(response, node_id)
+        if reason:
+            self.cancel()
+            self.on_done(reason, now)
+        elif not self._asked:
+            self._step = Step(self._step + 1)
+            self._ask(now)
+
+    def _ask(self, now: Now) -> None:
+        while self._step <= Step.CONFIRM and not self._leaders.get(self._step):
+            self._step = Step(self._step + 1)
+        if self._step <= Step.CONFIRM:
+            self._asked = {self._send(one, self._step): one for one in self._leaders[self._step]}
+        else:
+            self._wait_until = now.mono + METADATA_WAIT_NS
+            self._conclude(now)
+
+    def _send(self, node_id: int, step: Step) -> Token:
+        request = BackUpLogsRequest(step=step, session=self.session)
+        return self.brokers.send(self, node_id, request, channels.BACKUP_CUTS)
+
+    def _take(self, response: BackUpLogsResponse, node_id: int) -> str:
+        self._metadata_offset = max(self._metadata_offset, response.metadata_offset)
+        cuts = cuts_in(response.rows)
+        if self._step is Step.HOLD:
+            self._commits[node_id] = response.commits
+        if self._step is not Step.CONFIRM:
+            self._cuts |= {one.key: (one, node_id) for one in cuts}
+            return ""
+        self._confirmed |= {one.key: (node_id, one.leader_epoch) for one in cuts}
+        has_committed = self._commits.get(node_id, response.commits) != response.commits
+        return "a transaction was committed while the logs were cut" if has_committed else ""
+
+    def _conclude(self, now: Now) -> None:
+        """Wait for all metadata that any leader had, since a transaction may span a partition that it adds."""
+        image = self.brokers.image
+        if image.offset >= self._metadata_offset:
+            cuts = self._all_cuts(image)
+            self.on_done(CHANGED if cuts is None else ClusterCut(now.wall, cuts, kept_metadata(image)), now)
+        elif now.mono < self._wait_until:
+            self.brokers.out.alarms.set(self._conclude, MonoNs(now.mono + _POLL_NS))
+        else:
+            self.on_done(f"the metadata of broker {image.node_id} is behind", now)
+
+    def _all_cuts(self, image: Image) -> list[tuple[Cut, int]] | None:
+        """Return the cuts, if each partition has one from the leader that it had all the time."""
+        cuts = []
+        for topic in image.topics.values():
+            for one in topic.partitions if topic.name != REMOTE_EXTENTS else ():
+                key, led = (topic.topic_id, one.index), (one.leader, one.leader_epoch)
+                found = self._cuts.get(key)
+                if found is None or not (found[1], found[0].leader_epoch) == self._confirmed.get(key) == led:
+                    return None
+                if topic.name not in NOT_COPIED:
+                    cuts.append(found)
+        return cuts

@@ -1,0 +1,128 @@
+"""The backup on one node. Each leader cuts and copies its logs. The active broker with the lowest id coordinates."""
+
+from rafka.core.api.back_up_logs_request import BackUpLogsRequest
+from rafka.core.api.back_up_logs_response import BackUpLogsResponse
+from rafka.core.api.describe_backup_response import DescribeBackupResponse
+from rafka.core.api.end_txn_request import EndTxnRequest
+from rafka.core.backup.names import CHAIN, ChainId, source_of
+from rafka.core.backup.rows import WANTED_BYTES, wanted_in
+from rafka.core.client_identity import ClientIdentity
+from rafka.core.config.remote.store import BACKUP_BUNDLE, BACKUP_INTERVAL, STORE_URL
+from rafka.core.config.resolve import broker_number
+from rafka.core.effects import Reply
+from rafka.core.errors import ErrorCode
+from rafka.core.events import Requested
+from rafka.core.machine import bind
+from rafka.core.metadata.capabilities import has_backup
+from rafka.core.metadata.image import NO_BROKER
+from rafka.core.node.backup.coordinator import BackupCoordinator
+from rafka.core.node.backup.copier import Copier
+from rafka.core.node.backup.cutter import Cutter
+from rafka.core.node.backup.steps import Step
+from rafka.core.node.context import NodeContext
+from rafka.core.script import run, until
+from rafka.core.types import ConnId, Now
+
+
+class BackupService:
+    """It is built when the backup is switched on, or asked about. coordinator: None on the other nodes."""
+
+    def __init__(self, node: NodeContext) -> None:
+        self._node = node
+        self._cutter = Cutter(node, node.entropy.below(1 << 62))
+        self._cluster_id = node.control.quorum.config.cluster_id
+        self._is_serving = False
+        self.coordinator: BackupCoordinator | None = None
+
+    @property
+    def _source(self) -> str:
+        return source_of(self._cluster_id, self._node.image.first_producer_id)
+
+    @property
+    def _coordinator_id(self) -> int:
+        image = self._node.image
+        active = (one.node_id for one in image.brokers.values() if one.is_active)
+        return min(active, default=NO_BROKER) if has_backup(image) else NO_BROKER
+
+    @property
+    def _refusal(self) -> str:
+        if STORE_URL not in self._node.settings.given:
+            return f"it was started without {STORE_URL}"
+        if not self._is_serving:
+            return "it is starting or stopping"
+        return "" if has_backup(self._node.image) else "it does not know that the backup is on"
+
+    # ---- hooks ---------------------------------------------------------------------------------------
+
+    def on_begin(self, now: Now) -> None:
+        """Take part from now on."""
+        self._is_serving = True
+        self.on_metadata([], now)
+        if STORE_URL not in self._node.settings.given and has_backup(self._node.image):
+            self._node.out.note("error", "backup failing", reason=f"{STORE_URL} is not set")
+
+    def on_end(self, now: Now) -> None:
+        """Stop all work."""
+        self._is_serving = False
+        self._cutter.stop(now)
+        self.on_metadata([], now)
+
+    def on_metadata(self, _topics: list[str], now: Now) -> None:
+        """Begin or cease to coordinate."""
+        coordinates = not self._refusal and self._coordinator_id == self._node.image.node_id
+        if self.coordinator is not None and not (coordinates and self.coordinator.source == self._source):
+            self.coordinator.stop()
+            self.coordinator = None
+        if coordinates and self.coordinator is None:
+            self.coordinator = BackupCoordinator(self._node, self._cluster_id, self._source, now.wall)
+            self.coordinator.check(now)
+
+    # ---- requests ------------------------------------------------------------------------------------
+
+    def take(self, event: Requested, client: ClientIdentity, _now: Now) -> bool:
+        """Let a commit wait while the logs are cut."""
+        assert isinstance(event.body, EndTxnRequest)
+        return event.body.committed and self._cutter.holds(event, client)
+
+    def handle(self, event: Requested, _client: ClientIdentity, now: Now) -> None:
+        """Serve a BackUpLogs or a DescribeBackup."""
+        request, asker = event.body, (event.conn, event.correlation)
+        if not isinstance(request, BackUpLogsRequest):
+            self._reply(asker, self.describe(now), now)
+        elif reason := self._refusal or _fault_of(request):
+            self._reply(asker, BackUpLogsResponse(error_code=ErrorCode.INVALID_REQUEST, reason=reason), now)
+        elif request.step == Step.COPY:
+            node, chain = self._node, ChainId(self._source, request.chain)
+            bundle = node.entropy.below(1 << 63), broker_number(BACKUP_BUNDLE, node.image.layers())
+            copier = Copier(node.partitions, chain, request.session, *bundle, now.mono)
+            script = until(lambda: not self._is_serving, copier.copy(wanted_in(request.rows)))
+            run(script, node.out, bind(self._reply, asker))
+        else:
+            self._cutter.handle(event, now)
+
+    def describe(self, now: Now) -> DescribeBackupResponse:
+        """Return the state of the backup, as far as this node knows it."""
+        image, coordinator = self._node.image, self.coordinator
+        response = DescribeBackupResponse(
+            is_enabled=has_backup(image),
+            coordinator_id=self._coordinator_id,
+            source=self._source,
+            interval_ms=broker_number(BACKUP_INTERVAL, image.layers()),
+        )
+        if coordinator is not None:
+            response.point_ms, response.age_ms = coordinator.point_ms, coordinator.age_ms(now.wall)
+            response.full_copy_bytes = -1 if coordinator.full is None else coordinator.full.copied_bytes
+            response.problem = coordinator.problem
+        elif response.coordinator_id == image.node_id:
+            response.problem = f"broker {image.node_id}: {self._refusal}"
+        return response
+
+    def _reply(self, asker: tuple[ConnId, int], response: object, _now: Now) -> None:
+        stopped = BackUpLogsResponse(error_code=ErrorCode.BROKER_NOT_AVAILABLE)
+        self._node.out.effects.append(Reply(*asker, response or stopped))
+
+
+def _fault_of(request: BackUpLogsRequest) -> str:
+    is_whole = CHAIN.fullmatch(request.chain) and not len(request.rows) % WANTED_BYTES
+    is_valid = Step.PROBE <= request.step < Step.COPY or (request.step == Step.COPY and is_whole)
+    return "" if is_valid else "the request is malformed"

@@ -1,0 +1,202 @@
+"""Restores every restore point at the moment at which it appears in the store, and judges what comes out.
+
+The promises are in `workload.py`. A point is cut after its parent was stored, or after its chain's marker was. So it
+must have all that had been acknowledged by then.
+"""
+
+from typing import TypeVar
+
+import attrs
+
+from rafka.core.backup.catalogue import Catalogue, read_catalogue
+from rafka.core.backup.names import CHAINS, ROOT, PointId, chain_of, point_of
+from rafka.core.backup.points import read_pieces
+from rafka.core.backup.reads import BackupError
+from rafka.core.coordinator.group.records import key_of, offset_value
+from rafka.core.effects import StoreEffect
+from rafka.core.metadata.topics.names import CONSUMER_OFFSETS
+from rafka.core.node.backup.restore import Restoration, plan_restoration
+from rafka.core.record.batch import split
+from rafka.core.record.builder import Record, records_of
+from rafka.core.record.schema_id import SCHEMAS_TOPIC
+from rafka.core.script import Script
+from rafka.core.stored.offset_commit_key import OffsetCommitKey
+from rafka.sim.backup.counters import GROUP, KEYED, READ, TIERED, TRIMMED, Counters, counted
+from rafka.sim.oracles.ledger import Violation
+from rafka.sim.transactions.oracle import JOURNAL, SimulatedTransaction, TransactionOracle
+from rafka.sim.world.disk import DiskCopy, SimDisk
+from rafka.sim.world.store import SimStore
+
+T = TypeVar("T")
+
+
+@attrs.frozen
+class _Acknowledged:
+    """What the clients had been told at one moment."""
+
+    moment: int
+    counts: dict[str, int]
+    has_offset: bool
+    transactions: list[SimulatedTransaction]
+
+
+def committed_records(files: DiskCopy, directory: str) -> list[Record]:
+    """Return what a read_committed consumer gets of a log's files. No transaction may be open."""
+    names = sorted(name for name in files if name.startswith(f"{directory}/") and name.endswith(".log"))
+    data = b"".join(files[name] or b"" for name in names)
+    found: list[Record] = []
+    undecided: dict[int, list[Record]] = {}
+    for view, header in split(memoryview(data)) if data else ():
+        records = records_of(view)
+        if header.is_control:
+            ended = undecided.pop(header.producer_id, [])
+            found += ended if records and records[0].key != bytes(4) else []
+        else:
+            (undecided.setdefault(header.producer_id, []) if header.is_transactional else found).extend(
+                records
+            )
+    if undecided:
+        raise Violation("BK1", f"a transaction stays open in {directory}")
+    return sorted(found, key=lambda one: one.offset)
+
+
+@attrs.define(eq=False)
+class BackupOracle:
+    """It watches the store of a run. Methods raise Violation."""
+
+    store: SimStore
+    transactions: TransactionOracle
+    counters: Counters
+    source: str = ""
+    """That of the first object: the origin's."""
+    _told: dict[str, _Acknowledged] = attrs.field(factory=dict)
+    """When each marker and point was stored."""
+    _cut_after: dict[PointId, int] = attrs.field(factory=dict)
+
+    def __attrs_post_init__(self) -> None:
+        self.store.on_put, self.store.on_delete = self._put, self._delete
+
+    @property
+    def moment(self) -> int:
+        """A clock that counts the stored markers and points."""
+        return len(self._told)
+
+    def points_since(self, moment: int) -> list[PointId]:
+        """Return the listed points that were cut after a moment."""
+        return [one for one in self.catalogue().points if self._cut_after.get(one, -1) >= moment]
+
+    def perform(self, script: Script[T], disk: SimDisk | None = None) -> T:
+        """Run a script at once and without faults. Raises BackupError."""
+        try:
+            effect = next(script)
+            while True:
+                if isinstance(effect, StoreEffect):
+                    effect = script.send(self.store.answer_at_once(effect))
+                else:
+                    assert disk is not None
+                    effect = script.send(disk.perform(effect))
+        except StopIteration as stop:
+            result: T = stop.value
+            return result
+
+    def catalogue(self, source: str = "") -> Catalogue:
+        """List the backup of a cluster; by default the origin's."""
+        return self.perform(read_catalogue(source or self.source))
+
+    def restore(self, point: PointId, node_id: int, brokers: list[int]) -> tuple[Restoration, DiskCopy]:
+        """Return a broker's logs at a point."""
+        disk = SimDisk()
+        try:
+            restoration = self.perform(plan_restoration(Catalogue(self.source, [], [point]), point, brokers))
+            self.perform(restoration.write_logs(node_id, lambda *_: None), disk)
+        except BackupError as error:
+            raise Violation("BK5", f"{point.name} cannot be restored: {error}") from error
+        self.transactions.ledger.count("BK5")
+        return restoration, disk.copy()
+
+    def _put(self, name: str, data: bytes) -> None:
+        chain, point = chain_of(name), point_of(name)
+        if not name.startswith(ROOT) or chain is None:
+            return
+        self.source = self.source or chain.source
+        if chain.source != self.source or (point is None and name != chain.folder(CHAINS)):
+            return
+        done = [one for one in self.transactions.transactions if one.is_committed]
+        self._told[name] = _Acknowledged(
+            self.moment, dict(self.counters.acknowledged), self.counters.has_offset, done
+        )
+        if point is not None and chain.folder(CHAINS) in self.store.objects:
+            self.store.plant(name, data)
+            parent = self.perform(read_pieces(point))[1]
+            self._judge(point, self._told[chain.folder(CHAINS) if parent is None else parent.name])
+
+    def _delete(self, name: str) -> None:
+        chain = chain_of(name)
+        if chain is None or chain.folder(CHAINS) not in self.store.objects:
+            return
+        if name != chain.folder(CHAINS):
+            raise Violation("BK5", f"{name} is deleted while its chain is listed")
+        if {one.chain for one in self.catalogue(chain.source).points} == {chain}:
+            raise Violation("BK5", f"{name} is deleted, and no other chain has a restore point")
+
+    def _judge(self, point: PointId, told: _Acknowledged) -> None:
+        self._cut_after[point] = told.moment
+        restoration, files = self.restore(point, 1, [1])
+        topics = restoration.image.topics_by_id
+        cuts = {topics[one.topic_id].name: one for one in restoration.state.cuts}
+        for topic in (SCHEMAS_TOPIC, READ, TIERED, TRIMMED, KEYED):
+            start, end = cuts[topic].start_offset, cuts[topic].end_offset
+            if end < told.counts[topic] or start > (self.counters.deleted_below if topic == TRIMMED else 0):
+                raise Violation(
+                    "BK2", f"{point.name} has {start} to {end} of {topic}: {told.counts[topic]} were told"
+                )
+            self._judge_counted(topic, committed_records(files, f"{topic}-0"), range(start, end))
+        offsets = _group_offsets(files)
+        passed, ends = offsets.get(GROUP, -1), (cuts[READ].end_offset, cuts[SCHEMAS_TOPIC].end_offset)
+        if not passed <= ends[0] <= ends[1] or (told.has_offset and passed < 0):
+            raise Violation(
+                "BK4", f"{point.name} has offset {passed}, {ends[0]} records and {ends[1]} schemas"
+            )
+        self.transactions.ledger.count("BK4")
+        self._judge_transactions(point, files, offsets, told)
+
+    def _judge_counted(self, topic: str, records: list[Record], offsets: range) -> None:
+        found = {one.offset: (one.key, one.value) for one in records}
+        wanted = {offset: counted(offset) for offset in offsets}
+        if topic != KEYED and found != wanted:
+            raise Violation("BK2", f"{topic} lacks or has changed records among {offsets}")
+        values = [{key: text for key, text in dict(one.values()).items() if text} for one in (found, wanted)]
+        if values[0] != values[1]:
+            wrong = min(values[0].items() ^ values[1].items())
+            raise Violation("BK3", f"{topic} is wrong in {wrong} at offset {offsets.stop}")
+        self.transactions.ledger.count("BK3" if topic == KEYED else "BK2", len(found))
+
+    def _judge_transactions(
+        self, point: PointId, files: DiskCopy, offsets: dict[str, int], told: _Acknowledged
+    ) -> None:
+        known = self.transactions
+        records = (one for index in (0, 1) for one in committed_records(files, f"{JOURNAL}-{index}"))
+        shown = {(one.value or b"").decode() for one in records}
+        whole = {known.records[content].transaction for content in shown}
+        whole |= {known.transactions[number] for group, number in offsets.items() if group != GROUP}
+        if lost := [one.number for one in told.transactions if one not in whole]:
+            raise Violation("BK2", f"{point.name} lacks transaction {lost[0]}")
+        for content, record in known.records.items():
+            one = record.transaction
+            if one not in whole:
+                continue
+            lacks_offset = one.has_offset and offsets.get(one.transactional_id, -1) < one.number
+            if not one.may_commit or content not in shown or lacks_offset:
+                raise Violation("BK1", f"{point.name} has a part of transaction {one.number}")
+        known.ledger.count("BK1", len(whole))
+
+
+def _group_offsets(files: DiskCopy) -> dict[str, int]:
+    """Return the last committed offset of each group, all of which have one partition."""
+    offsets = {}
+    for directory in sorted(name for name in files if name.startswith(CONSUMER_OFFSETS) and "/" not in name):
+        for record in committed_records(files, directory):
+            key, stored = key_of(record.key or b""), offset_value(record.value or b"")
+            if isinstance(key, OffsetCommitKey) and stored is not None:
+                offsets[key.group] = stored.offset
+    return offsets

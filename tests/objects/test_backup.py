@@ -1,0 +1,125 @@
+"""A real node is backed up to a directory under librdkafka's transactions, and comes back as two brokers."""
+
+import json
+from contextlib import ExitStack
+
+from confluent_kafka import Consumer, Producer, TopicPartition
+
+from rafka.hosting.ports import steady_port
+from rafka.io.storage.datadir import random_uuid, uuid_text
+from tests.cli.command import in_process
+from tests.clients.support import PATIENCE, until
+from tests.observe.deployment import MonitoredNode
+
+
+def rafka(*words, code=0):
+    done = in_process(*words)
+    assert done.returncode == code, done.stderr
+    return done.stdout + done.stderr
+
+
+def transact(producer, value):
+    producer.begin_transaction()
+    for partition in (0, 1):
+        producer.produce("t", value, partition=partition)
+    assert producer.flush(PATIENCE) == 0
+
+
+def committed(bootstrap, count):
+    """Return the first committed records, and the group's offset."""
+    consumer, found = Consumer({"bootstrap.servers": bootstrap, "group.id": "readers"}), []
+    consumer.assign([TopicPartition("t", partition, 0) for partition in (0, 1)])
+
+    def has_all():
+        found.extend((one.partition(), one.offset(), one.value()) for one in consumer.consume(count, 0.1))
+        return len(found) >= count
+
+    (place,) = consumer.committed([TopicPartition("t", 0)], PATIENCE)
+    until(has_all, "the records are read")
+    consumer.unassign()
+    consumer.close()
+    return sorted(found), place.offset
+
+
+def back_up(origin):
+    """Return the time of a point with a committed and an open transaction. The latter commits afterwards."""
+    at = ("-b", origin.bootstrap)
+    assert "the backup is off" in rafka("backup", "status", *at, code=1)
+    rafka("backup", "enable", "--every", "100ms", *at)
+    rafka("topic", "create", "t", "--partitions", "2", "--config", "retention.ms=-1", *at)
+    rafka("quota", "set", "--user", "alice", "producer_byte_rate=1234567", *at)
+    producer = Producer({"bootstrap.servers": origin.bootstrap, "transactional.id": "writer"})
+    producer.init_transactions(PATIENCE)
+    transact(producer, b"kept")
+    group = Consumer({"bootstrap.servers": origin.bootstrap, "group.id": "readers"})
+    producer.send_offsets_to_transaction(
+        [TopicPartition("t", 0, 1)], group.consumer_group_metadata(), PATIENCE
+    )
+    producer.commit_transaction(PATIENCE)
+    group.close()
+    transact(producer, b"open")
+    point = json.loads(rafka("backup", "status", "--wait", PATIENCE, "--json", *at))["last_point"]
+    producer.commit_transaction(PATIENCE)
+    rafka("backup", "status", "--wait", PATIENCE, *at)
+    assert "backup: the last restore point is" in rafka("health", *at)
+    return point
+
+
+def restored_pair(directory, store, point):
+    """Return a broker that is the only controller, and a second broker."""
+    controller, nodes = f"127.0.0.1:{steady_port()}", []
+    for number, roles in ((1, "broker,controller"), (2, "broker")):
+        listeners = f"PLAINTEXT://127.0.0.1:{steady_port()}" + f",CONTROLLER://{controller}" * (number == 1)
+        settings = {
+            "node.id": number,
+            "process.roles": roles,
+            "listeners": listeners,
+            "controller.listener.names": "CONTROLLER",
+            "controller.quorum.bootstrap.servers": controller,
+            "remote.storage.url": store,
+        }
+        nodes.append(MonitoredNode(directory / f"node-{number}", settings))
+        voters = ["--initial-controllers", f"1@{controller}:{uuid_text(random_uuid())}"] * (number == 1)
+        assert "is restored to" in rafka(
+            "restore", *nodes[-1].words, "--at", point, "--brokers", "1,2", *voters
+        )
+    return nodes
+
+
+def test_a_running_node_is_restored_to_a_point_in_time(tmp_path):
+    store = tmp_path / "store"
+    store.mkdir()
+    settings = {
+        "listeners": "PLAINTEXT://127.0.0.1:0",
+        "remote.storage.url": store,
+        "offsets.topic.num.partitions": "1",
+        "transaction.state.log.num.partitions": "1",
+    }
+    origin = MonitoredNode(tmp_path / "origin", settings)
+    with ExitStack() as stack:
+        stack.callback(origin.kill)
+        origin.start()
+        point = back_up(origin)
+        origin.kill()
+        assert "is whole: 3 partitions" in rafka("backup", "verify", "--store", store)
+        assert point in rafka("backup", "list", "--store", store, "--points")
+        first, second = restored_pair(tmp_path, store, point)
+        for node in (first, second):
+            stack.callback(node.kill)
+            node.start()
+        rafka("health", "--wait", PATIENCE, "-b", first.bootstrap)
+        assert "1234567" in rafka("quota", "list", "--json", "-b", first.bootstrap)
+        producer = Producer({"bootstrap.servers": first.bootstrap})
+        for partition in (0, 1):
+            producer.produce("t", b"new", partition=partition)
+        assert producer.flush(PATIENCE) == 0
+        wanted = [(partition, *one) for partition in (0, 1) for one in ((0, b"kept"), (4, b"new"))]
+        assert committed(first.bootstrap, 4) == (wanted, 1)
+
+    assert "is not empty" in rafka("restore", "--store", store, "--data-dir", tmp_path / "origin", code=1)
+    assert "no restore point is as old" in rafka("backup", "verify", "--store", store, "--at", "1d", code=1)
+    for bundle in store.glob("backups/*/data/*/*"):
+        bundle.write_bytes(bytes(bundle.stat().st_size))
+    assert "is damaged" in rafka("backup", "verify", "--store", store, code=1)
+    assert "is damaged" in rafka("restore", "--store", store, "--data-dir", tmp_path / "none", code=1)
+    assert not list((tmp_path / "none").iterdir())
