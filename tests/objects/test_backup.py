@@ -41,7 +41,7 @@ def committed(bootstrap, count):
     return sorted(found), place.offset
 
 
-def back_up(origin):
+def back_up(origin, store):
     """Return the time of a point with a committed and an open transaction. The latter commits afterwards."""
     at = ("-b", origin.bootstrap)
     assert "the backup is off" in rafka("backup", "status", *at, code=1)
@@ -62,6 +62,9 @@ def back_up(origin):
     producer.commit_transaction(PATIENCE)
     rafka("backup", "status", "--wait", PATIENCE, *at)
     assert "backup: the last restore point is" in rafka("health", *at)
+    assert "u has 2 records" in rafka("restore", "--store", store, "--at", point, "--topic", "t=u", *at)
+    assert rafka("consume", "u", "--from-beginning", "--to-end", *at).startswith("kept\nkept\n")
+    assert "already exists" in rafka("restore", "--store", store, "--topic", "t=u", *at, code=1)
     return point
 
 
@@ -99,9 +102,9 @@ def test_a_running_node_is_restored_to_a_point_in_time(tmp_path):
     with ExitStack() as stack:
         stack.callback(origin.kill)
         origin.start()
-        point = back_up(origin)
+        point = back_up(origin, store)
         origin.kill()
-        assert "is whole: 3 partitions" in rafka("backup", "verify", "--store", store)
+        assert "is whole" in rafka("backup", "verify", "--store", store)
         assert point in rafka("backup", "list", "--store", store, "--points")
         first, second = restored_pair(tmp_path, store, point)
         for node in (first, second):

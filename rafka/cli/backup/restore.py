@@ -1,4 +1,4 @@
-"""`rafka restore`: make the data directory of a new node from a restore point."""
+"""`rafka restore`: make the data directory of a new node from a restore point, or bring topics back."""
 
 import shutil
 from hashlib import blake2b
@@ -10,7 +10,7 @@ import click
 from rafka.cli.backup.store import BackupReader, given_settings, point_at, with_store, with_time
 from rafka.cli.command import Command
 from rafka.cli.node.storage import DEFAULT_DATA_DIR, add_options, first_voters
-from rafka.cli.options import directories, with_json
+from rafka.cli.options import directories, read_pairs, refuse_idle, with_broker
 from rafka.cli.terminal.output import show_json
 from rafka.cli.terminal.progress import ProgressLine
 from rafka.core.backup.metadata import image_of, switched_off
@@ -58,6 +58,7 @@ def _read_brokers(_ctx: click.Context, _param: click.Parameter, text: str | None
     examples=[
         "rafka restore --store /mnt/store --data-dir restored",
         "rafka restore --config server.properties --at 2026-03-01T12:00:00Z --data-dir restored",
+        "rafka restore --store /mnt/store --at 15m --topic orders=orders-before",
     ],
 )
 @with_store
@@ -80,8 +81,17 @@ def _read_brokers(_ctx: click.Context, _param: click.Parameter, text: str | None
     metavar="ID@HOST:PORT:DIRECTORY-ID,…",
     help="The first voters, as for `rafka format`; the same on each of them.",
 )
-@with_json
+@click.option(
+    "--topic",
+    "topics",
+    multiple=True,
+    metavar="OLD=NEW",
+    help="Restore only this topic, as a new one in the running cluster of --bootstrap. Repeatable.",
+)
+@with_broker
+@click.pass_context
 def restore(  # noqa: PLR0913 – one parameter for each option
+    ctx: click.Context,
     *,
     url: str | None,
     sources: tuple[str, ...],
@@ -92,14 +102,25 @@ def restore(  # noqa: PLR0913 – one parameter for each option
     node_id: int | None,
     brokers: list[int] | None,
     initial_controllers: str | None,
+    topics: tuple[str, ...],
+    bootstrap: str,
     as_json: bool,
 ) -> None:
     """Fill a new data directory from a backup. `rafka run` then starts a new cluster with the old one's contents.
 
     For several nodes, run it on each in place of `rafka format`, with the same --at and --brokers. It only reads the
     store, and the old cluster may keep running.
+
+    With --topic it writes that topic's committed records into a running cluster instead, at new offsets.
     """
     given = given_settings(url, sources, pairs)
+    if topics:
+        refuse_idle(
+            ctx, ("data_dir", "node_id", "brokers", "initial_controllers"), "a restore without --topic"
+        )
+        _restore_topics(BackupReader(given), source, at_ms, topics, bootstrap, as_json=as_json)
+        return
+    refuse_idle(ctx, ("bootstrap",), "--topic")
     cluster_id = add_options(given, data_dir, node_id, None)
     node = _new_node(given, brokers, initial_controllers)
     path = Path(node.settings.log_dirs or DEFAULT_DATA_DIR)
@@ -124,6 +145,31 @@ def restore(  # noqa: PLR0913 – one parameter for each option
     click.echo(f"{path} is restored to {iso(point.time_ms)}: {what}, cluster.id={cluster_id}")
     for note in (*notes, "the new cluster has no backup until `rafka backup enable`"):
         click.echo(note, err=True)
+
+
+def _restore_topics(
+    reader: BackupReader,
+    source: str | None,
+    at_ms: int | None,
+    pairs: tuple[str, ...],
+    bootstrap: str,
+    *,
+    as_json: bool,
+) -> None:
+    from rafka.cli.backup.topics import restore_topics
+
+    names = dict(read_pairs(pairs, "--topic"))
+    if len(set(names.values())) < len(pairs):
+        raise click.UsageError("--topic names an old or a new topic twice")
+    catalogue = reader.catalogue(source)
+    point = point_at(catalogue, at_ms)
+    counts = restore_topics(reader, catalogue, point, names, bootstrap)
+    if as_json:
+        show_json({"time": iso(point.time_ms), "records": counts})
+        return
+    for old, new in names.items():
+        click.echo(f"{new} has {counted(counts[new], 'record')} of {old}")
+    click.echo(f"the restore point is of {iso(point.time_ms)}", err=True)
 
 
 def _new_node(given: dict[str, str], brokers: list[int] | None, controllers: str | None) -> _NewNode:

@@ -1,0 +1,44 @@
+"""The records that a read_committed consumer would get of a partition in a restore point."""
+
+from collections.abc import Iterable, Iterator
+
+from rafka.core.backup.rows import Cut
+from rafka.core.config.security.erasures import Erasure, Erasures
+from rafka.core.record.batch import Batch
+from rafka.core.record.builder import Record, records_of
+from rafka.core.record.compression import Codecs
+from rafka.core.record.marker import marker_of
+
+
+class CommittedRecords:
+    """Give all batches to `study`, and then all again to `records`. They raise CorruptRecord."""
+
+    def __init__(self, cut: Cut, erasures: Iterable[Erasure], codecs: Codecs) -> None:
+        self._cut = cut
+        self._codecs = codecs
+        self._erasures = Erasures()
+        for number, one in enumerate(erasures, 1):
+            self._erasures.add(str(number), one.text)
+        self._open: dict[int, list[int]] = {}
+        """The base offsets of each producer's batches since its last marker."""
+        self._uncommitted: set[int] = set()
+
+    def study(self, batches: list[Batch]) -> None:
+        """Note the batches whose transaction has no commit marker."""
+        for view, header in batches:
+            if header.is_transactional and not header.is_control:
+                self._open.setdefault(header.producer_id, []).append(header.base_offset)
+                self._uncommitted.add(header.base_offset)
+            elif header.is_control and header.count and (marker := marker_of(header, records_of(view)[0])):
+                ended = self._open.pop(header.producer_id, ())
+                self._uncommitted.difference_update(ended if marker.is_commit else ())
+
+    def records(self, batches: list[Batch]) -> Iterator[Record]:
+        """Yield those that are committed, and neither deleted nor erased."""
+        for view, header in batches:
+            if header.is_control or not header.count or header.base_offset in self._uncommitted:
+                continue
+            found = [one for one in records_of(view, self._codecs) if one.offset >= self._cut.start_offset]
+            keys = {one.key for one in found if one.key is not None}
+            erased = self._erasures.erased(keys, self._cut.partition, header.leader_epoch)
+            yield from (one for one in found if one.key not in erased)

@@ -1,0 +1,147 @@
+"""One broker is backed up to a store in memory, and a second one starts from a restore point."""
+
+import pytest
+
+from rafka.core.api.delete_topics_request import DeleteTopicsRequest, DeleteTopicState
+from rafka.core.api.describe_backup_request import DescribeBackupRequest
+from rafka.core.backup.catalogue import read_catalogue, read_sources
+from rafka.core.backup.committed import CommittedRecords
+from rafka.core.backup.log_files import LogFiles
+from rafka.core.backup.rows import Cut
+from rafka.core.config.security.erasures import Erasure, key_hash
+from rafka.core.config.settings import Settings
+from rafka.core.effects import StoreEffect
+from rafka.core.errors import ConfigError
+from rafka.core.metadata.image import BROKER
+from rafka.core.node.backup.restore import plan_restoration
+from rafka.core.node.quorum.config import DIRECTORY
+from rafka.core.raft.voters import NO_VOTERS
+from rafka.core.record.batch import patch, split
+from rafka.core.record.builder import Record, build_batch
+from rafka.core.record.marker import ProducerIdAndEpoch, TransactionMarker, build_marker
+from rafka.core.store.failures import StoreFailure
+from rafka.net.compression import Compression
+from rafka.sim.world.disk import SimDisk
+from tests.core.node.encryption.test_encrypted_topics import A, alter, write
+from tests.core.node.erasure.test_erasure import ADA, BOB, SECRET, erase, keys
+from tests.core.node.tiering.tiered import VALUES, Tiered
+from tests.core.node.world import World
+
+
+def enable(world):
+    return alter(world.connect(), "", BROKER, backup_enable="true", backup_interval_ms="100")
+
+
+def perform(store, script, disk=None):
+    answer = None
+    try:
+        while True:
+            effect = script.send(answer)
+            answer = store.answer_at_once(effect) if isinstance(effect, StoreEffect) else disk.perform(effect)
+    except StopIteration as stop:
+        return stop.value
+
+
+def catalogue_of(world):
+    for _ in range(3):
+        world.wait(100)
+    (source,) = perform(world.store, read_sources())
+    return perform(world.store, read_catalogue(source))
+
+
+def restored(origin, point, **settings):
+    restoration = perform(origin.store, plan_restoration(catalogue_of(origin), point, [1]))
+    disk, world = SimDisk(), World(**settings)
+    perform(origin.store, restoration.write_logs(1, lambda *_: None), disk)
+    world.disk.hold({**disk.copy(), DIRECTORY: None, **restoration.metadata_files(NO_VOTERS)})
+    world.boot()
+    return world
+
+
+def test_the_backup_needs_a_store_and_is_a_setting_of_all_brokers():
+    assert "needs an object store" in enable(World())
+    assert "whole cluster" in alter(Tiered().connect(), "1", BROKER, backup_enable="true")
+    with pytest.raises(ConfigError, match="rafka backup enable"):
+        Settings.from_pairs({"backup.enable": "true"})
+
+
+@pytest.mark.parametrize("is_deleted", [False, True])
+def test_a_key_that_was_erased_after_the_point_stays_erased(is_deleted):
+    origin = Tiered(encryption_keys=A)
+    origin.create("t", encryption_key="a")
+    write(origin, ADA, BOB)
+    assert enable(origin) is None
+    point = catalogue_of(origin).points[-1]
+    assert not any(SECRET in data for data in origin.store.objects.values())
+    assert keys(restored(origin, point, encryption_keys=A)) == {0: ADA.key, 1: BOB.key}
+    assert not erase(origin, ADA.key).error_code
+    catalogue_of(origin)
+    if is_deleted:
+        origin.connect().ask(DeleteTopicsRequest(topics=[DeleteTopicState(name="t")]))
+    assert keys(restored(origin, point, encryption_keys=A)) == {1: BOB.key}
+
+
+def test_tiered_records_outlast_their_topic():
+    origin = Tiered().fill()
+    assert origin.log.log_start_offset
+    enable(origin)
+    point = catalogue_of(origin).points[-1]
+    origin.connect().ask(DeleteTopicsRequest(topics=[DeleteTopicState(name="jobs")]))
+    catalogue_of(origin)
+    assert not [name for name in origin.store.names if name.startswith("segments")]
+    log = restored(origin, point).node.partitions.find("jobs", 0).log
+    assert (log.log_start_offset, log.log_end_offset) == (0, len(VALUES))
+
+
+def test_the_status_has_the_age_and_the_answer_of_a_failing_store():
+    origin = Tiered()
+    enable(origin)
+    point = catalogue_of(origin).points[-1]
+    origin.store.failing = StoreFailure.FULL
+    origin.wait(5000)
+    found = origin.connect().ask(DescribeBackupRequest())
+    assert (found.point_ms, found.age_ms) == (point.time_ms, origin.now.wall - point.time_ms)
+    assert found.problem.endswith("full")
+    origin.store.failing = None
+    assert catalogue_of(origin).points[-1].number > point.number
+
+
+def placed(offset, batch):
+    batch = bytearray(batch)
+    patch(batch, offset, 0)
+    return split(memoryview(batch))[0]
+
+
+def transactional(offset, producer_id):
+    fields = {"producer_id": producer_id, "producer_epoch": 0, "base_sequence": 0, "transactional": True}
+    return placed(offset, build_batch([Record(b"%d" % offset, b"")], timestamp=1, **fields))
+
+
+def marker(offset, producer_id, *, is_commit):
+    return placed(
+        offset, build_marker(TransactionMarker(ProducerIdAndEpoch(producer_id, 0), is_commit, 0), 1)
+    )
+
+
+def test_segments_begin_where_the_last_one_ended_and_open_transactions_are_aborted():
+    disk, files = SimDisk(), LogFiles("t-0", Cut(bytes(15) + b"1", 0, 0, 3, 10, 0), segment_bytes=100)
+    for script in (files.begin(), files.append([transactional(one, 7) for one in (1, 4, 9)]), files.end(1)):
+        perform(None, script, disk)
+    segments = {
+        name[4:]: split(memoryview(data)) for name, data in disk.copy().items() if name[-4:] == ".log"
+    }
+    found = {
+        int(name[:-4]): [(one.base_offset, one.is_control) for _, one in all_]
+        for name, all_ in segments.items()
+    }
+    assert found == {3: [(4, False)], 5: [(9, False)], 10: [(10, True)]}
+
+
+def test_a_topic_gets_only_the_records_that_are_committed_and_neither_deleted_nor_erased():
+    topic_id = bytes(16)
+    batches = [transactional(offset, producer) for offset, producer in enumerate((1, 1, 2, 1, 3))]
+    batches += [marker(5, 2, is_commit=False), marker(6, 1, is_commit=True), transactional(7, 1)]
+    erasure = Erasure(1, 1, topic_id, key_hash(b"3", topic_id), 0)
+    log = CommittedRecords(Cut(topic_id, 0, 0, 1, 8, 0), [erasure], Compression())
+    log.study(batches)
+    assert [one.offset for one in log.records(batches)] == [1]
