@@ -4,8 +4,6 @@ Only whole chains are deleted, each beginning with its marker, and only those wi
 a restore point. So whoever deletes, however late and by whatever clock, the highest such chain stays whole.
 """
 
-from bisect import bisect_right
-
 from rafka.core.backup.names import CHAINS, DATA, POINTS, ROOT, SOURCE, ChainId, PointId, chain_of, point_of
 from rafka.core.backup.reads import BackupError, each_name, ensure_stored, page_of
 from rafka.core.effects import OBJECTS_MAX, DeleteObjects
@@ -16,7 +14,7 @@ from rafka.core.shape import value
 
 @value
 class Catalogue:
-    """The backup of one cluster. chains: by number; points: of those chains, by time."""
+    """The backup of one cluster. points: those of `chains`. Both are oldest first."""
 
     source: str
     chains: list[ChainId]
@@ -24,8 +22,7 @@ class Catalogue:
 
     def at(self, time_ms: int) -> PointId | None:
         """Return the last restore point that has nothing from after a time."""
-        count = bisect_right(self.points, time_ms, key=lambda one: one.time_ms)
-        return self.points[count - 1] if count else None
+        return next((one for one in reversed(self.points) if one.time_ms <= time_ms), None)
 
 
 def read_sources() -> Script[list[str]]:
@@ -54,12 +51,11 @@ def expire(catalogue: Catalogue, oldest_ms: int) -> Script[None]:
     oldest = catalogue.at(oldest_ms)
     if oldest is None:
         return
-    needed = {one.chain for one in catalogue.points if one >= oldest}
     for kind in (CHAINS, POINTS, DATA):
         after = ""
         while page := (yield from page_of(f"{ROOT}/{catalogue.source}/{kind}", after)):
             found = [(chain, one.name) for one in page if (chain := chain_of(one.name)) is not None]
-            doomed = [(chain, name) for chain, name in found if chain < oldest.chain and chain not in needed]
+            doomed = [(chain, name) for chain, name in found if chain < oldest.chain]
             if kind != CHAINS:  # a chain may have begun since the markers were listed
                 yield from _delete(list(dict.fromkeys(chain.folder(CHAINS) for chain, _ in doomed)))
             yield from _delete([name for _, name in doomed])

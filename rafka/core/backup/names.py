@@ -45,11 +45,14 @@ class ChainId(NamedTuple):
 
 
 class PointId(NamedTuple):
-    """A restore point. It has nothing that happened after `time_ms`. number: how many points it builds on."""
+    """A restore point. It has nothing that happened after `time_ms`. number: how many points it builds on.
 
-    time_ms: int
+    Points sort in the order in which they were made, also if a clock was wrong.
+    """
+
     chain: ChainId
     number: int
+    time_ms: int
     nonce: int
 
     @property
@@ -79,4 +82,4 @@ def point_of(name: str) -> PointId | None:
     parts, chain = _POINT.fullmatch(name), chain_of(name)
     if parts is None or chain is None:
         return None
-    return PointId(int(parts[4]), chain, int(parts[3]), int(parts[5], 16))
+    return PointId(chain, int(parts[3]), int(parts[4]), int(parts[5], 16))

@@ -56,7 +56,7 @@ def read_pieces(point: PointId) -> Script[tuple[list[Piece], PointId | None]]:
     """Return a point's own pieces, and its parent. Raises BackupError."""
     head = yield from _read_head(point)
     rows = yield from read_checked(point.name, _HEAD_BYTES, head.pieces_bytes, head.pieces_crc)
-    parent = PointId(head.parent_ms, point.chain, point.number - 1, head.parent_nonce)
+    parent = PointId(point.chain, point.number - 1, head.parent_ms, head.parent_nonce)
     return pieces_in(rows), parent if point.number else None
 
 

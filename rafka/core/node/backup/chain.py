@@ -160,7 +160,7 @@ class ChainWriter:
             self._end(self._obstacle, now)
             return
         number = 0 if self.point is None else self.point.number + 1
-        point = PointId(self._cut.time_ms, self.chain, number, self.node.entropy.below(1 << 32))
+        point = PointId(self.chain, number, self._cut.time_ms, self.node.entropy.below(1 << 32))
         run(self._store(point, self._cut), self.node.out, self._end)
 
     def _store(self, point: PointId, whole: ClusterCut) -> Script[str]:

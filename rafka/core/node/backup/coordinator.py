@@ -64,7 +64,7 @@ class BackupCoordinator:
 
     def age_ms(self, wall_ms: int) -> int:
         """Return the age of the last restore point; without one, for how long this coordinator has tried."""
-        return max(0, wall_ms - (self.since_ms if self.point_ms < 0 else self.point_ms))
+        return abs(wall_ms - (self.since_ms if self.point_ms < 0 else self.point_ms))
 
     def stop(self) -> None:
         """Begin nothing more."""
@@ -83,7 +83,9 @@ class BackupCoordinator:
         if self._is_busy or self._is_stopped:
             return
         writer = self.writer
-        is_old = writer is None or now.wall - writer.chain.begun_ms >= self._setting(BACKUP_FULL_INTERVAL)
+        is_old = writer is None or abs(now.wall - writer.chain.begun_ms) >= self._setting(
+            BACKUP_FULL_INTERVAL
+        )
         if self._has_listed and is_old and self.full is None:
             script = self._begin_chain(now)
         elif now.mono >= self._list_at:
@@ -110,20 +112,32 @@ class BackupCoordinator:
     def _list(self, now: Now) -> Script[None]:
         catalogue = yield from read_catalogue(self.source)
         self._chains = max([self._chains, *(one.number for one in catalogue.chains)])
-        if self.writer is not None and self.writer.chain not in catalogue.chains:
+        if self.writer is not None and self._is_superseded(self.writer, catalogue):
             self.writer = self._drop(self.writer)
-        if self.full is not None and self.full.chain not in catalogue.chains:
+        if self.full is not None and self._is_superseded(self.full, catalogue):
             self.full = self._drop(self.full)
-        if self.writer is None and (last := (yield from self._last_point(catalogue))) and self.writer is None:
+        last = (yield from self._last_point(catalogue)) if self.writer is None else None
+        if (
+            last is not None
+            and self.writer is None
+            and (self.full is None or self.full.chain != last[0].chain)
+        ):
             self.writer = self._start(last[0].chain)
             self.writer.resume(*last)
         self._has_listed, retention_ms = True, self._setting(BACKUP_RETENTION)
         yield from expire(catalogue, now.wall - retention_ms)
         self._list_at = now.mono + min(LISTING_MS_MAX, retention_ms // 4) * MS
 
+    def _is_superseded(self, writer: ChainWriter, catalogue: Catalogue) -> bool:
+        """Return whether another coordinator has deleted a writer's chain, or has completed a later one."""
+        if writer.chain not in catalogue.chains:
+            return True
+        last = catalogue.points[-1].chain if catalogue.points else writer.chain
+        return last > writer.chain and (self.full is None or self.full.chain != last)
+
     def _last_point(self, catalogue: Catalogue) -> Script[tuple[PointId, list[Cut]] | None]:
         """Return the point to go on from. Without one, a new chain begins."""
-        point = max(catalogue.points, key=lambda one: (one.chain, one.time_ms), default=None)
+        point = max(catalogue.points, default=None)
         try:
             return None if point is None else (point, (yield from read_state(point)).cuts)
         except DamagedBackup as error:
