@@ -20,7 +20,7 @@ from rafka.core.api.describe_backup_response import DescribeBackupResponse
 from rafka.core.backup.metadata import image_of
 from rafka.core.backup.points import read_state
 from rafka.core.backup.replay import plan_replay, replay
-from rafka.core.backup.rows import PartitionKey
+from rafka.core.backup.rows import LogKey
 from rafka.core.config.remote import store
 from rafka.core.errors import RafkaError
 from rafka.core.metadata.image import BROKER
@@ -194,7 +194,7 @@ def verify(
     done_bytes = 0
     with ProgressLine("checked") as progress:
 
-        def take(_key: PartitionKey, batches: list[Batch]) -> Script[None]:
+        def take(_key: LogKey, batches: list[Batch]) -> Script[None]:
             nonlocal done_bytes
             done_bytes += sum(len(view) for view, _ in batches)
             progress.tell(f"{size_text(done_bytes)} of {size_text(plan.size_bytes)}")

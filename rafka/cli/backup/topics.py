@@ -19,7 +19,7 @@ from rafka.core.backup.metadata import image_of
 from rafka.core.backup.names import PointId
 from rafka.core.backup.points import read_state
 from rafka.core.backup.replay import plan_replay, replay
-from rafka.core.backup.rows import PartitionKey
+from rafka.core.backup.rows import LogKey
 from rafka.core.config.security.encryption import KEY_IDS
 from rafka.core.config.throttled import FOLLOWER_REPLICAS, LEADER_REPLICAS
 from rafka.core.config.topic import MIRROR_MARKS, READ_ONLY
@@ -50,7 +50,7 @@ def restore_topics(
     logs = {one.key: CommittedRecords(one, erasures.get(one.topic_id, ()), codecs) for one in cuts}
     plan = reader.run(plan_replay(point, cuts))
 
-    def study(key: PartitionKey, batches: list[Batch]) -> Script[None]:
+    def study(key: LogKey, batches: list[Batch]) -> Script[None]:
         logs[key].study(batches)
         yield from ()
 
@@ -67,7 +67,7 @@ def restore_topics(
     try:
         with explained_errors(), producer, ProgressLine("restored") as progress:
 
-            def send(key: PartitionKey, batches: list[Batch]) -> Script[None]:
+            def send(key: LogKey, batches: list[Batch]) -> Script[None]:
                 name = topics[key[0]]
                 for one in logs[key].records(batches):
                     time_ms = None if one.timestamp is None or one.timestamp < 0 else one.timestamp

@@ -15,7 +15,7 @@ from typing import Final, NamedTuple
 
 from rafka.core.backup.names import PointId
 from rafka.core.backup.reads import BackupError, read_checked, read_until
-from rafka.core.backup.rows import Cut, Piece, cut_rows, cuts_in, pieces_in
+from rafka.core.backup.rows import CopiedPiece, Cut, cut_rows, cuts_in, pieces_in
 from rafka.core.record.crc32c import crc32c, crc32c_from
 from rafka.core.script import Script
 from rafka.core.shape import value
@@ -52,7 +52,7 @@ def encode_point(point: PointId, parent: PointId | None, pieces: bytes, state: P
     return [head, _seal(point, head), pieces, packed]
 
 
-def read_pieces(point: PointId) -> Script[tuple[list[Piece], PointId | None]]:
+def read_pieces(point: PointId) -> Script[tuple[list[CopiedPiece], PointId | None]]:
     """Return a point's own pieces, and its parent. Raises BackupError."""
     head = yield from _read_head(point)
     rows = yield from read_checked(point.name, _HEAD_BYTES, head.pieces_bytes, head.pieces_crc)

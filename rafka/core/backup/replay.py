@@ -11,13 +11,13 @@ from itertools import groupby
 from rafka.core.backup.names import PointId
 from rafka.core.backup.points import read_pieces
 from rafka.core.backup.reads import DamagedBackup, read_until
-from rafka.core.backup.rows import Cut, PartitionKey, Piece
+from rafka.core.backup.rows import CopiedPiece, Cut, LogKey
 from rafka.core.record.batch import Batch, split
 from rafka.core.record.crc32c import crc32c
 from rafka.core.script import Script
 from rafka.core.shape import value
 
-TakeBatches = Callable[[PartitionKey, list[Batch]], Script[None]]
+TakeBatches = Callable[[LogKey, list[Batch]], Script[None]]
 
 
 @value
@@ -25,7 +25,7 @@ class ReplayPlan:
     """points: those with needed pieces, oldest first. firsts: the point's number and the place of each first piece."""
 
     points: list[PointId]
-    firsts: dict[PartitionKey, tuple[int, int]]
+    firsts: dict[LogKey, tuple[int, int]]
     size_bytes: int
 
 
@@ -80,9 +80,9 @@ def replay(plan: ReplayPlan, take: TakeBatches) -> Script[None]:
                 yield from take(piece.key, split(_part(data, piece, start)))
 
 
-def _part(data: bytes, piece: Piece, start: int) -> memoryview:
+def _part(data: bytes, piece: CopiedPiece, start: int) -> memoryview:
     return memoryview(data)[piece.position - start :][: piece.size_bytes]
 
 
-def _fit(pieces: list[Piece], data: bytes) -> bool:
+def _fit(pieces: list[CopiedPiece], data: bytes) -> bool:
     return all(crc32c(_part(data, one, pieces[0].position)) == one.crc for one in pieces)

@@ -6,7 +6,7 @@ from typing import Final, NamedTuple
 
 from rafka.core.types import Buffer, Uuid
 
-PartitionKey = tuple[Uuid, int]
+LogKey = tuple[Uuid, int]
 """A topic id and a partition."""
 
 _CUT: Final = Struct(">16siiqqi")
@@ -29,12 +29,12 @@ class Cut(NamedTuple):
     last_epoch: int
 
     @property
-    def key(self) -> PartitionKey:
+    def key(self) -> LogKey:
         """Its partition."""
         return self.topic_id, self.partition
 
 
-class Progress(NamedTuple):
+class CopyProgress(NamedTuple):
     """The offsets that a chain has copied of a partition.
 
     least_end: compaction may have removed some of these records in favour of later ones, up to this offset. No
@@ -47,8 +47,8 @@ class Progress(NamedTuple):
     least_end: int = 0
 
 
-class Piece(NamedTuple):
-    """Consecutive batches of a partition, and their place in a bundle. The offsets are as in `Progress`."""
+class CopiedPiece(NamedTuple):
+    """Consecutive batches of a partition, and their place in a bundle. The offsets are as in `CopyProgress`."""
 
     topic_id: Uuid
     partition: int
@@ -62,7 +62,7 @@ class Piece(NamedTuple):
     crc: int = 0
 
     @property
-    def key(self) -> PartitionKey:
+    def key(self) -> LogKey:
         """Its partition."""
         return self.topic_id, self.partition
 
@@ -77,24 +77,24 @@ def cuts_in(rows: Buffer) -> list[Cut]:
     return [Cut._make(row) for row in _CUT.iter_unpack(rows)]
 
 
-def piece_rows(pieces: Iterable[Piece]) -> bytes:
+def piece_rows(pieces: Iterable[CopiedPiece]) -> bytes:
     """Encode pieces."""
     return b"".join(_PIECE.pack(*one) for one in pieces)
 
 
-def pieces_in(rows: Buffer) -> list[Piece]:
+def pieces_in(rows: Buffer) -> list[CopiedPiece]:
     """Decode pieces."""
-    return [Piece._make(row) for row in _PIECE.iter_unpack(rows)]
+    return [CopiedPiece._make(row) for row in _PIECE.iter_unpack(rows)]
 
 
-def wanted_rows(wanted: Iterable[tuple[Cut, Progress]]) -> bytes:
+def wanted_rows(wanted: Iterable[tuple[Cut, CopyProgress]]) -> bytes:
     """Encode what a leader is asked to copy: from the end of the progress to the end of the cut."""
     return b"".join(_CUT.pack(*cut) + _PROGRESS.pack(*progress) for cut, progress in wanted)
 
 
-def wanted_in(rows: Buffer) -> list[tuple[Cut, Progress]]:
+def wanted_in(rows: Buffer) -> list[tuple[Cut, CopyProgress]]:
     """Decode such rows."""
     return [
-        (Cut._make(_CUT.unpack(cut)), Progress._make(_PROGRESS.unpack(progress)))
+        (Cut._make(_CUT.unpack(cut)), CopyProgress._make(_PROGRESS.unpack(progress)))
         for cut, progress in _WANTED.iter_unpack(rows)
     ]

@@ -14,10 +14,10 @@ from rafka.core.backup.points import PointState, encode_point
 from rafka.core.backup.reads import BackupError, ensure_stored
 from rafka.core.backup.rows import (
     OUTDATED,
+    CopiedPiece,
+    CopyProgress,
     Cut,
-    PartitionKey,
-    Piece,
-    Progress,
+    LogKey,
     piece_rows,
     pieces_in,
     wanted_rows,
@@ -26,7 +26,7 @@ from rafka.core.effects import PutObject
 from rafka.core.events import PeerEvent, Unanswered
 from rafka.core.node import channels
 from rafka.core.node.backup.round import ClusterCut, Round, response_or_reason
-from rafka.core.node.backup.steps import Step
+from rafka.core.node.backup.steps import BackupStep
 from rafka.core.node.context import NodeContext
 from rafka.core.script import Script, run
 from rafka.core.shape import field, mutable
@@ -47,7 +47,7 @@ class ChainWriter:
     chain: ChainId
     on_attempt: Callable[["ChainWriter", Now], None]
     point: PointId | None = None
-    progress: dict[PartitionKey, Progress] = field(factory=dict)
+    progress: dict[LogKey, CopyProgress] = field(factory=dict)
     problem: str = ""
     copied_bytes: int = 0
     _session: int = 0
@@ -65,7 +65,9 @@ class ChainWriter:
     def resume(self, point: PointId, cuts: list[Cut]) -> None:
         """Go on from a stored point."""
         self.point = point
-        self.progress = {one.key: Progress(one.start_offset, one.end_offset, one.last_epoch) for one in cuts}
+        self.progress = {
+            one.key: CopyProgress(one.start_offset, one.end_offset, one.last_epoch) for one in cuts
+        }
 
     def attempt(self, now: Now) -> None:
         """Try to add a point. The last attempt must have ended."""
@@ -107,7 +109,7 @@ class ChainWriter:
             if cuts:
                 rows = wanted_rows((one, self.progress[one.key]) for one in cuts)
                 request = BackUpLogsRequest(
-                    step=Step.COPY, session=self._session, chain=self.chain.text, rows=rows
+                    step=BackupStep.COPY, session=self._session, chain=self.chain.text, rows=rows
                 )
                 self._asked[self.node.brokers.send(self, leader, request, channels.BACKUP_COPIES)] = (
                     leader,
@@ -132,12 +134,12 @@ class ChainWriter:
             self._ask(leader, BUNDLES_AT_ONCE)
         self._conclude(now)
 
-    def _take(self, cut: Cut, piece: Piece) -> bool:
+    def _take(self, cut: Cut, piece: CopiedPiece) -> bool:
         """Return whether more of the partition is to be copied for this cut."""
         before = self.progress.pop(cut.key)
         if piece.end_offset != OUTDATED:
             least_end = max(before.least_end, piece.least_end)
-            self.progress[cut.key] = Progress(
+            self.progress[cut.key] = CopyProgress(
                 before.start_offset, piece.end_offset, piece.last_epoch, least_end
             )
             self._pieces += piece_rows([piece] if piece.size_bytes else [])
@@ -183,10 +185,10 @@ class ChainWriter:
         return ""
 
 
-def _continued(copied: Progress | None, cut: Cut) -> Progress:
+def _continued(copied: CopyProgress | None, cut: Cut) -> CopyProgress:
     """Return what is copied of a partition; nothing if retention has passed it, or the log has lost some of it."""
     if copied is not None and max(cut.start_offset, copied.start_offset) < copied.end_offset:
         has_diverged = copied.end_offset == cut.end_offset and cut.last_epoch not in (-1, copied.last_epoch)
         if max(copied.end_offset, copied.least_end) <= cut.end_offset and not has_diverged:
             return copied
-    return Progress(cut.start_offset, cut.start_offset)
+    return CopyProgress(cut.start_offset, cut.start_offset)

@@ -10,7 +10,7 @@ from typing import Final
 from rafka.core.api.back_up_logs_response import BackUpLogsResponse
 from rafka.core.backup.names import ChainId
 from rafka.core.backup.reads import BackupError, ensure_stored, read_checked
-from rafka.core.backup.rows import OUTDATED, Cut, Piece, Progress, piece_rows
+from rafka.core.backup.rows import OUTDATED, CopiedPiece, CopyProgress, Cut, piece_rows
 from rafka.core.effects import PutObject
 from rafka.core.errors import ErrorCode
 from rafka.core.log.compaction.removals import FollowerFetch
@@ -45,7 +45,7 @@ class Copier:
     _parts: list[bytes] = field(factory=list)
     _size_bytes: int = 0
 
-    def copy(self, wanted: Iterable[tuple[Cut, Progress]]) -> Script[BackUpLogsResponse]:
+    def copy(self, wanted: Iterable[tuple[Cut, CopyProgress]]) -> Script[BackUpLogsResponse]:
         """Return a piece for each of the first partitions, as many as fit."""
         pieces = []
         try:
@@ -59,14 +59,14 @@ class Copier:
             return BackUpLogsResponse(error_code=ErrorCode.KAFKA_STORAGE_ERROR, reason=str(error))
         return BackUpLogsResponse(rows=piece_rows(pieces))
 
-    def _piece(self, cut: Cut, progress: Progress) -> Script[Piece]:
+    def _piece(self, cut: Cut, progress: CopyProgress) -> Script[CopiedPiece]:
         partition, offset = self._led(cut), progress.end_offset
         log, is_empty = partition.log, progress.start_offset == offset
-        outdated = Piece(*cut.key, offset, OUTDATED)
+        outdated = CopiedPiece(*cut.key, offset, OUTDATED)
         has_diverged = offset > log.log_start_offset and log.epochs.at(offset - 1) != progress.last_epoch
         if (has_diverged and not is_empty) or not self._may_continue(partition, offset, is_empty=is_empty):
             return outdated
-        piece = Piece(*cut.key, offset, offset, progress.last_epoch, 0, self.bundle, self._size_bytes)
+        piece = CopiedPiece(*cut.key, offset, offset, progress.last_epoch, 0, self.bundle, self._size_bytes)
         while piece.end_offset < cut.end_offset and self._size_bytes < self.bundle_bytes:
             reached = piece.end_offset
             batches = yield from _read(log, reached, min(ON_LOOP_BYTES, self.bundle_bytes), piece.last_epoch)
@@ -81,7 +81,9 @@ class Copier:
                 break
         return piece if self._may_continue(partition, offset, is_empty=False) else outdated
 
-    def _extended(self, piece: Piece, batches: list[Batch], cut: Cut, partition: Partition) -> Piece:
+    def _extended(
+        self, piece: CopiedPiece, batches: list[Batch], cut: Cut, partition: Partition
+    ) -> CopiedPiece:
         """Add the batches below the cut to a piece and to the bundle."""
         end, epoch, is_thinned, views = piece.end_offset, piece.last_epoch, False, []
         for view, header in batches:

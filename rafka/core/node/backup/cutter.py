@@ -10,7 +10,7 @@ from rafka.core.effects import Reply
 from rafka.core.errors import ErrorCode
 from rafka.core.events import Requested
 from rafka.core.metadata.topics.names import REMOTE_EXTENTS, TRANSACTION_STATE
-from rafka.core.node.backup.steps import Step, step_of
+from rafka.core.node.backup.steps import BackupStep, step_of
 from rafka.core.node.context import NodeContext
 from rafka.core.replication.partition import Partition
 from rafka.core.shape import field, mutable
@@ -50,21 +50,21 @@ class Cutter:
         """Answer a step, at once or when it is done."""
         request = event.body
         assert isinstance(request, BackUpLogsRequest)
-        step = Step(request.step)
+        step = BackupStep(request.step)
         led = [one for one in self.node.partitions if one.following is None and one.topic != REMOTE_EXTENTS]
-        if step not in (Step.PROBE, Step.CONFIRM):
+        if step not in (BackupStep.PROBE, BackupStep.CONFIRM):
             led = [one for one in led if step_of(one.topic) is step]
         response = BackUpLogsResponse(reason=next(filter(None, map(self._obstacle, led)), ""))
-        if step is not Step.PROBE:
+        if step is not BackupStep.PROBE:
             response.rows = cut_rows(map(cut_of, led))
-        if step is Step.CONFIRM and self._is_committing():
+        if step is BackupStep.CONFIRM and self._is_committing():
             response.reason = "a transaction was committed while the logs were cut"
         response.commits = self._count()
-        if step in (Step.CONFIRM, Step.RELEASE):
+        if step in (BackupStep.CONFIRM, BackupStep.RELEASE):
             self._holds.pop(request.session, None)
-        if response.reason or step not in (Step.HOLD, Step.CONFIRM):
+        if response.reason or step not in (BackupStep.HOLD, BackupStep.CONFIRM):
             self._reply(event, response)
-        elif step is Step.HOLD:
+        elif step is BackupStep.HOLD:
             self._holds[request.session] = now.mono + HOLD_NS
             self._waiting.append(_Waiting(event, response, now.mono))
         else:

@@ -15,7 +15,7 @@ from rafka.core.backup.metadata import image_of, restored_image
 from rafka.core.backup.names import PointId
 from rafka.core.backup.points import PointState, read_state
 from rafka.core.backup.replay import plan_replay, replay
-from rafka.core.backup.rows import PartitionKey
+from rafka.core.backup.rows import LogKey
 from rafka.core.metadata.image import Image
 from rafka.core.metadata.topics.erasures import erasure_records
 from rafka.core.node.partitions import directory_of
@@ -62,7 +62,7 @@ class Restoration:
 
         Raises BackupError and StorageError.
         """
-        logs: dict[PartitionKey, LogFiles] = {}
+        logs: dict[LogKey, LogFiles] = {}
         for cut in self.state.cuts:
             topic = self.image.topics_by_id[cut.topic_id]
             if node_id in topic.partitions[cut.partition].replicas:
@@ -71,7 +71,7 @@ class Restoration:
         plan = yield from plan_replay(self.point, [one.cut for one in logs.values()])
         done_bytes = 0
 
-        def take(key: PartitionKey, batches: list[Batch]) -> Script[None]:
+        def take(key: LogKey, batches: list[Batch]) -> Script[None]:
             nonlocal done_bytes
             yield from logs[key].append(batches)
             done_bytes += sum(len(view) for view, _ in batches)

@@ -6,13 +6,13 @@ from typing import Final
 from rafka.core.api.back_up_logs_request import BackUpLogsRequest
 from rafka.core.api.back_up_logs_response import BackUpLogsResponse
 from rafka.core.backup.metadata import NOT_COPIED, kept_metadata
-from rafka.core.backup.rows import Cut, PartitionKey, cuts_in
+from rafka.core.backup.rows import Cut, LogKey, cuts_in
 from rafka.core.errors import code_of
 from rafka.core.events import Answered, PeerEvent
 from rafka.core.metadata.image import NO_LEADER, Image
 from rafka.core.metadata.topics.names import REMOTE_EXTENTS
 from rafka.core.node import channels
-from rafka.core.node.backup.steps import Step, step_of
+from rafka.core.node.backup.steps import BackupStep, step_of
 from rafka.core.node.broker_client import BrokerClient
 from rafka.core.shape import field, mutable, value
 from rafka.core.types import MonoNs, Now, Token
@@ -47,11 +47,11 @@ class Round:
     brokers: BrokerClient
     session: int
     on_done: Callable[[ClusterCut | str, Now], None]
-    _step: Step = Step.PROBE
-    _leaders: dict[Step, dict[int, None]] = field(factory=dict)
+    _step: BackupStep = BackupStep.PROBE
+    _leaders: dict[BackupStep, dict[int, None]] = field(factory=dict)
     _asked: dict[Token, int] = field(factory=dict)
-    _cuts: dict[PartitionKey, tuple[Cut, int]] = field(factory=dict)
-    _confirmed: dict[PartitionKey, tuple[int, int]] = field(factory=dict)
+    _cuts: dict[LogKey, tuple[Cut, int]] = field(factory=dict)
+    _confirmed: dict[LogKey, tuple[int, int]] = field(factory=dict)
     """The leader and its epoch."""
     _commits: dict[int, int] = field(factory=dict)
     _metadata_offset: int = -1
@@ -66,16 +66,20 @@ class Round:
                     self.on_done(f"{topic.name}-{one.index} has no leader", now)
                     return
                 self._leaders.setdefault(step_of(topic.name), {})[one.leader] = everyone[one.leader] = None
-        self._leaders[Step.PROBE] = self._leaders[Step.CONFIRM] = everyone
+        self._leaders[BackupStep.PROBE] = self._leaders[BackupStep.CONFIRM] = everyone
         self._ask(now)
 
     def cancel(self) -> None:
         """Give no result, and end the hold."""
         self._asked = {}
         self.brokers.out.alarms.clear(self._conclude)
-        for node_id in self._leaders.get(Step.HOLD, ()) if Step.HOLD <= self._step < Step.CONFIRM else ():
-            self._send(node_id, Step.RELEASE)
-        self._step = Step.RELEASE
+        for node_id in (
+            self._leaders.get(BackupStep.HOLD, ())
+            if BackupStep.HOLD <= self._step < BackupStep.CONFIRM
+            else ()
+        ):
+            self._send(node_id, BackupStep.RELEASE)
+        self._step = BackupStep.RELEASE
 
     def answered(self, event: PeerEvent, now: Now) -> None:
         """Take a broker's response, and go on once all have answered."""
@@ -88,28 +92,28 @@ class Round:
             self.cancel()
             self.on_done(reason, now)
         elif not self._asked:
-            self._step = Step(self._step + 1)
+            self._step = BackupStep(self._step + 1)
             self._ask(now)
 
     def _ask(self, now: Now) -> None:
-        while self._step <= Step.CONFIRM and not self._leaders.get(self._step):
-            self._step = Step(self._step + 1)
-        if self._step <= Step.CONFIRM:
+        while self._step <= BackupStep.CONFIRM and not self._leaders.get(self._step):
+            self._step = BackupStep(self._step + 1)
+        if self._step <= BackupStep.CONFIRM:
             self._asked = {self._send(one, self._step): one for one in self._leaders[self._step]}
         else:
             self._wait_until = now.mono + METADATA_WAIT_NS
             self._conclude(now)
 
-    def _send(self, node_id: int, step: Step) -> Token:
+    def _send(self, node_id: int, step: BackupStep) -> Token:
         request = BackUpLogsRequest(step=step, session=self.session)
         return self.brokers.send(self, node_id, request, channels.BACKUP_CUTS)
 
     def _take(self, response: BackUpLogsResponse, node_id: int) -> str:
         self._metadata_offset = max(self._metadata_offset, response.metadata_offset)
         cuts = cuts_in(response.rows)
-        if self._step is Step.HOLD:
+        if self._step is BackupStep.HOLD:
             self._commits[node_id] = response.commits
-        if self._step is not Step.CONFIRM:
+        if self._step is not BackupStep.CONFIRM:
             self._cuts |= {one.key: (one, node_id) for one in cuts}
             return ""
         self._confirmed |= {one.key: (node_id, one.leader_epoch) for one in cuts}

@@ -18,7 +18,7 @@ from rafka.core.metadata.image import NO_BROKER
 from rafka.core.node.backup.coordinator import BackupCoordinator
 from rafka.core.node.backup.copier import Copier
 from rafka.core.node.backup.cutter import Cutter
-from rafka.core.node.backup.steps import Step
+from rafka.core.node.backup.steps import BackupStep
 from rafka.core.node.context import NodeContext
 from rafka.core.script import run, until
 from rafka.core.types import ConnId, Now
@@ -91,7 +91,7 @@ class BackupService:
             self._reply(asker, self.describe(now), now)
         elif reason := self._refusal or _fault_of(request):
             self._reply(asker, BackUpLogsResponse(error_code=ErrorCode.INVALID_REQUEST, reason=reason), now)
-        elif request.step == Step.COPY:
+        elif request.step == BackupStep.COPY:
             node, chain = self._node, ChainId(self._source, request.chain)
             bundle = node.entropy.below(1 << 63), broker_number(BACKUP_BUNDLE, node.image.layers())
             copier = Copier(node.partitions, chain, request.session, *bundle, now.mono)
@@ -124,5 +124,7 @@ class BackupService:
 
 def _fault_of(request: BackUpLogsRequest) -> str:
     is_whole = CHAIN.fullmatch(request.chain) and not len(request.rows) % WANTED_BYTES
-    is_valid = Step.PROBE <= request.step < Step.COPY or (request.step == Step.COPY and is_whole)
+    is_valid = BackupStep.PROBE <= request.step < BackupStep.COPY or (
+        request.step == BackupStep.COPY and is_whole
+    )
     return "" if is_valid else "the request is malformed"

@@ -19,7 +19,7 @@ from rafka.core.record.schema_id import SCHEMAS_TOPIC
 from rafka.core.tenant.names import visible_name
 
 
-class Step(IntEnum):
+class BackupStep(IntEnum):
     """What a BackUpLogs asks for. RELEASE ends the hold of a round that has failed."""
 
     PROBE = 0
@@ -32,10 +32,10 @@ class Step(IntEnum):
     COPY = 7
 
 
-def step_of(topic: str) -> Step:
+def step_of(topic: str) -> BackupStep:
     """Return the step in which a topic is cut."""
     if topic == TRANSACTION_STATE:
-        return Step.HOLD
+        return BackupStep.HOLD
     if topic in (CONSUMER_OFFSETS, SHARE_GROUP_STATE):
-        return Step.GROUPS
-    return Step.SCHEMAS if visible_name(topic) == SCHEMAS_TOPIC else Step.RECORDS
+        return BackupStep.GROUPS
+    return BackupStep.SCHEMAS if visible_name(topic) == SCHEMAS_TOPIC else BackupStep.RECORDS
