@@ -40,6 +40,8 @@ TOPICS: Final[dict[str, dict[str, str]]] = {
     UNCLEAN: {"unclean.leader.election.enable": "true", "min.insync.replicas": "1"},
 }
 """UNCLEAN may lose records, so its offsets are not its numbers."""
+_FUTURE_MS: Final = 1 << 42
+"""A restart could forget a producer whose records are old, and its retry would then be stored twice."""
 
 
 def counted(number: int) -> tuple[bytes, bytes | None]:
@@ -81,7 +83,7 @@ class Counters:
         number, is_plain = self.acknowledged[topic], producer_id < 0
         batch = build_batch(
             [Record(*counted(number))],
-            timestamp=1 + 70 * number,
+            timestamp=_FUTURE_MS + 70 * number,
             producer_id=producer_id,
             producer_epoch=-1 if is_plain else 0,
             base_sequence=-1 if is_plain else number,
