@@ -38,6 +38,7 @@ from rafka.sim.restore.run import KEYS, RestoreRun, replicas_of
 from rafka.sim.runs.multi_host import STEP_MS
 from rafka.sim.runs.single_node import SETTLE_MS
 from rafka.sim.world.process import MS
+from rafka.sim.world.store import STORE_FAULTS
 
 _WRITTEN_TOGETHER: Final = (
     [SCHEMAS_TOPIC, counters.READ],
@@ -58,6 +59,7 @@ class BackupRun(RestoreRun):
         )
 
     def _begin(self) -> None:
+        self.world.book.add_kinds(STORE_FAULTS)
         chance = self.chance.fork("backup settings")
         self._backup_settings = {
             store.BACKUP_ENABLE: "true",

@@ -39,7 +39,6 @@ WORKLOAD: Final = Workload(
         "BK7": "A restored cluster changes no object of its origin",
     },
     settings=BROKER_SETTINGS,
-    faults=STORE_FAULTS,
     run=_backup_run,
     is_in_all=False,
 )
