@@ -20,7 +20,7 @@ from rafka.core.client_identity import ANONYMOUS, ClientIdentity
 from rafka.core.config.loggers import REQUEST_LOGGER, LoggerLevels
 from rafka.core.config.observability import LAG_INTERVAL_ROW, LOGGER_LEVELS, number_of
 from rafka.core.config.quorum import TRANSPORT, UCX
-from rafka.core.config.remote.store import STORE_URL
+from rafka.core.config.remote.store import STORE_URL, is_backed_up
 from rafka.core.config.remote.tiering import is_tiered
 from rafka.core.config.resolve import broker_number
 from rafka.core.config.security.audit import is_audited
@@ -29,7 +29,6 @@ from rafka.core.config.setting import INT32_MAX
 from rafka.core.config.settings import Settings
 from rafka.core.config.topic import RECEIPTS
 from rafka.core.events import Requested
-from rafka.core.metadata.capabilities import has_backup
 from rafka.core.metadata.image import BROKER_LOGGER, Image
 from rafka.core.metadata.opaque_records import QUOTA
 from rafka.core.metadata.topics.names import REMOTE_EXTENTS
@@ -181,7 +180,7 @@ SERVICES: Final = {
     ),
     "backup": ServiceRow(
         "backup.service:BackupService",
-        if_changed=lambda image, _: has_backup(image),
+        if_changed=lambda image, _: is_backed_up(image.broker_configs.get("", {})),
         families=(Family.BACKUP,),
         checks=("EndTxn",),
     ),
