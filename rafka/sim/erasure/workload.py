@@ -68,6 +68,7 @@ class ErasureClients(WorkloadClients):
     """The clients of some topics with one partition each."""
 
     def __init__(self, world: World, shared: SharedState, chance: RandomStream) -> None:
+        world.book.add_kinds(STORE_FAULTS)
         self._world = world
         self._shared = shared
         self._oracle = ErasureOracle(world, shared.ledger, shared.codecs)
@@ -311,5 +312,4 @@ WORKLOAD: Final = Workload(
     },
     clients=ErasureClients,
     settings=BROKER_SETTINGS,
-    faults=STORE_FAULTS,
 )

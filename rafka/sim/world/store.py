@@ -1,7 +1,7 @@
 """The object store that the hosts of a world share. Random draws decide what the laws of the effects leave open.
 
 A request takes effect at one moment between its issue and its answer, also if its process has died meanwhile. A put
-reads its files at some moment before that. A workload that wants the faults lists `STORE_FAULTS` as its own.
+reads its files at some moment before that. A workload that wants the faults adds `STORE_FAULTS` to the book.
 """
 
 from bisect import bisect_left, bisect_right, insort
