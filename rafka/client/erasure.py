@@ -54,12 +54,12 @@ def erase_keys(_topology: Topology, topic: str, keys: Sequence[bytes]) -> Steps[
 def adopt_erasures(_topology: Topology, topic: str, topic_id: Uuid, erasures: Sequence[str]) -> Steps[int]:
     """Add those of a saved list that a topic lacks, and return the number of its erasures."""
     found = yield from _described(topic)
-    if found.topic_id != topic_id:
-        raise ClientError(f"the list is of another topic that had the name {topic}")
+    if topic_id not in (found.topic_id, found.source_topic_id):
+        raise ClientError(f"the list is neither of the topic {topic} nor of its mirror's source")
     count = found.count
     for at in range(0, len(erasures), ERASURES_AT_ONCE):
         part = list(erasures[at : at + ERASURES_AT_ONCE])
-        count = yield from _erase(EraseRecordsRequest(topic=topic, topic_id=topic_id, adopted=part))
+        count = yield from _erase(EraseRecordsRequest(topic=topic, topic_id=found.topic_id, adopted=part))
     return count
 
 
@@ -123,10 +123,12 @@ def _of_replica(node: int, count: int, views: Mapping[int, PartitionErasure]) ->
 
 
 def _of_store(state: PartitionErasure, count: int, views: Mapping[int, PartitionErasure]) -> str:
+    if any(one.store_count >= count for one in views.values()):
+        return ""
     led = views.get(state.leader_id)
     if led is None:
         return "the partition has no leader that answers"
-    return "" if led.store_count >= count else led.store_problem or "not reached: objects are not rewritten"
+    return led.store_problem or "its objects are being rewritten"
 
 
 def _of_broker(answer: DescribeErasuresResponse) -> Iterator[str]:

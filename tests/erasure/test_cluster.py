@@ -4,9 +4,10 @@ import json
 import shutil
 
 from confluent_kafka import Consumer, Producer, TopicPartition
+from confluent_kafka.admin import NewTopic
 
 from tests.cli.command import in_process
-from tests.clients.support import PATIENCE, until
+from tests.clients.support import PATIENCE, admin_of, only, until
 from tests.process.cluster import Cluster
 
 PLANTED, KEY = b"planted-4f1c9e", "patient-7d2a"
@@ -86,3 +87,24 @@ def test_a_key_leaves_every_file_and_returns_neither_with_a_replica_nor_with_a_r
         assert rafka(cluster, "erase", "visits", "--import", tmp_path / "list")[0] == 0
         assert holders(cluster.directory) == []
         assert offsets(cluster, "visits") == others
+
+
+def test_a_key_leaves_every_object_of_a_tiered_topic(tmp_path):
+    store = tmp_path / "store"
+    store.mkdir()
+    settings = {
+        "remote.storage.url": str(store),
+        "remote.log.manager.task.interval.ms": "200",
+        "log.retention.check.interval.ms": "200",
+    }
+    tiered = {"remote.storage.enable": "true", "retention.ms": "-1", "local.retention.ms": "1"}
+    with Cluster(tmp_path / "cluster", settings) as cluster:
+        admin = admin_of(cluster.bootstrap)
+        only(admin.create_topics([NewTopic("visits", 1, 3, config=tiered)]))
+        cluster.await_topic("visits", 1)
+        fill(cluster, "visits")
+        until(lambda: holders(store), "records are in the store")
+        code, text = rafka(cluster, "erase", "visits", "--key", KEY)
+        assert (code, "visits-0 in the object store" in text) == (0, True), text
+        assert holders(tmp_path) == []
+        assert offsets(cluster, "visits") == [number for number in range(RECORDS) if number % 10 != 9]

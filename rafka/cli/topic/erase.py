@@ -54,7 +54,7 @@ def _read_wait(_ctx: click.Context, _param: click.Parameter, text: str | None) -
     "saved",
     metavar="FILE",
     type=click.Path(exists=True, dir_okay=False, path_type=Path),
-    help="Apply an exported list again, after a restore.",
+    help="Apply an exported list: after a restore, or at a mirror.",
 )
 @click.option(
     "--wait",
@@ -84,7 +84,7 @@ def erase(  # noqa: PLR0913 – one parameter for each option
     if bool(keys) + is_status + is_export + (saved is not None) != 1:
         raise click.UsageError("give exactly one of --key, --status, --export and --import")
     wanted = [_decoded(key) if is_base64 else os.fsencode(key) for key in keys]
-    listed = None if saved is None else _read_list(saved, topic)
+    listed = None if saved is None else _read_list(saved)
     if wait_ms is None:
         wait_ms = 0 if is_status else 60_000
     with ConnectionPool(bootstrap, [topic]) as cluster:
@@ -108,19 +108,17 @@ def _decoded(key: str) -> bytes:
         raise click.UsageError(f"a key is not base64: {error}") from error
 
 
-def _read_list(file: Path, topic: str) -> tuple[Uuid, list[str]]:
+def _read_list(file: Path) -> tuple[Uuid, list[str]]:
     """Return the topic id and the erasures of an exported list. Raises RafkaError."""
     try:
         saved = json.loads(file.read_bytes())
-        name, topic_id, erasures = saved["topic"], bytes.fromhex(saved["topic_id"]), saved["erasures"]
+        topic_id, erasures = bytes.fromhex(saved["topic_id"]), saved["erasures"]
         if not isinstance(erasures, list) or not all(map(erasure_in, erasures)):
             raise ValueError("an entry is malformed")  # noqa: TRY301
     except OSError as error:
         raise RafkaError(f"{file}: {error.strerror}") from error
     except (ValueError, KeyError, TypeError, RecursionError) as error:
         raise RafkaError(f"{file} is not the output of `rafka erase --export`: {error}") from error
-    if name != topic:
-        raise RafkaError(f"{file} has the erasures of the topic {name!r}")
     return Uuid(topic_id), erasures
 
 

@@ -64,6 +64,7 @@ class DescribeErasuresResponse(Message):
         "error_code",
         "error_message",
         "topic_id",
+        "source_topic_id",
         "metadata_offset",
         "count",
         "erasures",
@@ -81,6 +82,7 @@ class DescribeErasuresResponse(Message):
         ("error_code", "int16", None, "0+", "", "", 0, False),
         ("error_message", "string", None, "0+", "0+", "", None, False),
         ("topic_id", "uuid", None, "0+", "", "", ZERO_UUID, False),
+        ("source_topic_id", "uuid", None, "0+", "", "", ZERO_UUID, False),
         ("metadata_offset", "int64", None, "0+", "", "", 0, False),
         ("count", "int32", None, "0+", "", "", 0, False),
         ("erasures", "[]string", None, "0+", "", "", (), False),
@@ -98,6 +100,7 @@ class DescribeErasuresResponse(Message):
         error_code: int = 0,
         error_message: str | None = None,
         topic_id: Uuid = ZERO_UUID,
+        source_topic_id: Uuid = ZERO_UUID,
         metadata_offset: int = 0,
         count: int = 0,
         erasures: list[str] | None = None,
@@ -111,6 +114,7 @@ class DescribeErasuresResponse(Message):
         self.error_code: int = error_code
         self.error_message: str | None = error_message
         self.topic_id: Uuid = topic_id
+        self.source_topic_id: Uuid = source_topic_id
         self.metadata_offset: int = metadata_offset
         self.count: int = count
         self.erasures: list[str] = [] if erasures is None else erasures

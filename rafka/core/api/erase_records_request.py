@@ -9,7 +9,7 @@ from rafka.core.types import ZERO_UUID, Uuid
 
 
 class EraseRecordsRequest(Message):
-    __slots__ = ("topic", "topic_id", "key_hashes", "adopted")
+    __slots__ = ("topic", "topic_id", "key_hashes", "adopted", "stored_partition", "stored_count")
     API_KEY: ClassVar[int] = 10040
     VERSIONS = range(0, 1)
     FLEXIBLE_FROM = 0
@@ -18,6 +18,8 @@ class EraseRecordsRequest(Message):
         ("topic_id", "uuid", None, "0+", "", "", ZERO_UUID, False),
         ("key_hashes", "[]uuid", None, "0+", "", "", (), False),
         ("adopted", "[]string", None, "0+", "", "", (), False),
+        ("stored_partition", "int32", None, "0+", "", "", -1, False),
+        ("stored_count", "int32", None, "0+", "", "", 0, False),
     )
 
     def __init__(
@@ -27,8 +29,12 @@ class EraseRecordsRequest(Message):
         topic_id: Uuid = ZERO_UUID,
         key_hashes: list[Uuid] | None = None,
         adopted: list[str] | None = None,
+        stored_partition: int = -1,
+        stored_count: int = 0,
     ) -> None:
         self.topic: str = topic
         self.topic_id: Uuid = topic_id
         self.key_hashes: list[Uuid] = [] if key_hashes is None else key_hashes
         self.adopted: list[str] = [] if adopted is None else adopted
+        self.stored_partition: int = stored_partition
+        self.stored_count: int = stored_count

@@ -119,6 +119,11 @@ class Extents:
         found = self.after(wanted.end_offset - 1)
         return found is not None and found.object_id == wanted
 
+    def spans(self, other: Extent) -> bool:
+        """Return whether an extent has exactly the offsets of another."""
+        found = self.after(other.end_offset - 1)
+        return found is not None and found[:2] == other[:2]
+
     def rows(self, start: int, stop: int) -> bytes:
         """Encode the extents between two positions."""
         return bytes(self._rows[start * EXTENT_BYTES : stop * EXTENT_BYTES])

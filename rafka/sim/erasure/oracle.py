@@ -1,6 +1,7 @@
 """Judges erasures by what readers get, and by the bytes on the disks and in the store.
 
-ER1  Once every copy is reported done, no file or object has an erased value, then or later.
+ER1  Once every copy is reported done, no file or object has an erased value, then or later. A put that was
+     in flight at the erasure may land afterwards; its object must go in the end.
 ER2  No leader of the erasure's epoch or a later one gives a reader an erased record.
 ER3  Every other acknowledged record stays at its offset, also a later one of the same key.
 ER4  In the end every copy is done.
@@ -49,6 +50,23 @@ class ErasureOracle:
     """The values that an erasure may cover."""
     _sent: dict[tuple[str, bytes], list[bytes]] = field(factory=dict)
     _serial: int = 0
+    _late: set[str] = field(factory=set)
+    """The objects that have landed with a value whose erasure had been asked for."""
+
+    def __attrs_post_init__(self) -> None:
+        self.world.store.on_put = self._landed
+
+    def _landed(self, name: str, content: bytes) -> None:
+        if any(one.values.intersection(_VALUE.findall(content)) for one in self.asked):
+            self._late.add(name)
+
+    def late_object(self) -> Violation | None:
+        """Return what is wrong while such an object has an erased value."""
+        gone, store = {value for one in self.asked if one.is_done for value in one.values}, self.world.store
+        for name in sorted(self._late.intersection(store.objects)):
+            if found := sorted(gone.intersection(_VALUE.findall(store.objects[name]))):
+                return Violation("ER1", f"{name} has the erased {found[0]!r}")
+        return None
 
     def record(self, topic: str, key: bytes | None, timestamp: int) -> Record:
         """Return a record with a new value, which is about to be sent."""
@@ -110,4 +128,4 @@ class ErasureOracle:
             for name, inode in host.disk.files.items():
                 if inode is not None and not name.startswith("__"):
                     yield f"{name} on {host.name}", bytes(inode.data + inode.synced)
-        yield from self.world.store.objects.items()
+        yield from (one for one in self.world.store.objects.items() if one[0] not in self._late)

@@ -18,6 +18,7 @@ from rafka.core.api.erase_records_request import EraseRecordsRequest
 from rafka.core.api.fetch_request import FetchPartition, FetchRequest, FetchTopic
 from rafka.core.api.init_producer_id_request import InitProducerIdRequest
 from rafka.core.api.metadata_request import MetadataRequest
+from rafka.core.config.remote.tiering import IS_TIERED
 from rafka.core.config.security.erasures import erasure_in, key_hash
 from rafka.core.effects import Unlink
 from rafka.core.errors import ErrorCode
@@ -37,7 +38,7 @@ from rafka.sim.clients.scripted_client import (
     WorkloadSubscript,
 )
 from rafka.sim.clients.shared_state import SharedState
-from rafka.sim.erasure.oracle import COMPACTED, KEPT, UNCLEAN, AskedErasure, ErasureOracle
+from rafka.sim.erasure.oracle import COMPACTED, KEPT, TIERED, UNCLEAN, AskedErasure, ErasureOracle
 from rafka.sim.fault_profiles import SURVIVABLE, SWARM, Profile
 from rafka.sim.knobs import Knob
 from rafka.sim.oracles.ledger import Violation
@@ -58,6 +59,7 @@ _TOPICS: Final = {
     COMPACTED: _COMMON
     | {"cleanup.policy": "compact", "min.cleanable.dirty.ratio": "0.01", "segment.ms": "200"},
     UNCLEAN: {"unclean.leader.election.enable": "true", "min.insync.replicas": "1", "retention.ms": "-1"},
+    TIERED: _COMMON | {IS_TIERED: "true", "local.retention.bytes": "1", "segment.ms": "100"},
 }
 _KEYS: Final = [b"k%d" % number for number in range(6)]
 _PATIENCE_NS: Final = 50_000 * MS
@@ -100,6 +102,9 @@ class ErasureClients(WorkloadClients):
                 yield from self._append(route, topic, chance)
         while not (yield from route.to_coordinator(KEPT, 1)):
             yield Wait(RETRY_MS)
+        for _ in range(8 if (yield from route.to_leader(TIERED, 0)) else 0):
+            yield from self._append(route, TIERED, chance)
+        yield Wait(500)
 
     # ---- records -------------------------------------------------------------------------------------
 
@@ -240,6 +245,8 @@ class ErasureClients(WorkloadClients):
                 yield from self._bear(wrong, until)
         for asked in self._oracle.asked:
             asked.is_done = asked.count > 0
+        while wrong := self._oracle.late_object():
+            yield from self._bear(wrong, until)
         self._oracle.search()
         for topic in _TOPICS:
             while wrong := (yield from self._unread(route, topic, chance, fetches=1000)):

@@ -6,6 +6,8 @@ that it covers, whatever elections have happened, and later records of the key s
 The list only grows. Its entries are the ConfigRecords `rafka.erasure.1`, `rafka.erasure.2`, … of the topic:
 
     <epoch>,<partitions>,<salt in hex>,<hash of the key in hex>,<time in ms>
+
+`rafka.erasure.stored.<partition>` says for how many of them a partition's objects in the store are rewritten.
 """
 
 import re
@@ -15,6 +17,7 @@ from typing import Final, NamedTuple
 from zlib import crc32
 
 HASH_BYTES: Final = 16
+STORED: Final = "stored."
 _TEXT: Final = re.compile(r"([0-9]{1,10}),([0-9]{1,10}),([0-9a-f]{32}),([0-9a-f]{32}),([0-9]{1,18})")
 
 
@@ -51,10 +54,12 @@ def key_hash(key: bytes, salt: bytes) -> bytes:
 class Erasures:
     """The list of one topic. The image adds to it, and the topic's logs share it."""
 
-    __slots__ = ("_by_hash", "_epochs", "entries")
+    __slots__ = ("_by_hash", "_epochs", "entries", "stored")
 
     def __init__(self) -> None:
         self.entries: list[Erasure] = []
+        self.stored: dict[int, int] = {}
+        """By partition: how many of them are complete in the object store."""
         self._by_hash: dict[bytes, dict[bytes, list[Erasure]]] = {}
         """By salt, and then by the hash of the key."""
         self._epochs: dict[int, int] = {}
@@ -62,6 +67,8 @@ class Erasures:
 
     def add(self, number: str, text: str | None) -> None:
         """Take a record of the metadata. One that is malformed or out of order is ignored."""
+        if stored := re.fullmatch(rf"{STORED}([0-9]{{1,10}})=([0-9]{{1,10}})", f"{number}={text}"):
+            self.stored[int(stored[1])] = int(stored[2])
         found = erasure_in(text or "")
         if found is not None and number == str(len(self.entries) + 1):
             self.entries.append(found)
@@ -76,6 +83,10 @@ class Erasures:
     def epoch_of(self, index: int) -> int:
         """Return the leader epoch from which no erasure covers a partition's batches; -1: none concerns it."""
         return max([epoch for count, epoch in self._epochs.items() if index < count], default=-1)
+
+    def is_stored(self, index: int) -> bool:
+        """Return whether a partition's objects in the store have no erased record."""
+        return self.stored.get(index, 0) >= len(self.entries) or self.epoch_of(index) < 0
 
     def mark(self, count: int) -> int:
         """Return a number that tells the first `count` erasures from those of another history; -1: there are fewer."""

@@ -3,6 +3,8 @@
     open    a leader fences the earlier ones, and gets the list with a new version
     list    the next page of it
     append  adds an uploaded extent, if the list still has the version in the object's name
+            One with the offsets of a listed extent takes its place, for an erasure
+    collect reports those of some objects that are garbage, without waiting for a listing
     trim    raises the start. The shard then removes the extents below it
     cut     lowers the end, after an unclean election
 
@@ -48,6 +50,7 @@ class ExtentOperation(IntEnum):
     APPEND = 2
     TRIM = 3
     CUT = 4
+    COLLECT = 20
 
 
 @mutable
@@ -156,6 +159,10 @@ class ExtentShard:
         del client, now
         request = event.body
         assert isinstance(request, UpdateExtentsRequest)
+        if request.operation == ExtentOperation.COLLECT:
+            return ShardDecision(
+                replies=[Reply(event.conn, event.correlation, self._collect(request.extents))]
+            )
         key = request.topic_id, request.partition_index
         known = self.lists.get(key) or ExtentList()
         change = self._refusal(key, known, request) or self._change(key, known, request)
@@ -167,6 +174,14 @@ class ExtentShard:
         if request.operation == ExtentOperation.LIST:
             return ShardDecision(replies=[reply])
         return ShardDecision(self._written(key, head, others), [reply])
+
+    def _collect(self, rows: bytes) -> UpdateExtentsResponse:
+        if len(rows) % EXTENT_BYTES or len(rows) > REMOVALS_MAX * EXTENT_BYTES:
+            return UpdateExtentsResponse(error_code=ErrorCode.INVALID_REQUEST)
+        for extent in extents_in(rows):
+            if self.is_garbage(extent.object_id):
+                self.on_garbage(extent.object_id)
+        return UpdateExtentsResponse()
 
     def _refusal(self, key: ListKey, known: ExtentList, request: UpdateExtentsRequest) -> ErrorCode | None:
         head, operation = known.head, request.operation
@@ -212,14 +227,16 @@ class ExtentShard:
         """Without a row, or with one that a trim has overtaken, only the version rises."""
         if len(rows) not in (0, EXTENT_BYTES):
             return ErrorCode.INVALID_REQUEST
-        added = [one for one in extents_in(rows) if one.end_offset > head.end_offset]
+        listed = self.lists[key].extents
+        added = [one for one in extents_in(rows) if one.end_offset > head.end_offset or listed.spans(one)]
         if any(
             (one.home, one.topic_id, one.partition, one.version) != (self.home, *key, head.version)
             for one in added
         ):
             return ErrorCode.INVALID_REQUEST
         for extent in added:
-            head = head._replace(end_offset=extent.end_offset, last_epoch=extent.last_epoch)
+            if extent.end_offset > head.end_offset:
+                head = head._replace(end_offset=extent.end_offset, last_epoch=extent.last_epoch)
         return head._replace(version=self._next_version()), [records.extent_record(key, one) for one in added]
 
     def _cut(self, key: ListKey, known: ExtentList, offset: int) -> _Change:

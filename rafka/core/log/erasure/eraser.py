@@ -38,6 +38,8 @@ STEP_BYTES: Final = 128 << 10
 HITS_MAX: Final = 100_000
 """With this many batches noted, the scan waits until they are rewritten."""
 SCRATCH: Final = "erasure" + TEMPORARY
+OBJECT_SCRATCH: Final = "erasure-object-"
+"""Begins the name of the file in which a leader builds an object; its leader epoch follows."""
 CIPHER_NS: Final = 15_000
 
 
@@ -187,12 +189,17 @@ class Eraser:
         base = base_offset_of(name.removesuffix(SWAP))
         if name.startswith(CUT):
             yield from self._rewrite_copy(file)
-        elif name.endswith((CLEANED, DELETED)) or name == SCRATCH:
+        elif name.endswith((CLEANED, DELETED)) or name == SCRATCH or self._is_old_object(name):
             ensure((yield Unlink(file)))
         elif base is not None and not any(one.file == file for one in log.segments):
             if base >= (log.segments[0].base_offset if log.segments else log.log_start_offset):
                 raise ErasureFailure(f"a failed compaction has left {file}: restart the broker")
             ensure((yield Unlink(file)))
+
+    def _is_old_object(self, name: str) -> bool:
+        erasures, epoch = self.log.config.erasures, name.removeprefix(OBJECT_SCRATCH).removesuffix(TEMPORARY)
+        is_object = name.startswith(OBJECT_SCRATCH) and epoch.isdecimal()
+        return is_object and erasures is not None and int(epoch) < erasures.epoch_of(self.log.identity[1])
 
     def _rewrite_copy(self, file: File) -> Script[None]:
         """Rewrite a copy of truncated batches. A crash may have cut off its last batch, which is dropped then."""

@@ -104,6 +104,10 @@ class RemoteLog(Protocol):
     def end_offset(self) -> int:
         """Every record below it is in the store or deleted."""
 
+    @property
+    def erasure_problem(self) -> str:
+        """What the erasure of objects waits for, or why it has failed."""
+
     def bytes_after(self, offset: int) -> int:
         """Return about the size of the log behind the extent of an offset, with its local part."""
 

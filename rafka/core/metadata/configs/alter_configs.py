@@ -37,7 +37,7 @@ from rafka.core.config.resolve import Layers, effective, topic_value
 from rafka.core.config.security.topic_bounds import BOUND_SETTINGS
 from rafka.core.config.setting import ConfigType, Setting, entries
 from rafka.core.config.settings import check_flush, setting_of
-from rafka.core.config.topic import MIRROR_STATE, TOPIC_SETTINGS, check_together
+from rafka.core.config.topic import LEGAL_HOLD, MIRROR_STATE, TOPIC_SETTINGS, check_together
 from rafka.core.errors import ConfigError, ErrorCode
 from rafka.core.grouping import repeated
 from rafka.core.message import Message
@@ -124,6 +124,7 @@ def alter_configs(request: AlterConfigsRequest, context: ControllerContext) -> C
     for resource, asked in zip(resources, request.resources, strict=True):
         steps = [AlterableConfig(name=c.name, config_operation=0, value=c.value) for c in asked.configs]
         left = [name for name in _own(resource, context) if all(step.name != name for step in steps)]
+        left = [name for name in left if name != LEGAL_HOLD]  # only a request that names it lifts it
         deletions = [AlterableConfig(name=name, config_operation=1, value=None) for name in left]
         outcome = _refusal_of_form(resource, twice, steps) or _altered(
             resource, [*steps, *deletions], context

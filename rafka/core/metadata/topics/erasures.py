@@ -5,7 +5,7 @@ from typing import Final
 
 from rafka.core.api.erase_records_request import EraseRecordsRequest
 from rafka.core.api.erase_records_response import EraseRecordsResponse
-from rafka.core.config.security.erasures import Erasure, Erasures, erasure_in
+from rafka.core.config.security.erasures import STORED, Erasure, Erasures, erasure_in
 from rafka.core.config.topic import LEGAL_HOLD, MIRROR_NAME, MIRROR_STATE, STOPPED
 from rafka.core.errors import ErrorCode
 from rafka.core.message import Message
@@ -27,6 +27,8 @@ def erase_records(request: EraseRecordsRequest, context: ControllerContext) -> C
     image, topic = context.image, context.image.topic(request.topic)
     if topic is None or topic.topic_id != request.topic_id:
         return _refused(Refusal(ErrorCode.UNKNOWN_TOPIC_OR_PARTITION))
+    if request.stored_partition >= 0:
+        return ControllerResult(EraseRecordsResponse(), _stored(request, topic, image))
     wanted = _wanted(request, topic, context)
     if isinstance(wanted, Refusal):
         return _refused(wanted)
@@ -57,6 +59,19 @@ def erasure_records(image: Image, topic: TopicImage, wanted: Sequence[Erasure]) 
         for number, one in enumerate(added, len(known.entries) + 1)
     ]
     return records + [with_epoch(topic, one, max(epoch, one.leader_epoch + 1)) for one in topic.partitions]
+
+
+def _stored(request: EraseRecordsRequest, topic: TopicImage, image: Image) -> list[Message]:
+    """Return the record of a leader's report, unless it is no news."""
+    known, index, count = image.erasures.get(topic.name), request.stored_partition, request.stored_count
+    if (
+        known is None
+        or index >= len(topic.partitions)
+        or not known.stored.get(index, 0) < count <= len(known.entries)
+    ):
+        return []
+    name = f"{ERASURE}{STORED}{index}"
+    return [ConfigRecord(resource_type=TOPIC, resource_name=topic.name, name=name, value=str(count))]
 
 
 def _wanted(

@@ -12,6 +12,7 @@ from rafka.core.api.describe_erasures_response import DescribeErasuresResponse, 
 from rafka.core.client_identity import ClientIdentity
 from rafka.core.config.remote.tiering import is_tiered
 from rafka.core.config.setting import INT64_MAX
+from rafka.core.config.topic import MIRROR_SOURCE
 from rafka.core.effects import List, Reply
 from rafka.core.errors import CorruptRecord, ErrorCode, RafkaError
 from rafka.core.events import DiskEvent, Listed, Requested
@@ -19,6 +20,7 @@ from rafka.core.log.directory import ROOT
 from rafka.core.log.erasure.eraser import Eraser, next_pass
 from rafka.core.machine import bind
 from rafka.core.metadata.image import PartitionImage, TopicImage
+from rafka.core.metadata.mirrors.model import source_id
 from rafka.core.metadata.topics.erasures import ERASURES_AT_ONCE, erasures_of
 from rafka.core.node.context import NodeContext
 from rafka.core.node.script_pool import ScriptPool
@@ -27,7 +29,7 @@ from rafka.core.replication.partition import Partition
 from rafka.core.script import Script, run, until
 from rafka.core.shape import mutable
 from rafka.core.sweep import Sweep
-from rafka.core.types import MonoNs, Now, Uuid
+from rafka.core.types import NO_ANSWER, ZERO_UUID, MonoNs, Now, Uuid
 
 MS: Final = 1_000_000
 BUSY_NS: Final = 50 * MS
@@ -169,7 +171,8 @@ class ErasureService:
 
     def handle(self, event: Requested, _client: ClientIdentity, _now: Now) -> None:
         """Answer once the data directory is listed."""
-        run(_list_root(), self._node.out, bind(self._answer, event))
+        assert isinstance(event.body, DescribeErasuresRequest)
+        run(_list_root(is_needed=event.body.list_from < 0), self._node.out, bind(self._answer, event))
 
     def _answer(self, event: Requested, listed: DiskEvent, _now: Now) -> None:
         request = event.body
@@ -188,16 +191,17 @@ class ErasureService:
 
     def _describe(self, topic: TopicImage, list_from: int) -> DescribeErasuresResponse:
         image, journal = self._node.image, self._node.partitions.journal
-        erasures = erasures_of(image, topic.name)
+        erasures, own = erasures_of(image, topic.name), image.own_config(topic.name)
         listed = erasures[list_from : list_from + ERASURES_AT_ONCE] if list_from >= 0 else ()
         is_seen = len(erasures) == self._counts.get(topic.topic_id, 0)
         return DescribeErasuresResponse(
             topic_id=topic.topic_id,
+            source_topic_id=source_id(image, topic.name) if MIRROR_SOURCE in own else ZERO_UUID,
             metadata_offset=image.offset,
             count=len(erasures),
             erasures=[one.text for one in listed],
             brokers=sorted(image.brokers),
-            is_tiered=is_tiered(image.own_config(topic.name)),
+            is_tiered=is_tiered(own),
             is_journal_pending=journal is not None and (journal.is_purging or not is_seen),
             partitions=[self._partition(topic, one) for one in topic.partitions],
         )
@@ -206,10 +210,14 @@ class ErasureService:
         found = PartitionErasure(
             replicas=list(state.replicas), leader_id=state.leader, leader_epoch=state.leader_epoch
         )
+        if (erasures := self._node.image.erasures.get(topic.name)) is not None:
+            is_stored = erasures.is_stored(state.index)
+            found.store_count = len(erasures.entries) if is_stored else erasures.stored.get(state.index, 0)
         partition = (self._node.partitions.by_id(topic.topic_id) or {}).get(state.index)
         if partition is None or self._node.is_opening(partition) or partition.log.is_offline:
             return found
         log, work = partition.log, self._work.get(partition)
+        found.store_problem = "" if log.remote is None else log.remote.erasure_problem
         progress = log.erasure.checked(log.config.erasures)
         found.end_offset, found.problem = log.covered_offset(), "" if work is None else work.problem
         # A pass counts once the journal has been told of its end.
@@ -231,5 +239,5 @@ class ErasureService:
         return parts[1] == topic.name and not any(self._node.image.node_id in one.replicas for one in states)
 
 
-def _list_root() -> Script[DiskEvent]:
-    return (yield List(ROOT))
+def _list_root(*, is_needed: bool) -> Script[DiskEvent]:
+    return (yield List(ROOT)) if is_needed else Listed(ROOT, NO_ANSWER, [])

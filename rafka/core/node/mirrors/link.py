@@ -9,6 +9,7 @@ from rafka.core.metadata.image import TopicImage
 from rafka.core.metadata.mirrors.model import NOTICES, Mirror, MirrorFact, fact, source_id, topics_of
 from rafka.core.node.context import NodeContext
 from rafka.core.node.mirrors.copier import BACKOFF_NS, PartitionCopier
+from rafka.core.node.mirrors.erasure_rounds import ErasureRounds
 from rafka.core.node.mirrors.fetcher import SourceFetcher
 from rafka.core.node.mirrors.group_rounds import GroupRounds, PlacedOffsets
 from rafka.core.node.mirrors.handover import Handover
@@ -87,7 +88,8 @@ class MirrorLink:
             self._end_rounds()
         self.source.mirror = mirror
         if is_syncing and not self.rounds:
-            self.rounds = TopicRounds(node, self.source), GroupRounds(node, self.source, self._placed)
+            metadata, groups = TopicRounds(node, self.source), GroupRounds(node, self.source, self._placed)
+            self.rounds = metadata, groups, ErasureRounds(node, self.source)
         topics = topics_of(image, mirror.name, MIRRORING, STOPPING)
         copiers, handovers, self.copiers, self._handovers = self.copiers, self._handovers, {}, {}
         for topic in topics:

@@ -15,7 +15,7 @@ from rafka.core.api.update_extents_request import UpdateExtentsRequest
 from rafka.core.api.update_extents_response import UpdateExtentsResponse
 from rafka.core.config.log import TIER_HOLD
 from rafka.core.coordinator.extents.shard import ExtentOperation
-from rafka.core.effects import PutObject
+from rafka.core.effects import PutObject, Unlink
 from rafka.core.errors import ErrorCode
 from rafka.core.events import Failed
 from rafka.core.log.tiered import policy
@@ -23,6 +23,7 @@ from rafka.core.machine import Entropy, Outbox, bind
 from rafka.core.message.base import replaced
 from rafka.core.node.script_pool import ScriptPool
 from rafka.core.node.tiering.client import ExtentCall, ExtentClient
+from rafka.core.node.tiering.eraser import StoreEraser
 from rafka.core.node.tiering.reader import RemoteReader
 from rafka.core.record.compression import Codecs
 from rafka.core.record.crc32c import crc32c
@@ -74,6 +75,8 @@ class Archiver:
     """The head of the list, as last committed; None: the list must be opened."""
     end_offset: int = 0
     _call: ExtentCall | None = None
+    eraser: StoreEraser | None = None
+    """Set with the first list, if the store may have erased records."""
     _uploaded: Extent | None = None
     """An object that waits for its append."""
     _has_strays: bool = False
@@ -104,6 +107,8 @@ class Archiver:
         self._is_closed, log = True, self.partition.log
         if self._call is not None:
             self._call.on_done = None
+        if self.eraser is not None:
+            self.tools.out.effects.append(Unlink(self.eraser.scratch))
         self.tools.out.alarms.clear(self.advance)
         log.attach_remote(None, -1)
         log.move_hold(TIER_HOLD, keep_from=0, compact_to=0)
@@ -116,6 +121,11 @@ class Archiver:
         """Delete the records below an offset from the list, durably, and let the local files follow."""
         self._purges.append((offset, now.mono + max(timeout_ms, 1_000) * 1_000_000, on_done))
         self.advance(now)
+
+    @property
+    def erasure_problem(self) -> str:
+        """What the erasure of objects waits for, or why it has failed."""
+        return "" if self.eraser is None else self.eraser.problem
 
     def bytes_after(self, offset: int) -> int:
         """Return about the size of the log behind the extent of an offset, with its local part."""
@@ -178,7 +188,8 @@ class Archiver:
         self._purges = [one for one in self._purges if one not in ended]
         for offset, _, on_done in ended:
             on_done(None if offset <= start else ErrorCode.REQUEST_TIMED_OUT, now)
-        times = [at for at in (self._retry_at, *(one[1] for one in self._purges)) if at > now.mono]
+        erases_at = 0 if self.eraser is None else self.eraser.retry_at
+        times = [at for at in (self._retry_at, erases_at, *(one[1] for one in self._purges)) if at > now.mono]
         if times and not self._is_closed:
             self.tools.out.alarms.set(self.advance, MonoNs(min(times)))
 
@@ -234,12 +245,17 @@ class Archiver:
             self._ask(ExtentOperation.LIST, bind(self._listed, (head, extents)), last)
             return
         self.reader.extents, self._has_strays = extents, False
+        if self.eraser is None and self._has_erased_objects:
+            tools = self.reader.cache, self.tools.client
+            self.eraser = StoreEraser(self.partition, self.leader_epoch, *tools, page.list_version)
         self._take_head(replaced(page, extents=b""))
 
     def _changed(self, added: Extent | None, head: UpdateExtentsResponse, _now: Now) -> None:
         if added is not None:
             self._uploaded = self._due_ms = None
-            if added.end_offset > self.end_offset:
+            if added.end_offset > self.end_offset or (
+                self.extents.spans(added) and self.extents.pop(added.end_offset)
+            ):
                 self.extents.put(added)
         self._has_strays = (
             self._has_strays and self._list is not None and self._list.list_version == head.list_version
@@ -319,6 +335,24 @@ class Archiver:
             self.tools.uploads.add(until(lambda: not self.is_current, self._upload(due)), self._put)
         elif self._has_strays:
             self._ask(ExtentOperation.APPEND, bind(self._changed, None))
+        elif self.eraser is not None and self._has_erased_objects and now.mono >= self.eraser.retry_at:
+            self._is_uploading = True
+            self.tools.uploads.add(until(lambda: not self.is_current, self._erase(self.eraser)), self._erased)
+
+    @property
+    def _has_erased_objects(self) -> bool:
+        erasures = self.partition.log.config.erasures
+        return erasures is not None and not erasures.is_stored(self.partition.index)
+
+    def _erase(self, eraser: StoreEraser) -> Script[Extent | str | None]:
+        if self._list is None:
+            return None
+        return (yield from eraser.step(self.extents, self._list, self.tools.entropy.below(1 << 32)))
+
+    def _erased(self, result: Extent | str | None, now: Now) -> None:
+        assert self.eraser is not None
+        self.eraser.stepped(now)
+        self._put(result, now)
 
     def _upload(self, due: range) -> Script[Extent | str | None]:
         """Return the uploaded extent, or why there is none. None: the range is no longer wanted."""

@@ -76,7 +76,7 @@ class ChunkCache:
         if (known := self.index(log, extent)) is not None:
             return known
         log.traffic.store_reads += 1
-        data = yield from self._read(
+        data = yield from self.read(
             extent, (extent.size_bytes, extent.index_bytes, extent.index_crc), is_live
         )
         if isinstance(data, ErrorCode):
@@ -95,7 +95,7 @@ class ChunkCache:
         ends = loaded.index.chunks
         start = ends[number - 1].end_position if number else 0
         log.traffic.store_reads += 1
-        data = yield from self._read(
+        data = yield from self.read(
             extent, (start, ends[number].end_position - start, ends[number].crc), is_live
         )
         if isinstance(data, ErrorCode):
@@ -114,7 +114,7 @@ class ChunkCache:
         self._keep(_key(log, extent, INDEX), loaded)
         return chunk
 
-    def _read(
+    def read(
         self, extent: Extent, part: tuple[int, int, int], is_live: Callable[[], bool]
     ) -> Script[bytes | ErrorCode]:
         """Read the bytes at a position, with a length and a CRC."""
@@ -170,11 +170,14 @@ def _divided(log: Log, stored: bytes, aborted: AbortIndex, *, is_foreign: bool) 
     Those of another topic get epoch 0. A consumer that saw a higher one would take this topic's leaders for deposed.
     """
     chunk, view, plain, position = RemoteChunk(aborted), memoryview(stored), bytearray(), 0
-    is_changed = False
+    is_changed, erasures = False, log.config.erasures
+    is_filtered = erasures is not None and not erasures.is_stored(log.identity[1])
     while position < len(view):
         header = Header(view, position)
         end, cost_ns = position + header.size_bytes, BATCH_NS
-        if not is_changed and (is_foreign or header.codec == ENCRYPTED or is_covered(log, header)):
+        if not is_changed and (
+            is_foreign or header.codec == ENCRYPTED or (is_filtered and is_covered(log, header))
+        ):
             is_changed = True
             plain += view[:position]
         if is_changed:
@@ -183,7 +186,7 @@ def _divided(log: Log, stored: bytes, aborted: AbortIndex, *, is_foreign: bool) 
             if is_foreign:
                 batch = bytearray(batch)
                 patch(batch, header.base_offset, 0)
-            plain += batch if log.config.erasures is None else (yield from visible(log, batch))
+            plain += (yield from visible(log, batch)) if is_filtered else batch
         position = end
         chunk.end_offsets.append(header.last_offset + 1)
         chunk.positions.append(len(plain) if is_changed else end)

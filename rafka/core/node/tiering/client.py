@@ -49,6 +49,11 @@ class ExtentClient:
     _failures: int = 0
     _warn_at: int = 0
 
+    @property
+    def is_busy(self) -> bool:
+        """Whether requests wait for room."""
+        return bool(self._waiting)
+
     def ask(self, call: ExtentCall) -> ExtentCall:
         """Send a request as soon as there is room."""
         self._waiting.append(call)

@@ -11,6 +11,7 @@ from rafka.core.log.erasure.eraser import Eraser
 from rafka.core.log.journal.journal import Journal
 from rafka.core.log.read import offsets
 from rafka.core.log.state import NEVER
+from rafka.core.node.tiering.eraser import StoreEraser
 from rafka.core.script import Script
 from rafka.sim.zoo.registry import Plant, family
 
@@ -58,3 +59,29 @@ def _passes_receipts(plant: Plant) -> None:
 
     plant.patch(cleaner, "erasable_offset", erasable)
     plant.patch(eraser, "erasable_offset", erasable)
+
+
+@bug(
+    "ES08",
+    _OWN,
+    "the store is done while replaced objects remain",
+    "ER1",
+    faults=("store.undeleted",),
+)
+def _forgets_old_objects(plant: Plant) -> None:
+    def unlisted(original: Any, *args: Any) -> Script[list[Any]]:
+        if (yield from original(*args)):
+            plant.hit()
+        return []
+
+    plant.patch(StoreEraser, "_unlisted", unlisted)
+
+
+@bug("ES09", _OWN, "objects are not rewritten", "ER1", "ER2")
+def _skips_objects(plant: Plant) -> None:
+    def has_hit(original: Any, *args: Any) -> Script[bool]:
+        if (yield from original(*args)):
+            plant.hit()
+        return False
+
+    plant.patch(StoreEraser, "_has_hit", has_hit)

@@ -139,7 +139,7 @@ def _trusts_the_store(plant: Plant) -> None:
                 return answer.data
         return (yield from original(cache, extent, part, is_live))
 
-    plant.patch(ChunkCache, "_read", read)
+    plant.patch(ChunkCache, "read", read)
 
 
 @bug("TS09", "KIP-405", "a search by time looks only at the local files", "TI5")

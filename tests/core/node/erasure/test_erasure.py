@@ -6,6 +6,7 @@ from random import Random
 import pytest
 
 from rafka.client.erasure import copies_of
+from rafka.core.api.alter_configs_request import AlterConfigsRequest, AlterConfigsResource
 from rafka.core.api.describe_erasures_request import DescribeErasuresRequest
 from rafka.core.api.erase_records_request import EraseRecordsRequest
 from rafka.core.config.security.erasures import Erasure, key_hash
@@ -164,6 +165,8 @@ def test_a_batch_that_cannot_be_read_keeps_its_replica_pending():
 def test_a_legal_hold_refuses_it():
     world = broker(legal_hold="true")
     write(world, ADA)
+    replaced = AlterConfigsResource(resource_type=2, resource_name="t", configs=[])
+    assert not world.connect().ask(AlterConfigsRequest(resources=[replaced])).responses[0].error_code
     refused = erase(world, ADA.key)
     assert (refused.error_code, "legal hold" in refused.error_message) == (ErrorCode.POLICY_VIOLATION, True)
     assert keys(world) == {0: ADA.key}

@@ -90,6 +90,7 @@ _FIELDS = {
     "include_cluster_authorized_operations": True,
     "include_authorized_operations": True,
     "DescribeErasures.list_from": -1,
+    "EraseRecords.stored_partition": -1,
     "OpData.value": 1.0,
     "validate_only": True,
     "Metadata.allow_auto_topic_creation": False,

@@ -130,8 +130,11 @@ def leader_epochs(access: RequestAccess, body: Any) -> Any:
 
 
 def erase(access: RequestAccess, body: Any) -> Any:
-    """Require Delete on the topic."""
-    access.require(rights.DELETE_TOPIC, body.topic)
+    """Require Delete on the topic. Only brokers report on the object store."""
+    if body.stored_partition >= 0:
+        access.require(rights.CLUSTER_ACTION)
+    else:
+        access.require(rights.DELETE_TOPIC, body.topic)
     return body
 
 

@@ -1,0 +1,108 @@
+"""Copies the erasures of a Rafka source. A mirrored log has the source's epochs, so they fit as they are.
+
+    ApiVersions ──▶ DescribeErasures ──▶ EraseRecords
+
+An erasure raises the leader epoch of all its topic's partitions. So a round asks only about the topics whose first
+partition has a new epoch.
+"""
+
+from rafka.core.api.api_versions_response import ApiVersionsResponse
+from rafka.core.api.describe_erasures_request import DescribeErasuresRequest
+from rafka.core.api.describe_erasures_response import DescribeErasuresResponse
+from rafka.core.api.erase_records_request import EraseRecordsRequest
+from rafka.core.api.erase_records_response import EraseRecordsResponse
+from rafka.core.config.topic import MIRRORING
+from rafka.core.errors import code_of
+from rafka.core.message import Message
+from rafka.core.metadata.capabilities import ERASURES
+from rafka.core.metadata.features import versions_request
+from rafka.core.metadata.mirrors.model import source_id, topics_of
+from rafka.core.node.context import NodeContext
+from rafka.core.node.mirrors.rounds import Receiver, Rounds, StageOutcomes
+from rafka.core.node.mirrors.source import SourceCluster
+from rafka.core.types import Now, Uuid
+
+
+class ErasureRounds(Rounds):
+    """The rounds of the one broker that follows a mirror's metadata."""
+
+    def __init__(self, node: NodeContext, source: SourceCluster) -> None:
+        super().__init__(node, source, "erasures")
+        self._copied: dict[Uuid, tuple[int, int]] = {}
+        """By a topic's id here: how many of the source's erasures it has, and the epoch at which they were all."""
+        self._due: dict[str, tuple[Uuid, int]] = {}
+        """By the source's name of a topic of this round: its id here, and the source's epoch."""
+        self._sent: dict[Uuid, tuple[int, int]] = {}
+        self._refusals: list[str] = []
+        self._has_more = False
+
+    def first_stage(self, now: Now) -> None:
+        """Ask whether the source has erasures at all, if a topic may have new ones."""
+        image, mirror = self.node.image, self.source.mirror
+        self._due, self._sent, self._refusals = {}, {}, []
+        for topic in topics_of(image, mirror.name, MIRRORING):
+            name = topic.name.removeprefix(mirror.prefix)
+            theirs = self.source.topics.get(name)
+            if theirs is not None and theirs.partitions and theirs.topic_id == source_id(image, topic.name):
+                epoch = theirs.partitions[0].leader_epoch
+                if epoch > self._copied.get(topic.topic_id, (0, 0))[1]:
+                    self._due[name] = topic.topic_id, epoch
+        self._has_more = False
+        self.ask([(self.source.address, versions_request())] if self._due else [], self._describe, now)
+
+    def _describe(self, outcomes: StageOutcomes, now: Now) -> None:
+        requests: list[tuple[Receiver, Message]] = []
+        for address, _, response in outcomes:
+            if not isinstance(response, ApiVersionsResponse):
+                self.failed("erasures", response)
+            elif ERASURES.is_in(
+                {one.name: (one.min_version, one.max_version) for one in response.supported_features}
+            ):
+                requests += [
+                    (
+                        address,
+                        DescribeErasuresRequest(topic=name, list_from=self._copied.get(topic_id, (0, 0))[0]),
+                    )
+                    for name, (topic_id, _) in self._due.items()
+                ]
+            else:
+                self._copied |= {topic_id: (0, epoch) for topic_id, epoch in self._due.values()}
+        self.ask(requests, self._adopt, now)
+
+    def _adopt(self, outcomes: StageOutcomes, now: Now) -> None:
+        image, requests = self.node.image, list[tuple[Receiver, Message]]()
+        for _, request, response in outcomes:
+            assert isinstance(request, DescribeErasuresRequest)
+            topic = image.topic_by_id(self._due[request.topic][0])
+            if not isinstance(response, DescribeErasuresResponse):
+                self.failed("erasures", response)
+            elif response.error_code:
+                why = code_of(response.error_code).name
+                self._refusals.append(f"{request.topic}: the source does not show its erasures: {why}")
+            elif (
+                topic is not None
+                and 0 < len(response.partitions) <= len(topic.partitions)
+                and response.topic_id == source_id(image, topic.name)
+            ):
+                count = request.list_from + len(response.erasures)
+                reached = count, response.partitions[0].leader_epoch if count >= response.count else 0
+                self._has_more = self._has_more or count < response.count
+                (self._sent if response.erasures else self._copied)[topic.topic_id] = reached
+                if response.erasures:
+                    wanted = EraseRecordsRequest(
+                        topic=topic.name, topic_id=topic.topic_id, adopted=response.erasures
+                    )
+                    requests.append((image.node_id, wanted))
+        self.ask(requests, self._adopted, now)
+
+    def _adopted(self, outcomes: StageOutcomes, now: Now) -> None:
+        for _, request, response in outcomes:
+            assert isinstance(request, EraseRecordsRequest)
+            if not isinstance(response, EraseRecordsResponse):
+                self.failed("erasures", response)
+            elif response.error_code:
+                why = response.error_message or code_of(response.error_code).name
+                self._refusals.append(f"{request.topic}: the source's erasures are not applied: {why}")
+            else:
+                self._copied[request.topic_id] = self._sent[request.topic_id]
+        self.finish(now, has_more=self._has_more and not self._refusals, refusals=self._refusals)

@@ -1,0 +1,202 @@
+"""Erasure in the object store, for one partition and one leader epoch. Each erasure begins a new epoch.
+
+    for each older extent: scan ──▶ on a hit, upload a filtered copy, which takes the extent's place in the list
+    then: wait until the store has no older object that the list lacks ──▶ tell the controller
+
+Uploads wait until the local log is erased. So objects from this epoch's first version on need no scan.
+"""
+
+from collections.abc import Iterator
+from typing import Final
+
+from rafka.core.api.erase_records_request import EraseRecordsRequest
+from rafka.core.api.update_extents_request import UpdateExtentsRequest
+from rafka.core.api.update_extents_response import UpdateExtentsResponse
+from rafka.core.coordinator.extents.shard import REMOVALS_MAX, ExtentOperation
+from rafka.core.effects import OBJECTS_MAX, ListObjects, PutObject, Unlink, Write
+from rafka.core.errors import CorruptRecord, ErrorCode, StorageError
+from rafka.core.events import Failed, Listed, PeerEvent
+from rafka.core.log.directory import ensure
+from rafka.core.log.erasure.batch_filter import erased_keys, is_covered
+from rafka.core.log.erasure.eraser import OBJECT_SCRATCH, ErasureFailure, stored_remainder
+from rafka.core.log.formats.checkpoint import TEMPORARY
+from rafka.core.node.tiering.chunks import BATCH_NS, DECRYPTION_NS, ChunkCache
+from rafka.core.node.tiering.client import ExtentCall, ExtentClient
+from rafka.core.record.batch import Batch, Header, patch
+from rafka.core.record.crc32c import crc32c
+from rafka.core.record.encryption import DecryptionError
+from rafka.core.record.stream import CpuBudget, CpuSteps
+from rafka.core.replication.partition import Partition
+from rafka.core.script import Script
+from rafka.core.shape import evolve, field, mutable
+from rafka.core.store.extents import Extent, Extents, ObjectId, folder_of, object_id_of
+from rafka.core.store.layout import ExtentIndex, index_in
+from rafka.core.types import File, FileSlice, Now
+
+PAUSE_NS: Final = 200_000_000
+DOUBLINGS_MAX: Final = 7
+
+
+@mutable(repr=False)
+class StoreEraser:
+    """first_version: of the list, when this leader opened it. problem: what it waits for, or its last failure."""
+
+    partition: Partition
+    leader_epoch: int
+    cache: ChunkCache
+    client: ExtentClient
+    first_version: int
+    problem: str = ""
+    retry_at: int = 0
+    _offset: int = 0
+    """The extents below it have no erased record."""
+    _pauses: int = 0
+    _must_pause: bool = False
+    _budget: CpuBudget = field(factory=CpuBudget)
+
+    @property
+    def scratch(self) -> File:
+        """The file in which an object is built."""
+        return File(f"{self.partition.log.directory}/{OBJECT_SCRATCH}{self.leader_epoch}{TEMPORARY}")
+
+    def step(self, extents: Extents, head: UpdateExtentsResponse, nonce: int) -> Script[Extent | str | None]:
+        """Do the next piece of work. Return an extent to replace the one of its range, or why its put failed."""
+        extent, self._must_pause = extents.after(self._offset), False
+        while extent is not None and extent.version >= self.first_version:
+            self._offset = extent.end_offset
+            extent = extents.after(self._offset)
+        try:
+            if extent is None:
+                yield from self._finish(extents, head)
+                return None
+            index = index_in(
+                (yield from self._read(extent, extent.size_bytes, extent.index_bytes, extent.index_crc))
+            )
+            if (yield from self._has_hit(extent, index)):
+                identity = (head.home, *self.partition.log.identity, head.list_version, nonce)
+                return (yield from self._copy(extent, index, Extent._make((*extent[:-5], *identity))))
+        except (CorruptRecord, DecryptionError, ErasureFailure, StorageError) as error:
+            self.problem, self._must_pause = str(error), True
+            yield Unlink(self.scratch)
+            return None
+        self._offset, self.problem, self._pauses = extent.end_offset, "", 0
+        return None
+
+    def stepped(self, now: Now) -> None:
+        """Pause after a step that has failed, or that waits for others."""
+        if self._must_pause:
+            self.retry_at = now.mono + (PAUSE_NS << min(self._pauses, DOUBLINGS_MAX))
+            self._pauses, self._must_pause = self._pauses + 1, False
+
+    # ---- one extent ----------------------------------------------------------------------------------
+
+    def _read(self, extent: Extent, position: int, length: int, crc: int) -> Script[bytes]:
+        data = yield from self.cache.read(extent, (position, length, crc), lambda: False)
+        if isinstance(data, ErrorCode):
+            raise ErasureFailure(f"{extent.object_id.name} cannot be read: {data.name}")
+        return bytes(data)
+
+    def _chunk(self, extent: Extent, index: ExtentIndex, number: int) -> Script[bytes]:
+        start, end = index.chunks[number - 1].end_position if number else 0, index.chunks[number]
+        return self._read(extent, start, end.end_position - start, end.crc)
+
+    def _batches(self, extent: Extent, chunk: bytes) -> Iterator[Batch]:
+        """Those of another topic get epoch 0, as readers see them."""
+        view = memoryview(bytearray(chunk))
+        while view:
+            header = Header(view)
+            batch, view = view[: header.size_bytes], view[header.size_bytes :]
+            if extent.topic_id != self.partition.topic_id:
+                patch(batch, header.base_offset, 0)
+            yield batch, Header(batch)
+
+    def _has_hit(self, extent: Extent, index: ExtentIndex) -> Script[bool]:
+        for number in range(len(index.chunks)):
+            chunk = yield from self._chunk(extent, index, number)
+            if (yield from self._budget.run(self._search(extent, chunk), self.partition.log.pause)):
+                return True
+        return False
+
+    def _search(self, extent: Extent, chunk: bytes) -> CpuSteps[bool]:
+        log = self.partition.log
+        for batch in self._batches(extent, chunk):
+            yield DECRYPTION_NS
+            if is_covered(log, batch[1]) and (yield from erased_keys(log, log.keyring.decrypt(batch))):
+                return True
+        return False
+
+    def _filtered(self, extent: Extent, chunk: bytes) -> CpuSteps[bytearray]:
+        left = bytearray()
+        for batch in self._batches(extent, chunk):
+            yield BATCH_NS
+            left += yield from stored_remainder(self.partition.log, batch)
+        return left
+
+    def _copy(self, extent: Extent, index: ExtentIndex, renamed: Extent) -> Script[Extent | str]:
+        """Upload an object without the erased records. Its chunks have the same offsets."""
+        file, size_bytes, chunks = self.scratch, 0, []
+        ensure((yield Unlink(file)))
+        for number, end in enumerate(index.chunks):
+            chunk = yield from self._chunk(extent, index, number)
+            left = yield from self._budget.run(self._filtered(extent, chunk), self.partition.log.pause)
+            ensure((yield Write(file, size_bytes, [left])))
+            size_bytes += len(left)
+            chunks.append(end._replace(end_position=size_bytes, crc=crc32c(left)))
+        # The largest time of a chunk may be that of an erased record, so searches must not rely on finding it.
+        encoded = evolve(index, chunks=chunks, has_wrong_headers=True).encode()
+        answer = yield PutObject(renamed.object_id.name, [FileSlice(file, 0, size_bytes), encoded])
+        yield Unlink(file)
+        if isinstance(answer, Failed):
+            self.problem = f"a rewritten object cannot be stored: {answer.text}"
+            return answer.text
+        return renamed._replace(size_bytes=size_bytes, index_bytes=len(encoded), index_crc=crc32c(encoded))
+
+    # ---- the end -------------------------------------------------------------------------------------
+
+    def _finish(self, extents: Extents, head: UpdateExtentsResponse) -> Script[None]:
+        partition, brokers = self.partition, self.client.brokers
+        erasures = partition.log.config.erasures
+        assert erasures is not None
+        count, self._must_pause = len(erasures.entries), True
+        if unlisted := (yield from self._unlisted(extents, head.home)):
+            self.problem = f"older objects are not deleted yet, such as {unlisted[0].name}"
+            rows = (
+                Extent(0, one.end_offset, 0, 0, 0, 0, 0, 0, *one[:3], one.version, one.nonce).row
+                for one in unlisted
+            )
+            request = UpdateExtentsRequest(operation=ExtentOperation.COLLECT, extents=b"".join(rows))
+            if not self.client.is_busy:
+                self.client.ask(ExtentCall(request, _ignore))
+            return
+        self.problem = "the controller has yet to record that it is done"
+        report = EraseRecordsRequest(
+            topic=partition.topic,
+            topic_id=partition.topic_id,
+            stored_partition=partition.index,
+            stored_count=count,
+        )
+        brokers.send(self, brokers.image.node_id, report)
+
+    def _unlisted(self, extents: Extents, home: bytes) -> Script[list[ObjectId]]:
+        """Return some of the partition's objects that may have erased records: replaced, expired or never listed."""
+        folder = f"{folder_of(home)}/{self.partition.topic_id.hex()}/{self.partition.index}"
+        found: list[ObjectId] = []
+        after = ""
+        while len(found) < REMOVALS_MAX:
+            answer = yield ListObjects(folder, after)
+            if not isinstance(answer, Listed):
+                assert isinstance(answer, Failed)
+                raise ErasureFailure(f"the store cannot be listed: {answer.text}")
+            ids = (object_id_of(entry.name) for entry in answer.entries)
+            found += (one for one in ids if one and one.version < self.first_version and not extents.has(one))
+            if len(answer.entries) < OBJECTS_MAX:
+                break
+            after = answer.entries[-1].name
+        return found[:REMOVALS_MAX]
+
+    def answered(self, event: PeerEvent, now: Now) -> None:
+        """Ignore the controller's response: the report is repeated until the metadata shows it."""
+
+
+def _ignore(_response: UpdateExtentsResponse, _now: Now) -> None:
+    """The next listing shows the result."""

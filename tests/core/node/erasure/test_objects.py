@@ -1,0 +1,46 @@
+"""Erasure of a tiered topic's objects on one broker."""
+
+import pytest
+
+from rafka.core.record.builder import Record, build_batch
+from tests.core.node.encryption.test_encrypted_topics import A
+from tests.core.node.erasure.test_erasure import erase, holders, settle
+from tests.core.node.requests.test_fetch import values
+from tests.core.node.tiering.tiered import CHECK_MS, Tiered, time_of
+
+
+def filled(topic):
+    """Of twelve records, those at the offsets 1 and 9 have the key. The first eight are only in the store."""
+    world = Tiered(topic, encryption_keys=A)
+    for offset in range(12):
+        record = Record(b"ada", b"planted") if offset % 8 == 1 else Record(None, b"%d" % offset)
+        assert not world.admin.produce(build_batch([record], timestamp=time_of(offset)), 0)
+    world.wait(3 * CHECK_MS)
+    return world
+
+
+@pytest.mark.parametrize("topic", [{}, {"encryption_key": "a"}, {"receipts": "on"}])
+def test_only_the_objects_with_the_key_are_replaced_and_a_restart_reads_none_again(topic):
+    world = filled(topic)
+    assert values(world.fetch(1))[0] == b"planted"
+    before = set(world.store.names)
+    erase(world, b"ada", topic="jobs")
+    assert b"planted" not in values(world.fetch(1))
+    assert settle(world, "jobs") == {}
+    assert len(before - set(world.store.names)) == 1
+    assert not [one for one in world.store.objects.values() if b"planted" in one] + holders(world, b"planted")
+    gets = world.store.requests["get"]
+    world.restart()
+    assert settle(world, "jobs") == {}
+    assert world.store.requests["get"] == gets
+    assert [values(world.fetch(offset))[0] for offset in (0, 2, 3, 4)] == [b"0", b"2", b"3", b"4"]
+    assert world.listed(time_of(1)) == 2
+
+
+def test_the_store_stays_pending_while_it_does_not_answer():
+    world = filled({})
+    world.stalled = []
+    erase(world, b"ada", topic="jobs")
+    assert list(settle(world, "jobs")) == ["jobs-0 in the object store"]
+    world.unstall()
+    assert settle(world, "jobs") == {}
