@@ -199,11 +199,17 @@
   (func (export "proc_exit") (param i32) (call $fail (i32.const {EXITED})))
   (func (export "sched_yield") (result i32) (i32.const 0))
   (func (export "fd_prestat_get") (param i32 i32) (result i32) (i32.const 8))
-  (func (export "args_get") (param i32 i32) (result i32) (i32.const 0))
+
+  ;; The only argument is the program's name, "main", on which libraries for options and logs count.
+  (func (export "args_get") (param $pointer i32) (param $at i32) (result i32)
+    (i32.store $module (local.get $pointer) (local.get $at))
+    (i32.store $module (local.get $at) (i32.const 0x6E69_616D))
+    (i32.store8 $module offset=4 (local.get $at) (i32.const 0))
+    (i32.const 0))
 
   (func (export "args_sizes_get") (param $count i32) (param $size i32) (result i32)
-    (i32.store $module (local.get $count) (i32.const 0))
-    (i32.store $module (local.get $size) (i32.const 0))
+    (i32.store $module (local.get $count) (i32.const 1))
+    (i32.store $module (local.get $size) (i32.const 5))
     (i32.const 0))
 
   (func (export "environ_sizes_get") (param $count i32) (param $size i32) (result i32)

@@ -9,12 +9,29 @@ import rafka.testing
 from rafka.client import Admin, Producer
 from rafka.client.offsets import TopicPartition
 from rafka.client.partitioner import partition_of
+from rafka.connect.cluster import ConnectCluster
+from rafka.connect.connector import ConnectorContext
 from rafka.connect.errors import FatalError
 from rafka.connect.pipeline.file import PipelineError, parse_pipeline
 from rafka.connect.wasm.step import lone_step
+from rafka.connect.worker.loops import TaskRun
+from rafka.connect.worker.runner import run_task
 from rafka.streams import ModuleFailed, TestDriver, TopologyError, stream
 from tests.connect.support import committed, drain
-from tests.wasm.support import COPY, LAST_BYTE, LOOP, TO_OTHER, TRAP, WILD, ending, module, when
+from tests.wasm.support import (
+    COPY,
+    HELLO,
+    LAST_BYTE,
+    LOOP,
+    TO_OTHER,
+    TRAP,
+    WILD,
+    ending,
+    module,
+    outcomes,
+    sandbox_of,
+    when,
+)
 
 FAULTY = module(when("L", LOOP) + when("T", COPY + TRAP) + when("W", WILD) + when("o", TO_OTHER, COPY))
 DIGIT_UP = f"""(local.set $n (i32.sub {LAST_BYTE} (i32.const 1)))
@@ -109,6 +126,37 @@ def test_what_a_topic_would_refuse_is_a_dead_letter_and_takes_its_siblings_along
         large: "a result has 2,005 bytes, and other takes 1,920",
         b"keyless": "a result has no key, which the compacted topic other needs",
     }
+
+
+def test_a_time_that_the_output_would_refuse_is_a_dead_letter_and_is_logged(broker, tmp_path):
+    broker.create_topic("in", message_timestamp_after_max_ms=1 << 62)
+    broker.create_topic("out", message_timestamp_before_max_ms=3_600_000)
+    with Producer(broker.bootstrap) as producer:
+        for value, timestamp in [(b"old", 1000), (b"now", None), (b"early", 1 << 45)]:
+            producer.enqueue("in", value, timestamp=timestamp)
+    run = TaskRun(
+        task_of(tmp_path, module()),
+        ConnectorContext("p", ConnectCluster(broker.bootstrap), log=(log := []).append),
+    )
+    run.draining.set()
+    run_task(run)
+    assert [one.value for one in committed(broker, "out")] == [b"now"]
+    assert reasons(broker) == {
+        b"old": "its timestamp 1000 is beyond message.timestamp.before.max.ms of out",
+        b"early": f"its timestamp {1 << 45} is beyond message.timestamp.after.max.ms of out",
+    }
+    assert "rejected; offset 2 of in-0: its timestamp" in log[-1]
+
+
+def test_a_module_has_a_name_as_its_argument():
+    imports = "".join(
+        f'(import "wasi_snapshot_preview1" "{name}" (func ${name} (param i32 i32) (result i32)))'
+        for name in ("args_sizes_get", "args_get")
+    )
+    start = """(drop (call $args_sizes_get (i32.const 200) (i32.const 124)))
+      (drop (call $args_get (i32.const 120) (i32.const 300)))"""
+    sandbox = sandbox_of(module(HELLO, start=start, imports=imports), (lines := []).append)
+    assert (outcomes(sandbox, [b"x"]), lines) == ([[]], ["main\0"])
 
 
 @pytest.mark.parametrize(

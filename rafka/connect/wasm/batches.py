@@ -21,6 +21,7 @@ from rafka.connect.worker.loops import TaskRun
 from rafka.core.errors import CorruptRecord
 from rafka.core.record.columns import EncodedTails
 from rafka.core.record.reader import RecordTails, fields_in
+from rafka.formats.units import counted
 from rafka.wasm.sandbox import WasmResults
 from rafka.wasm.settings import UnusableModule
 
@@ -29,7 +30,7 @@ TRANSACTION_S, TRANSACTION_BYTES = 0.5, 16 << 20
 READ_BYTES = 1 << 20
 """Batches are decoded together until they have this size."""
 TERMS_S = 10.0
-NO_KEY = -1
+NO_KEY = NO_TIME = -1
 
 
 def run_batches(run: TaskRun, topics: KafkaInput, step: WasmStep) -> None:
@@ -44,6 +45,8 @@ def run_batches(run: TaskRun, topics: KafkaInput, step: WasmStep) -> None:
             except UnusableModule as error:
                 raise FatalError(str(error)) from None
             topics.forward_tails(work.runs, work.letters, unread)
+            if work.letters:
+                run.context.log(f"{counted(len(work.letters), 'record')} rejected; {work.rejection}")
         run.count(work.read, sum(len(one.tails) for one in work.runs), len(work.letters))
         if loops.is_drained(run, topics, 0, has_read=bool(batches)):
             return
@@ -80,6 +83,8 @@ class _Transaction:
         self._size_bytes = self.read = 0
         self.runs: list[TailRun] = []
         self.letters: list[EncodedRecord] = []
+        self.rejection = ""
+        """Where the last dead letter is from, and why."""
 
     def take(self, batches: list[ConsumerBatch]) -> dict[TopicPartition, int]:
         """Transform records until it is time to commit. Return the first offsets of the others."""
@@ -114,6 +119,7 @@ class _Transaction:
             origin = RecordOrigin(*place, offset, records.times[index], None, records.tails[index], ())
             reason = f"it is malformed, so this value has its key and headers too: {error}"
         self.letters.append(self._task.dead_letter(origin, reason))
+        self.rejection = f"offset {offset} of {place}: {reason}"
         self._size_bytes += len(records.tails[index])
 
     def _distribute(
@@ -125,11 +131,11 @@ class _Transaction:
         sizes, has_keyless = list(map(len, tails)), NO_KEY in hashes
         self._size_bytes += sum(sizes)
         refused: dict[int, str] = {}
-        if any(
-            max(sizes) > one.record_bytes or (one.needs_keys and has_keyless) for _, one in targets.values()
-        ):
+        own_times, now_ms = records.times[start : start + results.taken], time.time_ns() // 1_000_000
+        worst = [(max(sizes), NO_KEY if has_keyless else 0, one(own_times)) for one in (min, max)]
+        if any(_refusal(*target, *one, now_ms) for target in targets.values() for one in worst):
             for source, size, output, key in zip(sources, sizes, outputs, hashes, strict=True):
-                if reason := _refusal(*targets[output], size, key):
+                if reason := _refusal(*targets[output], size, key, own_times[source], now_ms):
                     refused.setdefault(source, reason)
         for source, reason in refused.items():
             self._reject(place, records, start + source, reason)
@@ -143,17 +149,20 @@ class _Transaction:
                 if source not in refused:
                     topic, count = ways[output]
                     lanes[topic, (place.partition if key == NO_KEY else key) % count].append(index)
-        times = list(map(records.times[start : start + results.taken].__getitem__, sources))
+        times = list(map(own_times.__getitem__, sources))
         for lane, indices in lanes.items():
             some = EncodedTails(map(tails.__getitem__, indices))
             self.runs.append(TailRun(TopicPartition(*lane), some, list(map(times.__getitem__, indices))))
 
 
-def _refusal(topic: str, terms: TopicTerms, size_bytes: int, key_hash: int) -> str:
+def _refusal(topic: str, terms: TopicTerms, size_bytes: int, key_hash: int, time_ms: int, now_ms: int) -> str:
     if size_bytes > terms.record_bytes:
         return f"a result has {size_bytes:,} bytes, and {topic} takes {terms.record_bytes:,}"
     if terms.needs_keys and key_hash == NO_KEY:
         return f"a result has no key, which the compacted topic {topic} needs"
+    if time_ms != NO_TIME and not -terms.future_ms <= now_ms - time_ms <= terms.past_ms:
+        side = "before" if time_ms < now_ms else "after"
+        return f"its timestamp {time_ms} is beyond message.timestamp.{side}.max.ms of {topic}"
     return ""
 
 

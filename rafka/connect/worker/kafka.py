@@ -10,6 +10,7 @@ import time
 from collections.abc import Iterator, Mapping, Sequence
 from contextlib import ExitStack, suppress
 from itertools import groupby
+from math import inf
 from operator import attrgetter
 from typing import NamedTuple
 
@@ -45,14 +46,23 @@ DELIVERY_TIMEOUT_MS = 45_000
 FETCH_WAIT_MS = 200
 HEARTBEAT_MS = 1000
 """A sink learns this soon that another instance wants a share of its partitions."""
+METADATA_AGE_MS = 10_000
+"""And this soon that a topic has more partitions."""
+TRAVEL_MS = 60_000
+"""The most that a record is expected to age on its way to the broker."""
 
 
 class TopicTerms(NamedTuple):
-    """What a topic takes. record_bytes: the most for a record's key, value and headers."""
+    """What a topic takes. record_bytes: the most for a record's key, value and headers.
+
+    past_ms, future_ms: how far a record's time may be from the present.
+    """
 
     partitions: int
     record_bytes: int
     needs_keys: bool
+    past_ms: float = inf
+    future_ms: float = inf
 
 
 class TailRun(NamedTuple):
@@ -258,6 +268,7 @@ class KafkaInput:
             fetch_max_bytes=8 << 20,
             fetch_max_wait_ms=FETCH_WAIT_MS,
             heartbeat_interval_ms=HEARTBEAT_MS,
+            metadata_max_age_ms=METADATA_AGE_MS,
             on_assign=assigned,
             on_revoke=withdrawn,
             on_lost=withdrawn,
@@ -398,11 +409,16 @@ class KafkaInput:
         assert writes is not None
         self._writer.prepare([EncodedRecord(topic, None, None)])
         size, needs_keys = int(writes.max_record), writes.compact
+        past_ms = future_ms = inf
         with suppress(NotAuthorized):
             configs = admin.describe_configs(topic)
             size = min(size, int(configs[MESSAGE_BYTES].value or size) - HEAD_BYTES)
             needs_keys = "compact" in (configs["cleanup.policy"].value or "")
-        return TopicTerms(len(admin.describe_topic(topic).partitions), size, needs_keys)
+            if configs["message.timestamp.type"].value == "CreateTime":
+                bounds = (configs.get(f"message.timestamp.{side}.max.ms") for side in ("before", "after"))
+                past_ms, future_ms = (float(one.value) if one and one.value else inf for one in bounds)
+                past_ms -= min(past_ms / 10, TRAVEL_MS)
+        return TopicTerms(len(admin.describe_topic(topic).partitions), size, needs_keys, past_ms, future_ms)
 
     def forward_tails(
         self, runs: Sequence[TailRun], letters: Sequence[EncodedRecord], unread: Mapping[TopicPartition, int]
