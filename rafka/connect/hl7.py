@@ -72,7 +72,8 @@ class Hl7Segment:
 class Hl7Message:
     """One message. encoding: for one without MSH-18; afterwards, the one that it has. Raises RejectedRecord.
 
-    Segments may end with CR, LF or both. A line that begins with no segment's name continues the field before it.
+    Segments may end with CR, LF or both. A line that begins with no segment's name continues the field before it,
+    and so does a mere name above such a line.
     """
 
     def __init__(self, data: bytes, encoding: str = "utf-8") -> None:
@@ -83,7 +84,8 @@ class Hl7Message:
             text = data.decode(self.encoding)
         except UnicodeDecodeError as error:
             raise RejectedRecord(f"its byte {error.start} is not {self.encoding}: check MSH-18") from None
-        ends = rf"[\r\n]+(?={_SEGMENT.pattern}(?:{re.escape(marks[0])}|[\r\n]|$))"
+        name, separator = _SEGMENT.pattern, re.escape(marks[0])
+        ends = rf"(?<![\r\n])[\r\n]+(?={name}(?:{separator}|$|[\r\n]+{name}(?:{separator}|[\r\n]|$)))"
         lines = re.split(ends, text.rstrip("\r\n\0"))
         self.segments = [Hl7Segment(line, marks, self.encoding) for line in lines]
         if len(self.all("MSH")) > 1:

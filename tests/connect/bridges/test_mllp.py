@@ -172,6 +172,56 @@ def test_what_is_refused_is_answered_and_kept_as_it_came():
     assert harness.dead_letters[8].key == harness.records[0].key
 
 
+def test_a_sender_that_leaves_without_its_answers_loses_nothing_that_has_arrived():
+    sent = [message(str(number)) for number in range(20)]
+    with listening() as harness:
+        exchange(harness, b"".join(map(framed, sent)), answers=0)
+        wait_until(lambda: len(harness.records) == len(sent))
+    assert [one.value.decode() for one in harness.records] == sent
+
+
+@pytest.mark.parametrize(
+    ("asked", "codes"),
+    [
+        ("|", ["AA", "AR"]),
+        ("AL|NE", ["CA", "CR"]),
+        ("AL|AL", ["CA", "CR"]),
+        ("NE|AL", ["AA", "AR"]),
+        ("ER|AL", ["AA", "CR"]),
+        ("SU|NE", ["CA"]),
+        ("NE|ER", ["AR"]),
+        ("NE|NE", []),
+    ],
+)
+def test_the_enhanced_mode_answers_as_the_header_asks(asked, codes):
+    sent = [message(name).replace("2.5.1||||", f"2.5.1|||{asked}") for name in ("1", "")]
+    with listening(enhanced_mode=True) as harness:
+        answers = exchange(harness, b"".join(map(framed, [*sent, message("last")])), len(codes) + 1)
+    assert ([verdict(one)[0] for one in answers[:-1]], verdict(answers[-1])[1]) == (codes, "last")
+    assert (len(harness.records), len(harness.dead_letters)) == (2, 1)
+
+
+def test_a_dead_letter_has_its_patients_key_whatever_is_wrong_with_its_character_set():
+    def from_koeln(charset="", more=""):
+        return message(patient="7", facility="Köln", charset=charset, more=more)
+
+    wrong = [
+        from_koeln().encode("latin-1"),
+        from_koeln("ASCII"),
+        from_koeln("8859"),
+        from_koeln().encode() + b"\xff",
+    ]
+    with listening() as harness:
+        assert send_until_answered(harness.port, [from_koeln(), *wrong]) == ["AA"] + ["AR"] * 4
+    assert {one.key for one in harness.dead_letters} == {harness.records[0].key}
+
+
+def test_a_line_of_three_capitals_within_a_text_is_no_segment():
+    text = "Ordered:\nCBC\nand more"
+    (note,) = Hl7Message(message(more=f"NTE|||{text}|RE\rZZ1\rZZ2\r").encode()).segments[2:-2]
+    assert (note.get(3), note.get(4)) == (text, "RE")
+
+
 def test_a_frame_that_never_ends_is_kept_and_gets_no_answer(monkeypatch):
     whole = framed(message())
     with listening() as harness:

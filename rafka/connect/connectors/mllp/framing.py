@@ -78,10 +78,21 @@ class FrameReader:
         yield MllpFrame(piece.removeprefix(START), problem, is_ended)
 
 
-def acknowledgement(message: bytes, encoding: str, code: str, reason: str, *, name: str, time: str) -> bytes:
+def _enhanced(code: str, accept: str, application: str) -> str:
+    """Return the code that MSH-15, or else MSH-16, asks for; "" for none. Without both, the mode is the original."""
+    wanted = ("AL", "SU" if code == "AA" else "ER")
+    if accept in wanted:
+        return f"C{code[1]}"
+    return code if application in wanted or not {accept, application} & {"NE", "SU", "ER"} else ""
+
+
+def acknowledgement(
+    message: bytes, encoding: str, code: str, reason: str, *, name: str, time: str, is_enhanced: bool = False
+) -> bytes:
     """Return the frame that answers any bytes, with what can be read of their header.
 
-    code: AA, AE or AR. name, time: the answer's own MSH-10 and MSH-7.
+    code: AA, AE or AR. name, time: the answer's own MSH-10 and MSH-7. is_enhanced: the header may ask for another
+    code, or for no bytes at all.
     """
     found = _HEADER.search(message, 0, 1 << 16)
     header = found[0].decode(encoding, "replace") if found else "MSH"
@@ -91,6 +102,8 @@ def acknowledgement(message: bytes, encoding: str, code: str, reason: str, *, na
         found_marks = USUAL_MARKS
     separator, marks = found_marks[0], found_marks[1:]
     fields = ["", *header.split(separator), *[""] * 18]
+    if is_enhanced and not (code := _enhanced(code, fields[15].strip(), fields[16].strip())):
+        return b""
     event = [*fields[9].split(marks[0]), ""][1]
     version = fields[12] or "2.5.1"
     structure = ["ACK"] * (version[:5] >= "2.3.1")

@@ -35,6 +35,9 @@ RECEIVE_BYTES = 256 << 10
 KEY_CHARACTERS_MIN = 16
 OTHER_PROTOCOL = re.compile(rb"(GET|HEAD|POST|PUT|OPTIONS) /|\x16\x03")
 """HTTP, by which a web page could send a frame, and TLS."""
+STRAY_BYTES = {0xDC00 + byte: byte for byte in range(0x80, 0x100)}
+"""Reads as Latin-1 what is not UTF-8."""
+HEADER = re.compile(r"MSH[^\r\n]+")
 
 
 @attrs.frozen(kw_only=True)
@@ -49,6 +52,8 @@ class MllpSettings(TlsFiles):
     """Of messages whose MSH-18 is empty."""
     max_message: ByteSize = ByteSize(900_000)
     """A larger message is refused. Raise it together with the topic's max_record."""
+    enhanced_mode: bool = False
+    """Answers as MSH-15 and MSH-16 ask: with CA, CE and CR, or not at all."""
     remember: int = 100_000
     """The number of recent messages whose repeats are acknowledged, but not stored again."""
 
@@ -83,7 +88,7 @@ class MllpSource(ListeningSource):
         self.context.log(f"taking HL7 at {self.settings.listen}")
 
     def _converse(self, limit: ConnectionLimit, sock: socket.socket) -> None:
-        reader, is_first = FrameReader(self.settings.max_message), True
+        reader, is_first, is_heard = FrameReader(self.settings.max_message), True, True
         with suppress(OSError):
             while True:
                 sock.settimeout(SILENCE_S if reader.is_within_frame else None)
@@ -99,15 +104,24 @@ class MllpSource(ListeningSource):
                 for frame in reader.feed(data):
                     if (answer := self._store(frame)) is None:
                         return  # without an answer the sender tries again; AR would make many give up
-                    if frame.is_ended:
-                        sock.settimeout(SILENCE_S)
-                        sock.sendall(answer)
+                    if frame.is_ended and is_heard:
+                        is_heard = self._send(sock, answer)
                 limit.note_idle(sock)
         for frame in reader.finish():
             self._store(frame)
 
+    def _send(self, sock: socket.socket, answer: bytes) -> bool:
+        """Return whether the sender takes answers. What it has sent is stored either way."""
+        try:
+            sock.settimeout(SILENCE_S)
+            sock.sendall(answer)
+        except OSError:
+            self.context.log("a sender has gone or reads no answers: if it wants none, set enhanced_mode")
+            return False
+        return True
+
     def _store(self, frame: MllpFrame) -> bytes | None:
-        """Return the answer to a frame; None if its commit is not certain."""
+        """Return the answer to a frame, which may be empty; None if its commit is not certain."""
         delivery, encoding = self._delivery_of(frame)
         refusal = "AR" if delivery.problem else "AE"
         self.deliver(delivery)
@@ -115,7 +129,13 @@ class MllpSource(ListeningSource):
             return None
         code, now = refusal if delivery.problem else "AA", time.strftime("%Y%m%d%H%M%S+0000", time.gmtime())
         return acknowledgement(
-            frame.content, encoding, code, delivery.problem, name=secrets.token_hex(10), time=now
+            frame.content,
+            encoding,
+            code,
+            delivery.problem,
+            name=secrets.token_hex(10),
+            time=now,
+            is_enhanced=self.settings.enhanced_mode,
         )
 
     def _delivery_of(self, frame: MllpFrame) -> tuple[InboundDelivery, str]:
@@ -141,9 +161,12 @@ class MllpSource(ListeningSource):
 
     def _key_of_unreadable(self, content: bytes) -> str | None:
         """A dead letter gets its patient's key where that can be found, so that it can be erased by it."""
+        text = content.decode(errors="surrogateescape").translate(STRAY_BYTES)
+        text = HEADER.sub(
+            lambda found: found[0][3].join(found[0].split(found[0][3])[:17]), text, 1
+        )  # no MSH-18
         with suppress(RejectedRecord):
-            plain = re.sub(rb"[\x80-\xff]", b"?", content)
-            if len(patients := self._pseudonyms(Hl7Message(plain))) == 1:
+            if len(patients := self._pseudonyms(Hl7Message(text.encode()))) == 1:
                 return patients.pop()
         return None
 
