@@ -64,7 +64,42 @@ def test_a_time_without_any_zone_is_not_given_one(project):
     assert resources(fed(project, content))[1]["period"] == {"start": "2030-01-02"}
 
 
+def test_a_time_without_a_zone_takes_the_local_one_of_its_season(project, monkeypatch):
+    monkeypatch.setattr(project.fhir, "LOCAL_ZONE", "Europe/Berlin")
+    stay = project.generate.visit("V", "203001020830", "203007020830")
+    encounter = resources(fed(project, project.generate.message("ADT^A03", "1", 7, stay, sent="2030")))[1]
+    assert encounter["period"] == {"start": "2030-01-02T08:30:00+01:00", "end": "2030-07-02T08:30:00+02:00"}
+
+
+def test_a_cancelled_discharge_reopens_a_stay_that_only_its_account_names(project):
+    stay = project.generate.visit("", "20300102", "20300103")
+    sent = [project.generate.message(f"ADT^{event}", "1", 7, stay) for event in ("A03", "A13")]
+    _, first, _, last = resources(
+        fed(project, *(one.replace(b"\rPV1", b"|" * 10 + b"A-1\rPV1") for one in sent))
+    )
+    assert first["status"] == "finished"
+    assert last == first | {"status": "in-progress", "period": {"start": "2030-01-02"}}
+
+
+def test_an_id_cannot_be_worked_out_without_the_secret(project, monkeypatch):
+    (guess,) = resources(fed(project, observed(project, "NM", "5")))
+    monkeypatch.setattr(project.fhir, "SECRET", KEY.encode())
+    assert resources(fed(project, observed(project, "NM", "5")))[0]["id"] != guess["id"]
+
+
+def test_a_withdrawal_counts_in_any_letter_case(project):
+    message, consent = project.generate.message, project.generate.consent
+    sent = [
+        message("ADT^A31", "1", 7, one)
+        for one in (consent("A", "2030"), consent("X", "").replace("ESEARCH", "esearch "))
+    ]
+    assert fed(project, *sent).read("clinic.research")[-1] == ("p", None)
+
+
+UNSUPPORTED = {"system": "http://terminology.hl7.org/CodeSystem/data-absent-reason", "code": "unsupported"}
 VALUES = [
+    ("NM", ">= 90", "valueQuantity", {"value": 90, "comparator": ">=", "unit": "mg"}),
+    ("ED", "^AP^PDF^Base64^AAAA", "dataAbsentReason", {"coding": [UNSUPPORTED]}),
     ("NM", " +01.50", "valueQuantity", {"value": Decimal("1.50"), "unit": "mg"}),
     ("SN", "<^.5", "valueQuantity", {"value": Decimal("0.5"), "comparator": "<", "unit": "mg"}),
     ("FT", "a\\.br\\b~c\rand d", "valueString", "a\nb\nc\rand d"),
@@ -90,7 +125,7 @@ def test_a_result_keeps_its_value_and_its_digits(project, kind, value, element, 
         (b"||5|", b"||5,5|", "not one number"),
         (b"||5|", b"||5~6|", "several values"),
         (b"NM|T^Test||5", b"SN|T^Test||^1^:^64", "not one number"),
-        (b"|NM|", b"|ED|", "OBX-2 is not mapped"),
+        (b"|NM|", b"|XAD|", "OBX-2 is not mapped"),
         (b"|||F", b"|||Q", "known status"),
         (b"OBR|1||O|T", b"OBR|1|||T", "no order"),
         (b"OBR|1||O|T", b"OBR|1||O|T|||20300230", "OBR-7 is no time"),

@@ -58,6 +58,7 @@ AS_LOGGED = {
     "carets": ("", lambda text: text.replace("\x01", "^A") + "\n"),
     "twice in a line": ("", lambda text: text + text + "\n"),
     "latin-1": ("58=Café \x85 448=FIX|", lambda text: text + "\n"),
+    "latin-1 in a log of utf-8": ("58=Café|", lambda text: as_bytes(text, "utf-8") + "\n"),
     "utf-8": (f"58={as_bytes('Åse €', 'utf-8')}|", lambda text: text + "\n"),
     "shift-jis": (f"354=4|355={as_bytes('取引', 'shift_jis')}|", lambda text: text + "\n"),
     "fields in data": ("95=14|96=|32=9|10=000|x|", lambda text: text + "\n"),
@@ -167,6 +168,20 @@ def test_nothing_is_rounded_and_each_contract_is_a_position(project):
     driver = fed(project, report(1, "A", sale), report(2, "B", FILL))
     cash = Decimal(f"{(10**40 - 1) ** 2}e-40")
     assert positions(driver) == BOUGHT | {"DESK|FAKE 203003|EUR": (1, Decimal(f"-{large}"), cash)}
+
+
+def test_futures_of_one_symbol_and_two_maturities_are_not_netted(project):
+    report, sale = project.generate.report, FILL.replace("54=1", "54=2")
+    driver = fed(project, report(1, "A", FILL + "167=FUT|48=81|"), report(2, "B", sale + "167=FUT|48=82|"))
+    quantities = {name: one[1] for name, one in positions(driver).items()}
+    assert quantities == {"DESK|FAKE 81|EUR": 3, "DESK|FAKE 82|EUR": -3}
+
+
+def test_a_trade_in_another_kind_of_report_is_not_passed_over(project):
+    (letter,) = fed(project, project.generate.message(f"35=AE|49=V|17=A|{FILL}")).records(
+        "trades.dlq", "text"
+    )
+    assert "trade capture report" in reason_of(letter)
 
 
 @pytest.mark.long

@@ -28,7 +28,7 @@ def _ms(segment: Hl7Segment, field: int, message: Hl7Message) -> int | None:
 
 def decide(consent: PatientConsent, message: Hl7Message, now: int) -> None:
     """Apply a message's decisions. A refusal always counts, and a grant only if it is the latest. Raises BadMessage."""
-    decisions = [one for one in message.all("CON") if one.get(2) == RESEARCH]
+    decisions = [one for one in message.all("CON") if one.get(2).strip().upper() == RESEARCH.upper()]
     for decision in sorted(decisions, key=lambda one: one.get(11) != ACTIVE):
         before, consent["period"] = consent["period"], None
         try:

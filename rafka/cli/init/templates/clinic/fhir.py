@@ -3,19 +3,25 @@
 No reason of a BadMessage quotes the message: the dashboard shows them.
 """
 
+import hmac
+import os
 import re
 from collections import Counter
 from collections.abc import Iterator
 from datetime import datetime
 from decimal import Decimal
-from hashlib import sha256
 from typing import Any
+from zoneinfo import ZoneInfo
 
 import msgspec
 
 from rafka.connect.hl7 import Hl7Message, Hl7Segment
 
 FhirResource = dict[str, Any]
+LOCAL_ZONE = ""
+"""That of senders who name none, such as "Europe/Berlin"."""
+SECRET = os.environ.get("PSEUDONYM_KEY", "").encode()
+"""Without it, whoever has a resource's id can find the number of its stay or order by trying them all."""
 TERMS = "http://terminology.hl7.org/CodeSystem"
 SYSTEMS = {"LN": "http://loinc.org", "SCT": "http://snomed.info/sct", "UCUM": "http://unitsofmeasure.org"}
 GENDERS = {"F": "female", "M": "male", "O": "other", "A": "other"}
@@ -26,6 +32,7 @@ VISITS = {
     "A05": "planned",
     "A11": "cancelled",
 }
+DISCHARGE_CANCELLED = "A13"
 PERSON_EVENTS = ("A28", "A31")
 RESULTS = {
     "F": "final",
@@ -49,17 +56,19 @@ class BadMessage(Exception):
 
 
 def time_of(segment: Hl7Segment, field: int, message: Hl7Message) -> str:
-    """Return a FHIR dateTime, or "". A time without a zone has that of MSH-7; without both, only its date is known."""
+    """Return a FHIR dateTime, or "". A time without a zone has that of MSH-7, or LOCAL_ZONE, or is only a date."""
     if not (text := segment.get(field).strip()):
         return ""
     try:
         year, month, day, hour, minute, second, zone = TIME.fullmatch(text).groups()  # type: ignore[union-attr]
         zone = zone or "".join(re.findall(r"[+-]\d{4}$", message.get("MSH", 7)))
-        clock = f"{hour or '00'}:{minute or '00'}:{second or '00'}{zone[:3] or '+00'}:{zone[3:] or '00'}"
-        datetime.fromisoformat(f"{year}-{month or '01'}-{day or '01'}T{clock}")
+        clock = f"{hour or '00'}:{minute or '00'}:{second or '00'}"
+        time = datetime.fromisoformat(f"{year}-{month or '01'}-{day or '01'}T{clock}{zone}")
     except (AttributeError, ValueError):
         raise BadMessage(f"{segment.name}-{field} is no time") from None
-    return "-".join(filter(None, (year, month, day))) + (f"T{clock}" if hour and zone else "")
+    if hour and (zone or LOCAL_ZONE):
+        return (time if zone else time.replace(tzinfo=ZoneInfo(LOCAL_ZONE))).isoformat()
+    return "-".join(filter(None, (year, month, day)))
 
 
 def _filled(**elements: Any) -> FhirResource:
@@ -69,7 +78,7 @@ def _filled(**elements: Any) -> FhirResource:
 
 def _resource(kind: str, patient: str, identity: list[object], **elements: Any) -> FhirResource:
     """A message about the same thing gives the same id, so that it replaces the resource."""
-    name = sha256(repr([kind, patient, *identity]).encode()).hexdigest()[:32]
+    name = hmac.digest(SECRET, repr([kind, patient, *identity]).encode(), "sha256")[:16].hex()
     return _filled(resourceType=kind, id=name, subject={"reference": f"Patient/{patient}"}, **elements)
 
 
@@ -86,16 +95,23 @@ def _patient(patient: str, message: Hl7Message) -> FhirResource:
     )
 
 
-def _encounter(patient: str, message: Hl7Message, status: str) -> FhirResource:
-    if not message.get("PV1", 19):
-        raise BadMessage("it lacks the visit's number, PV1-19")
-    visit = message.all("PV1")[0]
-    period = _filled(start=time_of(visit, 44, message), end=time_of(visit, 45, message))
+def _encounter(patient: str, message: Hl7Message, event: str) -> FhirResource:
+    place = ("PV1", 19) if message.get("PV1", 19) else ("PID", 18)
+    if not (message.all("PV1") and message.get(*place)):
+        raise BadMessage("it lacks PV1, or the visit's number in PV1-19 or PID-18")
+    visit, status = message.all("PV1")[0], VISITS[event]
+    end = "" if event == DISCHARGE_CANCELLED else time_of(visit, 45, message)
+    period = _filled(start=time_of(visit, 44, message), end=end)
     system, code = ("ActCode", CLASSES[visit.get(2)]) if visit.get(2) in CLASSES else ("NullFlavor", "UNK")
     status = "finished" if status == "in-progress" and "end" in period else status
     kind = {"class": {"system": f"{TERMS}/v3-{system}", "code": code}}
     return _resource(
-        "Encounter", patient, [visit.get(19), visit.get(19, 4)], status=status, period=period, **kind
+        "Encounter",
+        patient,
+        [message.get(*place), message.get(*place, 4)],
+        status=status,
+        period=period,
+        **kind,
     )
 
 
@@ -104,12 +120,18 @@ def _concept(segment: Hl7Segment, field: int) -> FhirResource:
     return _filled(coding=[_filled(system=code and SYSTEMS.get(system), code=code)], text=text)
 
 
+def _absent(reason: str) -> FhirResource:
+    return {"dataAbsentReason": {"coding": [{"system": f"{TERMS}/data-absent-reason", "code": reason}]}}
+
+
 def _value(result: Hl7Segment) -> FhirResource:
     kind, parts = result.get(2), [result.get(5, part).strip() for part in (1, 2, 3)]
     if kind in ("ST", "TX", "FT"):
         return _filled(
             valueString="\n".join(result.get(5, repeat=at + 1) for at in range(result.repeats(5))).strip()
         )
+    if kind in ("ED", "RP"):  # a document must not keep the results beside it from care
+        return _absent("unsupported")
     if result.repeats(5) > 1:
         raise BadMessage("OBX-5 has several values")
     if not any(parts):
@@ -118,7 +140,10 @@ def _value(result: Hl7Segment) -> FhirResource:
         return {"valueCodeableConcept": _concept(result, 5)}
     if kind not in ("NM", "SN"):
         raise BadMessage("the type in OBX-2 is not mapped")
-    comparator, number, rest = parts if kind == "SN" else ("", parts[0], parts[1])
+    number = parts[0].lstrip("<=> ")  # analysers write <5 for what is below their range
+    comparator, number, rest = (
+        parts if kind == "SN" else (parts[0].removesuffix(number).strip(), number, parts[1])
+    )
     if not NUMBER.fullmatch(number) or rest or comparator not in ("", "=", "<", "<=", ">", ">="):
         raise BadMessage("OBX-5 is not one number")
     unit = (
@@ -161,7 +186,7 @@ def resources_in(patient: str, message: Hl7Message) -> list[FhirResource]:
     if (kind, event) == ("ORU", "R01"):
         return list(_observations(patient, message))
     if kind == "ADT" and event in VISITS:
-        return [_patient(patient, message), _encounter(patient, message, VISITS[event])]
+        return [_patient(patient, message), _encounter(patient, message, event)]
     if kind == "ADT" and event in PERSON_EVENTS:
         return [_patient(patient, message)]
     raise BadMessage("the type in MSH-9 is not mapped")
@@ -177,8 +202,7 @@ def for_research(resource: FhirResource) -> FhirResource:
     }
     if coding := resource.get("valueCodeableConcept", {}).get("coding"):
         return kept | {"valueCodeableConcept": {"coding": coding}}
-    masked = {"coding": [{"system": f"{TERMS}/data-absent-reason", "code": "masked"}]}
-    return kept if len(kept) == len(resource) else kept | {"dataAbsentReason": masked}
+    return kept if len(kept) == len(resource) else kept | _absent("masked")
 
 
 def bundle(resources: list[FhirResource], base: str = "https://fhir.invalid") -> bytes:

@@ -13,6 +13,7 @@ EXACT = Context(prec=120)
 NUMBER = re.compile(r"-?(\d{1,20}(\.\d{0,20})?|\.\d{1,20})")
 SIGNS = {"1": "", "3": "", "2": "-", "4": "-", "5": "-", "6": "-"}
 """By Side: buy and buy minus; sell, sell plus, sell short and sell short exempt."""
+DERIVATIVES = ("FUT", "OPT", "OOF")
 KINDS = {"1": "fill", "2": "fill", "F": "fill", "G": "correction", "H": "bust"}
 KINDS_OF_4_2 = {"1": "bust", "2": "correction", "3": None}
 """By ExecTransType, which comes before ExecType. 3 is an answer to a request for the status."""
@@ -55,6 +56,12 @@ def _fill(fields: FixFields) -> tuple[str, str, str]:
     if (symbol := fields.get("55")) in (None, "", "[N/A]"):
         symbol = _required(fields, "48", "Symbol (55) and SecurityID")
     contract = [fields[tag] for tag in ("65", "200", "205", "541", "201", "202") if tag in fields]
+    if (
+        fields.get("167") in DERIVATIVES
+        and not fields.keys() & {"200", "541"}
+        and fields.get("48", symbol) != symbol
+    ):
+        contract.append(fields["48"])  # some venues have one symbol for all maturities
     position = SEPARATOR.join((fields.get("1", ""), " ".join([symbol, *contract]), fields.get("15", "")))
     return position, SIGNS[side] + quantity, _number(fields, "31", "LastPx")
 
@@ -77,6 +84,8 @@ def reports_in(text: str, *, is_enclosed: bool = False) -> list[TradeReport]:
     for fields in messages_in(text):
         if fields.get("35") == "n" and "8=FIX" in fields.get("213", "") and not is_enclosed:
             reports += reports_in(fields["213"], is_enclosed=True)  # as in some venues' drop copies
+        elif fields.get("35") == "AE":
+            raise BadReport("it is a trade capture report, and only execution reports are booked")
         elif _required(fields, "35", "MsgType") == "8":
             kind = KINDS.get(_required(fields, "150", "ExecType"))
             if kind := KINDS_OF_4_2.get(fields.get("20", ""), kind):

@@ -1,6 +1,7 @@
 """Reads the messages in a FIX engine's log. A text stands for bytes, one character each, as in Latin-1."""
 
 import re
+from contextlib import suppress
 
 SOH = "\x01"
 BEGINNING = re.compile(r"8=FIXT?\.\d\.\d(\x01|\||\^A)9=(\d{1,8})\1")
@@ -26,6 +27,15 @@ def is_unfinished(text: str) -> bool:
 
 def messages_in(text: str) -> list[FixFields]:
     """Return the messages of a log's entry, each with the first value of every tag. Raises BadReport."""
+    try:
+        return _messages_in(text)
+    except BadReport:
+        with suppress(UnicodeError, BadReport):  # a logger has written the session's Latin-1 as UTF-8
+            return _messages_in(text.encode("latin-1").decode().encode("latin-1").decode("latin-1"))
+        raise
+
+
+def _messages_in(text: str) -> list[FixFields]:
     messages, at = [], 0
     if (first := BEGINNING.search(text)) and first[1] != SOH:
         text = text.replace(first[1], SOH)
