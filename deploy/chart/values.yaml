@@ -4,6 +4,14 @@ image:
   digest: ""                          # sha256:…; it wins over the tag
   pullSecrets: []
 
+# The operator for the release's namespace, in place of a plain cluster: see docs/operator.md.
+operator:
+  enabled: false
+  resources:
+    requests: {cpu: 50m, memory: 96Mi}
+  nodeSelector: {}
+  tolerations: []
+
 # A plain cluster: one StatefulSet, which you restart and scale yourself.
 cluster:
   enabled: true

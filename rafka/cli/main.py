@@ -80,6 +80,7 @@ GROUPS = (
     },
     {
         "cluster": "rafka.cli.cluster.commands:cluster",
+        "operator": "rafka.cli.operator.command:operator",
         "doctor": "rafka.cli.node.doctor:doctor",
         "format": "rafka.cli.node.storage:format_",
         "tls": "rafka.cli.node.tls:tls",

@@ -45,7 +45,7 @@ _QUOTAS: Final = {
 
 
 @attrs.frozen(kw_only=True)
-class _TopicSpec:
+class TopicResourceSpec:
     topicName: str | None = None  # noqa: N815
     partitions: int | None = None
     replicas: int | None = None
@@ -53,7 +53,7 @@ class _TopicSpec:
 
 
 @attrs.frozen(kw_only=True)
-class _SecretKey:
+class SecretKeyReference:
     name: str
     key: str
     optional: bool = False
@@ -61,7 +61,7 @@ class _SecretKey:
 
 @attrs.frozen(kw_only=True)
 class _ValueFrom:
-    secretKeyRef: _SecretKey  # noqa: N815
+    secretKeyRef: SecretKeyReference  # noqa: N815
 
 
 @attrs.frozen(kw_only=True)
@@ -100,7 +100,7 @@ class _Authorization:
 
 
 @attrs.frozen(kw_only=True)
-class _UserSpec:
+class UserResourceSpec:
     authentication: _Authentication | None = None
     authorization: _Authorization | None = None
     quotas: dict[str, float] = attrs.field(factory=dict)
@@ -128,7 +128,7 @@ class UserResource:
 
 def topic_of(resource: Mapping[str, Any]) -> tuple[str, WantedTopic]:
     """Return the name of a resource's topic, and the topic."""
-    spec = _spec_of(resource, _TopicSpec)
+    spec = spec_of(resource, TopicResourceSpec)
     name = spec.topicName or _name_of(resource)
     check_topic_name(("spec", "topicName") if spec.topicName else ("metadata", "name"), name)
     check_count(("spec", "partitions"), spec.partitions)
@@ -139,7 +139,7 @@ def topic_of(resource: Mapping[str, Any]) -> tuple[str, WantedTopic]:
 
 def user_of(resource: Mapping[str, Any]) -> UserResource:
     """Return a resource's user. One with a certificate has the name `CN=` and the resource's."""
-    spec = _spec_of(resource, _UserSpec)
+    spec = spec_of(resource, UserResourceSpec)
     login = spec.authentication
     uses_scram = login is not None and login.type == "scram-sha-512"
     name = _name_of(resource) if login is None or uses_scram else f"CN={_name_of(resource)}"
@@ -205,7 +205,8 @@ def _name_of(resource: Mapping[str, Any]) -> str:
             raise SettingError(("metadata", "name"), "expected the resource's name, as text")
 
 
-def _spec_of(resource: Mapping[str, Any], kind: type[T]) -> T:
+def spec_of(resource: Mapping[str, Any], kind: type[T]) -> T:
+    """Return a resource's `spec` as an instance of a settings class."""
     spec = _without_nulls(resource).get("spec", {})
     if not isinstance(spec, dict):
         raise SettingError("spec", "expected a mapping")

@@ -32,7 +32,7 @@ from rafka.observe.node import (
 )
 from rafka.observe.page import SAMPLE_NS, Page, wants_openmetrics
 from rafka.observe.quotas import put_quotas
-from rafka.observe.readiness import unready
+from rafka.observe.readiness import out_of_sync, unready
 from rafka.observe.receipts import put_receipts
 from rafka.observe.share_groups import put_share_groups
 from rafka.observe.tally import CodecCounters, Tally
@@ -49,6 +49,7 @@ CodecWork = Mapping[tuple[str, int, str], CodecCounters]
 INDEX = b"""/metrics  metrics for Prometheus
 /healthz  200: the broker's event loop is running
 /readyz   200: every partition led here accepts writes; else 503, with the reasons
+/readyz/in-sync  200: as /readyz, and every replica here is in sync
 """
 KINDS = ("file", "directory")
 """Label values of the sync metrics."""
@@ -83,8 +84,10 @@ class Pages:
             case "/metrics":
                 page = yield from self.metrics(now, process, openmetrics=wants_openmetrics(request.accept))
                 return HttpResponse(200, page.text(), page.content_type)
-            case "/readyz":
+            case "/readyz" | "/readyz/in-sync":
                 reasons = unready(self._node, now)
+                if not reasons and request.path != "/readyz":
+                    reasons = out_of_sync(self._node)
                 text = "\n".join(reasons or ["ready"]) + "\n"
                 return HttpResponse(503 if reasons else 200, text.encode("utf-8", "replace"))
             case "/healthz":

@@ -23,3 +23,15 @@ def unready(node: Node, now: Now) -> list[str]:
     if len(reasons) > NAMED_MAX:
         reasons[NAMED_MAX:] = [f"and {len(reasons) - NAMED_MAX} more"]
     return reasons
+
+
+def out_of_sync(node: Node) -> list[str]:
+    """Return a line if replicas of the node are outside their ISR. Those that a move is adding do not count."""
+    own = node.identity.node_id
+    behind = [
+        (topic.name, one.index)
+        for topic in node.image.topics.values()
+        for one in topic.partitions
+        if own in one.replicas and own not in one.isr and own not in one.adding_replicas
+    ]
+    return [f"catching up: {len(behind)} replica(s), such as {name}-{index}" for name, index in behind[:1]]

@@ -137,6 +137,7 @@ def test_every_command_that_answers_does_it_in_json_too():
         "connect run",
         "console",
         "http",
+        "operator",
         "registry",
         "run",
         "slo probe",

@@ -16,12 +16,19 @@ from rafka.hosting.ports import steady_port
 from rafka.tls.authority import as_pem, issue, new_authority
 from tests.connect.services import TIMEOUT_S, Service, wait_until
 
-PACKAGES = ("kubernetes", "kubernetes-server=1.34", "etcd", "kubernetes-helm")
-CONTROLLERS = "statefulset,disruption,garbagecollector,serviceaccount,namespace,pvc-protection"
+PACKAGES = ("kubernetes", "kubernetes-server=1.34", "kubernetes-client=1.34", "etcd", "kubernetes-helm")
+CONTROLLERS = (
+    "statefulset,deployment,replicaset,disruption,garbagecollector,serviceaccount,namespace,pvc-protection"
+)
+WRITES = {
+    "level": "Metadata",
+    "userGroups": ["system:serviceaccounts"],
+    "verbs": ["create", "update", "patch", "delete"],
+}
 
 
 class ControlPlane:
-    """url, ca_file, token_file: how an administrator reaches it."""
+    """url, ca_file, token_file: how an administrator reaches it. writes_log: what service accounts have changed."""
 
     def __init__(self, stack):
         etcd, self._server, manager = (stack.enter_context(Service(*PACKAGES)) for _ in range(3))
@@ -48,6 +55,8 @@ class ControlPlane:
             "--token-auth-file=tokens.csv",
             "--authorization-mode=RBAC",
             "--enable-admission-plugins=OwnerReferencesPermissionEnforcement",
+            "--audit-policy-file=audit.json",
+            "--audit-log-path=writes.log",
             "--enable-priority-and-fairness=false",
             ready=self._is_ready,
         )
@@ -61,6 +70,9 @@ class ControlPlane:
         self.token_file.write_text(self._token)
         (folder / "server.pem").write_bytes(as_pem(issue(authority, "CN=api", ["127.0.0.1"])))
         (folder / "tokens.csv").write_text(f"{self._token},admin,admin,system:masters\n")
+        policy = {"apiVersion": "audit.k8s.io/v1", "kind": "Policy", "rules": [WRITES]}
+        (folder / "audit.json").write_text(json.dumps(policy))
+        self.writes_log, self.programs = folder / "writes.log", self._server.prefix / "bin"
         cluster = {"server": self.url, "certificate-authority": str(self.ca_file)}
         config = {
             "apiVersion": "v1",

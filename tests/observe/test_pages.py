@@ -49,7 +49,7 @@ def produce(world, client, topic, index=0):
 
 
 def test_a_node_that_serves_is_ready(world):
-    assert get(world, "/readyz") == (200, "ready\n")
+    assert get(world, "/readyz") == get(world, "/readyz/in-sync") == (200, "ready\n")
     assert "\nrafka_ready 1\n" in get(world, "/metrics")[1]
 
 
@@ -62,7 +62,7 @@ def test_a_node_that_starts_says_how_far_it_is(world):
 
 def test_a_node_that_stops_says_so(world):
     world.server.handle(Terminated("SIGTERM"), world.now)
-    assert get(world, "/readyz") == (503, "stopping\n")
+    assert get(world, "/readyz") == get(world, "/readyz/in-sync") == (503, "stopping\n")
 
 
 def test_partitions_whose_disk_failed_are_named_and_counted(world):

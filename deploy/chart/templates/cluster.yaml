@@ -1,4 +1,4 @@
-{{- if .Values.cluster.enabled }}
+{{- if and .Values.cluster.enabled (not .Values.operator.enabled) }}
 {{- $name := .Release.Name }}
 {{- $labels := include "rafka.nodeLabels" . }}
 {{- with .Values.cluster }}

@@ -1,1 +1,1 @@
-"""Changes a cluster's nodes one safe step at a time: `facts` observes, and `planner` decides."""
+"""Changes a cluster's nodes one safe step at a time: `facts` observes, `planner` decides, `performer` acts."""

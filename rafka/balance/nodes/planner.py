@@ -35,7 +35,7 @@ class NodeProcessState(Enum):
 
 
 class NodeAction(Enum):
-    """The caller performs the first three on processes, and the next five on the cluster."""
+    """The caller performs the first three on processes, and the next five on the cluster (see `performer`)."""
 
     START = "start"
     RESTART = "restart"
@@ -50,7 +50,10 @@ class NodeAction(Enum):
 
 @value
 class PlannedNode:
-    """is_outdated: its process must be replaced; is_leaving: it is to be removed for good."""
+    """is_outdated: its process must be replaced; is_leaving: it is to be removed for good.
+
+    is_controller: it is to vote; is_demoted: it stays, and is not to vote. Without either its vote is left as it is.
+    """
 
     node_id: int
     state: NodeProcessState = NodeProcessState.READY
@@ -58,6 +61,7 @@ class PlannedNode:
     is_controller: bool = True
     is_outdated: bool = False
     is_leaving: bool = False
+    is_demoted: bool = False
 
 
 @value
@@ -231,9 +235,11 @@ def _voter_changes(goal: NodeGoal, facts: ClusterFacts, quorum: QuorumStatus) ->
             yield NodeStep(NodeAction.ADD_VOTER, f"node {node} is to vote", node, observer.directory_id)
         elif voter is not None and observer is not None and observer.directory_id != voter.directory_id:
             yield _removal(goal, quorum, node, f"node {node} has a new disk")
-    leaving = [one.node_id for one in reversed(goal.nodes) if one.is_leaving and quorum.voter(one.node_id)]
-    for node in sorted(leaving, key=lambda node: node == quorum.leader_id) if may_leave else ():
-        yield _removal(goal, quorum, node, f"node {node} is leaving")
+    surplus = [one for one in reversed(goal.nodes) if one.is_leaving or one.is_demoted]
+    for one in sorted(surplus, key=lambda one: one.node_id == quorum.leader_id) if may_leave else ():
+        if quorum.voter(one.node_id) is not None:
+            why = "is leaving" if one.is_leaving else "is not to vote"
+            yield _removal(goal, quorum, one.node_id, f"node {one.node_id} {why}")
 
 
 def _removal(goal: NodeGoal, quorum: QuorumStatus, node: int, reason: str) -> NodeStep:

@@ -1,0 +1,45 @@
+"""The client script that changes a cluster's voters, replicas and registrations as a step of the planner says."""
+
+from rafka.balance.nodes.planner import NodeAction, NodeStep
+from rafka.balance.reassignments import reassign
+from rafka.client.errors import check
+from rafka.client.script import PROBE_MS, Steps, call
+from rafka.core.api.add_raft_voter_request import AddRaftVoterRequest, Listener
+from rafka.core.api.add_raft_voter_response import AddRaftVoterResponse
+from rafka.core.api.remove_raft_voter_request import RemoveRaftVoterRequest
+from rafka.core.api.remove_raft_voter_response import RemoveRaftVoterResponse
+from rafka.core.api.unregister_broker_request import UnregisterBrokerRequest
+from rafka.core.api.unregister_broker_response import UnregisterBrokerResponse
+from rafka.core.errors import ErrorCode
+from rafka.core.types import Uuid
+
+_DONE_ALREADY = (ErrorCode.DUPLICATE_VOTER, ErrorCode.VOTER_NOT_FOUND, ErrorCode.BROKER_ID_NOT_REGISTERED)
+
+
+def perform_step(step: NodeStep, listener: tuple[str, str, int]) -> Steps[None]:
+    """Try a step once. listener: the name, host and port of the node's controller listener. Raises ClientError."""
+    answer: AddRaftVoterResponse | RemoveRaftVoterResponse | UnregisterBrokerResponse
+    node, directory = step.node, Uuid(step.directory_id)
+    match step.action:
+        case NodeAction.MOVE:
+            wanted = {(one.topic, one.index): one.after for one in step.moves}
+            return (yield from reassign(wanted, [ErrorCode.UNKNOWN_TOPIC_OR_PARTITION]))
+        case NodeAction.ADD_VOTER:
+            name, host, port = listener
+            addition = AddRaftVoterRequest(
+                cluster_id=None,
+                timeout_ms=PROBE_MS,
+                voter_id=node,
+                voter_directory_id=directory,
+                listeners=[Listener(name=name, host=host, port=port)],
+            )
+            answer = yield from call(addition, AddRaftVoterResponse)
+        case NodeAction.REMOVE_VOTER:
+            removal = RemoveRaftVoterRequest(cluster_id=None, voter_id=node, voter_directory_id=directory)
+            answer = yield from call(removal, RemoveRaftVoterResponse)
+        case _:
+            assert step.action is NodeAction.UNREGISTER, "processes and feature levels are the caller's"
+            answer = yield from call(UnregisterBrokerRequest(broker_id=node), UnregisterBrokerResponse)
+    if answer.error_code not in _DONE_ALREADY:
+        check(answer.error_code, f"node {node}", answer.error_message)
+    return None

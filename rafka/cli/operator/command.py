@@ -1,0 +1,51 @@
+"""`rafka operator`: run the clusters of a Kubernetes namespace."""
+
+import os
+from pathlib import Path
+
+import click
+
+from rafka.cli.command import Command
+from rafka.cli.terminal.output import show_json
+from rafka.core.errors import RafkaError
+
+SERVICE_ACCOUNT = "/var/run/secrets/kubernetes.io/serviceaccount"
+
+
+@click.command(
+    cls=Command,
+    short_help="Run the clusters of a Kubernetes namespace.",
+    examples=["rafka operator", "rafka operator --definitions"],
+)
+@click.option(
+    "--definitions", "is_printing", is_flag=True, help="Only print the resource definitions, as JSON."
+)
+@click.option("--server", metavar="URL", help="The API server. [default: that of the pod]")
+@click.option(
+    "--account",
+    type=click.Path(path_type=Path),
+    default=SERVICE_ACCOUNT,
+    metavar="DIR",
+    help="Has the files token, ca.crt and namespace. [default: the pod's service account]",
+)
+def operator(*, is_printing: bool, server: str | None, account: Path) -> None:
+    """Keep the RafkaCluster, RafkaTopic, RafkaUser and RafkaMirror resources of one namespace, until stopped.
+
+    It runs in a pod, which the Helm chart provides. It keeps no state, so it may be killed at any time.
+    """
+    if is_printing:
+        from rafka.operator.definitions import definitions
+
+        show_json({"apiVersion": "v1", "kind": "List", "items": definitions()})
+        return
+    from rafka.cli.operator.api_server import ApiServer
+    from rafka.cli.operator.driver import run_operator
+
+    if server is None:
+        host, port = (os.environ.get(f"KUBERNETES_SERVICE_{name}") for name in ("HOST", "PORT"))
+        if not host:
+            raise RafkaError(
+                "this is no pod of Kubernetes: install the Helm chart, or give --server and --account"
+            )
+        server = f"https://{f'[{host}]' if ':' in host else host}:{port or 443}"
+    run_operator(ApiServer(server, account))

@@ -1,0 +1,143 @@
+"""Performs the steps of the operator's tasks (`operator/steps.py`), with one thread for each task."""
+
+import threading
+import time
+import traceback
+from collections.abc import Generator
+from contextlib import closing, suppress
+
+import click
+
+from rafka.cli.operator.api_server import ApiServer
+from rafka.cli.terminal.signals import exit_on_sigterm
+from rafka.cli.terminal.text import printable
+from rafka.client.admin import AdminMachine
+from rafka.client.drivers.system import SYSTEM, ClientEntropy
+from rafka.client.drivers.thread import ThreadDriver
+from rafka.client.errors import ClientError
+from rafka.core.errors import RafkaError
+from rafka.formats.timestamps import iso
+from rafka.operator.api import NamespaceApi
+from rafka.operator.steps import (
+    ApiObject,
+    ApiRequest,
+    ClusterScript,
+    NextEvent,
+    OperatorStep,
+    OperatorTask,
+    Rest,
+    TaskNote,
+    WakeTask,
+)
+from rafka.operator.tasks import RESYNC_MS, ROOT, run_task
+
+IDLE_CONNECTION_MS = 1000
+"""A task that may rest for longer closes its connection, which a proxy could drop in silence meanwhile."""
+
+
+def _log(sentence: str) -> None:
+    click.echo(printable(f"{iso(SYSTEM.now().wall)} {sentence}"), err=True)
+
+
+def run_operator(server: ApiServer) -> None:
+    """Run until a signal comes."""
+    _log(f"operating the namespace {server.namespace} at {server.url}")
+    with suppress(KeyboardInterrupt, SystemExit), exit_on_sigterm():
+        _Threads(server).wake(WakeTask(ROOT))
+        while True:
+            time.sleep(3600)
+
+
+class _Threads:
+    def __init__(self, server: ApiServer) -> None:
+        self.server = server
+        self._lock = threading.Lock()
+        self._woken: dict[OperatorTask, threading.Event] = {}
+
+    def wake(self, step: WakeTask) -> None:
+        with self._lock:
+            if step.task not in self._woken:
+                self._woken[step.task] = threading.Event()
+                threading.Thread(target=self._run, args=[step.task], daemon=True).start()
+            elif not step.only_start:
+                self._woken[step.task].set()
+
+    def _run(self, task: OperatorTask) -> None:
+        woken = self._woken[task]
+        while True:
+            woken.clear()
+            try:
+                with closing(_TaskDriver(self, woken)) as driver:
+                    steps, reply = run_task(task, NamespaceApi(self.server.namespace), ClientEntropy()), None
+                    while True:
+                        reply = driver.perform(steps.send(reply))
+            except StopIteration:
+                with self._lock:
+                    if not woken.is_set():  # or its resource may be back
+                        del self._woken[task]
+                        return
+            except Exception:  # a fault with one cluster must not stop the others
+                click.echo(traceback.format_exc(), err=True)
+                _log(f"the task {' '.join(task)} has failed, and starts again")
+                time.sleep(RESYNC_MS / 1000)
+
+
+class _TaskDriver:
+    def __init__(self, threads: _Threads, woken: threading.Event) -> None:
+        self._threads = threads
+        self._woken = woken
+        self._wire = threads.server.connection()
+        self._events: Generator[ApiObject, None, None] | None = None
+
+    def close(self) -> None:
+        self._wire.close()
+        self._end_watch()
+
+    def _end_watch(self) -> None:
+        if self._events is not None:
+            self._events.close()
+        self._events = None
+
+    def perform(self, step: OperatorStep) -> object:
+        match step:
+            case ApiRequest():
+                return self._threads.server.exchange(self._wire, step)
+            case NextEvent():
+                self._wire.close()
+                self._events = self._events or self._threads.server.events(step)
+                return next(self._events, None)
+            case ClusterScript():
+                return _run_script(step)
+            case Rest():
+                self._rest(step)
+                return SYSTEM.now().mono // 1_000_000
+            case WakeTask():
+                self._threads.wake(step)
+            case TaskNote():
+                _log(step.text)
+        return None
+
+    def _rest(self, step: Rest) -> None:
+        self._end_watch()
+        if step.ms > IDLE_CONNECTION_MS:
+            self._wire.close()
+        if not step.is_light:
+            time.sleep(step.ms / 1000)
+        elif self._woken.wait(step.ms / 1000):
+            self._woken.clear()
+
+
+def _run_script(step: ClusterScript) -> object:
+    try:
+        machine = AdminMachine(step.settings, ClientEntropy())
+        driver = ThreadDriver(machine)
+    except RafkaError as error:  # such as an authority that cannot be read
+        return ClientError(str(error))
+    try:
+        with driver.lock:
+            done = machine.perform(step.attempt, SYSTEM.now(), step.about)
+            driver.schedule_turn()
+        driver.wait(done)
+        return done.error or done.result()
+    finally:
+        driver.stop()

@@ -1,0 +1,152 @@
+"""Scripts that read and write the objects of one namespace.
+
+Every read goes to the API server, and every write names the version that it replaces. So nothing is cached, and a
+decision from an old view changes nothing.
+Source: Kubernetes' "API concepts" and "API-initiated eviction".
+"""
+
+from base64 import b64decode
+from collections.abc import Mapping
+from http import HTTPStatus
+from typing import Any, Final
+from urllib.parse import quote, urlencode
+
+from rafka.core.errors import RafkaError
+from rafka.core.shape import value
+from rafka.operator.steps import ApiObject, ApiRequest, ApiResponse, OperatorSteps
+
+GROUP: Final = "rafka.io"
+VERSION: Final = "v1alpha1"
+OWN_KINDS: Final = ("RafkaCluster", "RafkaTopic", "RafkaUser", "RafkaMirror")
+API_VERSIONS: Final = {
+    **dict.fromkeys(OWN_KINDS, f"{GROUP}/{VERSION}"),
+    **dict.fromkeys(("ConfigMap", "PersistentVolumeClaim", "Pod", "Secret", "Service"), "v1"),
+    "NetworkPolicy": "networking.k8s.io/v1",
+    "PodDisruptionBudget": "policy/v1",
+    "StatefulSet": "apps/v1",
+}
+READ_REPETITIONS: Final = 2
+PAGE: Final = 200
+"""The objects in one response, which bounds the memory that a list needs."""
+
+
+class ApiFailure(RafkaError):
+    """The API server has refused a request, or has not answered."""
+
+    def __init__(self, request: ApiRequest, response: ApiResponse) -> None:
+        self.status = response.status
+        why = response.body.get("message") or f"status {response.status}"
+        super().__init__(f"{request.method} {request.path.partition('?')[0]}: {why}")
+
+    @property
+    def is_race(self) -> bool:
+        """Whether another look mends it: the object has changed, or a disruption budget is not open yet."""
+        return self.status in (HTTPStatus.CONFLICT, HTTPStatus.GONE, HTTPStatus.TOO_MANY_REQUESTS)
+
+
+def plural_of(kind: str) -> str:
+    """Return a kind's name in paths and roles."""
+    return f"{kind.lower()}s".replace("ys", "ies")
+
+
+def at(found: Mapping[str, Any] | None, *keys: str) -> Any:
+    """Return a nested field; None if it is missing."""
+    for key in keys:
+        found = found.get(key) if isinstance(found, Mapping) else None
+    return found
+
+
+def secret_text(secret: ApiObject | None, key: str) -> str | None:
+    """Return an entry of a Secret; None if it is missing or no text."""
+    try:
+        return b64decode(at(secret, "data", key) or "").decode() or None
+    except ValueError:
+        return None
+
+
+def send(request: ApiRequest) -> OperatorSteps[ApiObject]:
+    """Return the body of a response. Raises ApiFailure. Only a read is repeated: a write needs a new decision."""
+    response: ApiResponse = yield request
+    for _ in range(READ_REPETITIONS if request.method == "GET" else 0):
+        if response.status // 100 in (0, 5):
+            response = yield request
+    if response.status // 100 != 2:
+        raise ApiFailure(request, response)
+    return response.body
+
+
+@value
+class NamespaceApi:
+    """The scripts raise ApiFailure."""
+
+    namespace: str
+
+    def path(self, kind: str, name: str = "", **query: str | int) -> str:
+        """Return the path of an object, or of all of a kind. Empty parameters are left out."""
+        version = API_VERSIONS[kind]
+        path = (
+            f"/{'apis' if '/' in version else 'api'}/{version}/namespaces/{self.namespace}/{plural_of(kind)}"
+        )
+        asked = urlencode({key: one for key, one in query.items() if one})
+        return path + (f"/{quote(name, safe='')}" if name else "") + (f"?{asked}" if asked else "")
+
+    def read(self, kind: str, name: str) -> OperatorSteps[ApiObject | None]:
+        """Return an object; None if there is none."""
+        try:
+            return (yield from send(ApiRequest("GET", self.path(kind, name))))
+        except ApiFailure as error:
+            if error.status != HTTPStatus.NOT_FOUND:
+                raise
+            return None
+
+    def read_all(self, kind: str, selector: str = "") -> OperatorSteps[list[ApiObject]]:
+        """Return the objects that match a selector of labels."""
+        found: list[ApiObject] = []
+        rest = ""
+        while True:
+            path = self.path(kind, labelSelector=selector, limit=PAGE, **{"continue": rest})
+            page = yield from send(ApiRequest("GET", path))
+            for one in page["items"]:
+                one["metadata"].pop("managedFields", None)
+                found.append({**one, "apiVersion": API_VERSIONS[kind], "kind": kind})
+            if not (rest := page["metadata"].get("continue")):
+                return found
+
+    def write(self, wanted: ApiObject) -> OperatorSteps[ApiObject]:
+        """Replace the version of an object that its metadata names, or create it if that names none."""
+        kind, metadata = wanted["kind"], wanted["metadata"]
+        if "resourceVersion" in metadata:
+            return send(ApiRequest("PUT", self.path(kind, metadata["name"]), wanted))
+        return send(ApiRequest("POST", self.path(kind), wanted))
+
+    def write_status(self, resource: ApiObject, status: ApiObject) -> OperatorSteps[bool]:
+        """Replace a status that differs, and return whether it was written: the resource may have changed."""
+        if status == resource.get("status"):
+            return False
+        metadata = {key: resource["metadata"][key] for key in ("name", "uid", "resourceVersion")}
+        kind = resource["kind"]
+        body = {"apiVersion": API_VERSIONS[kind], "kind": kind, "metadata": metadata, "status": status}
+        try:
+            yield from send(ApiRequest("PUT", f"{self.path(kind, metadata['name'])}/status", body))
+        except ApiFailure as error:
+            if error.status not in (HTTPStatus.CONFLICT, HTTPStatus.NOT_FOUND):
+                raise
+            return False
+        return True
+
+    def evict(self, pod: ApiObject) -> OperatorSteps[ApiObject]:
+        """End this very pod, and not its successor, if the disruption budget allows."""
+        name, uid = pod["metadata"]["name"], pod["metadata"]["uid"]
+        body = {
+            "apiVersion": "policy/v1",
+            "kind": "Eviction",
+            "metadata": {"name": name},
+            "deleteOptions": {"preconditions": {"uid": uid}},
+        }
+        return send(ApiRequest("POST", f"{self.path('Pod', name)}/eviction", body))
+
+    def delete(self, pod: ApiObject) -> OperatorSteps[ApiObject]:
+        """End a pod whatever the budget, unless anything about it has changed, such as its readiness."""
+        seen = {key: pod["metadata"][key] for key in ("uid", "resourceVersion")}
+        body = {"apiVersion": "v1", "kind": "DeleteOptions", "preconditions": seen}
+        return send(ApiRequest("DELETE", self.path("Pod", pod["metadata"]["name"]), body))

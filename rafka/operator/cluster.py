@@ -1,0 +1,182 @@
+"""A RafkaCluster: the names and settings of its nodes, and how the operator reaches them.
+
+Every node has both roles, whether it votes or not, and no setting depends on the number of nodes. So scaling
+restarts nothing.
+"""
+
+from typing import Final
+
+from rafka.client.security.settings import ClientSecurity
+from rafka.client.settings import ClientSettings
+from rafka.contents.checks import setting_text
+from rafka.contents.strimzi import spec_of
+from rafka.core.config.settings import ALIASES, Settings, setting_of
+from rafka.core.errors import ConfigError
+from rafka.core.shape import value
+from rafka.formats.settings.errors import SettingError
+from rafka.operator.api import NamespaceApi, secret_text
+from rafka.operator.resources import ClusterResourceSpec, Obstacle
+from rafka.operator.steps import ApiObject, OperatorSteps
+
+PORTS: Final = {"CLIENT": 9092, "INTERNAL": 9094, "CONTROLLER": 9093}
+METRICS_PORT: Final = 9644
+DATA, CERTIFICATES = "/var/lib/rafka", "/etc/rafka/tls"
+NODE_USER: Final = "rafka-node"
+"""The super user as whom the nodes and the operator log in. Only the listeners between nodes know it."""
+PASSWORD_VARIABLE: Final = "NODE_PASSWORD"  # noqa: S105
+_PROVIDERS: Final = {
+    "config.providers": "env",
+    "config.providers.env.class": "org.apache.kafka.common.config.provider.EnvVarConfigProvider",
+}
+_ELSEWHERE: Final = (
+    "node.id",
+    "cluster.id",
+    "advertised.listeners",
+    "controller.quorum.bootstrap.servers",
+    "controller.quorum.voters",
+    "log.dir",
+    "metrics.security.protocol",
+)
+"""The pod's variables set these, or its probes rely on their defaults."""
+
+
+@value
+class ManagedCluster:
+    """A resource whose `spec` has the right form. Its `config` is checked by `settings`."""
+
+    resource: ApiObject
+    namespace: str
+    name: str
+    spec: ClusterResourceSpec
+
+    @property
+    def domain(self) -> str:
+        """The name of the Service, below which each pod has its own."""
+        return f"{self.name}.{self.namespace}.svc"
+
+    @property
+    def bootstrap(self) -> str:
+        """The address for clients."""
+        return f"{self.domain}:{PORTS['CLIENT']}"
+
+    @property
+    def login_secret(self) -> str:
+        """The Secret with the password of NODE_USER."""
+        return f"{self.name}-nodes"
+
+    @property
+    def protocol(self) -> str:
+        """The security protocol of all listeners."""
+        return ("SASL_" if self.spec.logins else "") + ("SSL" if self.spec.tlsSecret else "PLAINTEXT")
+
+    def host(self, node: int) -> str:
+        """Return a node's host name."""
+        return f"{self.name}-{node}.{self.domain}"
+
+    def addresses(self, listener: str) -> str:
+        """Return the addresses of a listener on the nodes that are to vote."""
+        return ",".join(f"{self.host(node)}:{PORTS[listener]}" for node in range(self.spec.voter_count))
+
+    def settings(self) -> dict[str, str]:
+        """Return the settings that all nodes share. Raises SettingError for one with which no node would start."""
+        own, copies = self._own_settings(), min(3, self.spec.nodes)
+        given = {key: setting_text(("spec", "config", key), one) for key, one in self.spec.config.items()}
+        for key, text in given.items():
+            path, setting = ("spec", "config", key), setting_of(key)
+            if ALIASES.get(key, key) in (*own, *_PROVIDERS, *_ELSEWHERE):
+                raise SettingError(path, "the operator sets this; leave it out")
+            if setting is not None and setting.is_secret and "${env:" not in text:
+                raise SettingError(
+                    path, "a secret: write ${env:NAME}, and name its Secret in pod.envFromSecrets"
+                )
+        defaults = {
+            "default.replication.factor": str(copies),
+            "offsets.topic.replication.factor": str(copies),
+            "min.insync.replicas": str(min(2, copies)),
+        }
+        one_node = {
+            "node.id": "0",
+            "advertised.listeners": self.advertised(f"{self.name}-0"),
+            "controller.quorum.bootstrap.servers": self.addresses("CONTROLLER"),
+        }
+        known = {key: text for key, text in given.items() if "${" not in text or _is_text(key)}
+        try:
+            Settings.from_pairs(defaults | known | own | one_node)
+        except ConfigError as error:
+            raise SettingError(("spec", "config"), str(error)) from None
+        return defaults | given | own | _PROVIDERS
+
+    def advertised(self, pod: str) -> str:
+        """Return a pod's `advertised.listeners`."""
+        return ",".join(f"{name}://{pod}.{self.domain}:{port}" for name, port in PORTS.items())
+
+    def _own_settings(self) -> dict[str, str]:
+        own = {
+            "process.roles": "broker,controller",
+            "listeners": ",".join(f"{name}://:{port}" for name, port in PORTS.items()),
+            "listener.security.protocol.map": ",".join(f"{name}:{self.protocol}" for name in PORTS),
+            "inter.broker.listener.name": "INTERNAL",
+            "controller.listener.names": "CONTROLLER",
+            "log.dirs": f"{DATA}/data",
+            "metrics.listen": f"0.0.0.0:{METRICS_PORT}",
+        }
+        if self.spec.tlsSecret:
+            files = {"key": "tls.key", "certificate": "tls.crt", "truststore": "ca.crt"}
+            own |= {f"ssl.{what}.location": f"{CERTIFICATES}/{file}" for what, file in files.items()}
+        if self.spec.logins:
+            password = f'"${{env:{PASSWORD_VARIABLE}}}"'
+            login = (
+                "org.apache.kafka.common.security.plain.PlainLoginModule required "
+                f'username="{NODE_USER}" password={password} user_{NODE_USER}={password};'
+            )
+            for listener in ("internal", "controller"):
+                own[f"listener.name.{listener}.sasl.enabled.mechanisms"] = "PLAIN"
+                own[f"listener.name.{listener}.plain.sasl.jaas.config"] = login
+            own["authorizer.class.name"] = "org.apache.kafka.metadata.authorizer.StandardAuthorizer"
+            own["super.users"] = ";".join(f"User:{one}" for one in (NODE_USER, *self.spec.superUsers))
+        return own
+
+
+def _is_text(key: str) -> bool:
+    """Whether a setting is unknown or secret, so that it can be checked without the value of its reference."""
+    setting = setting_of(key)
+    return setting is None or setting.is_secret
+
+
+def cluster_of(resource: ApiObject) -> ManagedCluster:
+    """Return a resource's cluster. Raises SettingError."""
+    metadata = resource["metadata"]
+    return ManagedCluster(
+        resource, metadata["namespace"], metadata["name"], spec_of(resource, ClusterResourceSpec)
+    )
+
+
+def client_settings(api: NamespaceApi, cluster: ManagedCluster) -> OperatorSteps[ClientSettings]:
+    """Return how the operator reaches a cluster now. Raises Obstacle and ApiFailure."""
+    security = {"security.protocol": cluster.protocol}
+    if name := cluster.spec.tlsSecret:
+        secret = yield from api.read("Secret", name)
+        texts = {key: secret_text(secret, key) or "" for key in ("tls.crt", "tls.key", "ca.crt")}
+        for key, text in texts.items():
+            if "-----BEGIN " not in text:
+                raise Obstacle(
+                    f"the Secret {name} " + (f"has no {key} in PEM" if secret else "does not exist")
+                )
+        security["ssl.truststore.certificates"] = texts["ca.crt"]
+    if cluster.spec.logins:
+        password = secret_text((yield from api.read("Secret", cluster.login_secret)), "password")
+        if password is None:
+            raise Obstacle(
+                f"the Secret {cluster.login_secret} has no password: restore it, or delete it and the StatefulSet, "
+                "which restarts all nodes at once with a new one"
+            )
+        security |= {"sasl.mechanism": "PLAIN", "sasl.username": NODE_USER, "sasl.password": password}
+    return ClientSettings(
+        cluster.addresses("INTERNAL"),
+        "rafka-operator",
+        request_timeout_ms=10_000,
+        connect_timeout_ms=2_000,
+        backoff_max_ms=250,
+        operation_timeout_ms=120_000,
+        security=ClientSecurity(security),
+    )

@@ -1,0 +1,152 @@
+"""What one RafkaTopic, RafkaUser or RafkaMirror wants of its cluster, with the Secrets that it needs."""
+
+from base64 import b64encode
+from collections.abc import Iterable
+from typing import Final
+
+from rafka.contents.checks import checked_mirror, setting_text
+from rafka.contents.state import ContentKind, WantedContents
+from rafka.contents.strimzi import MECHANISM, spec_of, topic_of, user_of
+from rafka.core.config.security.secret import Secret
+from rafka.core.machine import Entropy
+from rafka.core.metadata.topics.names import BROKERS_TOPICS
+from rafka.core.quota import entity
+from rafka.core.shape import value
+from rafka.core.tenant.names import prefix_of
+from rafka.formats.settings.errors import SettingError
+from rafka.operator.api import NamespaceApi, at, secret_text
+from rafka.operator.cluster import NODE_USER, ManagedCluster
+from rafka.operator.manifests import MANAGED_BY, digest
+from rafka.operator.objects import new_password
+from rafka.operator.resources import DELETE, MirrorResourceSpec, Obstacle, is_marked, owner_reference
+from rafka.operator.steps import ApiObject, OperatorSteps
+
+CONTENT_KINDS: Final[dict[str, ContentKind]] = {
+    "RafkaTopic": "topic",
+    "RafkaUser": "user",
+    "RafkaMirror": "mirror",
+}
+
+
+@value
+class Declaration:
+    """name: as the cluster knows the thing. secret_versions: changes with the Secrets that it was read from."""
+
+    resource: ApiObject
+    name: str
+    wanted: WantedContents
+    secret_versions: str = ""
+
+    @property
+    def kind(self) -> ContentKind:
+        return CONTENT_KINDS[self.resource["kind"]]
+
+    @property
+    def subjects(self) -> list[tuple[ContentKind, str]]:
+        """The kinds and names by which a plan speaks of it."""
+        if self.kind != "user":
+            return [(self.kind, self.name)]
+        quotas = entity.entity_text(entity.entity_of([(entity.USER, self.name)]))
+        return [("user", self.name), ("acl", f"User:{self.name}"), ("quota", quotas)]
+
+    @property
+    def has_new_secrets(self) -> bool:
+        """Whether the cluster may have others than these. No cluster shows them."""
+        return self.secret_versions != (at(self.resource, "status", "secretVersions") or "")
+
+
+def name_in_cluster(resource: ApiObject) -> str:
+    """Return the name of a resource's topic, user or mirror, also if the rest of the resource is wrong."""
+    name: str = resource["metadata"]["name"]
+    if at(resource, "spec", "authentication", "type") in ("tls", "tls-external"):
+        return f"CN={name}"
+    return at(resource, "spec", "topicName") or at(resource, "spec", "mirrorName") or name
+
+
+def declare(
+    api: NamespaceApi, cluster: ManagedCluster, resource: ApiObject, entropy: Entropy
+) -> OperatorSteps[Declaration]:
+    """Read a resource. Raises SettingError, Obstacle and ApiFailure."""
+    kind, name = CONTENT_KINDS[resource["kind"]], name_in_cluster(resource)
+    if kind == "topic" and (name in BROKERS_TOPICS or prefix_of(name)):
+        raise SettingError((), f"the topic {name} belongs to the brokers or to a tenant")
+    if kind == "user" and name == NODE_USER:
+        raise SettingError((), f"{name} is the nodes' own user")
+    if is_marked(resource, DELETE):
+        kinds: tuple[ContentKind, ...] = ("user", "acl", "quota") if kind == "user" else (kind,)
+        return Declaration(resource, name, WantedContents(prefixes=dict.fromkeys(kinds, (name,))))
+    if kind == "topic":
+        return Declaration(resource, name, WantedContents(topics=dict([topic_of(resource)])))
+    if kind == "user":
+        return (yield from _user(api, cluster, resource, entropy))
+    return (yield from _mirror(api, resource, name))
+
+
+def _user(
+    api: NamespaceApi, cluster: ManagedCluster, resource: ApiObject, entropy: Entropy
+) -> OperatorSteps[Declaration]:
+    user, password, secrets = user_of(resource), None, []
+    if not cluster.spec.logins:
+        raise SettingError((), f"the cluster {cluster.name} has no logins")
+    if user.uses_scram:
+        name, key = user.password_key or (user.name, "password")
+        secret = yield from api.read("Secret", name)
+        if secret is None and user.password_key is None:
+            secret = yield from api.write(_generated(cluster, resource, new_password(entropy)))
+        if name == cluster.login_secret:
+            raise SettingError((), f"the Secret {name} is the nodes' own")
+        password, secrets = _entry(secret, name, key), [(secret, key)]
+        if not password.reveal().isprintable():
+            raise Obstacle(f"the key {key} of the Secret {name} has a line end, or another control character")
+    wanted = WantedContents(
+        users={user.name: user.wanted(password)}, acls=frozenset(user.acls), quotas=user.quotas
+    )
+    return Declaration(resource, user.name, wanted, _versions(secrets))
+
+
+def _generated(cluster: ManagedCluster, resource: ApiObject, password: str) -> ApiObject:
+    name = resource["metadata"]["name"]
+    login = f'org.apache.kafka.common.security.scram.ScramLoginModule required username="{name}" password="{password}";'
+    texts = {
+        "password": password,
+        "sasl.jaas.config": login,
+        "client.properties": f"bootstrap.servers={cluster.bootstrap}\nsecurity.protocol={cluster.protocol}\n"
+        f"sasl.mechanism={MECHANISM}\nsasl.jaas.config={login}\n",
+    }
+    return {
+        "apiVersion": "v1",
+        "kind": "Secret",
+        "metadata": {"name": name, "labels": MANAGED_BY, "ownerReferences": [owner_reference(resource)]},
+        "data": {key: b64encode(text.encode()).decode() for key, text in texts.items()},
+    }
+
+
+def _mirror(api: NamespaceApi, resource: ApiObject, name: str) -> OperatorSteps[Declaration]:
+    spec = spec_of(resource, MirrorResourceSpec)
+    settings = {key: setting_text(("spec", "config", key), one) for key, one in spec.config.items()}
+    texts, secrets = {}, []
+    for setting, source in spec.secrets.items():
+        secret = yield from api.read("Secret", source.name)
+        texts[setting] = _entry(secret, source.name, source.key)
+        secrets.append((secret, source.key))
+    try:
+        mirror = checked_mirror(name, settings, texts, spec.paused)
+    except SettingError as error:
+        keys = error.path[1:]
+        table = ("secrets" if keys[0] in texts else "config",) if keys else ()
+        raise SettingError(("spec", *table, *keys), error.problem) from None
+    return Declaration(resource, name, WantedContents(mirrors={name: mirror}), _versions(secrets))
+
+
+def _entry(secret: ApiObject | None, name: str, key: str) -> Secret:
+    if (text := secret_text(secret, key)) is None:
+        raise Obstacle(
+            f"the Secret {name} " + (f"has no text under the key {key}" if secret else "does not exist")
+        )
+    return Secret(text)
+
+
+def _versions(secrets: Iterable[tuple[ApiObject | None, str]]) -> str:
+    """Return a digest of versions, not of contents: those who may read a status may not guess at a password."""
+    seen = [(at(one, "metadata", "uid"), at(one, "metadata", "resourceVersion"), key) for one, key in secrets]
+    return digest(seen) if seen else ""

@@ -1,0 +1,151 @@
+"""The CustomResourceDefinitions. Their schemas come from the classes that read a `spec`, so the two cannot differ."""
+
+from collections.abc import Mapping
+from types import NoneType, UnionType
+from typing import Any, Final, Literal, Union, get_args, get_origin, get_type_hints
+
+import attrs
+
+from rafka.contents.strimzi import TopicResourceSpec, UserResourceSpec
+from rafka.operator.api import GROUP, VERSION, plural_of
+from rafka.operator.resources import CLUSTER_LABEL, ClusterResourceSpec, MirrorResourceSpec
+from rafka.operator.steps import ApiObject
+
+SPECS: Final = {
+    "RafkaCluster": ClusterResourceSpec,
+    "RafkaTopic": TopicResourceSpec,
+    "RafkaUser": UserResourceSpec,
+    "RafkaMirror": MirrorResourceSpec,
+}
+NAME_MAX: Final = 40
+"""A cluster's name is a part of labels and host names, which have up to 63 characters."""
+NODES_MAX: Final = 200
+_TYPES: Final[Mapping[object, str]] = {str: "string", int: "integer", float: "number", bool: "boolean"}
+_ANYTHING: Final = {"x-kubernetes-preserve-unknown-fields": True}
+_SECRET_NAME: Final = {"pattern": "^[a-z0-9]([-a-z0-9.]*[a-z0-9])?$", "maxLength": 253}
+
+
+def _rules(*rules: tuple[str, str]) -> ApiObject:
+    return {"x-kubernetes-validations": [{"rule": rule, "message": message} for rule, message in rules]}
+
+
+def _fixed(field: str) -> tuple[str, str]:
+    rule = (
+        f"has(self.{field}) ? has(oldSelf.{field}) && self.{field} == oldSelf.{field} : !has(oldSelf.{field})"
+    )
+    return rule, f"{field} cannot change"
+
+
+_LIMITS: Final[Mapping[str, ApiObject]] = {
+    "RafkaCluster": _rules(
+        _fixed("logins"),
+        ("has(self.tlsSecret) == has(oldSelf.tlsSecret)", "TLS cannot be turned on or off later"),
+        (
+            "(self.nodes == 1) == (oldSelf.nodes == 1)",
+            "a single node cannot become a cluster, nor the reverse",
+        ),
+        ("self.nodes != 2", "two nodes can spare none: give 1, or 3 and more"),
+        ("self.nodes == 1 || self.voters <= self.nodes", "there are more voters than nodes"),
+    ),
+    "RafkaCluster.image": {"pattern": r"^\S+$"},
+    "RafkaCluster.nodes": {"default": 3, "minimum": 1, "maximum": NODES_MAX},
+    "RafkaCluster.voters": {"default": 3, "enum": [3, 5, 7]},
+    "RafkaCluster.logins": {"default": True},
+    "RafkaCluster.superUsers[]": {"pattern": r"^[^;$\s]([^;$]*[^;$\s])?$"},
+    "RafkaCluster.tlsSecret": _SECRET_NAME,
+    "RafkaCluster.storage": {"default": {}, **_rules(_fixed("className"))},
+    "RafkaCluster.storage.size": {"default": "20Gi", "pattern": r"^[1-9][0-9]{0,8}(\.[0-9]{1,3})?[MGT]i?$"},
+    "RafkaTopic": {"default": {}, **_rules(_fixed("topicName"))},
+    "RafkaTopic.topicName": {"maxLength": 249},
+    "RafkaTopic.partitions": {"minimum": 1},
+    "RafkaTopic.replicas": {"minimum": 1, "maximum": 32767},
+    "RafkaUser": {"default": {}},
+    "RafkaUser.authentication.password.valueFrom.secretKeyRef.name": _SECRET_NAME,
+    "RafkaMirror": _rules(_fixed("mirrorName")),
+    "RafkaMirror.secrets[].name": _SECRET_NAME,
+}
+"""What the API server checks beside the types, by the path within `spec`."""
+
+
+@attrs.frozen
+class _Condition:
+    type: str
+    status: str
+    reason: str
+    message: str
+    observedGeneration: int  # noqa: N815
+
+
+@attrs.frozen
+class _Status:
+    observedGeneration: int  # noqa: N815
+    conditions: tuple[_Condition, ...]
+
+
+_STATUS_FIELDS: Final[Mapping[str, Mapping[str, type]]] = {
+    "RafkaCluster": {"clusterId": str, "bootstrapServers": str, "spreadOverNodes": int},
+    "RafkaUser": {"secretVersions": str},
+    "RafkaMirror": {"secretVersions": str},
+}
+
+
+def definitions() -> list[ApiObject]:
+    """Return the definitions of all four kinds."""
+    return [_definition(kind, spec) for kind, spec in SPECS.items()]
+
+
+def _definition(kind: str, spec: type) -> ApiObject:
+    status = _schema(_Status, "status")
+    status["properties"] |= {name: _schema(one, name) for name, one in _STATUS_FIELDS.get(kind, {}).items()}
+    schema = {"type": "object", "properties": {"spec": _schema(spec, kind), "status": status}}
+    columns = {
+        name: f".status.conditions[0].{key}" for name, key in (("State", "reason"), ("Message", "message"))
+    }
+    if "default" not in _LIMITS[kind]:
+        schema["required"] = ["spec"]
+    if kind == "RafkaCluster":
+        rule = f"self.metadata.name.matches('^[a-z]([-a-z0-9]{{0,{NAME_MAX - 2}}}[a-z0-9])?$')"
+        schema |= _rules((rule, f"a name begins with a letter, has no dot, and up to {NAME_MAX} characters"))
+    else:
+        columns = {"Cluster": ".metadata.labels." + CLUSTER_LABEL.replace(".", r"\."), **columns}
+    version = {
+        "name": VERSION,
+        "served": True,
+        "storage": True,
+        "subresources": {"status": {}},
+        "additionalPrinterColumns": [
+            {"name": name, "type": "string", "jsonPath": path} for name, path in columns.items()
+        ],
+        "schema": {"openAPIV3Schema": schema},
+    }
+    names = {"kind": kind, "plural": plural_of(kind), "singular": kind.lower(), "categories": ["rafka"]}
+    return {
+        "apiVersion": "apiextensions.k8s.io/v1",
+        "kind": "CustomResourceDefinition",
+        "metadata": {"name": f"{plural_of(kind)}.{GROUP}"},
+        "spec": {"group": GROUP, "scope": "Namespaced", "names": names, "versions": [version]},
+    }
+
+
+def _schema(hint: Any, path: str) -> ApiObject:
+    origin, arguments = get_origin(hint), get_args(hint)
+    found: ApiObject
+    if origin in (Union, UnionType):
+        return _schema(next(one for one in arguments if one is not NoneType), path)
+    if hint is Any:
+        found = dict(_ANYTHING)
+    elif origin is Literal:
+        found = {"type": "string", "enum": list(arguments)}
+    elif origin is tuple:
+        found = {"type": "array", "items": _schema(arguments[0], f"{path}[]")}
+    elif origin is dict and arguments[1] is Any:
+        found = {"type": "object", **_ANYTHING}
+    elif origin is dict:
+        found = {"type": "object", "additionalProperties": _schema(arguments[1], f"{path}[]")}
+    elif hint in _TYPES:
+        found = {"type": _TYPES[hint]}
+    else:
+        fields = {name: _schema(one, f"{path}.{name}") for name, one in get_type_hints(hint).items()}
+        required = [one.name for one in attrs.fields(hint) if one.default is attrs.NOTHING]
+        found = {"type": "object", "properties": fields, **({"required": required} if required else {})}
+    return found | _LIMITS.get(path, {})

@@ -1,0 +1,236 @@
+"""The objects of Kubernetes that make up a cluster.
+
+A pod's template holds its settings, so a pod is outdated exactly if it is from another template. What a node needs only
+when it starts, and what must not restart it, is in a ConfigMap. That, the claims and the nodes' Secret have no owner.
+"""
+
+import json
+from base64 import b64encode
+from hashlib import sha256
+from typing import Final
+
+from rafka.core.types import Uuid, uuid_text
+from rafka.operator.api import API_VERSIONS, GROUP
+from rafka.operator.cluster import CERTIFICATES, DATA, METRICS_PORT, PASSWORD_VARIABLE, PORTS, ManagedCluster
+from rafka.operator.resources import CLUSTER_LABEL, owner_reference
+from rafka.operator.steps import ApiObject
+
+REVISION: Final = f"{GROUP}/revision"
+"""An annotation: the digest of what an object or a pod's template was made from."""
+SETTINGS: Final = f"{GROUP}/settings"
+CLUSTER_ID: Final = f"{GROUP}/cluster-id"
+GENERATION: Final = f"{GROUP}/generation"
+MANAGED_BY: Final = {"app.kubernetes.io/managed-by": "rafka-operator"}
+OPERATOR_LABELS: Final = {"app.kubernetes.io/name": "rafka", "app.kubernetes.io/component": "operator"}
+_SETTINGS_FOLDER: Final = "/etc/rafka/settings"
+_START: Final = f"""\
+export KAFKA_NODE_ID="${{POD##*-}}"
+voters=--no-initial-controllers
+case ",$FIRST_VOTERS" in *",$KAFKA_NODE_ID@"*) voters="--initial-controllers=$FIRST_VOTERS" ;; esac
+config="--config {_SETTINGS_FOLDER}/node.toml --config env:"
+rafka format $config --ignore-formatted "$voters"
+exec rafka run $config
+"""
+
+
+def digest(content: object) -> str:
+    """Return a short digest of JSON."""
+    return sha256(json.dumps(content, sort_keys=True).encode()).hexdigest()[:16]
+
+
+def derived_id(text: str) -> str:
+    """Return an id of a cluster or directory that every operator derives alike. It begins with a letter."""
+    return uuid_text(Uuid(b"\x44" + sha256(text.encode()).digest()[:15]))
+
+
+def node_labels(cluster: ManagedCluster) -> dict[str, str]:
+    """Return the labels that select a cluster's pods."""
+    return {
+        "app.kubernetes.io/name": "rafka",
+        "app.kubernetes.io/component": "node",
+        CLUSTER_LABEL: cluster.name,
+    }
+
+
+def _object(cluster: ManagedCluster, kind: str, name: str, **content: object) -> ApiObject:
+    metadata = {"name": name, "labels": node_labels(cluster) | MANAGED_BY}
+    return {"apiVersion": API_VERSIONS[kind], "kind": kind, "metadata": metadata, **content}
+
+
+def _owned(cluster: ManagedCluster, kind: str, spec: ApiObject) -> ApiObject:
+    made = _object(cluster, kind, cluster.name, spec=spec)
+    made["metadata"] |= {
+        "ownerReferences": [owner_reference(cluster.resource)],
+        "annotations": {REVISION: digest(spec)},
+    }
+    return made
+
+
+def identity_name(cluster: ManagedCluster) -> str:
+    """Return the name of the ConfigMap."""
+    return f"{cluster.name}-identity"
+
+
+def first_voters(cluster: ManagedCluster, cluster_id: str) -> str:
+    """Return the value of `--initial-controllers`."""
+    return ",".join(
+        f"{node}@{cluster.host(node)}:{PORTS['CONTROLLER']}:{derived_id(f'{cluster_id}/{node}')}"
+        for node in range(cluster.spec.voter_count)
+    )
+
+
+def identity(cluster: ManagedCluster, cluster_id: str, voters: str) -> ApiObject:
+    """Return the ConfigMap. voters: the first ones, until they have elected a leader."""
+    data = {
+        "CLUSTER_ID": cluster_id,
+        "FIRST_VOTERS": voters,
+        "RESOURCE_UID": cluster.resource["metadata"]["uid"],
+        "KAFKA_CONTROLLER_QUORUM_BOOTSTRAP_SERVERS": cluster.addresses("CONTROLLER"),
+    }
+    return _object(cluster, "ConfigMap", identity_name(cluster), data=data)
+
+
+def login_secret(cluster: ManagedCluster, password: str) -> ApiObject:
+    """Return the Secret of the nodes' login."""
+    return _object(
+        cluster, "Secret", cluster.login_secret, data={"password": b64encode(password.encode()).decode()}
+    )
+
+
+def service(cluster: ManagedCluster) -> ApiObject:
+    """Return the Service that names the pods. No node is ready before the controllers have found one another."""
+    ports = [{"name": "clients", "port": PORTS["CLIENT"]}, {"name": "metrics", "port": METRICS_PORT}]
+    spec = {
+        "clusterIP": "None",
+        "publishNotReadyAddresses": True,
+        "selector": node_labels(cluster),
+        "ports": ports,
+    }
+    return _owned(cluster, "Service", spec)
+
+
+def network_policy(cluster: ManagedCluster) -> ApiObject:
+    """Return the policy that keeps other namespaces out, and all but the operator off the ports between nodes."""
+    nodes = {"matchLabels": node_labels(cluster)}
+    rules = [
+        ([{"podSelector": {}}, *cluster.spec.allowFrom], (PORTS["CLIENT"], METRICS_PORT)),
+        (
+            [{"podSelector": nodes}, {"podSelector": {"matchLabels": OPERATOR_LABELS}}],
+            (PORTS["INTERNAL"], PORTS["CONTROLLER"]),
+        ),
+    ]
+    ingress = [{"from": peers, "ports": [{"port": port} for port in ports]} for peers, ports in rules]
+    return _owned(cluster, "NetworkPolicy", {"podSelector": nodes, "ingress": ingress})
+
+
+def disruption_budget(cluster: ManagedCluster, *, is_open: bool) -> ApiObject:
+    """Return the budget that lets one pod go, or none."""
+    spec = {"maxUnavailable": int(is_open), "selector": {"matchLabels": node_labels(cluster)}}
+    return _owned(cluster, "PodDisruptionBudget", spec)
+
+
+def claim_template(cluster: ManagedCluster, cluster_id: str) -> ApiObject:
+    """Return the template of the claims."""
+    storage = cluster.spec.storage
+    spec = {"accessModes": ["ReadWriteOnce"], "resources": {"requests": {"storage": storage.size}}}
+    spec |= {} if storage.className is None else {"storageClassName": storage.className}
+    return {"metadata": {"name": "data", "annotations": {CLUSTER_ID: cluster_id}}, "spec": spec}
+
+
+def stateful_set(cluster: ManagedCluster, template: ApiObject, replicas: int, claims: ApiObject) -> ApiObject:
+    """Return the StatefulSet, which never restarts a pod by itself. claims: their template, which cannot change."""
+    spec = {
+        "serviceName": cluster.name,
+        "replicas": replicas,
+        "podManagementPolicy": "Parallel",
+        "updateStrategy": {"type": "OnDelete"},
+        "persistentVolumeClaimRetentionPolicy": {"whenDeleted": "Retain", "whenScaled": "Retain"},
+        "selector": {"matchLabels": node_labels(cluster)},
+        "template": template,
+    }
+    made = _owned(cluster, "StatefulSet", spec)
+    made["metadata"]["annotations"][GENERATION] = str(cluster.resource["metadata"]["generation"])
+    return made | {"spec": spec | {"volumeClaimTemplates": [claims]}}
+
+
+def pod_template(cluster: ManagedCluster) -> ApiObject:
+    """Return the pods' template, with its revision. Raises SettingError."""
+    pod, labels = cluster.spec.pod, node_labels(cluster)
+    toml = "".join(
+        f"{json.dumps(key)} = {json.dumps(text, ensure_ascii=False)}\n"
+        for key, text in sorted(cluster.settings().items())
+    ).replace("\x7f", r"\u007f")  # the one character that JSON leaves as it is, and TOML refuses
+    settings = {"path": "node.toml", "fieldRef": {"fieldPath": f"metadata.annotations['{SETTINGS}']"}}
+    volumes = [
+        {"name": "settings", "downwardAPI": {"items": [settings]}},
+        {"name": "scratch", "emptyDir": {}},
+    ]
+    if cluster.spec.tlsSecret:
+        volumes.append({"name": "tls", "secret": {"secretName": cluster.spec.tlsSecret}})
+    spread = {"maxSkew": 1, "whenUnsatisfiable": "ScheduleAnyway", "labelSelector": {"matchLabels": labels}}
+    spec = {
+        "enableServiceLinks": False,  # a Service named kafka would add KAFKA_PORT and the like to the environment
+        "automountServiceAccountToken": False,
+        "terminationGracePeriodSeconds": 120,
+        "imagePullSecrets": [{"name": name} for name in pod.imagePullSecrets],
+        "securityContext": {
+            "runAsNonRoot": True,
+            "fsGroup": 10001,
+            "fsGroupChangePolicy": "OnRootMismatch",
+            "seccompProfile": {"type": "RuntimeDefault"},
+        },
+        "nodeSelector": pod.nodeSelector,
+        "tolerations": list(pod.tolerations),
+        "topologySpreadConstraints": [{"topologyKey": key, **spread} for key in pod.spreadOver],
+        "containers": [_container(cluster)],
+        "volumes": volumes,
+    }
+    annotations = {**pod.annotations, SETTINGS: toml}
+    annotations[REVISION] = digest([annotations, spec])
+    return {"metadata": {"labels": labels, "annotations": annotations}, "spec": spec}
+
+
+def _container(cluster: ManagedCluster) -> ApiObject:
+    variables: list[ApiObject] = [
+        {"name": "POD", "valueFrom": {"fieldRef": {"fieldPath": "metadata.name"}}},
+        {"name": "KAFKA_ADVERTISED_LISTENERS", "value": cluster.advertised("$(POD)")},
+    ]
+    mounts = {"data": DATA, "settings": _SETTINGS_FOLDER, "scratch": "/tmp"}  # noqa: S108
+    if cluster.spec.logins:
+        source = {"secretKeyRef": {"name": cluster.login_secret, "key": "password"}}
+        variables.append({"name": PASSWORD_VARIABLE, "valueFrom": source})
+    if cluster.spec.tlsSecret:
+        mounts["tls"] = CERTIFICATES
+    return {
+        "name": "rafka",
+        "image": cluster.spec.image,
+        "command": ["sh", "-ec", _START],
+        "envFrom": [
+            *({"secretRef": {"name": name}} for name in cluster.spec.pod.envFromSecrets),
+            {"configMapRef": {"name": identity_name(cluster)}},
+        ],
+        "env": variables,
+        "ports": [
+            {"name": "clients", "containerPort": PORTS["CLIENT"]},
+            {"name": "metrics", "containerPort": METRICS_PORT},
+        ],
+        # A pod that is still catching up is not ready, so the disruption budget lets no second one go.
+        "readinessProbe": {
+            "httpGet": {"path": "/readyz/in-sync", "port": METRICS_PORT},
+            "periodSeconds": 2,
+            "timeoutSeconds": 2,
+            "failureThreshold": 2,
+        },
+        "livenessProbe": {
+            "httpGet": {"path": "/healthz", "port": METRICS_PORT},
+            "timeoutSeconds": 5,
+            "failureThreshold": 6,
+        },
+        "resources": cluster.spec.pod.resources,
+        "securityContext": {
+            "allowPrivilegeEscalation": False,
+            "readOnlyRootFilesystem": True,
+            "capabilities": {"drop": ["ALL"]},
+        },
+        "volumeMounts": [{"name": name, "mountPath": path} for name, path in mounts.items()],
+    }

@@ -1,0 +1,250 @@
+"""One pass over a RafkaCluster: write its objects, observe its nodes, and take the step that `balance/nodes` gives.
+
+Three things keep a restart safe although each view is old by the time of the action. The planner asks every broker.
+A running pod goes by an eviction, which the disruption budget refuses while another pod is not in sync. And the
+request names the pod's UID, so no pod restarts twice.
+"""
+
+from collections.abc import Iterable, Mapping
+from functools import partial
+from typing import TypeVar
+
+import attrs
+
+from rafka.balance.nodes.facts import ClusterFacts, observe_cluster
+from rafka.balance.nodes.performer import perform_step
+from rafka.balance.nodes.planner import (
+    NodeAction,
+    NodeGoal,
+    NodeProcessState,
+    NodeStep,
+    PlannedNode,
+    disruption_refusal,
+    next_step,
+)
+from rafka.client.errors import ClientError
+from rafka.client.network.network_client import NetworkClient
+from rafka.client.script import Steps
+from rafka.client.settings import ClientSettings
+from rafka.core.machine import Entropy
+from rafka.operator import manifests, objects
+from rafka.operator.api import ApiFailure, NamespaceApi, at
+from rafka.operator.cluster import PORTS, ManagedCluster, client_settings
+from rafka.operator.manifests import GENERATION, REVISION
+from rafka.operator.resources import StatusReason
+from rafka.operator.steps import ApiObject, ClusterScript, OperatorSteps, TaskNote
+
+T = TypeVar("T")
+
+
+@attrs.define
+class NodesPass:
+    """fields: those of the status that the pass has found, also if it fails later."""
+
+    api: NamespaceApi
+    cluster: ManagedCluster
+    entropy: Entropy
+    fields: dict[str, object]
+
+    def run(self) -> OperatorSteps[tuple[StatusReason, str] | None]:
+        """Return the state; None if the resource was outdated. Raises SettingError, Obstacle and ApiFailure."""
+        api, cluster = self.api, self.cluster
+        template = manifests.pod_template(cluster)
+        found = yield from objects.read_own(api, cluster, "StatefulSet")
+        if self._is_overtaken(found):
+            return None
+        claims = yield from objects.read_claims(api, cluster)
+        identity = yield from objects.ensure_identity(api, cluster, claims, has_nodes=found is not None)
+        cluster_id = identity["data"]["CLUSTER_ID"]
+        # Replicas are spread after the cluster has grown, and are otherwise left where the user has put them.
+        spread = min(
+            at(cluster.resource, "status", "spreadOverNodes") or cluster.spec.nodes, cluster.spec.nodes
+        )
+        self.fields |= {
+            "clusterId": cluster_id,
+            "bootstrapServers": cluster.bootstrap,
+            "spreadOverNodes": spread,
+        }
+        if found is None:
+            yield from objects.ensure_login(api, cluster, self.entropy)
+        settings = yield from client_settings(api, cluster)
+        for wanted in (manifests.network_policy(cluster), manifests.service(cluster)):
+            yield from objects.ensure(
+                api, wanted, (yield from objects.read_own(api, cluster, wanted["kind"]))
+            )
+        nodes = yield from self._ensure_nodes(template, found, cluster_id)
+        growing = yield from objects.grow_claims(api, cluster, claims)
+        facts, pods = yield from self._observe(settings, cluster_id)
+        if identity["data"]["FIRST_VOTERS"] and isinstance(facts, ClusterFacts) and facts.quorum is not None:
+            # From here on, a node that has lost its volume must not return with the vote that it has forgotten.
+            yield from objects.ensure(api, manifests.identity(cluster, cluster_id, ""), identity)
+        goal = goal_of(cluster, nodes, pods, claims, spreads=spread < cluster.spec.nodes)
+        is_open = disruption_refusal(goal, facts) is None
+        budget = yield from objects.read_own(api, cluster, "PodDisruptionBudget")
+        yield from objects.ensure(api, manifests.disruption_budget(cluster, is_open=is_open), budget)
+        step = next_step(goal, facts)
+        if step is None:
+            self.fields["spreadOverNodes"] = cluster.spec.nodes
+            return ("Waiting", growing[0]) if growing else ("Ready", _summary(goal, facts))
+        if step.action is NodeAction.WAIT:
+            return "Waiting", "; ".join([_advised(step.reason), *_troubles(cluster, nodes, pods)])
+        if step.action is NodeAction.RESTART:
+            return (yield from self._restart(step, nodes, pods[step.node], is_open=is_open))
+        return (yield from self._take(step, template, nodes, settings))
+
+    def _is_overtaken(self, nodes: ApiObject | None) -> bool:
+        """Whether the StatefulSet is from a newer `spec`. One without an owner was made for another resource."""
+        made_from = int(at(nodes, "metadata", "annotations", GENERATION) or 0)
+        is_newer: bool = made_from > self.cluster.resource["metadata"]["generation"]
+        return is_newer and bool(at(nodes, "metadata", "ownerReferences"))
+
+    def _ensure_nodes(
+        self, template: ApiObject, found: ApiObject | None, cluster_id: str
+    ) -> OperatorSteps[ApiObject]:
+        """Write the StatefulSet. The number of its pods falls only by a step."""
+        cluster = self.cluster
+        replicas = max(cluster.spec.nodes, at(found, "spec", "replicas") or 0)
+        claims = (
+            found["spec"]["volumeClaimTemplates"][0]
+            if found
+            else manifests.claim_template(cluster, cluster_id)
+        )
+        return objects.ensure(self.api, manifests.stateful_set(cluster, template, replicas, claims), found)
+
+    def _pods(self) -> OperatorSteps[dict[int, ApiObject]]:
+        selector = ",".join(f"{key}={one}" for key, one in manifests.node_labels(self.cluster).items())
+        pods = yield from self.api.read_all("Pod", selector)
+        names = ((one["metadata"]["name"].removeprefix(f"{self.cluster.name}-"), one) for one in pods)
+        return {int(number): one for number, one in names if number.isdecimal()}
+
+    def _observe(
+        self, settings: ClientSettings, cluster_id: str
+    ) -> OperatorSteps[tuple[ClusterFacts | str, dict[int, ApiObject]]]:
+        """Return the facts and the pods. The pods are read last, so they show each restart that the facts miss."""
+        pods = yield from self._pods()
+        if all(state_of(one) is NodeProcessState.DOWN for one in pods.values()):
+            return "no node runs", pods
+        facts = yield ClusterScript(settings, _observed, "observing the cluster")
+        if isinstance(facts, ClientError):
+            facts = f"the cluster does not answer: {facts}"
+        elif facts.cluster_id != cluster_id:
+            facts = f"the nodes answer for the cluster {facts.cluster_id}, not for {cluster_id}"
+        return facts, (yield from self._pods())
+
+    def _restart(
+        self, step: NodeStep, nodes: ApiObject, pod: ApiObject, *, is_open: bool
+    ) -> OperatorSteps[tuple[StatusReason, str]]:
+        """The budget is closed if the pod itself is the trouble, or if only other pods cannot be spared."""
+        if at(nodes, "status", "observedGeneration") != nodes["metadata"]["generation"]:
+            return "Working", "the StatefulSet's controller has not seen the new template yet"
+        try:
+            yield from self.api.evict(pod) if is_open else self.api.delete(pod)
+        except ApiFailure as error:
+            if not error.is_race:
+                raise
+            return "Working", f"node {step.node} is next: {error}"
+        return (yield from self._done(step))
+
+    def _take(
+        self, step: NodeStep, template: ApiObject, nodes: ApiObject, settings: ClientSettings
+    ) -> OperatorSteps[tuple[StatusReason, str]]:
+        if step.action in (NodeAction.START, NodeAction.STOP):
+            replicas = step.node + (step.action is NodeAction.START)
+            claims = nodes["spec"]["volumeClaimTemplates"][0]
+            yield from objects.ensure(
+                self.api, manifests.stateful_set(self.cluster, template, replicas, claims), nodes
+            )
+        else:
+            listener = "CONTROLLER", self.cluster.host(step.node), PORTS["CONTROLLER"]
+            failure = yield ClusterScript(settings, partial(_performed, step, listener), step.action.value)
+            if failure is not None:
+                return "Waiting", f"cannot {step.action.value} yet: {failure}"
+        return (yield from self._done(step))
+
+    def _done(self, step: NodeStep) -> OperatorSteps[tuple[StatusReason, str]]:
+        text = f"{step.action.value}: {step.reason}"
+        yield TaskNote(f"{self.cluster.name}: {text}")
+        return "Working", text
+
+
+def once(steps: Steps[T]) -> Steps[T | ClientError]:
+    """Return a script's error instead of raising it: the next pass decides anew, where a retry would not."""
+    try:
+        return (yield from steps)
+    except ClientError as error:
+        return error
+
+
+def _observed(client: NetworkClient) -> Steps[ClusterFacts | ClientError]:
+    return once(observe_cluster(client.topology))
+
+
+def _performed(step: NodeStep, listener: tuple[str, str, int], _: NetworkClient) -> Steps[ClientError | None]:
+    return once(perform_step(step, listener))
+
+
+def state_of(pod: ApiObject) -> NodeProcessState:
+    """Return what Kubernetes says of a pod's node."""
+    if at(pod, "metadata", "deletionTimestamp"):
+        return NodeProcessState.STOPPING
+    if any(
+        (one["type"], one["status"]) == ("Ready", "True") for one in at(pod, "status", "conditions") or ()
+    ):
+        return NodeProcessState.READY
+    states = [
+        one.get("state", {}) for one in at(pod, "status", "containerStatuses") or () if one["name"] == "rafka"
+    ]
+    return NodeProcessState.UNREADY if any("running" in one for one in states) else NodeProcessState.DOWN
+
+
+def goal_of(
+    cluster: ManagedCluster,
+    nodes: ApiObject,
+    pods: Mapping[int, ApiObject],
+    claims: Iterable[int],
+    *,
+    spreads: bool,
+) -> NodeGoal:
+    """Return the goal. nodes: the StatefulSet. A node that has left is known by its claim, which stays."""
+    spec, replicas = cluster.spec, nodes["spec"]["replicas"]
+    revision = at(nodes, "spec", "template", "metadata", "annotations", REVISION)
+    planned = []
+    for node in sorted({*range(replicas), *pods, *claims}):
+        pod = pods.get(node)
+        if node >= replicas:
+            state = NodeProcessState.ABSENT if pod is None else NodeProcessState.STOPPING
+        else:
+            state = NodeProcessState.DOWN if pod is None else state_of(pod)
+        planned.append(
+            PlannedNode(
+                node,
+                state,
+                is_controller=node < spec.voter_count,
+                is_demoted=node >= spec.voter_count,
+                is_outdated=pod is not None and at(pod, "metadata", "annotations", REVISION) != revision,
+                is_leaving=node >= spec.nodes,
+            )
+        )
+    return NodeGoal(planned, may_interrupt=spec.allowInterruption or spec.nodes == 1, spreads=spreads)
+
+
+def _advised(reason: str) -> str:
+    return f"{reason}: add replicas, or set spec.allowInterruption" if "can spare no" in reason else reason
+
+
+def _summary(goal: NodeGoal, facts: ClusterFacts | str) -> str:
+    refusal = disruption_refusal(goal, facts)
+    return "all nodes are in sync" + (f", but none may be evicted: {_advised(refusal)}" if refusal else "")
+
+
+def _troubles(cluster: ManagedCluster, nodes: ApiObject, pods: Mapping[int, ApiObject]) -> list[str]:
+    """Return what Kubernetes says of the first pod that does not run."""
+    for node in range(nodes["spec"]["replicas"]):
+        name, status = f"{cluster.name}-{node}", at(pods.get(node), "status")
+        if node not in pods:
+            return [f"the pod {name} does not exist"]
+        told = [at(one, "state", "waiting") for one in at(status, "containerStatuses") or ()]
+        told += [one for one in at(status, "conditions") or () if one.get("reason") == "Unschedulable"]
+        for one in filter(None, told):
+            return [": ".join(filter(None, (f"pod {name}", one.get("reason"), one.get("message"))))]
+    return []

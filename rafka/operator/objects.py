@@ -1,0 +1,131 @@
+"""Brings a cluster's objects in line with its resource, but for what needs a decision about the nodes."""
+
+import re
+from collections.abc import Mapping
+from decimal import Decimal
+from typing import Any, Final
+
+from rafka.core.machine import Entropy
+from rafka.operator import manifests
+from rafka.operator.api import ApiFailure, NamespaceApi, at
+from rafka.operator.cluster import ManagedCluster
+from rafka.operator.manifests import CLUSTER_ID, MANAGED_BY
+from rafka.operator.resources import Obstacle
+from rafka.operator.steps import ApiObject, OperatorSteps, TaskNote
+
+_QUANTITY: Final = re.compile(r"([\d.]+(?:[eE][-+]?\d+)?)(?:([kKMGTPE])(i?)|(m))?")
+
+
+def new_password(entropy: Entropy) -> str:
+    """Return a password that needs no quoting anywhere."""
+    return entropy.bytes(20).hex()
+
+
+def read_own(api: NamespaceApi, cluster: ManagedCluster, kind: str) -> OperatorSteps[ApiObject | None]:
+    """Return the object of a cluster's name. Raises Obstacle if it is not this resource's."""
+    found = yield from api.read(kind, cluster.name)
+    if found is not None:
+        _check_managed(found)
+        owners = [one["uid"] for one in at(found, "metadata", "ownerReferences") or ()]
+        is_former = owners and cluster.resource["metadata"]["uid"] not in owners
+        if is_former or at(found, "metadata", "deletionTimestamp"):
+            raise Obstacle(f"the former {kind} {cluster.name} has not gone yet")
+    return found
+
+
+def _check_managed(found: ApiObject) -> None:
+    if not _includes(at(found, "metadata", "labels"), MANAGED_BY):
+        what = f"{found['kind']} {found['metadata']['name']}"
+        raise Obstacle(f"the {what} is not the operator's: delete it, or give the cluster another name")
+
+
+def ensure(api: NamespaceApi, wanted: ApiObject, found: ApiObject | None) -> OperatorSteps[ApiObject]:
+    """Write an object unless it has all that is wanted, and return it. Others' labels and annotations stay."""
+    if found is None:
+        return (yield from api.write(wanted))
+    if _includes(found, wanted):
+        return found
+    metadata = found["metadata"] | wanted["metadata"]
+    for key in ("labels", "annotations"):
+        metadata[key] = found["metadata"].get(key, {}) | wanted["metadata"].get(key, {})
+    return (yield from api.write(wanted | {"metadata": metadata}))
+
+
+def _includes(found: Any, wanted: Any) -> bool:
+    """The server adds defaults, drops what is empty, and respells quantities. A revision shows changes of those."""
+    if isinstance(wanted, Mapping):
+        own = found if isinstance(found, Mapping) else {}
+        return all(key == "resources" or _includes(own.get(key), one) for key, one in wanted.items())
+    if isinstance(wanted, list):
+        return len(found or ()) == len(wanted) and all(map(_includes, found or (), wanted))
+    return bool(found == wanted) or (found is None and not wanted)
+
+
+def read_claims(api: NamespaceApi, cluster: ManagedCluster) -> OperatorSteps[dict[int, ApiObject]]:
+    """Return the claims that the StatefulSet would use, whatever their labels, by node."""
+    pattern = re.compile(rf"data-{cluster.name}-(0|[1-9]\d{{0,2}})")
+    claims = yield from api.read_all("PersistentVolumeClaim")
+    return {int(found[1]): one for one in claims if (found := pattern.fullmatch(one["metadata"]["name"]))}
+
+
+def ensure_identity(
+    api: NamespaceApi, cluster: ManagedCluster, claims: Mapping[int, ApiObject], *, has_nodes: bool
+) -> OperatorSteps[ApiObject]:
+    """Return the ConfigMap. A cluster is new only if nothing of it exists; otherwise it has its volumes' id."""
+    found = yield from api.read("ConfigMap", manifests.identity_name(cluster))
+    if found is not None:
+        _check_managed(found)
+    data, uid = at(found, "data") or {}, cluster.resource["metadata"]["uid"]
+    ids = {one["metadata"]["name"]: at(one, "metadata", "annotations", CLUSTER_ID) for one in claims.values()}
+    cluster_id = data.get("CLUSTER_ID") if has_nodes or data.get("RESOURCE_UID") == uid else None
+    cluster_id = cluster_id or next(filter(None, ids.values()), None)
+    for name, own in ids.items():
+        if not own:
+            raise Obstacle(
+                f"the claim {name} has no annotation {CLUSTER_ID}: add its cluster's id, or delete it"
+            )
+        if own != cluster_id:
+            raise Obstacle(f"the claim {name} belongs to the cluster {own}, not to {cluster_id}")
+    voters = data.get("FIRST_VOTERS", "") if data.get("CLUSTER_ID") == cluster_id else ""
+    if cluster_id is None and has_nodes:
+        raise Obstacle("the cluster's id is lost with its claims: delete the resource, and create it again")
+    if cluster_id is None:
+        cluster_id = manifests.derived_id(uid)
+        voters = manifests.first_voters(cluster, cluster_id)
+    return (yield from ensure(api, manifests.identity(cluster, cluster_id, voters), found))
+
+
+def ensure_login(api: NamespaceApi, cluster: ManagedCluster, entropy: Entropy) -> OperatorSteps[None]:
+    """Give the nodes a password, if they have none. No node may be running."""
+    if cluster.spec.logins and (yield from api.read("Secret", cluster.login_secret)) is None:
+        yield from api.write(manifests.login_secret(cluster, new_password(entropy)))
+
+
+def grow_claims(
+    api: NamespaceApi, cluster: ManagedCluster, claims: Mapping[int, ApiObject]
+) -> OperatorSteps[list[str]]:
+    """Ask for the wanted size wherever a claim has less, and return what is not done. No claim shrinks."""
+    size, pending = cluster.spec.storage.size, []
+    for claim in (one for node, one in sorted(claims.items()) if node < cluster.spec.nodes):
+        name, has = claim["metadata"]["name"], at(claim, "status", "capacity", "storage")
+        if has is None or bytes_of(has) >= bytes_of(size):
+            continue  # only a claim that is bound can grow
+        pending.append(f"the claim {name} has {has}, and is growing to {size}")
+        resources = claim["spec"]["resources"]
+        if bytes_of(resources["requests"]["storage"]) < bytes_of(size):
+            spec = claim["spec"] | {"resources": resources | {"requests": {"storage": size}}}
+            try:
+                yield from api.write(claim | {"spec": spec})
+                yield TaskNote(f"{cluster.name}: grow the claim {name} to {size}")
+            except ApiFailure as error:
+                pending[-1] = f"the claim {name} cannot grow to {size}: {error}"
+    return pending
+
+
+def bytes_of(quantity: str) -> Decimal:
+    """Return the value of a size that the API server has accepted, such as 20Gi, 1500M or 1e9."""
+    found = _QUANTITY.fullmatch(quantity)
+    assert found is not None, quantity
+    number, prefix, is_binary, is_milli = found.groups()
+    power = " KMGTPE".index(prefix.upper()) if prefix else -1 if is_milli else 0
+    return Decimal(number) * Decimal(1024 if is_binary else 1000) ** power

@@ -1,0 +1,178 @@
+"""The operator's loops: one for the namespace, one for each watch, and two for each cluster.
+
+A watch only wakes a loop, which then reads all that it needs. Each loop also runs unasked, so a lost event costs time
+and nothing else. No loop remembers more than when to run next.
+"""
+
+from typing import Final
+
+from rafka.core.machine import Entropy
+from rafka.formats.settings.errors import SettingError
+from rafka.operator.api import OWN_KINDS, ApiFailure, NamespaceApi, at, send
+from rafka.operator.cluster import cluster_of
+from rafka.operator.contents import ContentsPass
+from rafka.operator.declarations import CONTENT_KINDS
+from rafka.operator.nodes import NodesPass
+from rafka.operator.resources import (
+    CLUSTER_LABEL,
+    PAUSE,
+    Obstacle,
+    StatusReason,
+    is_marked,
+    reason_of,
+    status_of,
+)
+from rafka.operator.steps import (
+    ApiObject,
+    ApiRequest,
+    NextEvent,
+    OperatorSteps,
+    OperatorTask,
+    Rest,
+    TaskNote,
+    WakeTask,
+)
+
+ROOT: Final = OperatorTask("namespace")
+"""The task that a driver starts. It starts the others."""
+RESYNC_MS: Final = 20_000
+"""The longest time between two passes."""
+RETRY_MS: Final = 250
+FAILURE_PAUSE_MS: Final = 1_000
+NODES_RETRY_MAX_MS: Final = 4_000
+WATCH_S: Final = 120
+"""The server is asked to end a watch after this time. One that stays silent for longer is lost."""
+
+
+def run_task(task: OperatorTask, api: NamespaceApi, entropy: Entropy) -> OperatorSteps[None]:
+    """Run a task. Those of a cluster end when its resource is gone."""
+    logged, logged_ms = "", 0
+    while True:
+        try:
+            match task.role:
+                case "namespace":
+                    yield from _namespace(api)
+                case "watch":
+                    yield from _watch(api, task.name)
+                case "nodes":
+                    yield from _nodes(api, task.name, entropy)
+                case "contents":
+                    yield from _contents(api, task.name, entropy)
+        except ApiFailure as error:
+            is_missing = error.status == 404 and task == ROOT
+            advice = "; apply the output of `rafka operator --definitions`" if is_missing else ""
+            now_ms = yield Rest(0, is_light=False)
+            if not error.is_race and (str(error) != logged or now_ms > logged_ms + RESYNC_MS):
+                logged, logged_ms = str(error), now_ms
+                yield TaskNote(f"{task.name or api.namespace}: {error}{advice}")
+            yield Rest(FAILURE_PAUSE_MS, is_light=False)
+        else:
+            return
+
+
+def _backoff_ms(repetitions: int, most_ms: int) -> int:
+    return min(RETRY_MS << min(repetitions, 10), most_ms)
+
+
+def _namespace(api: NamespaceApi) -> OperatorSteps[None]:
+    """Start the other tasks, and tell the resources that have no cluster."""
+    while True:
+        names = [one["metadata"]["name"] for one in (yield from api.read_all("RafkaCluster"))]
+        tasks = [OperatorTask("watch", kind) for kind in (*OWN_KINDS, "Pod")]
+        tasks += [OperatorTask(role, name) for name in names for role in ("nodes", "contents")]
+        for task in tasks:
+            yield WakeTask(task, only_start=True)
+        for kind in CONTENT_KINDS:
+            for one in (
+                yield from api.read_all(kind, f"{CLUSTER_LABEL} notin ({','.join(names)})" if names else "")
+            ):
+                name = at(one, "metadata", "labels", CLUSTER_LABEL)
+                if reason_of(one) != "Deleted":
+                    why = f"there is no RafkaCluster {name}" if name else f"give it the label {CLUSTER_LABEL}"
+                    yield from api.write_status(one, status_of(one, "Waiting", why))
+        yield Rest(RETRY_MS, is_light=False)
+        yield Rest(RESYNC_MS)
+
+
+def _watch(api: NamespaceApi, kind: str) -> OperatorSteps[None]:
+    """Follow a kind. Whatever ends a watch, the next begins from a new list."""
+    selector = CLUSTER_LABEL if kind == "Pod" else ""
+    while True:
+        listed = yield from send(ApiRequest("GET", api.path(kind, labelSelector=selector, limit=1)))
+        version = listed["metadata"]["resourceVersion"]
+        path = api.path(
+            kind, labelSelector=selector, watch="true", resourceVersion=version, timeoutSeconds=WATCH_S
+        )
+        while (event := (yield NextEvent(path, WATCH_S + 10))) is not None and event["type"] != "ERROR":
+            for task in _concerned(kind, event):
+                yield WakeTask(task)
+        yield Rest(RETRY_MS, is_light=False)
+
+
+def _concerned(kind: str, event: ApiObject) -> list[OperatorTask]:
+    changed = event["object"]
+    name = at(changed, "metadata", "labels", CLUSTER_LABEL)
+    if kind == "Pod":
+        return [OperatorTask("nodes", name)] if name else []
+    if event["type"] == "MODIFIED" and reason_of(changed) is not None:
+        return []  # the operator's own write of a status
+    if kind == "RafkaCluster":
+        return [ROOT, OperatorTask("nodes", changed["metadata"]["name"])]
+    return [OperatorTask("contents", name) if name else ROOT]
+
+
+def _nodes(api: NamespaceApi, name: str, entropy: Entropy) -> OperatorSteps[None]:
+    repetitions = 0
+    while (resource := (yield from api.read("RafkaCluster", name))) is not None:
+        if at(resource, "metadata", "deletionTimestamp"):
+            return
+        fields: dict[str, object] = {}
+        reason, message = yield from _state_after_pass(api, resource, entropy, fields)
+        repetitions += 1
+        if message and (
+            yield from api.write_status(resource, status_of(resource, reason, message, **fields))
+        ):
+            repetitions = 0
+            if reason != "Working":
+                yield TaskNote(f"{name}: {reason.lower()}: {message}")
+            if reason == "Ready":
+                yield WakeTask(OperatorTask("contents", name))
+        is_at_rest = reason in ("Ready", "Invalid", "Paused")
+        yield Rest(RESYNC_MS if is_at_rest else _backoff_ms(repetitions, NODES_RETRY_MAX_MS))
+
+
+def _state_after_pass(
+    api: NamespaceApi, resource: ApiObject, entropy: Entropy, fields: dict[str, object]
+) -> OperatorSteps[tuple[StatusReason, str]]:
+    """Return the reason and the message for the status; no message if the pass has only lost a race."""
+    if is_marked(resource, PAUSE):
+        return "Paused", f"the annotation {PAUSE} is set"
+    try:
+        return (yield from NodesPass(api, cluster_of(resource), entropy, fields).run()) or ("Working", "")
+    except SettingError as error:
+        return "Invalid", str(error)
+    except Obstacle as error:
+        return "Waiting", str(error)
+    except ApiFailure as error:
+        if error.status // 100 != 4:
+            raise
+        return ("Working", "") if error.is_race else ("Refused", str(error))
+
+
+def _contents(api: NamespaceApi, name: str, entropy: Entropy) -> OperatorSteps[None]:
+    repetitions, now_ms = 0, (yield Rest(0, is_light=False))
+    whole_ms = now_ms
+    while (resource := (yield from api.read("RafkaCluster", name))) is not None:
+        is_whole = now_ms >= whole_ms
+        whole_ms = now_ms + RESYNC_MS if is_whole else whole_ms
+        try:
+            applying = ContentsPass(api, cluster_of(resource), entropy)
+        except SettingError:
+            repetitions = 0  # the cluster's status names the mistake
+        else:
+            yield from applying.run(is_whole=is_whole)
+            repetitions = 0 if applying.is_settled else repetitions + 1
+        now_ms = yield Rest(0, is_light=False)
+        rest_ms = _backoff_ms(repetitions, RESYNC_MS) if repetitions else RESYNC_MS
+        now_ms = yield Rest(max(RETRY_MS, min(rest_ms, whole_ms - now_ms)))
+    yield WakeTask(ROOT)

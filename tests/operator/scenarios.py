@@ -1,0 +1,300 @@
+"""What users do to a cluster, and what must come of it. Each runs in the simulator and on a real API server."""
+
+from base64 import b64encode
+
+from rafka.contents.actions import ContentsAction, SettingsEdit
+from rafka.contents.performer import perform_actions
+from rafka.operator.api import at
+from rafka.operator.manifests import REVISION
+from rafka.operator.nodes import NodeProcessState, state_of
+from rafka.operator.resources import DELETE, PAUSE
+from tests.operator.pods import BROKEN_SETTING, texts_of
+
+
+def begin(site, **spec):
+    """Create a cluster and a topic, and write to it."""
+    site.create_cluster(**spec)
+    site.create("RafkaTopic", "orders", spec={"partitions": 3, "replicas": 3})
+    site.settles()
+    site.reaches("RafkaTopic", "orders")
+    site.start_load("orders")
+    site.until(lambda: len(site.sent) > 3, "the first writes")
+
+
+def is_as_declared(site):
+    spec, pods = site.get("RafkaCluster", "shop")["spec"], site.items("Pod")
+    revision = site.get("StatefulSet", "shop")["spec"]["template"]["metadata"]["annotations"][REVISION]
+    states = [
+        (state_of(one), one["metadata"]["annotations"][REVISION], one["spec"]["containers"][0]["image"])
+        for one in pods
+    ]
+    if site.state("RafkaCluster", "shop")[0] != "Ready":
+        return False
+    if states != [(NodeProcessState.READY, revision, spec["image"])] * spec["nodes"]:
+        return False
+    facts, nodes = site.facts(), set(range(spec["nodes"]))
+    return (
+        facts.quorum is not None
+        and sorted(one.node_id for one in facts.quorum.voters) == list(range(spec["voters"]))
+        and facts.up == facts.racks.keys() == nodes
+        and all(one.in_sync == set(one.replicas) <= nodes for one in facts.partitions)
+    )
+
+
+def end(site):
+    """Wait until all is as declared. No write has failed or is lost."""
+    site.until(lambda: is_as_declared(site), "the cluster to be as declared")
+    for one in site.items("RafkaTopic"):
+        site.reaches("RafkaTopic", one["metadata"]["name"])
+    site.stop_load()
+    site.check_records("orders")
+
+
+def restarted(site, before):
+    return sorted(name for name, uid in site.pods().items() if before.get(name) != uid)
+
+
+def a_roll_restarts_each_node_once(site):
+    before, seen = site.pods(), set()
+    site.edit_cluster(config={"log.retention.hours": 100})
+
+    def is_rolled():
+        seen.update(site.pods().values())
+        return site.state("RafkaCluster", "shop")[0] == "Ready"
+
+    site.until(is_rolled, "the roll")
+    assert restarted(site, before) == ["shop-0", "shop-1", "shop-2"]
+    assert len(seen - set(before.values())) == 3
+
+
+def a_killed_operator_finishes_the_roll(site):
+    before = site.pods()
+    site.edit_cluster(image="rafka:2")
+    site.until(lambda: restarted(site, before), "the first restart")
+    site.kill_operator()
+    (first,) = restarted(site, before)
+    uid = site.pods()[first]
+    site.start_operator()
+    site.settles()
+    assert len(restarted(site, before)) == 3
+    assert site.pods()[first] == uid
+
+
+def scaling_moves_votes_and_replicas(site):
+    """Strimzi #6736, #10359."""
+    before = site.pods()
+    site.edit_cluster(nodes=5, voters=5)
+    site.settles()
+    assert is_as_declared(site)
+    assert {node for one in site.facts().partitions for node in one.replicas} == {0, 1, 2, 3, 4}
+    site.edit_cluster(nodes=3, voters=3)
+    site.settles()
+    assert is_as_declared(site)
+    assert site.pods() == before
+    assert len(site.items("PersistentVolumeClaim")) == 5
+
+
+def a_corrected_setting_replaces_the_broken_pod(site):
+    """Strimzi #3710, #12864."""
+    before = site.pods()
+    site.edit_cluster(config=BROKEN_SETTING)
+    site.until(lambda: restarted(site, before), "the first restart")
+    (broken,) = restarted(site, before)
+    site.settles("Waiting", f"pod {broken}: CrashLoopBackOff")
+    assert f"node {broken[-1]} is down" in site.state("RafkaCluster", "shop")[1]
+    assert [site.evict(name) for name in before if name != broken] == [429, 429]
+    site.edit_cluster(config=dict.fromkeys(BROKEN_SETTING))
+    site.settles()
+    assert restarted(site, before) == [broken]
+
+
+def no_wait_makes_a_restart_safe(site):
+    """Strimzi #3534, #12864."""
+    before = site.pods()
+    site.create("RafkaTopic", "scarce", spec={"partitions": 3, "replicas": 2})
+    site.reaches("RafkaTopic", "scarce")
+    site.edit_cluster(image="rafka:3")
+    site.settles("Waiting", "cannot restart yet: scarce-")
+    site.idle()
+    assert "can spare no replica" in site.state("RafkaCluster", "shop")[1]
+    assert [site.evict(name) for name in before] == [429] * 3
+    assert site.pods() == before
+    site.edit("RafkaTopic", "scarce", spec={"replicas": 3})
+    site.settles()
+    assert len(restarted(site, before)) == 3
+
+
+def without_a_change_nothing_is_written(site):
+    """Strimzi #3999, #1478."""
+    resources = {"requests": {"cpu": "1000m", "memory": "1024Mi"}}  # the server respells both
+    site.edit_cluster(pod={"resources": resources, "tolerations": [{"key": "kafka", "operator": "Exists"}]})
+    site.create("RafkaUser", "idle", spec={"authentication": {"type": "scram-sha-512"}})
+    site.reaches("RafkaUser", "idle")
+    site.settles()
+    site.kill_operator()
+    before = site.pods(), site.writes
+    site.start_operator()
+    site.idle()
+    assert (site.pods(), site.writes) == before
+
+
+def a_missing_resource_deletes_nothing(site):
+    """Strimzi #3080, #2775, #11516, #11901."""
+    site.stop_load()
+    before = site.facts().cluster_id, site.contents().topics["orders"].topic_id
+    site.delete("RafkaTopic", "orders")
+    site.kill_operator()
+    site.delete("RafkaCluster", "shop")
+    site.until(
+        lambda: not site.pods() and not site.items("RafkaCluster"), "the pods to go without an operator"
+    )
+    site.delete("ConfigMap", "shop-identity")
+    site.delete("Secret", "shop-nodes")
+    site.start_operator()
+    site.create_cluster()
+    site.settles()
+    assert site.get("ConfigMap", "shop-identity")["data"]["FIRST_VOTERS"] == ""
+    site.create("RafkaTopic", "orders", spec={"partitions": 3})
+    site.reaches("RafkaTopic", "orders")
+    assert (site.facts().cluster_id, site.contents().topics["orders"].topic_id) == before
+    assert site.get("RafkaCluster", "shop")["status"]["clusterId"] == before[0]
+
+
+def a_lost_volume_gets_a_new_vote(site):
+    before = site.facts().quorum.voter(1).directory_id
+    site.delete("PersistentVolumeClaim", "data-shop-1")
+    site.delete("Pod", "shop-1")
+    site.settles("Waiting")
+    site.settles()
+    assert site.facts().quorum.voter(1).directory_id != before
+
+
+def volumes_grow_without_a_restart(site):
+    def sizes():
+        return [at(one, "status", "capacity", "storage") for one in site.items("PersistentVolumeClaim")][:3]
+
+    before = site.pods()
+    for size in ("30Gi", "1Gi"):
+        site.edit_cluster(storage={"size": size})
+        site.settles()
+        assert sizes() == ["30Gi"] * 3
+    assert site.pods() == before
+
+
+def a_topic_changes_in_place_and_goes_only_when_asked(site):
+    """redpanda #7717; terraform-provider-kafka #35, #166."""
+    site.create(
+        "RafkaTopic", "carts", spec={"replicas": 2, "config": {"retention.ms": 1e8, "segment.ms": "3600000"}}
+    )
+    site.create("RafkaTopic", "other", spec={"topicName": "carts.old"})
+    for name in ("carts", "other"):
+        site.reaches("RafkaTopic", name)
+    topic_id = site.until(lambda: site.contents().topics.get("carts"), "the topic").topic_id
+    site.edit("RafkaTopic", "carts", spec={"replicas": 3, "partitions": 2, "config": {"segment.ms": None}})
+
+    def is_changed():
+        found = site.contents().topics["carts"]
+        wanted = topic_id, 2, {3}, {"retention.ms": "100000000"}
+        return (found.topic_id, found.partitions, found.replica_counts, found.settings) == wanted
+
+    site.until(is_changed, "the change")
+    site.edit("RafkaTopic", "carts", spec={"partitions": 1})
+    site.reaches("RafkaTopic", "carts", "Refused", "cannot go back to 1")
+    site.annotate("RafkaTopic", "carts", DELETE)
+    site.reaches("RafkaTopic", "carts", "Deleted")
+    site.until(lambda: "carts" not in site.contents().topics, "the deletion")
+    assert "carts.old" in site.contents().topics
+    site.delete("RafkaTopic", "carts")
+
+
+def drift_is_mended_unless_paused(site):
+    def retention():
+        return site.contents().topics["orders"].settings.get("retention.ms")
+
+    edit = ContentsAction("change", "topic", "orders", "", SettingsEdit({"retention.ms": "99999999"}))
+    site.annotate("RafkaTopic", "orders", PAUSE)
+    site.reaches("RafkaTopic", "orders", "Paused")
+    assert site.perform(lambda client: perform_actions(client, [edit], client.entropy)) == []
+    site.idle()
+    assert retention() == "99999999"
+    site.annotate("RafkaTopic", "orders", PAUSE, None)
+    site.until(lambda: retention() is None, "the resumed resource to prune")
+    assert site.perform(lambda client: perform_actions(client, [edit], client.entropy)) == []
+    site.delete("Service", "shop")
+    site.edit("StatefulSet", "shop", spec={"updateStrategy": {"type": "OnDelete"}, "replicas": 4})
+    site.until(lambda: retention() is None and site.get("Service", "shop"), "the drift to be mended")
+    site.until(lambda: is_as_declared(site), "the fourth pod to go")
+
+
+def a_mistake_stops_no_other_resource(site):
+    before = site.pods()
+    site.edit_cluster(config={"log.retention.hourz": 1})
+    site.settles("Invalid", "log.retention.hours")
+    mistakes = {
+        "bad-setting": ({"config": {"retention.mz": 1}}, "shop", "Refused", "retention.mz"),
+        "bad-name": ({"topicName": "a b"}, "shop", "Invalid", "spec.topicName"),
+        "too-many": ({"replicas": 9}, "shop", "Refused", "9"),
+        "twin": ({"topicName": "orders"}, "shop", "Invalid", "RafkaTopic orders declares orders already"),
+        "internal": ({"topicName": "__consumer_offsets"}, "shop", "Invalid", "belongs to the brokers"),
+        "lost": ({}, "nowhere", "Waiting", "there is no RafkaCluster nowhere"),
+        "unlabelled": ({}, None, "Waiting", "give it the label rafka.io/cluster"),
+    }
+    for name, (spec, cluster, *_) in mistakes.items():
+        site.create("RafkaTopic", name, cluster, spec=spec)
+    site.create("RafkaTopic", "sound")
+    site.reaches("RafkaTopic", "sound")
+    for name, (_, _, reason, words) in mistakes.items():
+        site.reaches("RafkaTopic", name, reason, words)
+        site.delete("RafkaTopic", name)
+    site.edit_cluster(config={"log.retention.hourz": None})
+    site.settles()
+    assert site.pods() == before
+
+
+def a_user_gets_its_login_and_loses_it_when_asked(site):
+    def rights():
+        found = site.contents()
+        acls = sorted(one.operation.label for one in found.acls if one.principal == "User:app")
+        return "app" in found.users, acls, [*found.quotas.values()]
+
+    rule = {"resource": {"type": "topic", "name": "orders"}, "operations": ["Read", "Write"]}
+    login, access = {"type": "scram-sha-512"}, {"type": "simple", "acls": [rule]}
+    site.create(
+        "RafkaUser",
+        "app",
+        spec={"authentication": login, "authorization": access, "quotas": {"producerByteRate": 1000}},
+    )
+    site.reaches("RafkaUser", "app")
+    site.until(lambda: rights() == (True, ["Read", "Write"], [{"producer_byte_rate": 1000}]), "the rights")
+    generated = texts_of(site.get("Secret", "app"))["password"]
+    site.until(lambda: site.can_log_in("app", generated), "the generated password")
+    source = {"valueFrom": {"secretKeyRef": {"name": "own", "key": "word"}}}
+    change = {"authorization": {"acls": [rule | {"operations": ["Read"]}]}, "quotas": None}
+    site.edit("RafkaUser", "app", spec={"authentication": {"password": source}, **change})
+    site.reaches("RafkaUser", "app", "Waiting", "the Secret own does not exist")
+    site.create("Secret", "own", None, data={"word": b64encode("pä ss".encode()).decode()})
+    site.reaches("RafkaUser", "app")
+    site.until(lambda: rights() == (True, ["Read"], []), "the pruning")
+    site.until(
+        lambda: site.can_log_in("app", "pä ss") and not site.can_log_in("app", generated), "the password"
+    )
+    site.annotate("RafkaUser", "app", DELETE)
+    site.reaches("RafkaUser", "app", "Deleted")
+    site.until(lambda: rights() == (False, [], []), "the deletion")
+
+
+ALL = [
+    a_roll_restarts_each_node_once,
+    a_killed_operator_finishes_the_roll,
+    scaling_moves_votes_and_replicas,
+    a_corrected_setting_replaces_the_broken_pod,
+    no_wait_makes_a_restart_safe,
+    without_a_change_nothing_is_written,
+    a_lost_volume_gets_a_new_vote,
+    volumes_grow_without_a_restart,
+    a_topic_changes_in_place_and_goes_only_when_asked,
+    drift_is_mended_unless_paused,
+    a_mistake_stops_no_other_resource,
+    a_user_gets_its_login_and_loses_it_when_asked,
+    a_missing_resource_deletes_nothing,
+]
