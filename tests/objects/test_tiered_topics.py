@@ -1,4 +1,4 @@
-"""Three real nodes keep a topic in a directory, and librdkafka reads it back from whichever of them leads."""
+"""Three real nodes keep a topic in a directory, and librdkafka reads it back from whichever leads, and from a fork."""
 
 from confluent_kafka import Consumer, Producer, TopicPartition
 from confluent_kafka.admin import NewTopic
@@ -10,6 +10,7 @@ from rafka.core.api.alter_partition_reassignments_request import (
     ReassignableTopic,
 )
 from rafka.core.api.alter_partition_reassignments_response import AlterPartitionReassignmentsResponse
+from tests.cli.command import in_process
 from tests.clients.support import PATIENCE, admin_of, only, until
 from tests.process.cluster import Cluster
 
@@ -39,17 +40,17 @@ def write(bootstrap):
         producer.abort_transaction(PATIENCE) if first == 100 else producer.commit_transaction(PATIENCE)
 
 
-def read(bootstrap, count):
+def read(bootstrap, count, topic="t"):
     """Return the first committed values, and the offset of the record of time 50."""
     consumer, found = Consumer({"bootstrap.servers": bootstrap, "group.id": "readers"}), []
-    consumer.assign([TopicPartition("t", 0, 0)])
+    consumer.assign([TopicPartition(topic, 0, 0)])
 
     def has_all():
         found.extend(one.value() for one in consumer.consume(count, 0.1) if not one.error())
         return len(found) >= count
 
     until(has_all, "the records are read")
-    (timed,) = consumer.offsets_for_times([TopicPartition("t", 0, FIRST_MS + 50)], PATIENCE)
+    (timed,) = consumer.offsets_for_times([TopicPartition(topic, 0, FIRST_MS + 50)], PATIENCE)
     consumer.close()
     return found, timed.offset
 
@@ -90,5 +91,10 @@ def test_records_move_to_the_store_and_a_new_replica_copies_only_the_tail(tmp_pa
         assert read(cluster.bootstrap, len(committed)) == (committed, 50)
 
         assert len(objects()) >= 2
+        forked = in_process("topic", "fork", "t", "f", "-r", "3", "-b", cluster.bootstrap)
+        assert forked.stdout.startswith("forked t to f with 1 partition(s)"), forked.stderr
         only(admin.delete_topics(["t"]))
+        assert not in_process("produce", "f", "-b", cluster.bootstrap, input="own\n").returncode
+        assert read(cluster.bootstrap, len(committed) + 1, "f") == ([*committed, b"own"], 50)
+        only(admin.delete_topics(["f"]))
         until(lambda: not objects(), "the store is empty")

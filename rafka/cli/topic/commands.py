@@ -33,6 +33,7 @@ with_regex = click.option(
     elsewhere={
         "bounds": "rafka.cli.topic.bounds:bounds",
         "config": "rafka.cli.topic.config:config",
+        "fork": "rafka.cli.topic.fork:fork",
         "trim": "rafka.cli.topic.trim:trim",
     },
     short_help="Create, inspect, configure, trim and delete topics.",

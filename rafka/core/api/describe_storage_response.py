@@ -13,9 +13,11 @@ class DescribedStorageTopic(Message):
         "name",
         "topic_id",
         "is_tiered",
+        "fork_of",
         "disk_bytes",
         "led_bytes",
         "stored_bytes",
+        "inherited_bytes",
         "stored_objects",
         "lag_bytes",
         "lag_ms",
@@ -32,9 +34,11 @@ class DescribedStorageTopic(Message):
         ("name", "string", None, "0+", "", "", "", False),
         ("topic_id", "uuid", None, "0+", "", "", ZERO_UUID, False),
         ("is_tiered", "bool", None, "0+", "", "", False, False),
+        ("fork_of", "string", None, "0+", "", "", "", False),
         ("disk_bytes", "int64", None, "0+", "", "", 0, False),
         ("led_bytes", "int64", None, "0+", "", "", 0, False),
         ("stored_bytes", "int64", None, "0+", "", "", 0, False),
+        ("inherited_bytes", "int64", None, "0+", "", "", 0, False),
         ("stored_objects", "int64", None, "0+", "", "", 0, False),
         ("lag_bytes", "int64", None, "0+", "", "", 0, False),
         ("lag_ms", "int64", None, "0+", "", "", 0, False),
@@ -52,9 +56,11 @@ class DescribedStorageTopic(Message):
         name: str = "",
         topic_id: Uuid = ZERO_UUID,
         is_tiered: bool = False,
+        fork_of: str = "",
         disk_bytes: int = 0,
         led_bytes: int = 0,
         stored_bytes: int = 0,
+        inherited_bytes: int = 0,
         stored_objects: int = 0,
         lag_bytes: int = 0,
         lag_ms: int = 0,
@@ -68,9 +74,11 @@ class DescribedStorageTopic(Message):
         self.name: str = name
         self.topic_id: Uuid = topic_id
         self.is_tiered: bool = is_tiered
+        self.fork_of: str = fork_of
         self.disk_bytes: int = disk_bytes
         self.led_bytes: int = led_bytes
         self.stored_bytes: int = stored_bytes
+        self.inherited_bytes: int = inherited_bytes
         self.stored_objects: int = stored_objects
         self.lag_bytes: int = lag_bytes
         self.lag_ms: int = lag_ms
@@ -83,7 +91,7 @@ class DescribedStorageTopic(Message):
 
 
 class DescribeStorageResponse(Message):
-    __slots__ = ("throttle_time_ms", "error_code", "problem", "topics")
+    __slots__ = ("throttle_time_ms", "error_code", "problem", "object_bytes", "topics")
     API_KEY: ClassVar[int] = 10021
     VERSIONS = range(0, 1)
     FLEXIBLE_FROM = 0
@@ -91,6 +99,7 @@ class DescribeStorageResponse(Message):
         ("throttle_time_ms", "int32", None, "0+", "", "", 0, False),
         ("error_code", "int16", None, "0+", "", "", 0, False),
         ("problem", "string", None, "0+", "", "", "", False),
+        ("object_bytes", "int64", None, "0+", "", "", 0, False),
         ("topics", "[]struct", DescribedStorageTopic, "0+", "", "", (), False),
     )
 
@@ -100,9 +109,11 @@ class DescribeStorageResponse(Message):
         throttle_time_ms: int = 0,
         error_code: int = 0,
         problem: str = "",
+        object_bytes: int = 0,
         topics: list[DescribedStorageTopic] | None = None,
     ) -> None:
         self.throttle_time_ms: int = throttle_time_ms
         self.error_code: int = error_code
         self.problem: str = problem
+        self.object_bytes: int = object_bytes
         self.topics: list[DescribedStorageTopic] = [] if topics is None else topics

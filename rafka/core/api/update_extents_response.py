@@ -19,6 +19,7 @@ class UpdateExtentsResponse(Message):
         "last_epoch",
         "extents",
         "has_more",
+        "wanted_offset",
     )
     API_KEY: ClassVar[int] = 10020
     VERSIONS = range(0, 1)
@@ -33,6 +34,7 @@ class UpdateExtentsResponse(Message):
         ("last_epoch", "int32", None, "0+", "", "", -1, False),
         ("extents", "bytes", None, "0+", "", "", b"", False),
         ("has_more", "bool", None, "0+", "", "", False, False),
+        ("wanted_offset", "int64", None, "0+", "", "", 0, False),
     )
 
     def __init__(
@@ -47,6 +49,7 @@ class UpdateExtentsResponse(Message):
         last_epoch: int = -1,
         extents: bytes = b"",
         has_more: bool = False,
+        wanted_offset: int = 0,
     ) -> None:
         self.throttle_time_ms: int = throttle_time_ms
         self.error_code: int = error_code
@@ -57,3 +60,4 @@ class UpdateExtentsResponse(Message):
         self.last_epoch: int = last_epoch
         self.extents: bytes = extents
         self.has_more: bool = has_more
+        self.wanted_offset: int = wanted_offset

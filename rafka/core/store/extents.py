@@ -17,6 +17,8 @@ from rafka.core.types import Buffer
 
 _ROW: Final = Struct(">qqqqqiII16s16siqI")
 _END: Final = Struct(">8xq")
+_SIZE: Final = Struct(">16xq44x16s16x")
+"""The size and the topic id in a row."""
 EXTENT_BYTES: Final = _ROW.size
 _NAME: Final = re.compile(r"segments/([0-9a-f]{32})/([0-9a-f]{32})/(\d+)/(\d{20})-(\d+)-([0-9a-f]{8})")
 
@@ -90,13 +92,14 @@ def extents_in(rows: Buffer) -> list[Extent]:
 
 
 class Extents:
-    """A partition's extents in offset order, packed. size_bytes: of all their batches."""
+    """A partition's extents in offset order, packed. size_bytes: of their batches; bytes_by_uploader: by topic id."""
 
-    __slots__ = ("_rows", "size_bytes")
+    __slots__ = ("_rows", "bytes_by_uploader", "size_bytes")
 
     def __init__(self) -> None:
         self._rows = bytearray()
         self.size_bytes = 0
+        self.bytes_by_uploader: dict[bytes, int] = {}
 
     def __len__(self) -> int:
         return len(self._rows) // EXTENT_BYTES
@@ -107,7 +110,10 @@ class Extents:
 
     def index_of(self, offset: int) -> int:
         """Return the position of the first extent that ends after `offset`; the length if there is none."""
-        return bisect_right(range(len(self)), offset, key=self._end_at)
+        count = len(self)
+        if not count or self._end_at(count - 1) <= offset:  # as for each row while a list is loaded
+            return count
+        return bisect_right(range(count), offset, key=self._end_at)
 
     def after(self, offset: int) -> Extent | None:
         """Return the first extent that ends after `offset`."""
@@ -130,16 +136,14 @@ class Extents:
 
     def put(self, extent: Extent) -> None:
         """Add an extent in its place. No other may end where it ends."""
-        count = len(self)
-        is_last = not count or self._end_at(count - 1) < extent.end_offset
-        position = (count if is_last else self.index_of(extent.end_offset)) * EXTENT_BYTES
+        position = self.index_of(extent.end_offset) * EXTENT_BYTES
         self._rows[position:position] = extent.row
-        self.size_bytes += extent.size_bytes
+        self._count(extent.row, 1)
 
     def extend(self, rows: bytes) -> None:
         """Add extents that follow the last."""
         self._rows += rows
-        self.size_bytes += sum(one.size_bytes for one in extents_in(rows))
+        self._count(rows, 1)
 
     def pop(self, end_offset: int) -> Extent | None:
         """Remove and return the extent that ends at an offset."""
@@ -147,14 +151,20 @@ class Extents:
         if index == len(self) or (found := self.at(index)).end_offset != end_offset:
             return None
         del self._rows[index * EXTENT_BYTES : (index + 1) * EXTENT_BYTES]
-        self.size_bytes -= found.size_bytes
+        self._count(found.row, -1)
         return found
 
     def drop_below(self, offset: int) -> None:
         """Remove the extents that end at or before an offset."""
         count = self.index_of(offset)
-        self.size_bytes -= sum(self.at(index).size_bytes for index in range(count))
+        self._count(memoryview(self._rows)[: count * EXTENT_BYTES], -1)
         del self._rows[: count * EXTENT_BYTES]
+
+    def _count(self, rows: Buffer, sign: int) -> None:
+        sizes = self.bytes_by_uploader
+        for size_bytes, topic_id in _SIZE.iter_unpack(rows):
+            sizes[topic_id] = sizes.get(topic_id, 0) + sign * size_bytes
+        self.size_bytes = sum(sizes.values())
 
     def _end_at(self, index: int) -> int:
         return int(_END.unpack_from(self._rows, index * EXTENT_BYTES)[0])

@@ -1,4 +1,4 @@
-"""Writers and readers of tiered topics, and an operator who trims, moves, switches and deletes them."""
+"""Writers and readers of tiered topics, and an operator who trims, moves, switches, forks and deletes them."""
 
 from collections.abc import Callable
 from functools import partial
@@ -41,6 +41,7 @@ from rafka.sim.knobs import Knob
 from rafka.sim.oracles.ledger import Violation
 from rafka.sim.random_streams import RandomStream
 from rafka.sim.receipts.workload import moves
+from rafka.sim.tiering.forks import ForkOracle, SimFork
 from rafka.sim.tiering.oracle import ABORTED, BRIEF, KEPT, TRIMMED, UNCLEAN, TieringOracle
 from rafka.sim.transactions.workload import BROKER_SETTINGS as TRANSACTION_SETTINGS
 from rafka.sim.workloads.interface import Workload, WorkloadClients
@@ -84,16 +85,19 @@ _TICK_MS: Final = 70
 """How far a batch moves its topic's clock."""
 _READERS: Final = 3
 _SAMPLES: Final = 5
+_FORKS_MAX: Final = 3
+"""At one time."""
 _EMPTY_FETCHES_MAX: Final = 5
 
 
 class TieringClients(WorkloadClients):
-    """The clients of four topics with one partition each."""
+    """The clients of four topics with one partition each, and of their forks."""
 
     def __init__(self, world: World, shared: SharedState, chance: RandomStream) -> None:
         self._world = world
         self._shared = shared
         self._oracle = TieringOracle(world, shared.ledger, shared.codecs)
+        self._forks = ForkOracle(self._oracle, shared.ledger)
         self._clients = RoutedClients(world, chance)
         self._batches = dict.fromkeys(_TOPICS, 0)
         """How many were built for each topic, which is its clock."""
@@ -108,6 +112,7 @@ class TieringClients(WorkloadClients):
         """Return the function that starts the next incarnation of each client."""
         knobs = self._shared.knobs
         scripts: dict[str, RoutedScript] = {"ti-operator": self._operate, "ti-repeater": self._repeat}
+        scripts["ti-forker"] = self._fork
         scripts |= {f"ti-reader-{number}": self._read for number in range(_READERS)}
         scripts |= {f"ti-producer-{number}": self._produce for number in range(knobs[TIERED_WRITERS])}
         if not knobs.flush_os:  # otherwise a coordinator may grant an epoch twice
@@ -184,7 +189,7 @@ class TieringClients(WorkloadClients):
             self._oracle.retried(offset, again)
 
     def _records(self, name: str, topic: str, chance: RandomStream, mark: bytes = b"") -> list[Record]:
-        self._batches[topic] += 1
+        self._batches[topic] = self._batches.get(topic, 0) + 1
         time_ms = (_FUTURE_MS if topic == KEPT else 1000) + _TICK_MS * self._batches[topic]
         return [
             Record(None, mark + self._shared.value(name).encode(), (), time_ms - chance.below(100))
@@ -261,7 +266,10 @@ class TieringClients(WorkloadClients):
             one for one in self._oracle.records[KEPT].values() if not (one.value or b"").startswith(ABORTED)
         ]
         for record in known[:: 1 + len(known) // _SAMPLES]:
-            while wrong := (yield from self._unproved(route, record)):
+            while wrong := (yield from self._unproved(route, KEPT, record)):
+                yield from self._bear(wrong, until)
+        for fork in self._forks.live():
+            while wrong := (yield from self._unchecked(route, fork, chance)):
                 yield from self._bear(wrong, until)
         for sent in self._repeats[:_SAMPLES]:
             yield from self._send_again(route, *sent)
@@ -300,17 +308,73 @@ class TieringClients(WorkloadClients):
         self._oracle.ended(topic, start, end)
         return None
 
-    def _unproved(self, route: BrokerRoute, record: Record) -> WorkloadSubscript:
-        request = proof_request(ProofKind.RECEIPT, (KEPT, 0), wait_ms=500, offset=record.offset)
-        response = (yield from route.to_leader(KEPT, 0)) and (yield from route.ask(request))
+    def _unproved(self, route: BrokerRoute, topic: str, record: Record) -> WorkloadSubscript:
+        request = proof_request(ProofKind.RECEIPT, (topic, 0), wait_ms=500, offset=record.offset)
+        response = (yield from route.to_leader(topic, 0)) and (yield from route.ask(request))
         result = response and response.topics[0].partitions[0]
         if response and result.error_code == ErrorCode.INVALID_RECORD:
             return None  # its transaction has timed out
         wanted = record_hash(record.offset, record.timestamp or 0, None, record.value, ()).hex()
         if not response or not response.proof or parse_document(response.proof)["hash"] != wanted:
-            return Violation("TI8", f"{KEPT}: offset {record.offset} has no right receipt: {result}")
+            return Violation("TI8", f"{topic}: offset {record.offset} has no right receipt: {result}")
         self._shared.ledger.count("TI8")
         return None
+
+    # ---- forks ---------------------------------------------------------------------------------------
+
+    def _fork(self, name: str, route: BrokerRoute, chance: RandomStream) -> WorkloadScript:
+        """Fork topics and their forks, use them, and delete some, also right after they were forked."""
+        while not self._shared.is_over:
+            yield Wait(chance.below(50) + self._shared.rest_ms)
+            live = self._forks.live()
+            if len(live) < _FORKS_MAX and not self._shared.rest_ms and chance.happens(0.6):
+                ready = [one.name for one in live if one.first is not None]
+                parent = chance.one_of(KEPT, TRIMMED, UNCLEAN, *ready, *ready)
+                yield from self._create_fork(route, parent)
+                if parent in ready and chance.happens(0.5):
+                    yield from self._delete_fork(route, self._forks.forks[parent])
+            elif live and not self._shared.rest_ms and chance.happens(0.15):
+                yield from self._delete_fork(route, chance.one_of(*live))
+            elif live and (yield from self._list_fork(route, fork := chance.one_of(*live))):
+                yield from self._append(route, fork.name, self._records(name, fork.name, chance))
+                if fork.first:
+                    yield from self._fetch(route, fork.name, chance.one_of(*fork.first), chance)
+
+    def _create_fork(self, route: BrokerRoute, parent: str) -> WorkloadSubscript:
+        stable = (yield from route.to_leader(parent, 0)) and (yield from _listed(route, parent, LATEST, 1))
+        if stable is not None:
+            name = f"ti-fork-{len(self._forks.forks)}"
+            self._forks.forks[name] = SimFork(name, parent, stable)
+            yield from route.ask(_forking(name, parent))
+
+    def _delete_fork(self, route: BrokerRoute, fork: SimFork) -> WorkloadSubscript:
+        fork.is_doomed = True
+        yield from route.ask(_deletion(fork.name))
+
+    def _list_fork(self, route: BrokerRoute, fork: SimFork) -> WorkloadSubscript:
+        """Connect to a fork's leader, and return whether it tells its offsets."""
+        start = (yield from route.to_leader(fork.name, 0)) and (
+            yield from _listed(route, fork.name, EARLIEST)
+        )
+        end = None if start is None else (yield from _listed(route, fork.name, LATEST))
+        if end is not None:
+            self._forks.listed(fork, start, end)
+        return end is not None
+
+    def _unchecked(self, route: BrokerRoute, fork: SimFork, chance: RandomStream) -> WorkloadSubscript:
+        """Read a whole fork, and prove its last own record; return what has prevented that."""
+        if fork.first is None:  # the request for it may have been lost
+            response = yield from route.ask(_forking(fork.name, fork.parent))
+            if response and response.topics[0].error_code == ErrorCode.INVALID_CONFIG:
+                return None  # its parent is deleted
+        if not (yield from self._list_fork(route, fork)) or fork.first is None:
+            return Violation("TI9", f"{fork.name} does not list its offsets")
+        known = self._oracle.records.get(fork.name, {})
+        last = max(known, default=-1)
+        if wrong := (yield from self._unread(route, fork.name, chance)):
+            return wrong
+        is_proved = fork.parent == KEPT and last >= fork.first.stop
+        return (yield from self._unproved(route, fork.name, known[last])) if is_proved else None
 
     # ---- the operator --------------------------------------------------------------------------------
 
@@ -319,7 +383,7 @@ class TieringClients(WorkloadClients):
         while not self._shared.is_over:
             yield Wait(100 + chance.below(700))
             if chance.happens(0.3):
-                yield from route.ask(chance.one_of(_deletion(), _switch("false"), _switch("true")))
+                yield from route.ask(chance.one_of(_deletion(BRIEF), _switch("false"), _switch("true")))
                 yield from route.ask(_creation(BRIEF))
             elif (
                 chance.happens(0.3)
@@ -345,9 +409,11 @@ def _send(route: BrokerRoute, topic: str, batch: bytes, owner: str | None) -> Wo
     return None if not response or result.error_code else result.base_offset
 
 
-def _listed(route: BrokerRoute, topic: str, timestamp: int) -> WorkloadSubscript:
+def _listed(route: BrokerRoute, topic: str, timestamp: int, isolation: int = 0) -> WorkloadSubscript:
     wanted = ListOffsetsTopic(name=topic, partitions=[ListOffsetsPartition(timestamp=timestamp)])
-    response = yield from route.ask(ListOffsetsRequest(replica_id=-1, topics=[wanted]))
+    response = yield from route.ask(
+        ListOffsetsRequest(replica_id=-1, isolation_level=isolation, topics=[wanted])
+    )
     result = response and response.topics[0].partitions[0]
     return None if not response or result.error_code else result.offset
 
@@ -365,8 +431,15 @@ def _creation(*names: str) -> CreateTopicsRequest:
     return CreateTopicsRequest(topics=topics, timeout_ms=1000)
 
 
-def _deletion() -> DeleteTopicsRequest:
-    return DeleteTopicsRequest(topics=[DeleteTopicState(name=BRIEF)], timeout_ms=500)
+def _forking(name: str, parent: str) -> CreateTopicsRequest:
+    given = {tiering.FORK_OF: parent, "retention.bytes": "-1"}
+    configs = [CreatableTopicConfig(name=key, value=text) for key, text in given.items()]
+    topic = CreatableTopic(name=name, num_partitions=-1, replication_factor=-1, configs=configs)
+    return CreateTopicsRequest(topics=[topic], timeout_ms=500)
+
+
+def _deletion(name: str) -> DeleteTopicsRequest:
+    return DeleteTopicsRequest(topics=[DeleteTopicState(name=name)], timeout_ms=500)
 
 
 def _switch(state: str) -> IncrementalAlterConfigsRequest:
@@ -400,6 +473,7 @@ WORKLOAD: Final = Workload(
         "TI6": "Due uploads end, and free the disks",
         "TI7": "A retry is recognised after its batch has left the disks",
         "TI8": "A record in the object store has its receipt",
+        "TI9": "A fork has what its parent had, and keeps it",
     },
     clients=TieringClients,
     settings=BROKER_SETTINGS,

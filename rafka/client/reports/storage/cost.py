@@ -139,7 +139,7 @@ def use_of(
     first, last = samples
     racks = {one.node_id: one.rack for one in metadata.brokers if one.rack}
     sizes, counts = {one.name: one for one in last.topics()}, _counted(first, last)
-    topics, scale = [], MONTH_MS / apart_ms
+    topics, scale, billed = [], MONTH_MS / apart_ms, last.billed_bytes()
     for topic in metadata.topics:
         name = topic.name or ""
         if name not in settings or name not in sizes:
@@ -159,7 +159,7 @@ def use_of(
                 segment_ms=int(own["segment.ms"]),
                 disk_bytes=size.disk_bytes,
                 led_bytes=size.led_bytes,
-                stored_bytes=size.stored_bytes,
+                stored_bytes=billed[name],
                 produced_bytes=scale * sum(one[0] for one in by_node.values()),
                 fetched_bytes=scale * sum(one[1] for one in by_node.values()),
                 copied_bytes=scale * sum(one[0] * copies.get(node, 0) for node, one in by_node.items()),

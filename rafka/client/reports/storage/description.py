@@ -30,9 +30,11 @@ class TopicStorage:
 
     name: str
     is_tiered: bool
+    fork_of: str
     disk_bytes: int
     led_bytes: int
     stored_bytes: int
+    inherited_bytes: int
     stored_objects: int
     lag_bytes: int
     lag_ms: int
@@ -52,6 +54,15 @@ class StorageReport:
         """Return the topics in the order of their names."""
         rows = grouped((one.name, one) for answer in self.answers.values() for one in answer.topics)
         return [_summed(rows[name]) for name in sorted(rows)]
+
+    def billed_bytes(self) -> dict[str, int]:
+        """Return each topic's part of the store: its own uploads, and a share of the objects that only forks keep."""
+        topics = self.topics()
+        own = {one.name: one.stored_bytes - one.inherited_bytes for one in topics}
+        inherited = sum(one.inherited_bytes for one in topics)
+        whole = max((one.object_bytes for one in self.answers.values()), default=0)
+        kept = min(max(whole - sum(own.values()), 0), inherited)
+        return {one.name: own[one.name] + kept * one.inherited_bytes // max(inherited, 1) for one in topics}
 
     def problems(self) -> list[str]:
         """Return a line for each problem of the object store, and one for all those after the first few."""
@@ -102,9 +113,11 @@ def _summed(rows: list[DescribedStorageTopic]) -> TopicStorage:
     return TopicStorage(
         name=rows[0].name,
         is_tiered=any(one.is_tiered for one in rows),
+        fork_of=rows[0].fork_of,
         disk_bytes=sum(one.disk_bytes for one in rows),
         led_bytes=sum(one.led_bytes for one in rows),
         stored_bytes=sum(one.stored_bytes for one in rows),
+        inherited_bytes=sum(one.inherited_bytes for one in rows),
         stored_objects=sum(one.stored_objects for one in rows),
         lag_bytes=sum(one.lag_bytes for one in rows),
         lag_ms=max(one.lag_ms for one in rows),

@@ -14,6 +14,8 @@ from rafka.core.errors import ConfigError
 IS_TIERED: Final = "remote.storage.enable"
 COPY_DISABLE: Final = "remote.log.copy.disable"
 DELETE_ON_DISABLE: Final = "remote.log.delete.on.disable"
+FORK_OF: Final = "fork.of"
+"""Names the parent among the settings of a CreateTopics. It is not stored as a setting."""
 SYSTEM_ENABLE: Final = "remote.log.storage.system.enable"
 TASK_INTERVAL: Final = "remote.log.manager.task.interval.ms"
 UPLOADS: Final = "remote.log.manager.copier.thread.pool.size"

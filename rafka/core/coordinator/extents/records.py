@@ -28,6 +28,7 @@ class ListHead(NamedTuple):
     """The state of a partition's list, besides its extents.
 
     version: rises with each open, append and cut, and is never given twice, not even to two lists.
+    leader_epoch: that of the last open; -1: the list is a fork's, and is still being copied.
     start_offset: records below it are deleted. end_offset: those below it are in the store or deleted.
     last_epoch: the leader epoch of the record before the end; -1: unknown.
     metadata_offset: an image that has reached it knows the topic as tiered, unless that has ended since.

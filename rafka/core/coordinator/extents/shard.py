@@ -7,10 +7,12 @@
     collect reports those of some objects that are garbage, without waiting for a listing
     trim    raises the start. The shard then removes the extents below it
     cut     lowers the end, after an unclean election
+    inherit copies a page of the parent's list to a fork, whose open is refused until the last (`forks.py`)
 
 So an object that no list names is garbage for good once its list has passed the version in its name, and deleting it
 needs no clock, grace period or conditional write. That also holds for a deposed shard, whose state is a committed
-prefix. A list has at most one write pending, and its requests are told to try again meanwhile.
+prefix: a fork takes only objects that its parent names, with no write to that list pending. A list has at most one
+write pending, and its requests are told to try again meanwhile.
 """
 
 from collections.abc import Callable, Sequence
@@ -22,12 +24,15 @@ from rafka.core.api.update_extents_response import UpdateExtentsResponse
 from rafka.core.client_identity import ClientIdentity
 from rafka.core.config.remote.tiering import is_tiered
 from rafka.core.coordinator.extents import records
+from rafka.core.coordinator.extents.forks import next_step
 from rafka.core.coordinator.extents.records import ListHead, ListKey
 from rafka.core.coordinator.shard import MetadataChange, ShardDecision, ShardPartition, ShardRecord
 from rafka.core.effects import Reply
 from rafka.core.errors import ErrorCode
 from rafka.core.events import Requested
+from rafka.core.grouping import grouped
 from rafka.core.metadata.image import Image
+from rafka.core.metadata.topics.fork_origins import all_forks, fork_origin
 from rafka.core.metadata.topics.names import REMOTE_EXTENTS
 from rafka.core.record.marker import ProducerIdAndEpoch, TransactionMarker
 from rafka.core.shape import field, mutable
@@ -36,10 +41,11 @@ from rafka.core.types import MonoNs, Now, Offset, Uuid
 
 PAGE_EXTENTS: Final = 5_000
 REMOVALS_MAX: Final = 1_000
-"""The most extents that one decision removes."""
+"""The most extents that one decision removes, or copies to a fork."""
 RETRY_NS: Final = 500_000_000
 BUSY: Final = ErrorCode.COORDINATOR_LOAD_IN_PROGRESS
 STALE: Final = ErrorCode.INVALID_UPDATE_VERSION
+NOT_INHERITED: Final = ErrorCode.OFFSET_NOT_AVAILABLE
 
 
 class ExtentOperation(IntEnum):
@@ -50,6 +56,9 @@ class ExtentOperation(IntEnum):
     APPEND = 2
     TRIM = 3
     CUT = 4
+    INHERIT = 5
+    UPLOAD = 6
+    """Not for the shard: see `node/tiering/tails.py`."""
     COLLECT = 20
 
 
@@ -80,6 +89,12 @@ class ExtentShard:
     lists: dict[ListKey, ExtentList] = field(factory=dict)
     highest_version: int = 0
     """The highest that is committed."""
+    object_bytes: int = 0
+    """The size of the records in all objects that a list names."""
+    _heirs: dict[ListKey, dict[ListKey, None]] = field(factory=dict)
+    """The other lists that have taken objects of each uploader."""
+    _forks: tuple[int, dict[bytes, list[bytes]]] = field(factory=lambda: (-1, {}))
+    """An offset of the image, and the ids of each topic's forks there."""
     _given_version: int = 0
     _pending: dict[ListKey, None] = field(factory=dict)
     _untidy: dict[ListKey, None] = field(factory=dict)
@@ -91,8 +106,13 @@ class ExtentShard:
         """Return whether an object is this cluster's, and no list names it or ever will."""
         own = self.lists.get((found.topic_id, found.partition))
         passed = self.highest_version + 1 if own is None else own.head.version
-        is_named = own is not None and own.extents.has(found)
-        return found.home == self.home and found.version < passed and not is_named
+        return found.home == self.home and found.version < passed and not self.is_named(found)
+
+    def is_named(self, found: ObjectId) -> bool:
+        """Return whether any list names an object."""
+        uploader = found.topic_id, found.partition
+        keys = (uploader, *self._heirs.get(uploader, ()))
+        return any(key in self.lists and self.lists[key].extents.has(found) for key in keys)
 
     # ---- records -------------------------------------------------------------------------------------
 
@@ -116,11 +136,17 @@ class ExtentShard:
         """A head is the last record of each decision about its list."""
         self._pending.pop(key, None)
         if head is None:
-            self.lists.pop(key, None)
+            for topic_id in self.lists.pop(key, ExtentList()).extents.bytes_by_uploader:
+                heirs = self._heirs.get((topic_id, key[1]), {})
+                heirs.pop(key, None)
+                if not heirs:
+                    self._heirs.pop((topic_id, key[1]), None)
             return
         self.lists.setdefault(key, ExtentList()).head = head
         self.highest_version = max(self.highest_version, head.version)
         self._untidy[key] = None
+        if head.leader_epoch >= 0 and (parent := self._parent_of(key)) is not None:
+            self._untidy[parent] = None  # its closing may have waited for this fork
 
     def _apply_extent(self, key: ListKey, end_offset: int, added: list[Extent]) -> None:
         if added:
@@ -128,8 +154,13 @@ class ExtentShard:
         if (known := self.lists.get(key)) is None:
             return
         removed = known.extents.pop(end_offset)
+        if removed is not None and not self.is_named(removed.object_id):
+            self.object_bytes -= removed.size_bytes
         for extent in added:
+            self.object_bytes += 0 if self.is_named(extent.object_id) else extent.size_bytes
             known.extents.put(extent)
+            if (uploader := (extent.topic_id, extent.partition)) != key:
+                self._heirs.setdefault(uploader, {})[key] = None
         if removed is not None and self._has_started and self.is_garbage(removed.object_id):
             self.on_garbage(removed.object_id)
 
@@ -185,7 +216,7 @@ class ExtentShard:
 
     def _refusal(self, key: ListKey, known: ExtentList, request: UpdateExtentsRequest) -> ErrorCode | None:
         head, operation = known.head, request.operation
-        if not ExtentOperation.OPEN <= operation <= ExtentOperation.CUT or request.offset < 0:
+        if not ExtentOperation.OPEN <= operation <= ExtentOperation.INHERIT or request.offset < 0:
             return ErrorCode.INVALID_REQUEST
         if operation == ExtentOperation.LIST:
             return STALE if head.is_closed or key not in self.lists else None
@@ -195,8 +226,13 @@ class ExtentShard:
             return BUSY
         if request.leader_epoch < head.leader_epoch:
             return ErrorCode.FENCED_LEADER_EPOCH
+        if request.leader_epoch < 0:
+            return ErrorCode.INVALID_REQUEST
+        parent = self._parent_of(key) if head.leader_epoch < 0 else None
         if operation == ExtentOperation.OPEN:
-            return None
+            return None if parent is None else NOT_INHERITED
+        if operation == ExtentOperation.INHERIT:
+            return STALE if parent is None else BUSY if parent in self._pending else None
         is_current = operation == ExtentOperation.TRIM or request.list_version == head.version
         return (
             None if key in self.lists and request.leader_epoch == head.leader_epoch and is_current else STALE
@@ -220,8 +256,25 @@ class ExtentShard:
                 return head._replace(start_offset=max(head.start_offset, offset)), []
             case ExtentOperation.CUT:
                 return self._cut(key, known, min(offset, head.end_offset))
+            case ExtentOperation.INHERIT:
+                return self._inherited(key, known, request.leader_epoch)
             case _:
                 return head, []
+
+    def _inherited(self, key: ListKey, known: ExtentList, leader_epoch: int) -> _Change:
+        """A closed list gives nothing: the removal of any of its extents may be decided already."""
+        parent = self._parent_of(key)
+        source = None if parent is None else self.lists.get(parent)
+        if source is None or source.head.is_closed or source.head.leader_epoch < 0:
+            source = ExtentList()
+        step = next_step(known.head, known.extents, source.head, source.extents, REMOVALS_MAX)
+        head = step.head._replace(
+            version=self._next_version(),
+            leader_epoch=leader_epoch if step.is_last else -1,
+            metadata_offset=max(known.head.metadata_offset, self.image.offset),
+        )
+        removals = [records.extent_tombstone(key, one) for one in step.removed]
+        return head, [*removals, *(records.extent_record(key, one) for one in step.added)]
 
     def _appended(self, key: ListKey, head: ListHead, rows: bytes) -> _Change | ErrorCode:
         """Without a row, or with one that a trim has overtaken, only the version rises."""
@@ -264,6 +317,7 @@ class ExtentShard:
             end_offset=head.end_offset,
             last_epoch=head.last_epoch,
         )
+        response.has_more = head.leader_epoch < 0
         if request.operation in (ExtentOperation.OPEN, ExtentOperation.LIST):
             first = known.extents.index_of(max(request.offset, head.start_offset))
             response.extents = known.extents.rows(first, first + PAGE_EXTENTS)
@@ -284,6 +338,22 @@ class ExtentShard:
             topic is not None
             and 0 <= key[1] < len(topic.partitions)
             and is_tiered(self.image.own_config(topic.name))
+        )
+
+    def _parent_of(self, key: ListKey) -> ListKey | None:
+        topic = self.image.topic_by_id(Uuid(key[0]))
+        origin = None if topic is None else fork_origin(self.image, topic.name)
+        return None if origin is None or key[1] >= origin.partitions else (origin.topic_id, key[1])
+
+    def _is_awaited(self, key: ListKey) -> bool:
+        """Return whether a fork has yet to copy a list. An image that shows the parent's end has all its forks."""
+        if self._forks[0] != self.image.offset:
+            pairs = ((origin.topic_id, fork.topic_id) for fork, origin in all_forks(self.image))
+            self._forks = self.image.offset, grouped(pairs)
+        forks = [(topic_id, key[1]) for topic_id in self._forks[1].get(key[0], ())]
+        return any(
+            self._parent_of(one) == key and (one not in self.lists or self.lists[one].head.leader_epoch < 0)
+            for one in forks
         )
 
     # ---- removal -------------------------------------------------------------------------------------
@@ -316,7 +386,8 @@ class ExtentShard:
 
     def _tidied(self, key: ListKey, known: ExtentList) -> list[ShardRecord]:
         head = known.head
-        if not head.is_closed and self.image.offset >= head.metadata_offset and not self._is_tiered(key):
+        has_ended = self.image.offset >= head.metadata_offset and not self._is_tiered(key)
+        if not head.is_closed and has_ended and not self._is_awaited(key):
             return self._written(key, head._replace(version=self._next_version(), is_closed=True), [])
         gone = [known.extents.at(index) for index in range(min(known.expired, REMOVALS_MAX))]
         if gone:

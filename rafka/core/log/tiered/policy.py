@@ -29,6 +29,11 @@ def upload_end(log: LogState, tiering: Tiering, start: int, stable: int, wall_ms
     return end if is_due and end <= stable else start
 
 
+def segment_end(log: LogState, start: int) -> int:
+    """Return the end of the segment that holds an offset."""
+    return log.end_of(log.segment_of(start))
+
+
 def expired_offset(log: LogState, extents: Extents, end: int, high_watermark: int, wall_ms: int) -> int:
     """Return the offset below which the whole log has expired; -1 if none of it has. end: that of the list.
 

@@ -17,6 +17,8 @@ def refusal_of_tiering(topic: str, own: Mapping[str, str], context: ControllerCo
         why = f"{topic} cannot be tiered: the brokers read it from their disks."
     elif is_tiered(own) and not was_tiered and STORE_URL not in context.settings.given:
         why = f"{IS_TIERED}=true needs an object store: start every node with {STORE_URL}."
+    elif was_tiered and not is_tiered(own) and _is_fork(topic, context):
+        why = f"A fork keeps {IS_TIERED}=true: delete it instead."
     elif was_tiered and not is_tiered(own) and own.get(DELETE_ON_DISABLE) != "true":
         why = (
             f"Switching {IS_TIERED} off deletes the records in the object store. To do that, also set "
@@ -25,3 +27,9 @@ def refusal_of_tiering(topic: str, own: Mapping[str, str], context: ControllerCo
     else:
         return refusal_of_configs(topic, own, context)
     return Refusal(ErrorCode.INVALID_CONFIG, why)
+
+
+def _is_fork(topic: str, context: ControllerContext) -> bool:
+    from rafka.core.metadata.topics.fork_origins import fork_origin
+
+    return fork_origin(context.image, topic) is not None

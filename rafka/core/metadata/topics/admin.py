@@ -12,6 +12,7 @@ from rafka.core.api.create_topics_request import CreatableTopic, CreateTopicsReq
 from rafka.core.api.create_topics_response import CreatableTopicResult, CreateTopicsResponse
 from rafka.core.api.delete_topics_request import DeleteTopicsRequest, DeleteTopicState
 from rafka.core.api.delete_topics_response import DeletableTopicResult, DeleteTopicsResponse
+from rafka.core.config.remote.tiering import FORK_OF
 from rafka.core.config.security.topic_bounds import PARTITIONS
 from rafka.core.errors import ErrorCode
 from rafka.core.grouping import repeated
@@ -38,7 +39,7 @@ from rafka.core.metadata.topics.names import AUDIT_TOPIC, CLUSTER_METADATA, REMO
 from rafka.core.metadata.topics.placement import place
 from rafka.core.record.schema_id import SCHEMAS_TOPIC
 from rafka.core.stored.remove_topic_record import RemoveTopicRecord
-from rafka.core.tenant.names import visible_name
+from rafka.core.tenant.names import prefix_of, visible_name
 from rafka.core.types import ZERO_UUID, Uuid
 
 DUPLICATE = Refusal(ErrorCode.INVALID_REQUEST, "Duplicate topic name.")
@@ -57,7 +58,7 @@ def create_topics(request: CreateTopicsRequest, context: ControllerContext) -> C
     topics = [topic for topic in request.topics if topic.name not in twice]
     results: list[CreatableTopicResult] = []
     records: list[Message] = []
-    too_many = sum(max(partition_count(topic, context), 0) for topic in topics) > PARTITIONS_MAX
+    too_many = sum(max(_partition_count(topic, context), 0) for topic in topics) > PARTITIONS_MAX
     planned: dict[str, str] = {}
     for topic in topics:
         plan = TOO_MANY if too_many else check_collision(planned, _planned(topic, context))
@@ -72,6 +73,12 @@ def create_topics(request: CreateTopicsRequest, context: ControllerContext) -> C
     return ControllerResult(CreateTopicsResponse(topics=results), [] if request.validate_only else records)
 
 
+def _partition_count(topic: CreatableTopic, context: ControllerContext) -> int:
+    names = (prefix_of(topic.name) + (one.value or "") for one in topic.configs if one.name == FORK_OF)
+    parent = context.image.topic(next(names, ""))
+    return partition_count(topic, context) if parent is None else len(parent.partitions)
+
+
 def _planned(topic: CreatableTopic, context: ControllerContext) -> TopicPlan | Refusal:
     if topic.name == CLUSTER_METADATA:
         return Refusal(
@@ -82,6 +89,10 @@ def _planned(topic: CreatableTopic, context: ControllerContext) -> TopicPlan | R
 
         wanted = extents_topic(context)
         return wanted if isinstance(wanted, Refusal) else plan_topic(wanted, context)
+    if topic.name != AUDIT_TOPIC and any(one.name == FORK_OF for one in topic.configs):
+        from rafka.core.metadata.topics.forks import plan_fork
+
+        return plan_fork(topic, context)
     return plan_topic(audit_topic(context) if topic.name == AUDIT_TOPIC else topic, context)
 
 

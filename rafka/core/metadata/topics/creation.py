@@ -38,10 +38,11 @@ USE_DEFAULT = -1
 
 @value
 class TopicPlan:
-    """A topic to create. configs: its canonical overrides."""
+    """A topic to create. configs: its canonical overrides; marks: other records that belong to it."""
 
     topic: TopicImage
     configs: Mapping[str, str]
+    marks: tuple[Message, ...] = ()
 
     def records(self) -> list[Message]:
         """Return its records: the topic, its settings, its partitions."""
@@ -52,6 +53,7 @@ class TopicPlan:
             for name in TOPIC_SETTINGS
             if name in self.configs
         )
+        records += self.marks
         records += (partition_record(topic.topic_id, partition) for partition in topic.partitions)
         return records
 

@@ -14,6 +14,7 @@ from rafka.core.metadata.decision import ControllerContext, ControllerResult, Re
 from rafka.core.metadata.image import TOPIC, Image, TopicImage
 from rafka.core.metadata.mirrors.records import with_epoch
 from rafka.core.metadata.opaque_records import ERASURE
+from rafka.core.metadata.topics.fork_origins import FIRST_EPOCH, descendants
 from rafka.core.metadata.topics.names import BROKERS_TOPICS
 from rafka.core.stored.config_record import ConfigRecord
 
@@ -37,7 +38,26 @@ def erase_records(request: EraseRecordsRequest, context: ControllerContext) -> C
     if refusal is not None:
         return _refused(refusal)
     count = len(erasures_of(image, topic.name)) + sum(isinstance(one, ConfigRecord) for one in records)
+    for fork in descendants(image, topic.topic_id):
+        passed_on = erasure_records(image, fork, inherited(wanted))
+        if passed_on and image.own_config(fork.name).get(LEGAL_HOLD) == "true":
+            why = f"Its fork {fork.name} is under a legal hold. Whoever may lift it sets {LEGAL_HOLD}=false."
+            return _refused(Refusal(ErrorCode.POLICY_VIOLATION, why))
+        records += passed_on
     return ControllerResult(EraseRecordsResponse(count=count), records)
+
+
+def inherited(erasures: Sequence[Erasure]) -> list[Erasure]:
+    """Return a topic's erasures as they apply to its forks: to all that those have inherited, and to nothing else."""
+    return [one._replace(epoch=FIRST_EPOCH) for one in erasures]
+
+
+def numbered(topic: str, erasures: Sequence[Erasure], first: int) -> list[Message]:
+    """Return the records that add erasures to a topic's list, from a position on."""
+    return [
+        ConfigRecord(resource_type=TOPIC, resource_name=topic, name=f"{ERASURE}{number}", value=one.text)
+        for number, one in enumerate(erasures, first)
+    ]
 
 
 def erasures_of(image: Image, topic: str) -> Sequence[Erasure]:
@@ -54,10 +74,7 @@ def erasure_records(image: Image, topic: TopicImage, wanted: Sequence[Erasure]) 
     if not added:
         return []
     epoch = max(one.epoch for one in added)
-    records: list[Message] = [
-        ConfigRecord(resource_type=TOPIC, resource_name=topic.name, name=f"{ERASURE}{number}", value=one.text)
-        for number, one in enumerate(added, len(known.entries) + 1)
-    ]
+    records = numbered(topic.name, added, len(known.entries) + 1)
     return records + [with_epoch(topic, one, max(epoch, one.leader_epoch + 1)) for one in topic.partitions]
 
 

@@ -233,7 +233,9 @@ class TreeKeeper:
         if self.start is None:
             is_due = log.config.receipts and self.proposal is None and self.partition.following is None
             is_steady = not (log.is_swapping or log.start_checkpoint.updates)
-            return self._propose() if is_due and is_steady else None
+            # An empty tiered log may yet move to the end of the records in the object store, as a fork does.
+            is_placed = log.config.tiering is None or log.remote is not None or log.log_end_offset > 0
+            return self._propose() if is_due and is_steady and is_placed else None
         if tree is None or self._cut_size is not None:
             return None
         if self._checked_generation != log.generation:

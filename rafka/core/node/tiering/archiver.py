@@ -6,6 +6,7 @@
 
 The list decides first, and the local files follow. The hold TIER_HOLD keeps them until an append or a trim is
 committed, and followers delete only what their leader has deleted. One request to the shard is in flight at a time.
+The first open of a fork is refused: its leader waits for the parent's tail, and has the parent's list copied.
 """
 
 from collections.abc import Callable
@@ -14,7 +15,7 @@ from typing import Final
 from rafka.core.api.update_extents_request import UpdateExtentsRequest
 from rafka.core.api.update_extents_response import UpdateExtentsResponse
 from rafka.core.config.log import TIER_HOLD
-from rafka.core.coordinator.extents.shard import ExtentOperation
+from rafka.core.coordinator.extents.shard import NOT_INHERITED, ExtentOperation
 from rafka.core.effects import PutObject, Unlink
 from rafka.core.errors import ErrorCode
 from rafka.core.events import Failed
@@ -25,6 +26,7 @@ from rafka.core.node.script_pool import ScriptPool
 from rafka.core.node.tiering.client import ExtentCall, ExtentClient
 from rafka.core.node.tiering.eraser import StoreEraser
 from rafka.core.node.tiering.reader import RemoteReader
+from rafka.core.node.tiering.tails import TailWait
 from rafka.core.record.compression import Codecs
 from rafka.core.record.crc32c import crc32c
 from rafka.core.replication.partition import Partition
@@ -37,6 +39,7 @@ from rafka.core.types import MonoNs, Now
 _OnTrimmed = Callable[[ErrorCode | None, Now], None]
 _FAILURES_REPORTED: Final = 4
 """The number of failed uploads in a row that is logged."""
+_TAIL_REPORTED_NS: Final = 10_000_000_000
 
 
 @value
@@ -77,6 +80,10 @@ class Archiver:
     _call: ExtentCall | None = None
     eraser: StoreEraser | None = None
     """Set with the first list, if the store may have erased records."""
+    _tail: TailWait | None = None
+    _has_tail: bool = False
+    _wanted_end: int = 0
+    """A fork waits for the records below it."""
     _uploaded: Extent | None = None
     """An object that waits for its append."""
     _has_strays: bool = False
@@ -109,6 +116,8 @@ class Archiver:
             self._call.on_done = None
         if self.eraser is not None:
             self.tools.out.effects.append(Unlink(self.eraser.scratch))
+        if self._tail is not None:
+            self._tail.on_done = None
         self.tools.out.alarms.clear(self.advance)
         log.attach_remote(None, -1)
         log.move_hold(TIER_HOLD, keep_from=0, compact_to=0)
@@ -126,6 +135,13 @@ class Archiver:
     def erasure_problem(self) -> str:
         """What the erasure of objects waits for, or why it has failed."""
         return "" if self.eraser is None else self.eraser.problem
+
+    def upload(self, offset: int, now: Now) -> int:
+        """Upload the stable records below an offset without waiting for their segments; return where they end."""
+        offset = min(offset, self.partition.last_stable_offset)
+        self._wanted_end = max(self._wanted_end, offset)
+        self.advance(now)
+        return offset
 
     def bytes_after(self, offset: int) -> int:
         """Return about the size of the log behind the extent of an offset, with its local part."""
@@ -148,6 +164,10 @@ class Archiver:
 
     def problem(self, now: Now) -> str:
         """Return why uploads keep failing, or reads have failed; "" if neither is so."""
+        if self._tail is not None and now.mono > self._tail.began_at + _TAIL_REPORTED_NS:
+            return (
+                f"the fork waits until the leader of {self._tail.parent_name} has uploaded its newest records"
+            )
         if self.failures >= _FAILURES_REPORTED and self._due_ms is not None:
             return f"uploads fail, so records stay on the disks: {self._last_failure}"
         return self.reader.problem(now)
@@ -162,7 +182,8 @@ class Archiver:
             return
         head = self._list
         if head is None:
-            self._ask(ExtentOperation.OPEN, bind(self._listed, (None, Extents())))
+            if self._tail is None:
+                self._ask(ExtentOperation.OPEN, bind(self._listed, (None, Extents())))
         elif log.remote is None and not self._adopt(head, now):
             return
         elif (extent := self._uploaded) is not None:
@@ -225,12 +246,31 @@ class Archiver:
         self, on_done: Callable[[UpdateExtentsResponse, Now], None], response: UpdateExtentsResponse, now: Now
     ) -> None:
         self._call = None
-        if response.error_code:  # a deposed leader tries again only with the node's next check
+        if response.error_code == NOT_INHERITED:
+            self._inherit(now)
+        elif response.error_code:  # a deposed leader tries again only with the node's next check
             self._list = self._uploaded = None
         elif self.is_current:
             on_done(response, now)
         if response.error_code != ErrorCode.FENCED_LEADER_EPOCH:
             self.advance(now)
+
+    def _inherit(self, now: Now) -> None:
+        if not self.is_current:
+            return
+        if self._has_tail:
+            self._ask(ExtentOperation.INHERIT, self._inherited)
+        else:
+            self._tail = TailWait(self.tools.client.brokers, self.partition, now.mono, self._tail_stored)
+            self._tail.ask(now)
+
+    def _tail_stored(self, now: Now) -> None:
+        self._tail, self._has_tail = None, True
+        self._inherit(now)
+
+    def _inherited(self, response: UpdateExtentsResponse, now: Now) -> None:
+        if response.has_more:
+            self._inherit(now)
 
     def _listed(
         self, so_far: tuple[UpdateExtentsResponse | None, Extents], page: UpdateExtentsResponse, _now: Now
@@ -323,6 +363,8 @@ class Archiver:
         log, stable = self.partition.log, self.partition.last_stable_offset
         start = max(self.end_offset, log.log_start_offset)
         tiering = None if log.has_erased_records() else log.config.tiering
+        if tiering is not None and start < (wanted := min(self._wanted_end, stable)):
+            return range(start, min(wanted, policy.segment_end(log, start)))
         return range(
             start, start if tiering is None else policy.upload_end(log, tiering, start, stable, wall_ms)
         )

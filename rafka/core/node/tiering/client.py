@@ -12,7 +12,7 @@ from rafka.core.api.create_topics_request import CreatableTopic, CreateTopicsReq
 from rafka.core.api.create_topics_response import CreateTopicsResponse
 from rafka.core.api.update_extents_request import UpdateExtentsRequest
 from rafka.core.api.update_extents_response import UpdateExtentsResponse
-from rafka.core.coordinator.extents.shard import STALE
+from rafka.core.coordinator.extents.shard import NOT_INHERITED, STALE
 from rafka.core.errors import ErrorCode, code_of
 from rafka.core.events import Answered, PeerEvent
 from rafka.core.metadata.topics.names import REMOTE_EXTENTS
@@ -25,7 +25,13 @@ IN_FLIGHT_MAX: Final = 64
 _DOUBLINGS_MAX: Final = 6
 _WARNING_NS: Final = 30_000_000_000
 """The first warning comes after failures of this length, and the others ten times as far apart."""
-_DECIDED: Final = (ErrorCode.NONE, ErrorCode.FENCED_LEADER_EPOCH, ErrorCode.INVALID_REQUEST, STALE)
+_DECIDED: Final = (
+    ErrorCode.NONE,
+    ErrorCode.FENCED_LEADER_EPOCH,
+    ErrorCode.INVALID_REQUEST,
+    STALE,
+    NOT_INHERITED,
+)
 
 
 @mutable(repr=False)

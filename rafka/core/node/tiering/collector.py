@@ -46,6 +46,13 @@ class Collector:
         is_failing = self._failures >= FAILURES_REPORTED
         return f"unused objects cannot be listed or deleted: {self._last_failure}" if is_failing else ""
 
+    @property
+    def shard(self) -> ExtentShard | None:
+        """The lists, if this broker has them."""
+        runtime = self.coordinators.find(REMOTE_EXTENTS)
+        found: ExtentShard | None = None if runtime is None else runtime.shards.get(0)
+        return found
+
     def add(self, found: ObjectId) -> None:
         """Delete an object soon."""
         if len(self.garbage) < GARBAGE_MAX:
@@ -67,8 +74,7 @@ class Collector:
     def _work(self, now: Now) -> None:
         if self._is_busy:
             return
-        runtime = self.coordinators.find(REMOTE_EXTENTS)
-        shard: ExtentShard | None = None if runtime is None else runtime.shards.get(0)
+        shard = self.shard
         if shard is not self._listed or (self._after is None and now.mono >= self._list_at):
             self._listed, self._after, self._list_at = shard, "", now.mono + self.interval_ns
         if self.garbage:

@@ -7,6 +7,7 @@ from rafka.core.api.describe_storage_response import DescribedStorageTopic, Desc
 from rafka.core.client_identity import ClientIdentity
 from rafka.core.effects import Reply
 from rafka.core.events import Requested
+from rafka.core.metadata.topics.fork_origins import fork_origin
 from rafka.core.node.context import NodeContext
 from rafka.core.replication.partition import Partition
 from rafka.core.sweep import Sweep
@@ -50,10 +51,12 @@ class StorageDescriber:
         log, tiering = partition.log, self._tiering
         row = self._topics.get(partition.topic_id)
         if row is None:
+            origin = fork_origin(self._node.image, partition.topic)
             row = self._topics[partition.topic_id] = DescribedStorageTopic(
                 name=partition.topic,
                 topic_id=partition.topic_id,
                 is_tiered=log.config.tiering is not None,
+                fork_of="" if origin is None else origin.name,
                 produced_bytes=log.traffic.batch_bytes.total,
                 fetched_bytes=log.traffic.fetched_bytes,
                 store_reads=log.traffic.store_reads,
@@ -68,9 +71,11 @@ class StorageDescriber:
 
     def _answer(self, _now: Now) -> None:
         out, tiering = self._node.out, self._tiering
+        shard = None if tiering is None else tiering.collector.shard
         for event in self._served:
             response = DescribeStorageResponse(
                 problem="" if tiering is None else tiering.collector.problem,
+                object_bytes=0 if shard is None else shard.object_bytes,
                 topics=[
                     one for one in self._topics.values() if one.is_tiered or not _wants_only_tiered(event)
                 ],
@@ -93,8 +98,9 @@ def _add_remote(row: DescribedStorageTopic, archiver: "Archiver", now: Now) -> N
         row.unlisted_partitions += 1
         row.unlisted_ms = max(row.unlisted_ms, (now.mono - archiver.began_at) // 1_000_000)
         return
-    lag = archiver.lag(now.wall)
-    row.stored_bytes += archiver.extents.size_bytes
-    row.stored_objects += len(archiver.extents)
+    lag, extents = archiver.lag(now.wall), archiver.extents
+    row.inherited_bytes += extents.size_bytes - extents.bytes_by_uploader.get(row.topic_id, 0)
+    row.stored_bytes += extents.size_bytes
+    row.stored_objects += len(extents)
     row.lag_bytes += lag.size_bytes
     row.lag_ms = max(row.lag_ms, lag.age_ms)

@@ -21,11 +21,14 @@ class ExtentRoutes:
         self.coordinators = node.coordinators
         self.on_garbage: Callable[[ObjectId], None] | None = None
         """Set by the service that deletes objects."""
+        self.take: Callable[[Requested, Now], bool] | None = None
+        """Set likewise: answers a request if that is for the leader of a tiered partition."""
         node.coordinators.declare(REMOTE_EXTENTS, self._coordinator)
 
     def handle(self, event: Requested, client: ClientIdentity, now: Now) -> None:
         """Pass a request to the shard."""
-        self.coordinators.handle(REMOTE_EXTENTS, event, client, now)
+        if self.take is None or not self.take(event, now):
+            self.coordinators.handle(REMOTE_EXTENTS, event, client, now)
 
     def _coordinator(self) -> Coordinator[Any]:
         from rafka.core.coordinator.extents.shard import ExtentCoordinator

@@ -11,6 +11,9 @@ from rafka.core.config.remote.store import STORE_URL
 from rafka.core.config.remote.tiering import CACHE_BYTES, CHUNK_BYTES, ORPHAN_INTERVAL, TASK_INTERVAL, UPLOADS
 from rafka.core.config.setting import INT64_MAX
 from rafka.core.coordinator.extents.shard import ExtentOperation
+from rafka.core.effects import Reply
+from rafka.core.errors import ErrorCode
+from rafka.core.events import Requested
 from rafka.core.machine import bind
 from rafka.core.metadata.topics.names import REMOTE_EXTENTS
 from rafka.core.node.context import NodeContext
@@ -42,7 +45,7 @@ class TieringService:
         self.archivers: dict[Partition, Archiver] = {}
         self.cache = ChunkCache(out, settings.number(CACHE_BYTES))
         self.collector = Collector(out, node.coordinators, settings.number(ORPHAN_INTERVAL) * MS)
-        routes.on_garbage = self._collect
+        routes.on_garbage, routes.take = self._collect, self._take_upload
         chunk_bytes, uploads = settings.number(CHUNK_BYTES), ScriptPool(out, settings.number(UPLOADS))
         client = ExtentClient(node.brokers)
         self._tools = ArchiveTools(
@@ -159,6 +162,23 @@ class TieringService:
             partition.log.attach_remote(None, response.start_offset)
 
     # ---- for the parts -------------------------------------------------------------------------------
+
+    def _take_upload(self, event: Requested, now: Now) -> bool:
+        """Answer a fork's leader. A new leader must first have committed all that the last one may have."""
+        request = event.body
+        assert isinstance(request, UpdateExtentsRequest)
+        if request.operation != ExtentOperation.UPLOAD:
+            return False
+        partition = (self._node.partitions.by_id(request.topic_id) or {}).get(request.partition_index)
+        archiver = None if partition is None else self.archivers.get(partition)
+        response = UpdateExtentsResponse(error_code=ErrorCode.NOT_LEADER_OR_FOLLOWER)
+        if archiver is not None and archiver.is_current and archiver.leader_epoch == request.leader_epoch:
+            leading = archiver.partition.leading
+            if archiver.partition.log.remote is not None and (leading is None or leading.is_caught_up):
+                wanted = archiver.upload(request.offset, now)
+                response = UpdateExtentsResponse(end_offset=archiver.end_offset, wanted_offset=wanted)
+        self._node.out.effects.append(Reply(event.conn, event.correlation, response))
+        return True
 
     def _collect(self, found: ObjectId) -> None:
         if self._is_serving:

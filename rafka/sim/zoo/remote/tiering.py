@@ -15,6 +15,7 @@ from rafka.core.node.tiering.archiver import Archiver
 from rafka.core.node.tiering.chunks import ChunkCache
 from rafka.core.node.tiering.collector import Collector
 from rafka.core.node.tiering.reader import RemoteReader
+from rafka.core.node.tiering.tails import TailWait
 from rafka.core.script import Script
 from rafka.core.store.extents import Extent, ObjectId
 from rafka.sim.zoo.registry import Plant, family
@@ -149,3 +150,41 @@ def _searches_locally(plant: Plant) -> None:
         yield from ()
 
     plant.patch(RemoteReader, "first_since", first_since)
+
+
+@bug("TS10", "here", "an object is collected although a fork names it", "TI1", "TI3")
+def _overlooks_forks(plant: Plant) -> None:
+    def is_named(_right: bool, shard: ExtentShard, found: ObjectId) -> bool:
+        own = shard.lists.get((found.topic_id, found.partition))
+        return own is not None and own.extents.has(found)
+
+    plant.replace_result(ExtentShard, "is_named", is_named)
+
+
+@bug("TS11", "here", "a fork does not wait for the upload of its parent's newest records", "TI9")
+def _skips_the_tail(plant: Plant) -> None:
+    def ask(_original: Any, wait: TailWait, now: Any) -> None:
+        if wait.on_done is not None:
+            plant.hit()
+            wait.on_done(now)
+
+    plant.patch(TailWait, "ask", ask)
+
+
+@bug(
+    "TS12",
+    "here",
+    "a deleted parent's list is removed before its fork has copied it",
+    "TI9",
+    faults=("store.slow", "store.outage"),
+)
+def _closes_early(plant: Plant) -> None:
+    plant.replace_result(ExtentShard, "_is_awaited", lambda *_: False)
+
+
+@bug("TS13", "here", "no object of a topic is collected while the topic has a fork", "TI3")
+def _keeps_all_for_forks(plant: Plant) -> None:
+    def is_named(right: bool, shard: ExtentShard, found: ObjectId) -> bool:
+        return right or (found.topic_id, found.partition) in shard._heirs
+
+    plant.replace_result(ExtentShard, "is_named", is_named)

@@ -4,6 +4,7 @@ from functools import partial
 from typing import Any
 
 from rafka.core.api.describe_topic_partitions_request import TopicRequest
+from rafka.core.config.remote.tiering import FORK_OF
 from rafka.core.errors import ErrorCode
 from rafka.core.message.base import replaced
 from rafka.core.metadata.decision import Refusal
@@ -11,6 +12,7 @@ from rafka.core.node.security.authorization import rights
 from rafka.core.node.security.authorization.access import RequestAccess, RequestDeniedError
 from rafka.core.receipts.documents import ProofKind
 from rafka.core.security.acl.model import ResourceType
+from rafka.core.tenant.names import prefix_of
 from rafka.core.types import ZERO_UUID
 
 
@@ -74,8 +76,14 @@ def describe_partitions(access: RequestAccess, body: Any) -> Any:
 
 
 def create(access: RequestAccess, body: Any) -> Any:
-    """Withhold the topics that the client may not create."""
-    return access.withhold(body, partial(_creation, access))
+    """Withhold the topics that the client may not create, and the forks of those that it may not read."""
+
+    def check(topic: Any) -> Refusal | None:
+        parents = (prefix_of(topic.name) + (one.value or "") for one in topic.configs if one.name == FORK_OF)
+        refusals = (access.refusal(rights.READ_TOPIC, name) for name in parents)
+        return _creation(access, topic) or next(filter(None, refusals), None)
+
+    return access.withhold(body, check)
 
 
 def _creation(access: RequestAccess, topic: Any) -> Refusal | None:

@@ -1,0 +1,100 @@
+"""`rafka topic fork`: a writable copy of a tiered topic that shares its objects."""
+
+import click
+
+from rafka.cli.command import Command
+from rafka.cli.network.errors import check
+from rafka.cli.network.offsets import list_offsets
+from rafka.cli.network.pool import ConnectionPool
+from rafka.cli.options import read_pairs, suggested, with_broker, with_new_topic
+from rafka.cli.terminal.output import show_json, uuid_text
+from rafka.cli.topic.requests import create_topic
+from rafka.client.network.topology import metadata_request
+from rafka.client.offsets import EARLIEST, LATEST
+from rafka.core.api.metadata_response import MetadataResponse
+from rafka.core.config.remote.tiering import FORK_OF
+from rafka.core.errors import RafkaError
+from rafka.core.tenant.names import prefix_of, visible_name
+from rafka.formats.units import counted
+
+READ_COMMITTED = 1
+_ByPartition = dict[int, int]
+
+
+@click.command(
+    cls=Command,
+    short_help="Make a writable copy of a tiered topic.",
+    examples=[
+        "rafka topic fork orders orders-test",
+        "rafka topic fork orders replay -r 1 -c retention.ms=-1",
+    ],
+)
+@click.argument("parent", shell_complete=suggested("topics"))
+@click.argument("name")
+@with_new_topic
+@with_broker
+def fork(
+    *,
+    parent: str,
+    name: str,
+    replication_factor: int | None,
+    pairs: tuple[str, ...],
+    bootstrap: str,
+    as_json: bool,
+) -> None:
+    """Create the topic NAME with the records of the tiered topic PARENT, at the same offsets.
+
+    The two share those records in the object store, and are independent from then on. Settings and the replication
+    factor are the parent's, unless they are given. Each partition ends before its first open transaction.
+    """
+    from rafka.core.metadata.capabilities import TIERING
+
+    if prefix_of(parent) != prefix_of(name):
+        raise RafkaError("a fork must belong to the same tenant as its parent")
+    settings = [*read_pairs(pairs, "--config"), (FORK_OF, visible_name(parent))]
+    with ConnectionPool(bootstrap, [parent]) as cluster:
+        if not cluster.any.has(TIERING):
+            raise RafkaError(f"the broker runs a version without forks: {TIERING.remedy}")
+        written = _offsets(cluster, parent, LATEST)
+        cluster.isolation = READ_COMMITTED
+        stable = _offsets(cluster, parent, LATEST)
+        made = create_topic(cluster.any, name, None, replication_factor, settings)
+        check(made.error_code, name, made.error_message)
+    try:
+        starts, ends = _await_fork(bootstrap, name)
+    except RafkaError as error:
+        raise RafkaError(
+            f"{name} is created, but still waits for the records of {parent}; `rafka health` says why: {error}"
+        ) from error
+    if short := [index for index, end in stable.items() if ends[index] < end]:
+        raise RafkaError(
+            f"{name} lacks the newest records of {counted(len(short), 'partition')}, because {parent} was deleted or "
+            "has lost them meanwhile: delete it, unless its older records will do"
+        )
+    if as_json:
+        rows = [
+            {"partition": one, "start_offset": starts[one], "end_offset": ends[one]} for one in sorted(ends)
+        ]
+        show_json({"name": name, "topic_id": uuid_text(made.topic_id), "parent": parent, "partitions": rows})
+    else:
+        held = counted(sum(ends.values()) - sum(starts.values()), "offset")
+        click.echo(f"forked {parent} to {name} with {len(ends)} partition(s) and {held}")
+    if left := sum(max(end - ends[index], 0) for index, end in written.items()):
+        click.echo(f"warning: left out {counted(left, 'offset')} from an open transaction on", err=True)
+
+
+def _await_fork(bootstrap: str, name: str) -> tuple[_ByPartition, _ByPartition]:
+    """Return its starts and ends. A partition tells them only when it has its records."""
+    with ConnectionPool(bootstrap, []) as cluster:
+        cluster.await_brokers(lambda node: _knows(cluster, node, name))
+    with ConnectionPool(bootstrap, [name]) as cluster:
+        return _offsets(cluster, name, EARLIEST), _offsets(cluster, name, LATEST)
+
+
+def _knows(cluster: ConnectionPool, node: int, name: str) -> bool:
+    return bool(cluster.node(node).call(metadata_request([name]), MetadataResponse).topics[0].partitions)
+
+
+def _offsets(cluster: ConnectionPool, topic: str, timestamp: int) -> _ByPartition:
+    found = list_offsets(cluster, {(topic, index): timestamp for index in cluster.topics[topic].leaders})
+    return {index: offset for (_, index), offset in found.items()}

@@ -1,0 +1,59 @@
+"""Which topics are forks, and of which. The origin is a ConfigRecord under a name that no table has.
+
+So it lasts as long as its topic, and no client sees it among the settings, changes it, or copies it to another topic.
+"""
+
+import re
+from typing import Final, NamedTuple
+
+from rafka.core.metadata.image import TOPIC, Image, TopicImage
+from rafka.core.metadata.opaque_records import CONFIG, config_key
+from rafka.core.stored.config_record import ConfigRecord
+from rafka.core.types import Uuid
+
+_ORIGIN: Final = "rafka.fork.origin"
+FIRST_EPOCH: Final = 1
+"""A fork's first leader epoch. Inherited batches are read with epoch 0, so an erasure can cover only them."""
+
+
+class ForkOrigin(NamedTuple):
+    """The parent as it was when the fork was created. Partitions that are added later begin empty.
+
+    ancestors: the ids of the topics that the parent descends from, as far as they still existed.
+    """
+
+    topic_id: Uuid
+    partitions: int
+    name: str
+    ancestors: tuple[bytes, ...]
+
+
+def origin_record(image: Image, name: str, parent: TopicImage) -> ConfigRecord:
+    """Return the record that makes a new topic a fork."""
+    above = fork_origin(image, parent.name)
+    ancestors = () if above is None else (above.topic_id, *above.ancestors)
+    living = b"".join(one for one in ancestors if image.topic_by_id(Uuid(one)) is not None)
+    text = f"{parent.topic_id.hex()}:{len(parent.partitions)}:{parent.name}:{living.hex()}"
+    return ConfigRecord(resource_type=TOPIC, resource_name=name, name=_ORIGIN, value=text)
+
+
+def fork_origin(image: Image, name: str) -> ForkOrigin | None:
+    """Return a topic's origin; None if it is no fork."""
+    record = image.carried.get(config_key(TOPIC, name, _ORIGIN))
+    text = record.value if isinstance(record, ConfigRecord) else None
+    parts = re.fullmatch("([0-9a-f]{32}):([0-9]{1,9}):(.+):([0-9a-f]*)", text or "")
+    if parts is None:
+        return None
+    ancestors = tuple(map(bytes.fromhex, re.findall(".{32}", parts[4])))
+    return ForkOrigin(Uuid(bytes.fromhex(parts[1])), int(parts[2]), parts[3], ancestors)
+
+
+def descendants(image: Image, topic_id: Uuid) -> list[TopicImage]:
+    """Return the forks of a topic, and theirs, also through forks that are deleted."""
+    return [fork for fork, origin in all_forks(image) if topic_id in (origin.topic_id, *origin.ancestors)]
+
+
+def all_forks(image: Image) -> list[tuple[TopicImage, ForkOrigin]]:
+    """Return every fork with its origin. The parent may be deleted."""
+    names = [str(key[2]) for key in image.carried if key[:2] == (CONFIG, TOPIC) and key[3] == _ORIGIN]
+    return [(image.topics[name], origin) for name in names if (origin := fork_origin(image, name))]

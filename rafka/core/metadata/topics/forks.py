@@ -1,0 +1,91 @@
+"""Plans a topic with the setting `fork.of`. It gets its parent's shape, settings, keys and erasures."""
+
+from collections.abc import Mapping
+from typing import Final
+
+from rafka.core.api.create_topics_request import CreatableTopic, CreatableTopicConfig
+from rafka.core.config.remote.tiering import COPY_DISABLE, FORK_OF, IS_TIERED, is_tiered
+from rafka.core.config.security.encryption import ENCRYPTION_KEY, KEY_IDS
+from rafka.core.config.setting import entries
+from rafka.core.config.throttled import FOLLOWER_REPLICAS, LEADER_REPLICAS
+from rafka.core.config.topic import LEGAL_HOLD, MIRROR_MARKS, READ_ONLY
+from rafka.core.errors import ErrorCode
+from rafka.core.message.base import replaced
+from rafka.core.metadata.configs.encryption import TOPIC_KEYS_MAX
+from rafka.core.metadata.decision import ControllerContext, Refusal
+from rafka.core.metadata.image import TopicImage
+from rafka.core.metadata.topics.creation import USE_DEFAULT, TopicPlan, plan_topic
+from rafka.core.metadata.topics.erasures import erasures_of, inherited, numbered
+from rafka.core.metadata.topics.fork_origins import FIRST_EPOCH, fork_origin, origin_record
+from rafka.core.shape import evolve
+from rafka.core.tenant.names import prefix_of, visible_name
+
+ANCESTORS_MAX: Final = 100
+_NOT_INHERITED: Final = frozenset(
+    (KEY_IDS, READ_ONLY, LEGAL_HOLD, LEADER_REPLICAS, FOLLOWER_REPLICAS, *MIRROR_MARKS)
+)
+
+
+def plan_fork(wanted: CreatableTopic, context: ControllerContext) -> TopicPlan | Refusal:
+    """Check and plan a fork."""
+    parent = _parent(wanted, context)
+    if isinstance(parent, Refusal):
+        return parent
+    own, count, first = context.image.own_config(parent.name), len(parent.partitions), parent.partitions[0]
+    if (len(wanted.assignments) or wanted.num_partitions) not in (USE_DEFAULT, count):
+        return Refusal(ErrorCode.INVALID_PARTITIONS, f"A fork begins with its parent's {count} partition(s).")
+    configs = [
+        CreatableTopicConfig(name=key, value=text) for key, text in own.items() if key not in _NOT_INHERITED
+    ]
+    topic = replaced(wanted, configs=[*configs, *(one for one in wanted.configs if one.name != FORK_OF)])
+    if not wanted.assignments:
+        topic.num_partitions = count
+        if wanted.replication_factor == USE_DEFAULT:
+            topic.replication_factor = len(first.replicas) - len(first.removing_replicas)
+    plan = plan_topic(topic, context)
+    if isinstance(plan, Refusal):
+        return plan
+    if not is_tiered(plan.configs):
+        return _invalid(f"A fork needs {IS_TIERED}=true.")
+    keyed = _with_keys(plan.configs, own)
+    if isinstance(keyed, Refusal):
+        return keyed
+    image, made = context.image, plan.topic
+    partitions = [evolve(one, leader_epoch=FIRST_EPOCH) for one in made.partitions]
+    erasures = numbered(wanted.name, list(dict.fromkeys(inherited(erasures_of(image, parent.name)))), 1)
+    marks = origin_record(image, wanted.name, parent), *erasures
+    return TopicPlan(TopicImage(made.name, made.topic_id, partitions), keyed, marks)
+
+
+def _parent(wanted: CreatableTopic, context: ControllerContext) -> TopicImage | Refusal:
+    """The parent is named as the fork's tenant sees it, so no fork leaves a tenant or enters one."""
+    named = [one.value or "" for one in wanted.configs if one.name == FORK_OF]
+    if len(named) > 1 or prefix_of(named[0]):
+        return _invalid(f"{FORK_OF} takes one name, without a tenant's prefix: a fork stays in its tenant.")
+    parent = context.image.topic(prefix_of(wanted.name) + named[0])
+    if parent is None or not parent.partitions:
+        return _invalid(f"There is no topic {named[0]} to fork.")
+    own, name = context.image.own_config(parent.name), visible_name(parent.name)
+    if (origin := fork_origin(context.image, parent.name)) and len(origin.ancestors) >= ANCESTORS_MAX:
+        return _invalid(f"{name} descends from more than {ANCESTORS_MAX} topics: fork one of those.")
+    if not is_tiered(own):
+        return _invalid(f"Only a tiered topic can be forked: set {IS_TIERED}=true on {name}.")
+    if own.get(COPY_DISABLE) == "true":
+        return _invalid(f"A fork needs the records of {name} in the object store: remove its {COPY_DISABLE}.")
+    return parent
+
+
+def _with_keys(own: Mapping[str, str], parents: Mapping[str, str]) -> Mapping[str, str] | Refusal:
+    """Add the ids of the parent's keys, so that no broker starts without them."""
+    if KEY_IDS not in parents:
+        return own
+    if KEY_IDS not in own:
+        return _invalid(f"The fork of an encrypted topic needs {ENCRYPTION_KEY}.")
+    ids = dict.fromkeys((*entries(own[KEY_IDS]), *entries(parents[KEY_IDS])))
+    if len(ids) > TOPIC_KEYS_MAX:
+        return _invalid(f"A topic has at most {TOPIC_KEYS_MAX} keys: let the fork keep its parent's.")
+    return {**own, KEY_IDS: ",".join(ids)}
+
+
+def _invalid(message: str) -> Refusal:
+    return Refusal(ErrorCode.INVALID_CONFIG, message)

@@ -1,0 +1,70 @@
+"""Before a fork's list is copied, its leader has the parent's leader upload the records that only the disks have."""
+
+from collections.abc import Callable
+from typing import Final
+
+from rafka.core.api.update_extents_request import UpdateExtentsRequest
+from rafka.core.api.update_extents_response import UpdateExtentsResponse
+from rafka.core.config.remote.tiering import is_tiered
+from rafka.core.config.setting import INT64_MAX
+from rafka.core.coordinator.extents.shard import ExtentOperation
+from rafka.core.events import Answered, PeerEvent
+from rafka.core.metadata.topics.fork_origins import fork_origin
+from rafka.core.node import channels
+from rafka.core.node.broker_client import BrokerClient
+from rafka.core.replication.partition import Partition
+from rafka.core.shape import mutable
+from rafka.core.types import MonoNs, Now
+
+PAUSE_NS: Final = 10_000_000
+PAUSE_MAX_NS: Final = 2_000_000_000
+"""The pause between two questions is a quarter of the time so far, within these limits."""
+
+
+@mutable(repr=False)
+class TailWait:
+    """Asks the parent's leader until it has uploaded what was stable at its first answer. on_done None: given up."""
+
+    brokers: BrokerClient
+    fork: Partition
+    began_at: int
+    on_done: Callable[[Now], None] | None
+    parent_name: str = ""
+    _offset: int = INT64_MAX
+
+    def ask(self, now: Now) -> None:
+        """Send the next request. The epoch keeps a leader that was deposed before the fork from answering it."""
+        image, index = self.brokers.image, self.fork.index
+        if self.on_done is None or image.topic_by_id(self.fork.topic_id) is None:
+            return
+        origin = fork_origin(image, self.fork.topic)
+        parent = None if origin is None else image.topic_by_id(origin.topic_id)
+        if parent is None or not is_tiered(image.own_config(parent.name)):
+            reason = "its parent was deleted or made local before its newest records were uploaded"
+            self.brokers.out.note(
+                "warning", "fork may lack records", log=self.fork.log.directory, reason=reason
+            )
+            self.on_done(now)
+            return
+        state, self.parent_name = parent.partitions[index], parent.name
+        request = UpdateExtentsRequest(
+            operation=ExtentOperation.UPLOAD,
+            topic_id=parent.topic_id,
+            partition_index=index,
+            leader_epoch=state.leader_epoch,
+            offset=self._offset,
+        )
+        self.brokers.send(self, state.leader, request, channels.EXTENTS)
+
+    def answered(self, event: PeerEvent, now: Now) -> None:
+        """Take the parent's answer."""
+        body = event.body if isinstance(event, Answered) else None
+        if self.on_done is None:
+            return
+        if isinstance(body, UpdateExtentsResponse) and not body.error_code:
+            self._offset = body.wanted_offset
+            if body.end_offset >= body.wanted_offset:
+                self.on_done(now)
+                return
+        pause_ns = min(max((now.mono - self.began_at) // 4, PAUSE_NS), PAUSE_MAX_NS)
+        self.brokers.out.alarms.set(self.ask, MonoNs(now.mono + pause_ns))
