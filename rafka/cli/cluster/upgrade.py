@@ -35,12 +35,16 @@ _wait = click.option(
 
 @value
 class _NextStep:
-    """action: "restart", "finalize", "none", or "refused" with its reasons."""
+    """action: "restart", "finalize", "none", or "refused" with its reasons.
+
+    absence: why the node to restart is not in sync. It may have been restarted just now, and not yet have registered.
+    """
 
     action: str
     text: str
     node: int | None = None
     reasons: Sequence[str] = ()
+    absence: str = ""
 
 
 @click.group(
@@ -125,7 +129,7 @@ def rollback(*, dry_run: bool, wait_s: float, bootstrap: str, as_json: bool) -> 
 
 
 def _awaited(bootstrap: str, wait_s: float, *, is_rollback: bool) -> tuple[UpgradeFacts, _NextStep]:
-    """Observe the cluster until its next step is safe, or the time is up."""
+    """Observe the cluster until it is in sync, or the time is up."""
 
     def observe() -> UpgradeFacts:
         with BrokerConnection(bootstrap) as wire:
@@ -135,7 +139,8 @@ def _awaited(bootstrap: str, wait_s: float, *, is_rollback: bool) -> tuple[Upgra
     while True:
         facts = persist(observe, lambda: None, wait_s)
         step = _backwards(facts) if is_rollback else _forwards(facts)
-        if not step.reasons or not timer.wait(step.reasons[0]):
+        why = next(iter(step.reasons), step.absence)
+        if not why or not timer.wait(why):
             return facts, step
 
 
@@ -158,7 +163,8 @@ def _restart(facts: UpgradeFacts, nodes: Sequence[int], release: int) -> _NextSt
     if step is None:
         return None
     if step.action is NodeAction.RESTART:
-        return _NextStep("restart", f"restart node {step.node} with {_version(release)}", step.node)
+        text, wait = f"restart node {step.node} with {_version(release)}", facts.step(())
+        return _NextStep("restart", text, step.node, absence=wait.reason if wait else "")
     return _NextStep("refused", f"wait, as {step.reason}", reasons=[step.reason])
 
 
