@@ -79,7 +79,10 @@ OFFLINE_REPLICAS: Final = Channel(
 )
 ENVELOPES: Final = Channel("forwarding", CONTROLLER, ("Envelope",), timeout_ms=30_000, backoff_ms=50)
 BROKER_REQUESTS: Final = Channel(
-    "controller", CONTROLLER, ("CreateTopics", "AllocateProducerIds"), timeout_ms=30_000
+    "controller",
+    CONTROLLER,
+    ("CreateTopics", "AllocateProducerIds", "IncrementalAlterConfigs", "UpdateMirror", "EraseRecords"),
+    timeout_ms=30_000,
 )
 BARRIER: Final = Channel("barrier", CONTROLLER, ("ApiVersions",), timeout_ms=1_000)
 
