@@ -41,6 +41,8 @@ PAGES = [*sorted(ROOT.glob("*.md")), *sorted((ROOT / "docs").rglob("*.md"))]
 INDEX = ROOT / "docs/README.md"
 RUNBOOKS = ROOT / "docs/runbooks.md"
 """tests/docs/test_runbooks.py follows each of its sections on a new cluster."""
+PROVIDER = ROOT / "docs/provider.md"
+"""tests/kubernetes/test_provider.py follows it on an API server."""
 FENCE = re.compile(r"^```([\w ]*)\n(.*?)^```$", re.MULTILINE | re.DOTALL)
 READY = re.compile(r"^Rafka is ready: bootstrap\.servers=(\S+)$", re.MULTILINE)
 DOCUMENTED = "127.0.0.1:9092"
@@ -209,7 +211,9 @@ def uses_a_broker(page):
 
 
 @pytest.mark.parametrize(
-    "page", [page for page in PAGES if page != RUNBOOKS], ids=lambda page: str(page.relative_to(ROOT))
+    "page",
+    [page for page in PAGES if page not in (RUNBOOKS, PROVIDER)],
+    ids=lambda page: str(page.relative_to(ROOT)),
 )
 def test_the_examples_of_a_page_print_what_it_shows(page, reader):
     if uses_a_broker(page):

@@ -1,11 +1,14 @@
 """The operator as the chart installs it, under its own role, on a real API server and with real nodes."""
 
 import pytest
+import yaml
 
+from rafka.operator.api import OWN_KINDS
 from rafka.tls.authority import new_authority
 from tests.connect.services import MARKS
 from tests.operator import scenarios
 from tests.operator.site import merged
+from tests.test_docs import ROOT, blocks
 
 pytestmark = MARKS
 
@@ -63,3 +66,37 @@ def test_scenario(site, scenario):
     scenarios.begin(site)
     scenario(site)
     scenarios.end(site)
+
+
+def test_the_pages_examples_are_accepted(site):
+    examples = [block.code for block in blocks(ROOT / "docs/operator.md") if block.kind == "yaml"]
+    resources = [one for text in examples for one in yaml.safe_load_all(text)]
+    for one in resources:
+        site.plane.call("POST", f"{site.path(one['kind'])}?fieldValidation=Strict", one)
+    assert sorted(one["kind"] for one in resources) == sorted(OWN_KINDS)
+
+
+@pytest.mark.long
+def test_a_new_authority_needs_neither_a_restart_nor_the_operator(site):
+    """Strimzi #3913."""
+
+    def renew(authority, *trusted):
+        reloads = [log.read_text().count("certificates reloaded") for log in logs]
+        site.edit("Secret", "certificates", data=site.certificates(authority, *trusted))
+        for pod in site.items("Pod"):
+            site.kubelet.copy_secrets(pod)
+        for log, count in zip(logs, reloads, strict=True):
+            site.until(lambda: log.read_text().count("certificates reloaded") > count, "a reload")  # noqa: B023
+
+    old, new, logs = new_authority(), new_authority(), [site.folder / f"shop-{n}.log" for n in range(3)]
+    site.install_operator()
+    site.create("Secret", "certificates", None, data=site.certificates(old, new))
+    scenarios.begin(site, tlsSecret="certificates")
+    before = site.pods()
+    site.kill_operator()
+    renew(new, old)
+    site.start_operator()
+    renew(new)
+    site.create("RafkaTopic", "later")
+    scenarios.end(site)
+    assert site.pods() == before

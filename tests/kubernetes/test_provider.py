@@ -1,0 +1,37 @@
+"""docs/provider.md, followed from top to bottom."""
+
+import csv
+import shutil
+
+import pytest
+
+from rafka.operator.api import at
+from tests.connect.services import MARKS
+from tests.kubernetes.kubelet import NETWORK
+from tests.kubernetes.real_site import RealSite
+from tests.test_docs import PROVIDER, ROOT, blocks, reader  # noqa: F401
+
+pytestmark = [*MARKS, pytest.mark.long]
+
+
+def test_from_an_empty_namespace_to_a_bill(with_definitions, control_plane, reader, tmp_path):  # noqa: F811
+    (reader.work / "deploy").symlink_to(ROOT / "deploy")
+    reader.environment |= {
+        "PYTHONPATH": f"{ROOT}:{NETWORK}",
+        "KUBECONFIG": str(shutil.copy(control_plane.kubeconfig, tmp_path)),
+        "HOME": str(tmp_path),
+    }
+    for name in ("kubectl", "helm"):  # before any that the machine has
+        (tmp_path / "bin" / name).symlink_to(control_plane.programs / name)
+    with RealSite(control_plane, "streaming", tmp_path) as site:
+        for block in blocks(PROVIDER):
+            reader.follow(block)
+        reader.leave()
+        assert (
+            at(site.get("RafkaCluster", "shared"), "status", "conditions")[0]["message"]
+            == "all nodes are in sync"
+        )
+    assert [row["tenant"] for row in csv.DictReader((reader.work / "bill.csv").read_text().splitlines())] == [
+        "acme"
+    ]
+    assert "acme" in (reader.work / "acme.html").read_text()
