@@ -4,6 +4,7 @@ import pytest
 import yaml
 
 from rafka.operator.api import OWN_KINDS
+from rafka.operator.resources import DELETE
 from rafka.tls.authority import new_authority
 from tests.connect.services import MARKS
 from tests.operator import scenarios
@@ -100,3 +101,35 @@ def test_a_new_authority_needs_neither_a_restart_nor_the_operator(site):
     site.create("RafkaTopic", "later")
     scenarios.end(site)
     assert site.pods() == before
+
+
+@pytest.mark.long
+def test_a_mirror_follows_another_cluster_of_the_namespace(site):
+    def state():
+        return getattr(site.contents().mirrors.get("east"), "state", None)
+
+    site.install_operator()
+    site.create_cluster(nodes=1)
+    site.create("RafkaCluster", "east", None, spec={"image": "rafka:1", "nodes": 1, "superUsers": ["copier"]})
+    site.create("RafkaTopic", "invoices", "east")
+    config = {
+        "bootstrap.servers": f"east.{site.namespace}.svc:9092",
+        "topics.include": ["invoices"],
+        "security.protocol": "SASL_PLAINTEXT",
+        "sasl.mechanism": "SCRAM-SHA-512",
+        "sasl.username": "copier",
+    }
+    secrets = {"sasl.password": {"name": "copier", "key": "password"}}
+    site.create("RafkaMirror", "east", spec={"config": config, "secrets": secrets})
+    site.reaches("RafkaMirror", "east", "Waiting", "the Secret copier does not exist")
+    site.create("RafkaUser", "copier", "east", spec={"authentication": {"type": "scram-sha-512"}})
+    site.reaches("RafkaMirror", "east")
+    assert site.until(lambda: site.contents().topics.get("invoices"), "the copy").is_mirrored
+    site.edit("RafkaMirror", "east", spec={"config": {"topics.includes": "x"}})
+    site.reaches(
+        "RafkaMirror", "east", "Invalid", "spec.config.topics.includes: a mirror has no such setting"
+    )
+    site.edit("RafkaMirror", "east", spec={"config": {"topics.includes": None}, "paused": True})
+    site.until(lambda: state() == "paused", "the pause")
+    site.annotate("RafkaMirror", "east", DELETE)
+    site.reaches("RafkaMirror", "east", "Refused", "invoices still follows it")
