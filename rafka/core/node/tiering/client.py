@@ -15,6 +15,7 @@ from rafka.core.api.update_extents_response import UpdateExtentsResponse
 from rafka.core.coordinator.extents.shard import NOT_INHERITED, STALE
 from rafka.core.errors import ErrorCode, code_of
 from rafka.core.events import Answered, PeerEvent
+from rafka.core.machine import Asker
 from rafka.core.metadata.topics.names import REMOTE_EXTENTS
 from rafka.core.node import channels
 from rafka.core.node.broker_client import BrokerClient
@@ -75,7 +76,7 @@ class ExtentClient:
                 self._waiting.popleft()
             elif topic is not None and topic.partitions:
                 call, leader = self._waiting.popleft(), topic.partitions[0].leader
-                self._sent[self.brokers.send(self, leader, call.request, channels.EXTENTS)] = call
+                self._sent[send_update(self.brokers, self, leader, call.request)] = call
             else:
                 if self._creation is None and self._resume not in self.brokers.out.alarms:
                     request = CreateTopicsRequest(topics=[CreatableTopic(name=REMOTE_EXTENTS)])
@@ -124,3 +125,8 @@ def _reason(event: PeerEvent) -> str:
         return f"the topic's creation is answered with: {reason}"
     assert isinstance(event.body, UpdateExtentsResponse)
     return f"the topic's leader answers {code_of(event.body.error_code).name}"
+
+
+def send_update(brokers: BrokerClient, sender: Asker, node_id: int, request: UpdateExtentsRequest) -> Token:
+    """Send an UpdateExtents once, to the leader of the extents or of a fork's parent."""
+    return brokers.send(sender, node_id, request, channels.EXTENTS)

@@ -10,8 +10,8 @@ from rafka.core.config.setting import INT64_MAX
 from rafka.core.coordinator.extents.shard import ExtentOperation
 from rafka.core.events import Answered, PeerEvent
 from rafka.core.metadata.topics.fork_origins import fork_origin
-from rafka.core.node import channels
 from rafka.core.node.broker_client import BrokerClient
+from rafka.core.node.tiering.client import send_update
 from rafka.core.replication.partition import Partition
 from rafka.core.shape import mutable
 from rafka.core.types import MonoNs, Now
@@ -54,7 +54,7 @@ class TailWait:
             leader_epoch=state.leader_epoch,
             offset=self._offset,
         )
-        self.brokers.send(self, state.leader, request, channels.EXTENTS)
+        send_update(self.brokers, self, state.leader, request)
 
     def answered(self, event: PeerEvent, now: Now) -> None:
         """Take the parent's answer."""
