@@ -6,7 +6,7 @@ from rafka.cli.command import Command
 from rafka.cli.mirror.commands import find_source, with_name, with_topics
 from rafka.cli.mirror.output import warn
 from rafka.cli.mirror.source import OtherCluster, clusters_of, with_source
-from rafka.cli.options import with_broker
+from rafka.cli.options import Seconds, with_broker
 from rafka.cli.terminal.output import show_json, show_table
 from rafka.client.mirrors.layout import layout_of
 from rafka.client.mirrors.procedure import status_of
@@ -33,7 +33,7 @@ COLUMNS = ("topic", "partitions", "records_per_second", "lag_now", "lost")
 )
 @click.option(
     "--cut-for",
-    type=click.IntRange(0, 60),
+    type=Seconds(click.IntRange(0, 120)),
     default=0,
     show_default=True,
     metavar="SECONDS",
@@ -41,7 +41,7 @@ COLUMNS = ("topic", "partitions", "records_per_second", "lag_now", "lost")
 )
 @click.option(
     "--sample-for",
-    type=click.IntRange(1, 60),
+    type=Seconds(click.IntRange(1, 120)),
     default=3,
     show_default=True,
     metavar="SECONDS",

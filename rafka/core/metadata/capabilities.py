@@ -249,8 +249,8 @@ CAPABILITIES: Final[tuple[Capability, ...]] = (
     RACKS,
     MIRRORS,
     *(TIERING, STORAGE_REPORTS, OBJECT_STORE),
-    ERASURES,
     BACKUPS,
+    ERASURES,
 )
 BY_API: Final = {name: one for one in CAPABILITIES for name in one.apis}
 

@@ -31,7 +31,7 @@ def cluster(monkeypatch):
     return made
 
 
-def deliver(cluster, change=bytes):
+def deliver(cluster, change=bytes, committed=0):
     """Give the follower the response to its next fetch, with changed records, and no turn yet."""
     leader, follower = cluster[1], cluster[2]
     (ask,) = follower.asks
@@ -40,6 +40,7 @@ def deliver(cluster, change=bytes):
     (data,) = response.responses[0].partitions
     assert len(data.records) == COUNT * SIZE
     data.records = change(bytearray(data.records))
+    data.high_watermark = max(data.high_watermark, committed)
     follower.node.handle(Answered(ask.token, 18, response), follower.now)
 
 
@@ -69,9 +70,14 @@ def test_gaps_of_compaction_do_not_end_the_response(cluster):
             patch(memoryview(records)[at * SIZE :], 10 * (at + 1), 0)
         return records
 
-    deliver(cluster, spread)
+    end = 10 * COUNT + 1  # only committed records are compacted
+    deliver(cluster, spread, end)
     cluster[2].run()
-    assert cluster[2].ends()[2] == 10 * COUNT + 1
+    (ask,) = cluster[2].asks
+    assert (cluster[2].ends()[2], ask.request.topics[0].partitions[0].verify) == (1, True)
+    deliver(cluster, spread, end)
+    cluster[2].run()
+    assert cluster[2].ends()[2] == end
 
 
 @pytest.mark.parametrize("whole", range(1, 6))
