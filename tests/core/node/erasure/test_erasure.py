@@ -181,6 +181,7 @@ def test_a_malformed_list_is_refused(adopted):
     assert erase(broker(), adopted=adopted).error_code == ErrorCode.INVALID_REQUEST
 
 
+@pytest.mark.pure
 def test_the_list_outlasts_settings_snapshots_and_recordings():
     world = broker()
     write(world, ADA, BOB)
