@@ -310,7 +310,7 @@ def test_kafka_dump_log_and_metadata_shell_read_our_snapshots(tmp_path: Path) ->
     assert [one["data"]["partitionId"] for one in found if one["type"] == "PARTITION_RECORD"] == [0, 1, 2]
     for word in ("SnapshotHeader", "KRaftVersion", "KRaftVoters", "SnapshotFooter"):
         assert word in text, text
-    shown = tool(
-        "org.apache.kafka.shell.MetadataShell", "--snapshot", str(path), "tree", "/image/topics/byName"
-    )
+    shell = ("org.apache.kafka.shell.MetadataShell", "--snapshot", str(path), "tree", "/image/topics/byName")
+    # The shell waits until its loader has the image, not until it has published it: rarely it prints nothing.
+    shown = tool(*shell) or tool(*shell) or tool(*shell)
     assert re.search(r"orders:\n\s+0:\n\s+PartitionRegistration\(replicas=\[1\]", shown), shown
