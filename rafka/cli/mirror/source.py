@@ -13,7 +13,7 @@ from rafka.cli.network.pool import ConnectionPool
 from rafka.cli.network.scripts import explained_errors, perform
 from rafka.cli.options import F, read_bootstrap, suggested
 from rafka.cli.settings.client import ClientFile, read_command_config
-from rafka.client.mirrors.procedure import MirrorProcedure, MirrorSide, Patience, Visit
+from rafka.client.mirrors.procedure import MirrorProcedure, MirrorSide, Patience, Visit, drive
 from rafka.core.config.remote.mirror import LOGIN_SETTINGS, SERVERS
 from rafka.core.errors import ConfigError, RafkaError
 
@@ -122,6 +122,14 @@ def _stores_as_text(properties: Mapping[str, str]) -> dict[str, str | None]:
     return found
 
 
+@contextmanager
+def _interruptible() -> Iterator[None]:
+    try:
+        yield
+    except KeyboardInterrupt:
+        raise RafkaError("interrupted") from None
+
+
 class MirrorClusters:
     """The connections to a mirror's two clusters. The source's are opened when a procedure first needs them."""
 
@@ -134,35 +142,22 @@ class MirrorClusters:
     def run(self, procedure: MirrorProcedure[T], timeout_s: float = 120) -> T:
         """Drive a procedure. It hears of a timeout and of Ctrl-C, so that it can undo its work. Raises RafkaError."""
         began, told = time.monotonic(), ""
-        outcome: object = None
-        with explained_errors():
-            while True:
-                try:
-                    step = (
-                        procedure.throw(outcome)
-                        if isinstance(outcome, RafkaError)
-                        else procedure.send(outcome)
-                    )
-                except StopIteration as end:
-                    result: T = end.value
-                    return result
-                waited_s = time.monotonic() - began
-                try:
-                    if isinstance(step, Patience) and waited_s > timeout_s:
-                        outcome = RafkaError(f"gave up after {timeout_s:.0f} s: {step.why}")
-                    elif isinstance(step, Patience):
-                        if waited_s + step.ms / 1000 > NOTICE_AFTER_S and step.why[:12] != told:
-                            told = step.why[:12]
-                            sys.stderr.write(f"waiting: {step.why}\n")
-                        outcome = None
-                        time.sleep(step.ms / 1000)
-                    else:
-                        outcome = self._visit(step)
-                except RafkaError as error:
-                    outcome = error
-                except KeyboardInterrupt:
-                    outcome = RafkaError("interrupted")
 
+        @_interruptible()
+        def wait(step: Patience) -> None:
+            nonlocal told
+            waited_s = time.monotonic() - began
+            if waited_s > timeout_s:
+                raise RafkaError(f"gave up after {waited_s:.0f} s: {step.why}")
+            if waited_s + step.ms / 1000 > NOTICE_AFTER_S and step.why[:12] != told:
+                told = step.why[:12]
+                sys.stderr.write(f"waiting: {step.why}\n")
+            time.sleep(step.ms / 1000)
+
+        with explained_errors():
+            return drive(procedure, self._visit, wait)
+
+    @_interruptible()
     def _visit(self, visit: Visit) -> object:
         if visit.side is MirrorSide.TARGET:
             return perform(self.target, visit.script)

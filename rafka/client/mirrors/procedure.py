@@ -23,7 +23,7 @@ from rafka.core.api.incremental_alter_configs_request import (
 )
 from rafka.core.api.incremental_alter_configs_response import IncrementalAlterConfigsResponse
 from rafka.core.config.topic import READ_ONLY
-from rafka.core.errors import ErrorCode
+from rafka.core.errors import ErrorCode, RafkaError
 from rafka.core.metadata.image import TOPIC
 from rafka.core.shape import value
 
@@ -58,6 +58,26 @@ class Patience:
 
 
 MirrorProcedure: TypeAlias = Generator[Visit | Patience, Any, T]
+
+
+def drive(
+    procedure: MirrorProcedure[T], visit: Callable[[Visit], object], wait: Callable[[Patience], None]
+) -> T:
+    """Run a procedure to its end. A RafkaError of `visit` or `wait` is thrown into it, so that it can undo its work."""
+    outcome: object = None
+    while True:
+        try:
+            step = procedure.throw(outcome) if isinstance(outcome, RafkaError) else procedure.send(outcome)
+        except StopIteration as end:
+            return cast("T", end.value)
+        try:
+            if isinstance(step, Visit):
+                outcome = visit(step)
+            else:
+                outcome = None
+                wait(step)
+        except RafkaError as error:
+            outcome = error
 
 
 def at(

@@ -73,8 +73,9 @@ def verify(name: str, topics: Sequence[str], codecs: Codecs) -> MirrorProcedure[
     status = yield from status_of(name)
     yield from need_source(status)
     found: list[PartitionComparison] = []
+    gone = yield from orphans(status, chosen(status, topics))
     for topic in chosen(status, topics):
-        if gone := (yield from orphans(status, [topic])):
+        if topic.name in gone:
             found.append(PartitionComparison(TopicPartition(topic.name, 0), 0, 0, 0, gone[topic.name]))
             continue
         source = topic.name.removeprefix(status.settings.get(TOPIC_PREFIX, ""))

@@ -6,7 +6,7 @@ from typing import Any, Concatenate, ParamSpec, TypeVar
 
 from rafka.client import ClientEnvironment, make_admin
 from rafka.client.errors import ClientError, TimedOut
-from rafka.client.mirrors.procedure import MirrorProcedure, MirrorSide, Patience
+from rafka.client.mirrors.procedure import MirrorProcedure, MirrorSide, Patience, Visit, drive
 from rafka.client.mirrors.status import MirrorStatus, describe_mirrors
 from rafka.client.network.topology import Topology
 from rafka.client.outputs import Pending
@@ -111,32 +111,21 @@ class OperatedCluster:
         patience_ms: int = 20_000,
     ) -> T:
         """Run a procedure with this cluster as its target."""
-        outcome: object = None
         until_ns = self.world.time_ns + patience_ms * MS
+
+        def visit(step: Visit) -> object:
+            return (own if step.side is MirrorSide.TARGET else other).call(_performing(step.script))
+
+        def wait(step: Patience) -> None:
+            self.world.pass_time(max(step.ms, self._poll_ms))
+            if self.world.time_ns > until_ns:
+                raise TimedOut(step.why)
+
         with (
             closing(_Command(self, make_admin, {})) as own,
             closing(_Command(source or self, make_admin, {})) as other,
         ):
-            while True:
-                try:
-                    step = (
-                        procedure.throw(outcome)
-                        if isinstance(outcome, ClientError)
-                        else procedure.send(outcome)
-                    )
-                except StopIteration as end:
-                    result: T = end.value
-                    return result
-                if isinstance(step, Patience):
-                    self.world.pass_time(max(step.ms, self._poll_ms))
-                    outcome = TimedOut(step.why) if self.world.time_ns > until_ns else None
-                    continue
-                try:
-                    outcome = (own if step.side is MirrorSide.TARGET else other).call(
-                        _performing(step.script)
-                    )
-                except ClientError as error:
-                    outcome = error
+            return drive(procedure, visit, wait)
 
     def nodes(self) -> list[Node]:
         """Return the nodes that listen."""
