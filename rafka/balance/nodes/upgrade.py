@@ -7,7 +7,8 @@ from rafka.balance.nodes.planner import NodeGoal, NodeStep, PlannedNode, next_st
 from rafka.client.errors import Unanswered, check
 from rafka.client.network.topology import Topology
 from rafka.client.reports.probes.prober import BrokerProber
-from rafka.client.script import Steps
+from rafka.client.reports.quorum import describe_quorum
+from rafka.client.script import PROBE_MS, Sleep, Steps
 from rafka.core.api.api_versions_response import ApiVersionsResponse
 from rafka.core.api.describe_upgrade_request import DescribeUpgradeRequest
 from rafka.core.api.describe_upgrade_response import DescribeUpgradeResponse
@@ -21,7 +22,9 @@ from rafka.core.metadata.features import (
     supported_in,
     versions_request,
 )
-from rafka.core.shape import value
+from rafka.core.shape import evolve, value
+
+POLL_MS = 100
 
 
 @value
@@ -48,6 +51,12 @@ class UpgradeFacts:
         return [node for node, release in self.releases.items() if release > self.previous > 0]
 
     @property
+    def next_back(self) -> list[int]:
+        """The nodes that may go back now. Only an upgraded broker tells the controllers' releases, so one goes last."""
+        controllers = [node for node in self.upgraded if node not in self.cluster.racks]
+        return controllers if len(controllers) == len(self.upgraded) - 1 > 0 else self.upgraded
+
+    @property
     def final_levels(self) -> dict[str, int]:
         """The feature levels that finalize the upgrade: with those that the previous release did not have."""
         return {RELEASE_FEATURE: RELEASE, **(COORDINATOR_LEVELS if self.previous == FIRST_RELEASE else {})}
@@ -68,12 +77,32 @@ class UpgradeFacts:
         return next_step(NodeGoal(nodes, may_interrupt=True), self.cluster)
 
 
+def _with_fresh_quorum(cluster: ClusterFacts) -> Steps[ClusterFacts]:
+    """Wait until each voter that is no broker has fetched again, or is silent.
+
+    Nothing else shows that such a node has just stopped, and the quorum takes seconds to notice.
+    """
+    if (quorum := cluster.quorum) is None:
+        return cluster
+    began_ms = max((one.fetched_ms for one in quorum.voters), default=-1)
+    while any(
+        0 <= one.fetched_ms <= began_ms and not one.is_silent
+        for one in quorum.voters
+        if one.node_id not in cluster.racks and one.node_id != quorum.leader_id
+    ):
+        yield Sleep(POLL_MS)
+        leader_id, quorum = quorum.leader_id, (yield from describe_quorum(0, PROBE_MS))
+        if quorum.leader_id != leader_id:  # it has another clock
+            began_ms = max(one.fetched_ms for one in quorum.voters)
+    return evolve(cluster, quorum=quorum)
+
+
 def observe_upgrade(topology: Topology) -> Steps[UpgradeFacts]:
     """Return the facts of an upgrade. Raises ClientError.
 
     Until one broker is upgraded, only the releases of the running brokers are known.
     """
-    cluster = yield from observe_cluster(topology)
+    cluster = yield from _with_fresh_quorum((yield from observe_cluster(topology)))
     prober = BrokerProber(topology)
     versions = yield from prober.ask(dict.fromkeys(prober.brokers, versions_request()), ApiVersionsResponse)
     features = {node: supported_in(one) for node, one in versions.items()}

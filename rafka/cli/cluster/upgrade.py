@@ -151,11 +151,10 @@ def _forwards(facts: UpgradeFacts) -> _NextStep:
 
 
 def _backwards(facts: UpgradeFacts) -> _NextStep:
-    if facts.obstacles or not facts.upgraded:
-        return _NextStep("none", f"none, as the brokers run {_version(facts.previous)}")
-    step = _restart(facts, facts.upgraded, facts.previous)
-    assert step is not None
-    return step
+    done = _NextStep("none", f"none, as the brokers run {_version(facts.previous)}")
+    if facts.obstacles or not facts.previous:
+        return done
+    return _restart(facts, facts.next_back, facts.previous) or done
 
 
 def _restart(facts: UpgradeFacts, nodes: Sequence[int], release: int) -> _NextStep | None:

@@ -4,8 +4,15 @@ import json
 
 import pytest
 
-from rafka.balance.nodes.upgrade import UpgradeFacts
+from rafka.balance.nodes.upgrade import UpgradeFacts, _with_fresh_quorum
 from rafka.cli.cluster import upgrade
+from rafka.client.script import Sleep
+from rafka.core.api.describe_quorum_response import (
+    DescribeQuorumResponse,
+    PartitionData,
+    ReplicaState,
+    TopicData,
+)
 from rafka.core.metadata.features import RELEASE
 from tests.balance.nodes.test_planner import facts, partition
 from tests.cli.command import in_process
@@ -34,3 +41,35 @@ def test_a_node_that_is_starting_is_not_named_again(monkeypatch, command, before
 
 def test_a_node_that_stays_down_is_named_when_the_time_is_up(monkeypatch):
     assert named(monkeypatch, "check", 0.2, UpgradeFacts(WITHOUT_2, {1: OLD, 2: OLD, 3: OLD}, OLD)) == 2
+
+
+def test_a_rollback_is_not_done_while_its_last_broker_is_down(monkeypatch):
+    monkeypatch.setattr(upgrade, "persist", lambda *_: UpgradeFacts(WITHOUT_2, {1: OLD, 3: OLD}, OLD))
+    done = in_process("upgrade", "rollback", "--json")
+    assert (done.returncode, json.loads(done.stdout)["next"]) == (1, "refused")
+
+
+def test_a_broker_goes_back_last_since_only_it_can_tell_the_controllers_versions(monkeypatch):
+    cluster = facts(voters=(4, 5, 6), leader=4)
+    releases, order = dict.fromkeys(range(1, 7), RELEASE), []
+    while node := named(monkeypatch, "rollback", 0, UpgradeFacts(cluster, releases, OLD)):
+        order.append(node)
+        releases[node] = OLD
+    assert order == [5, 6, 1, 2, 4, 3]
+
+
+@pytest.mark.parametrize(("has_stopped", "silent"), [(True, [4]), (False, [])])
+def test_a_witness_counts_only_once_it_has_fetched_again(has_stopped, silent):
+    script, now_ms = _with_fresh_quorum(facts(voters=(1, 2, 3, 4))), 10_000
+    step = next(script)
+    with pytest.raises(StopIteration) as end:
+        while now_ms < 20_000:
+            if isinstance(step, Sleep):
+                now_ms += step.ms
+                step = script.send(None)
+                continue
+            times = {1: now_ms, 2: now_ms, 3: now_ms, 4: 10_000 if has_stopped else now_ms}
+            voters = [ReplicaState(replica_id=node, last_fetch_timestamp=ms) for node, ms in times.items()]
+            log = PartitionData(leader_id=1, current_voters=voters)
+            step = script.send(DescribeQuorumResponse(topics=[TopicData(partitions=[log])]))
+    assert end.value.value.quorum.silent == silent
