@@ -223,6 +223,16 @@ def test_a_lost_site_the_limit_and_replicas_in_one_rack(cluster):
     )
 
 
+def test_a_preferred_rack_that_no_broker_has_is_named(cluster):
+    cluster.racks = {1: "east", 2: "east", 3: "west"}
+    cluster.configs["preferred.leader.rack"] = "east"
+    assert "preferred" not in cluster.ask(code=0)
+    cluster.configs["preferred.leader.rack"] = "East"
+    assert "rack=East has no effect on 1 topic (orders): the brokers' racks are east, west" in cluster.ask(
+        code=0
+    )
+
+
 def test_replicas_that_catch_up_are_waited_for(cluster):
     cluster.partitions = [("a", 0, 1, [1, 2])]
     cluster.eligible = {("a", 0): []}

@@ -1,5 +1,7 @@
 """Error codes as exceptions, and the codes that commands retry."""
 
+import re
+
 from rafka.client.errors import denial, meaning
 from rafka.core.errors import ErrorCode, RafkaError
 
@@ -44,7 +46,30 @@ def error_of(error_code: int, name: str, message: str | None) -> RafkaError:
     """Return the error that `check` raises."""
     kind = Unavailable if error_code in TRANSIENT else RafkaError
     text = None if message == GENERIC_MESSAGE else message
+    if text and error_code in (ErrorCode.INVALID_CONFIG, ErrorCode.INVALID_REQUEST):
+        text = _newer_setting(text) or text
     return kind(f"{name}: {denial(error_code, text) or text or meaning(error_code)}")
+
+
+def _newer_setting(message: str) -> str | None:
+    """Return the true cause if a server calls a setting unknown that this version has."""
+    from rafka.core.config.broker import BROKER_SETTINGS
+    from rafka.core.config.topic import TOPIC_SETTINGS
+
+    unknown = [
+        one for one in re.findall(r"Unknown topic config name: (\S+)", message) if one in TOPIC_SETTINGS
+    ]
+    unknown += [
+        one
+        for one in re.findall(r"(\S+) \(there is no such broker setting", message)
+        if one in BROKER_SETTINGS
+    ]
+    if not unknown:
+        return None
+    return (
+        f"the cluster does not know {unknown[0]} yet, as a node runs an older Rafka, or Apache Kafka; "
+        "`rafka upgrade check` shows the versions"
+    )
 
 
 def check_transient(error_code: int, name: str) -> None:

@@ -12,7 +12,7 @@ from rafka.client.script import Steps, call
 from rafka.core.api.describe_configs_request import DescribeConfigsRequest, DescribeConfigsResource
 from rafka.core.api.describe_configs_response import DescribeConfigsResponse
 from rafka.core.api.metadata_response import MetadataResponse
-from rafka.core.config.remote.racks import AUTO_LIMIT, MIN_RACKS, RACK_LIMIT
+from rafka.core.config.remote.racks import AUTO_LIMIT, LEADER_RACK, MIN_RACKS, RACK_LIMIT
 from rafka.core.errors import ErrorCode
 from rafka.core.shape import field, value
 
@@ -25,12 +25,14 @@ class RackRules:
     """racks: of the running brokers; configured: the min.insync.racks of the topics that have more than 1.
 
     limit: min.insync.racks.limit, if it is set; is_automatic: whether the controller keeps it.
+    preferred: the preferred.leader.rack of the topics that have one.
     """
 
     racks: Mapping[int, str] = field(factory=dict)
     configured: Mapping[str, int] = field(factory=dict)
     limit: int | None = None
     is_automatic: bool = False
+    preferred: Mapping[str, str] = field(factory=dict)
 
     @property
     def limited(self) -> list[str]:
@@ -51,14 +53,12 @@ def rack_rules(metadata: MetadataResponse) -> Steps[RackRules]:
     """Return the rules of the topics in the metadata, as far as the user may read them."""
     racks = {one.node_id: one.rack for one in metadata.brokers if one.rack}
     names = [one.name for one in metadata.topics if one.name]
-    configured = {
-        result.resource_name: int(one.value)
-        for result in ((yield from topic_configs(names, [MIN_RACKS])).results if racks and names else ())
-        for one in result.configs
-        if one.value and one.value != "1"
-    }
+    results = (yield from topic_configs(names, [MIN_RACKS, LEADER_RACK])).results if racks and names else ()
+    given = [(result.resource_name, one.name, one.value) for result in results for one in result.configs]
+    configured = {topic: int(text) for topic, key, text in given if key == MIN_RACKS and text and text != "1"}
+    preferred = {topic: text for topic, key, text in given if key == LEADER_RACK and text}
     if not configured:
-        return RackRules(racks)
+        return RackRules(racks, preferred=preferred)
     cluster = DescribeConfigsResource(
         resource_type=BROKER_RESOURCE, resource_name="", configuration_keys=[RACK_LIMIT, AUTO_LIMIT]
     )
@@ -67,7 +67,9 @@ def rack_rules(metadata: MetadataResponse) -> Steps[RackRules]:
     ).results
     values = {one.name: one.value for one in result.configs}
     limit = values.get(RACK_LIMIT)
-    return RackRules(racks, configured, int(limit) if limit else None, values.get(AUTO_LIMIT) == "true")
+    return RackRules(
+        racks, configured, int(limit) if limit else None, values.get(AUTO_LIMIT) == "true", preferred
+    )
 
 
 def topic_durability(name: str) -> Steps[Literal["fsync", "os"]]:

@@ -13,7 +13,7 @@ from rafka.client.reports.replication import (
     UnhealthyPartition,
 )
 from rafka.client.reports.transactions import TRANSACTION_LOG
-from rafka.core.config.remote.racks import RACK_LIMIT
+from rafka.core.config.remote.racks import LEADER_RACK, RACK_LIMIT
 from rafka.core.grouping import grouped
 from rafka.core.replication.refusals import NO_KEY, NO_SPACE
 from rafka.formats.address import join_address
@@ -84,6 +84,7 @@ def notices(found: ClusterHealth) -> Iterator[str]:
             "see `log shortened` or `log cut` in the log output, and produce them again"
         )
     yield from _receipt_lines([one for one in found.receipts if one.is_past])
+    yield from _preference_lines(found)
     yield from found.mirrors
     yield from found.store
     yield from found.backup
@@ -113,6 +114,17 @@ def _limit_lines(found: ClusterHealth) -> Iterator[str]:
             else f"once the lost rack is back and in sync, run `rafka broker config --delete {RACK_LIMIT}`"
         )
         yield f"{RACK_LIMIT}={found.racks.limit} weakens {_count(len(limited), 'topic')} ({_some(limited)}): {remedy}"
+
+
+def _preference_lines(found: ClusterHealth) -> Iterator[str]:
+    """Name the preferred racks that no broker has. One that is down may have any."""
+    racks = sorted(set(found.racks.racks.values()))
+    for rack, topics in grouped((rack, topic) for topic, rack in found.racks.preferred.items()).items():
+        if rack not in racks and not found.down:
+            yield (
+                f"{LEADER_RACK}={rack} has no effect on {_count(len(topics), 'topic')} ({_some(topics)}): "
+                f"the brokers' racks are {', '.join(racks)}"
+            )
 
 
 def _unserved_lines(found: ClusterHealth) -> Iterator[str]:

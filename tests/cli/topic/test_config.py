@@ -4,6 +4,7 @@ import pytest
 from click.testing import CliRunner
 
 from rafka.cli.main import rafka
+from rafka.cli.network.errors import error_of
 from rafka.core.api.describe_configs_response import (
     DescribeConfigsResourceResult,
     DescribeConfigsResponse,
@@ -13,6 +14,7 @@ from rafka.core.api.incremental_alter_configs_response import (
     AlterConfigsResourceResponse,
     IncrementalAlterConfigsResponse,
 )
+from rafka.core.errors import ErrorCode
 
 SETTINGS = [("a.first", "1", 5), ("b.static", "2", 4), ("z.own", "3", 1), ("c.new", None, 99)]
 
@@ -87,3 +89,15 @@ def test_a_refused_change_is_one_sentence(scripted, ask):
 def test_a_change_that_is_none_is_a_usage_error(scripted, ask, arguments):
     assert ask(*arguments).exit_code == 2
     assert scripted.asked == []
+
+
+@pytest.mark.parametrize(
+    "message",
+    [
+        "Unknown topic config name: min.insync.racks (did you mean min.insync.replicas?)",
+        "Cannot update these configs dynamically: min.insync.racks (there is no such broker setting)",
+    ],
+)
+def test_a_setting_that_only_an_older_node_lacks_is_not_called_a_mistake(message):
+    told = str(error_of(ErrorCode.INVALID_CONFIG, "orders", message))
+    assert told.startswith("orders: the cluster does not know min.insync.racks yet, as a node runs an older")
