@@ -72,10 +72,18 @@ def test_a_consumer_goes_on_across_a_failover_and_back(operators, tmp_path):
     assert [one["state"] for one in west.json("mirror", "list")] == ["paused"]
     assert "mirror dr: it is paused" in west("health").stdout
     east.broker.produce("orders", "never copied")
+    east("topic", "config", "orders", "--set", "read.only=true")
+    until(lambda: "read.only" in east("topic", "config", "orders").stdout, "the source is read-only")
+    assert "--force" in west("mirror", "promote", "dr", "--from-config", login, code=1).stderr
+    assert "paused" in west("mirror", "promote", "dr", "--from-config", login, "--force", code=1).stderr
 
     assert west.json("mirror", "failover", "dr")["partitions"] == [
         {"topic": "orders", "partition": 0, "cut": 3}
     ]
+    assert (
+        "offsets 3 to 3, after the cut"
+        in west("mirror", "verify", "dr", "--from-config", login, code=1).stderr
+    )
     west.broker.produce("orders", "d")
     assert west.consume(3) == [b"b", b"c", b"d"]
 

@@ -3,7 +3,9 @@
 import pytest
 
 from rafka.client.errors import ClientError, TimedOut
+from rafka.client.mirrors import failover
 from rafka.client.mirrors.failover import fail_over, promote
+from rafka.client.mirrors.procedure import Patience
 from rafka.client.mirrors.rewind import SAVED_HEADER, reverse
 from rafka.core.errors import ErrorCode
 from tests.mirrors.pair import CODECS, cut, sites
@@ -143,3 +145,25 @@ def test_a_reversal_saves_what_was_never_copied_and_cuts_every_replica():
     east.has("t", 6)
     assert (east.stored("t"), east.values("t")) == (west.stored("t"), [b"one", b"two", b"west"])
     assert turn_back(east, west).cuts == {}
+
+
+def test_a_promotion_from_kafka_names_the_producers_right_after_its_long_wait(monkeypatch):
+    east, west = mirrored()
+
+    def is_kafka():
+        yield from ()
+        return False
+
+    monkeypatch.setattr(failover, "has_mirrors", is_kafka)
+    procedure, waits = promote("m"), []
+
+    def watched(outcome=None):
+        while len(waits) < 2:
+            step = procedure.send(outcome)
+            if isinstance(step, Patience) and (waits or step.ms == 5000):
+                waits.append(step.why)
+                east.write("t", b"more")
+            outcome = yield step
+
+    west.drive(watched(), east)
+    assert waits[1] == "t-0 still takes writes at the source: stop its producers"

@@ -86,6 +86,12 @@ def test_applications_move_from_kafka_with_their_offsets(tmp_path):
 
         done = cli.json(f"mirror promote kafka {source} --still-for 0.2")
         assert (done["source_is_read_only"], done["aborted"]) == (False, [])
+        producer.produce("trimmed", b"late")
+        assert producer.flush(60) == 0
+        assert "offsets 3 to 3, after the cut" in cli(f"mirror verify kafka {source}", 1).stderr
+        assert (
+            "this is not Rafka" in CommandLine(theirs)(f"mirror create m --from {ours.bootstrap}", 1).stderr
+        )
         write(ours.bootstrap, b"x", b"d")
         assert read(ours.bootstrap, 3) == b"bcd"
         with Admin(ours.bootstrap) as here:

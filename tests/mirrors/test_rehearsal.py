@@ -41,7 +41,9 @@ def test_the_command_reads_the_layout_and_warns_of_a_pause():
             lambda: [one["end"] for one in cli.json("mirror describe m")["partitions"]] == [0, 0],
             "it is mirrored",
         )
-        assert "without 0 acknowledged records" in cli("mirror rehearse m --sample-for 1").stdout
+        assert cli("mirror rehearse m --sample-for 1").stdout.endswith(
+            "without 0 acknowledged records\nreverse   is not possible, as the mirror has a prefix\n"
+        )
         cli("mirror pause m")
         east.produce("t", "not copied")
         told = cli.json("mirror rehearse m --sample-for 1")

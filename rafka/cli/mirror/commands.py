@@ -14,11 +14,19 @@ from rafka.client.mirrors import rewind
 from rafka.client.mirrors.procedure import MirrorProcedure, MirrorSide, Patience, at, status_of
 from rafka.client.mirrors.status import MirrorStatus, alter_mirror, describe_mirrors
 from rafka.client.mirrors.verify import verify as compare
-from rafka.core.config.remote.mirror import COPIES_ACLS, LOGIN_SETTINGS, RATE, SERVERS, TOPIC_PREFIX
+from rafka.core.config.remote.mirror import (
+    COPIES_ACLS,
+    COPIES_MIRRORED,
+    LOGIN_SETTINGS,
+    RATE,
+    SERVERS,
+    TOPIC_PREFIX,
+)
 from rafka.core.config.setting import entries
 from rafka.core.errors import RafkaError
 from rafka.core.metadata.mirrors.model import MirrorAction
 from rafka.core.regex.pattern import Pattern
+from rafka.core.shape import evolve
 from rafka.formats.units import counted, without_unit
 from rafka.net.compression import Compression
 
@@ -82,10 +90,15 @@ def _unmatched(status: MirrorStatus) -> list[str]:
     names = [one.name.removeprefix(status.settings.get(TOPIC_PREFIX, "")) for one in status.topics]
     return [
         f"{pattern} selects no topic yet. It must match a whole name; the source hides topics that the login "
-        "may not describe; and topics that came from this cluster need `rafka mirror reverse`"
+        "may not describe; topics that came from this cluster need `rafka mirror reverse`; and with a prefix, "
+        f"those that the source mirrors itself need {COPIES_MIRRORED}=true"
         for pattern in entries(status.settings.get("topics.include", ".*"))
         if not any(map(Pattern(pattern).fullmatch, names))
     ]
+
+
+def _left_behind(offsets: range) -> str:
+    return f"only the source has the offsets {offsets.start} to {offsets.stop - 1}, after the cut"
 
 
 def find_source(clusters: MirrorClusters, name: str) -> None:
@@ -265,6 +278,7 @@ def delete(*, name: str, has_topics: bool, bootstrap: str, as_json: bool) -> Non
     metavar="SECONDS",
     help="How long the topics of Apache Kafka must take no writes.",
 )
+@click.option("--force", is_flag=True, help="Promote even if the source's topics are read-only already.")
 @with_timeout
 @with_broker
 def promote(
@@ -273,6 +287,7 @@ def promote(
     topics: tuple[str, ...],
     source: OtherCluster,
     still_for: float,
+    force: bool,
     timeout: float,
     bootstrap: str,
     as_json: bool,
@@ -283,7 +298,9 @@ def promote(
     """
     with clusters_of(bootstrap, source) as clusters:
         find_source(clusters, name)
-        done = clusters.run(moves.promote(name, topics, int(still_for * 1000)), timeout)
+        if not force:
+            clusters.run(moves.need_unfrozen(name, topics))
+        done = clusters.run(moves.promote(name, topics, int(still_for * 1000)), timeout + still_for)
     show_stopped(name, done.topics, {"source_is_read_only": done.is_fenced}, as_json=as_json)
     if done.is_fenced and not as_json:
         click.echo(
@@ -358,11 +375,17 @@ def verify(
 ) -> None:
     """Read the topics of the mirror NAME at both clusters, and name the first difference in each partition.
 
-    The exit code is 1 if there is one.
+    The exit code is 1 if there is one. Records that the source has after a topic's cut count as one.
     """
     with clusters_of(bootstrap, source) as clusters:
         find_source(clusters, name)
         found = clusters.run(compare(name, topics, Compression()))
+    found = [
+        evolve(one, offset=one.left_behind.start, difference=_left_behind(one.left_behind))
+        if one.left_behind and not one.difference
+        else one
+        for one in found
+    ]
     rows = [
         (*one.place, one.start, one.end, one.offset if one.difference else None, one.difference or None)
         for one in found

@@ -83,14 +83,19 @@ def rehearse(
             "target_brokers": layout.target_brokers,
         }
         listed = [dict(zip(COLUMNS, row, strict=True)) for row in rows]
-        seconds = {step: ms / 1000 for step, ms in times.items()}
-        show_json(about | {"topics": listed, "saved": done.saved, "seconds": seconds, "problems": problems})
+        seconds: dict[str, float | None] = {step: ms / 1000 for step, ms in times.items()}
+        seconds |= {"reverse": None, "promote": None} if layout.irreversible else {}
+        saved = None if layout.irreversible else done.saved
+        show_json(about | {"topics": listed, "saved": saved, "seconds": seconds, "problems": problems})
         return
     sides = f"{counted(layout.source_brokers, 'broker')} at the source and {layout.target_brokers} here"
     click.echo(f"simulated {sides}, with a round trip of {round_trip} ms\n")
     show_table(COLUMNS, rows)
     lost_text = counted(sum(done.lost.values()), "acknowledged record")
     click.echo(f"\nfailover  {times['failover'] / 1000:.2f} s, without {lost_text}")
-    click.echo(f"reverse   {times['reverse'] / 1000:.2f} s, saving {counted(done.saved, 'record')}")
-    click.echo(f"promote   {times['promote'] / 1000:.2f} s, to move the writes back")
+    if layout.irreversible:
+        click.echo(f"reverse   is not possible, as {layout.irreversible}")
+    else:
+        click.echo(f"reverse   {times['reverse'] / 1000:.2f} s, saving {counted(done.saved, 'record')}")
+        click.echo(f"promote   {times['promote'] / 1000:.2f} s, to move the writes back")
     warn(f"{one}; a failover now would also lose lag_now, and what follows it" for one in problems)

@@ -21,7 +21,7 @@ from rafka.client.mirrors.status import MirrorStatus, MirrorTopicStatus, alter_m
 from rafka.client.offsets import LATEST, TopicPartition
 from rafka.core.api.alter_mirror_request import AlteredMirrorTopic
 from rafka.core.config.remote.mirror import SOURCE_CLUSTER, TOPIC_PREFIX
-from rafka.core.config.topic import MIRROR_STATE, MIRRORING, STOPPING
+from rafka.core.config.topic import MIRROR_STATE, MIRRORING, READ_ONLY, STOPPING
 from rafka.core.errors import RafkaError
 from rafka.core.metadata.mirrors.model import MirrorAction, MirrorFact
 from rafka.core.shape import value
@@ -159,6 +159,21 @@ def _need_writable(names: list[str]) -> MirrorProcedure[None]:
             )
 
 
+def need_unfrozen(name: str, topics: Sequence[str] = ()) -> MirrorProcedure[None]:
+    """Raise ClientError if a topic is read-only at the source, as after the promotion of another mirror."""
+    status = yield from status_of(name)
+    if not (names := _source_names(status, topics)):
+        return
+    yield from need_source(status)
+    existing = yield from at(SOURCE, existing_topics, names)
+    settings = (yield from at(SOURCE, settings_of, existing, [READ_ONLY])) if existing else {}
+    if frozen := [topic for topic, own in settings.items() if own.get(READ_ONLY) == "true"]:
+        raise ClientError(
+            f"{frozen[0]} is already read-only at the source. If another mirror was promoted, two clusters would "
+            "take writes: run `rafka mirror reverse` at the source first. Otherwise pass --force"
+        )
+
+
 def _source_names(status: MirrorStatus, topics: Sequence[str]) -> list[str]:
     prefix = status.settings.get(TOPIC_PREFIX, "")
     return [one.name.removeprefix(prefix) for one in chosen(status, topics, MIRRORING)]
@@ -208,6 +223,8 @@ def _drain(
     yield from _catch_up(name, topics, ends)
     if still_ms:
         yield Patience("checking that the source's producers have stopped", still_ms)
+        if not (yield from _stands_still(status, topics, ends)):
+            return status, None
     revision = yield from at(TARGET, alter_mirror, name, MirrorAction.ALTER)
     while (status := (yield from status_of(name, revision=revision))).synced_revision < revision:
         _need_health(status, topics)
@@ -217,8 +234,15 @@ def _drain(
             f"{status.own_problems[0]}; exclude what is not to move, or name the topics to promote"
         )
     own = {TopicPartition(topic.name, one.index): one.end_offset for topic, one in status.followed}
+    is_still = yield from _stands_still(
+        status, topics, {one: end for one, end in ends.items() if own.get(one) == end}
+    )
+    return status, ends if is_still else None
+
+
+def _stands_still(status: MirrorStatus, topics: Sequence[str], ends: SourceEnds) -> MirrorProcedure[bool]:
+    """Return whether all of the source's partitions have these ends. If not, wait a moment first."""
     later = yield from _source_ends(status, topics)
-    if moved := [place for place, end in later.items() if not ends.get(place) == end == own.get(place)]:
+    if moved := [place for place, end in later.items() if ends.get(place) != end]:
         yield Patience(f"{moved[0]} still takes writes at the source: stop its producers")
-        return status, None
-    return status, ends
+    return not moved

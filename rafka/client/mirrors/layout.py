@@ -5,7 +5,7 @@ from collections.abc import Sequence
 from rafka.client.errors import ClientError, check
 from rafka.client.mirrors.failover import chosen, need_source
 from rafka.client.mirrors.procedure import MirrorProcedure, MirrorSide, Patience, at, offsets_of
-from rafka.client.mirrors.status import MirrorStatus
+from rafka.client.mirrors.status import MirrorStatus, has_mirrors
 from rafka.client.network.discovery import fetch_metadata
 from rafka.client.network.topology import Topology
 from rafka.client.offsets import TopicPartition
@@ -17,7 +17,10 @@ from rafka.core.shape import value
 
 @value
 class MirrorLayout:
-    """By the source's names. rates: offsets a second in each partition. lag: the offsets that the mirror lacks now."""
+    """By the source's names. rates: offsets a second in each partition. lag: the offsets that the mirror lacks now.
+
+    irreversible: why `reverse` would refuse; empty if it would not.
+    """
 
     source_brokers: int
     target_brokers: int
@@ -25,6 +28,7 @@ class MirrorLayout:
     target_replicas: int
     rates: dict[TopicPartition, float]
     lag: dict[str, int]
+    irreversible: str = ""
 
 
 def layout_of(status: MirrorStatus, topics: Sequence[str], sample_ms: int) -> MirrorProcedure[MirrorLayout]:
@@ -48,8 +52,17 @@ def layout_of(status: MirrorStatus, topics: Sequence[str], sample_ms: int) -> Mi
         lag[place.topic] += max(
             end - own_ends.get(TopicPartition(prefix + place.topic, place.partition), 0), 0
         )
+    irreversible = "the mirror has a prefix" if prefix else ""
+    if not (yield from at(MirrorSide.SOURCE, lambda _: has_mirrors())):
+        irreversible = "the source cannot have mirrors"
     return MirrorLayout(
-        source_brokers, target_brokers, theirs, min(max(own.values()), target_brokers), rates, lag
+        source_brokers,
+        target_brokers,
+        theirs,
+        min(max(own.values()), target_brokers),
+        rates,
+        lag,
+        irreversible,
     )
 
 

@@ -18,7 +18,7 @@ from rafka.core.api.describe_mirrors_response import (
 )
 from rafka.core.config.topic import MIRRORING
 from rafka.core.metadata.capabilities import MIRRORS
-from rafka.core.metadata.features import versions_request
+from rafka.core.metadata.features import release_of, supported_in, versions_request
 from rafka.core.metadata.mirrors.model import MirrorAction, MirrorFact
 from rafka.core.shape import value
 from rafka.core.types import Uuid
@@ -146,7 +146,10 @@ def has_mirrors() -> Steps[bool]:
 
 
 def _need_mirrors() -> Steps[None]:
-    if not (yield from has_mirrors()):
+    versions = yield from call(versions_request(), ApiVersionsResponse)
+    if not release_of(supported_in(versions)):
+        raise Unsupported("this is not Rafka, so it can be a mirror's source, but cannot have mirrors")
+    if not knows_mirrors(versions):
         raise Unsupported(f"the broker runs a version without {MIRRORS.subject}: {MIRRORS.remedy}")
 
 

@@ -23,7 +23,7 @@ from rafka.client.mirrors.status import MirrorTopicStatus
 from rafka.client.offsets import EARLIEST, LATEST, TopicPartition
 from rafka.core.config.remote.mirror import TOPIC_PREFIX
 from rafka.core.config.setting import INT64_MAX
-from rafka.core.config.topic import MIRRORING
+from rafka.core.config.topic import MIRROR_SOURCE, MIRRORING
 from rafka.core.record.compression import Codecs
 from rafka.core.shape import field, mutable, value
 
@@ -33,13 +33,17 @@ _ONLY = {TARGET: "only the mirror has it", SOURCE: "only the source has it"}
 
 @value
 class PartitionComparison:
-    """The offsets from `start` to before `end` were compared. offset: of the first difference; -1: there is none."""
+    """The offsets from `start` to before `end` were compared. offset: of the first difference; -1: there is none.
+
+    left_behind: the source's offsets after the cut of a topic that takes writes here, unless it was reversed.
+    """
 
     place: TopicPartition
     start: int
     end: int
     offset: int = -1
     difference: str = ""
+    left_behind: range = range(0)
 
 
 class _Outrun(Exception):
@@ -91,12 +95,13 @@ def verify(name: str, topics: Sequence[str], codecs: Codecs) -> MirrorProcedure[
 def _compare_topic(
     topic: MirrorTopicStatus, source: str, codecs: Codecs
 ) -> MirrorProcedure[list[PartitionComparison]]:
-    names, starts, ends, is_compacted = {TARGET: topic.name, SOURCE: source}, {}, {}, False
+    names, starts, ends, settings = {TARGET: topic.name, SOURCE: source}, {}, {}, {}
     for side, name in names.items():  # the source last, so that its end is never the older one
         ends[side] = yield from at(side, offsets_of, [name], LATEST, READ_COMMITTED)
         starts[side] = yield from at(side, offsets_of, [name], EARLIEST)
-        policy = (yield from at(side, settings_of, [name], ["cleanup.policy"]))[name]["cleanup.policy"]
-        is_compacted = is_compacted or "compact" in policy
+        settings[side] = (yield from at(side, settings_of, [name], ["cleanup.policy", MIRROR_SOURCE]))[name]
+    is_compacted = any("compact" in one["cleanup.policy"] for one in settings.values())
+    is_reversed = settings[SOURCE].get(MIRROR_SOURCE) == topic.topic_id.hex()
     source_end = yield from at(SOURCE, offsets_of, [source])
     found = []
     for one in topic.partitions:
@@ -113,7 +118,9 @@ def _compare_topic(
         )
         if not why and limit > source_end.get(theirs, 0):
             offset, why = source_end.get(theirs, 0), _ONLY[TARGET]
-        found.append(PartitionComparison(own, start, end, offset, why))
+        is_left = one.cut_offset >= 0 and not is_reversed
+        left = range(one.cut_offset, source_end.get(theirs, 0)) if is_left else range(0)
+        found.append(PartitionComparison(own, start, end, offset, why, left))
     return found
 
 

@@ -14,6 +14,7 @@ SOURCE_CLUSTER: Final = "source.cluster.id"
 TOPIC_PREFIX: Final = "topic.prefix"
 RATE: Final = "bytes.per.second"
 COPIES_ACLS: Final = "acls.enable"
+COPIES_MIRRORED: Final = "mirrored.topics.enable"
 
 
 def _check_servers(text: str) -> str | None:
@@ -70,6 +71,12 @@ MIRROR_SETTINGS: Final = LOGIN_SETTINGS | table(
     _patterns("groups.exclude", "", "The exceptions to `groups.include`."),
     _patterns("topic.properties.exclude", "", "Further topic settings that do not follow the source."),
     Setting(TOPIC_PREFIX, ConfigType.STRING, "", "Put before each topic's name.", check=_check_prefix),
+    Setting(
+        COPIES_MIRRORED,
+        ConfigType.BOOLEAN,
+        None,
+        "Whether to begin mirroring topics that the source mirrors itself; by default only without a prefix.",
+    ),
     Setting(COPIES_ACLS, ConfigType.BOOLEAN, "false", "Whether the source's ACLs follow."),
     Setting(
         "replication.factor",

@@ -14,6 +14,7 @@ from typing import Final
 
 from rafka.core.config.remote.mirror import (
     COPIES_ACLS,
+    COPIES_MIRRORED,
     MIRROR_SETTINGS,
     RATE,
     SERVERS,
@@ -112,6 +113,9 @@ class Mirror:
         self.prefix = values[TOPIC_PREFIX]
         self.topics = NameFilter(_compiled(values["topics.include"]), _compiled(values["topics.exclude"]))
         self.groups = NameFilter(_compiled(values["groups.include"]), _compiled(values["groups.exclude"]))
+        self.copies_mirrored = (
+            values[COPIES_MIRRORED] == "true" if values[COPIES_MIRRORED] else not self.prefix
+        )
         self.copies_acls = values[COPIES_ACLS] == "true"
         self.replication_factor = int(values["replication.factor"])
         self.bytes_per_second = int(values[RATE])

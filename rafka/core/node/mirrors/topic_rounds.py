@@ -4,7 +4,8 @@
 
 A setting follows if the source's topic overrides it, or if its value there differs from the default here: after a
 failover the topic must keep its records for as long as it did at the source. A topic whose records have come through
-this cluster is never mirrored back, so mirrors cannot loop.
+this cluster is never mirrored back, so mirrors cannot loop. A mirror with a prefix leaves out the source's own mirrored
+topics, or each of three regions would get another's records by two ways.
 """
 
 from typing import Final
@@ -23,7 +24,14 @@ from rafka.core.api.update_mirror_request import (
 from rafka.core.api.update_mirror_response import UpdateMirrorResponse
 from rafka.core.config import resolve
 from rafka.core.config.setting import entries
-from rafka.core.config.topic import MIRROR_NAME, MIRROR_ORIGINS, MIRROR_STATE, MIRRORING, TOPIC_SETTINGS
+from rafka.core.config.topic import (
+    MIRROR_NAME,
+    MIRROR_ORIGINS,
+    MIRROR_STATE,
+    MIRRORING,
+    READ_ONLY,
+    TOPIC_SETTINGS,
+)
 from rafka.core.errors import ConfigError, ErrorCode, code_of
 from rafka.core.message import Message
 from rafka.core.metadata.image import TOPIC
@@ -58,6 +66,8 @@ class TopicRounds(Rounds):
         self._has_more = False
         self._refusals: dict[str, str] = {}
         """By the source's name of a topic; "" for the ACLs."""
+        self._frozen: set[str] = set()
+        """The mirrored topics that are read-only at the source, by its names."""
 
     def first_stage(self, now: Now) -> None:
         """Ask for the source's topics."""
@@ -77,6 +87,7 @@ class TopicRounds(Rounds):
             return
         wanted = {name: one for name, one in source.topics.items() if self._is_wanted(name, one)}
         self._refusals = {name: why for name, why in self._refusals.items() if name in wanted or not name}
+        self._frozen &= wanted.keys()
         names = [name for name, one in wanted.items() if one.topic_id not in self._compared]
         names.sort(key=lambda name: source.mirror.prefix + name in self.node.image.topics)
         self._has_more = len(names) > TOPICS_A_ROUND
@@ -148,20 +159,19 @@ class TopicRounds(Rounds):
         if result.error_code:
             self._refusals[name] = f"the source does not show its settings: {code_of(result.error_code).name}"
             return None
-        origins = [
-            one
-            for entry in result.configs
-            if entry.name == MIRROR_ORIGINS
-            for one in entries(entry.value or "")
-        ]
+        theirs = {entry.name: entry.value or "" for entry in result.configs}
+        origins = entries(theirs.get(MIRROR_ORIGINS, ""))
         settings = self._followed_settings(result)
         if self._is_followed(name, topic):
+            (self._frozen.add if theirs.get(READ_ONLY) == "true" else self._frozen.discard)(name)
             own = image.own_config(local)
             if all(own.get(key) == settings.get(key) for key in source.mirror.followed_settings):
                 return None
         elif source.own_id in origins:
             starts = (at for at in range(1, len(name)) if name[at:] in image.topics)
             self._prefixes.update(name[:at] for at in starts)
+            return None
+        elif theirs.get(MIRROR_STATE) == MIRRORING and not source.mirror.copies_mirrored:
             return None
         elif local in image.topics:
             self._refusals[name] = f"this cluster has a topic {local} of its own"
@@ -220,6 +230,11 @@ class TopicRounds(Rounds):
 
     def _end(self, now: Now) -> None:
         refusals = [f"{name or 'ACLs'}: {why}" for name, why in self._refusals.items()]
+        self.notices = [
+            f"{name} is read-only at the source: if another mirror was promoted, its new records arrive only after "
+            "`rafka mirror reverse` at the source"
+            for name in sorted(self._frozen)
+        ]
         self.finish(now, has_more=self._has_more, refusals=refusals)
 
 
