@@ -4,6 +4,7 @@ The commands restart nothing, since only the operator can install a version. Eac
 """
 
 import sys
+import time
 from collections.abc import Sequence
 from typing import NoReturn
 
@@ -22,6 +23,9 @@ from rafka.core.errors import RafkaError
 from rafka.core.metadata.features import FIRST_RELEASE, RELEASE, release_text
 from rafka.core.metadata.update_features import UpgradeType
 from rafka.core.shape import value
+
+REGISTRATION_S = 2.0
+"""A restarted controller follows the quorum a moment before it has registered its version."""
 
 _wait = click.option(
     "--wait",
@@ -135,12 +139,15 @@ def _awaited(bootstrap: str, wait_s: float, *, is_rollback: bool) -> tuple[Upgra
         with BrokerConnection(bootstrap) as wire:
             return run(wire, observe_upgrade)
 
-    timer = RetryTimer(wait_s)
+    timer, doubted = RetryTimer(wait_s), None
     while True:
         facts = persist(observe, lambda: None, wait_s)
         step = _backwards(facts) if is_rollback else _forwards(facts)
         why = next(iter(step.reasons), step.absence)
-        if not why or not timer.wait(why):
+        if wait_s and not why and step.node not in (None, doubted, *facts.cluster.racks):
+            doubted = step.node
+            time.sleep(min(wait_s, REGISTRATION_S))
+        elif not why or not timer.wait(why):
             return facts, step
 
 

@@ -56,14 +56,9 @@ def _newer_setting(message: str) -> str | None:
     from rafka.core.config.broker import BROKER_SETTINGS
     from rafka.core.config.topic import TOPIC_SETTINGS
 
-    unknown = [
-        one for one in re.findall(r"Unknown topic config name: (\S+)", message) if one in TOPIC_SETTINGS
-    ]
-    unknown += [
-        one
-        for one in re.findall(r"(\S+) \(there is no such broker setting", message)
-        if one in BROKER_SETTINGS
-    ]
+    of_topics = re.findall(r"Unknown topic config name: (\S+)", message)
+    of_brokers = re.findall(r"(\S+) \(there is no such broker setting", message)
+    unknown = sorted(TOPIC_SETTINGS.keys() & of_topics | BROKER_SETTINGS.keys() & of_brokers)
     if not unknown:
         return None
     return (

@@ -73,3 +73,9 @@ def test_a_witness_counts_only_once_it_has_fetched_again(has_stopped, silent):
             log = PartitionData(leader_id=1, current_voters=voters)
             step = script.send(DescribeQuorumResponse(topics=[TopicData(partitions=[log])]))
     assert end.value.value.quorum.silent == silent
+
+
+def test_a_controller_that_has_yet_to_register_is_not_named_again(monkeypatch):
+    cluster, old = facts(voters=(1, 2, 3, 4)), {1: OLD, 2: RELEASE, 3: OLD, 4: OLD}
+    observations = (UpgradeFacts(cluster, one, OLD) for one in (old, old | {4: RELEASE}))
+    assert named(monkeypatch, "check", 0.1, *observations) == 3
