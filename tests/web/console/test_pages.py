@@ -176,6 +176,9 @@ def test_a_tiered_topic_shows_its_objects_and_the_failure_of_the_store(tmp_path)
         rafka_says("topic", "create", "old", "-c", "remote.storage.enable=true", "-c", "local.retention.ms=1")
         rafka_says("produce", "old", input="a\n")
         until(lambda: [row[::3] for row in console.go("/store").rows] == [["old", "1"]], "an object is shown")
+        assert "The backup is off." in console.go("/store").text
+        rafka_says("backup", "enable")
+        until(lambda: "Backup: the last restore point is" in console.go("/store").text, "its age is shown")
         store.rename(tmp_path / "away")
         rafka_says("produce", "old", input="b\n")
         until(
