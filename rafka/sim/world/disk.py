@@ -99,6 +99,8 @@ class SimDisk:
         self._changed: dict[str, dict[str, None]] = {}
         """Names by directory whose last change SyncDir has not made durable."""
         self.failures: dict[tuple[str, int], int] = {}
+        self.wall_ms: Callable[[], int] | None = None
+        """Gives a written file its time. Without a clock, all files are of 1970."""
         self.volume: Volume | None = None
         """The limit of its space, if it has one."""
         self._counts: dict[str, int] = {}
@@ -214,6 +216,7 @@ class SimDisk:
             inode = None if content is None else Inode()
             if inode is not None and content is not None:
                 inode.data, inode.synced = bytearray(content), bytearray(content)
+                self._touch(inode)
             self._put(name, inode)
         self._durable = dict(self.files)
         self._changed = {}
@@ -299,7 +302,12 @@ class SimDisk:
             inode.apply(effect.position, b"".join(buffers)[:fitting])
             raise OSError(errno.ENOSPC, "no space left")
         inode.apply(effect.position, bytes(buffers[0]) if len(buffers) == 1 else b"".join(buffers))
+        self._touch(inode)
         return Written(effect.file, effect.token)
+
+    def _touch(self, inode: Inode) -> None:
+        if self.wall_ms is not None:
+            inode.modified_ms = self.wall_ms()
 
     def _rename(self, effect: Rename) -> DiskEvent:
         if effect.file not in self.files:
