@@ -151,6 +151,16 @@ class Measure:
 
 
 @value
+class ObjectSlice:
+    """A range of another object. A put fails with SOURCE if the bytes are missing, or do not have this CRC-32C."""
+
+    name: str
+    position: int
+    length: int
+    crc: int
+
+
+@value
 class PutObject:
     """Store the pieces as one object, replacing any of that name. Answered by Done.
 
@@ -159,7 +169,7 @@ class PutObject:
     """
 
     name: str
-    pieces: Sequence[Piece]
+    pieces: Sequence[Piece | ObjectSlice]
     is_exclusive: bool = False
     token: Token = NO_ANSWER
 

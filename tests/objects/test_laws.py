@@ -8,9 +8,18 @@ from random import Random
 import pytest
 
 from rafka.core.config.settings import Settings
-from rafka.core.effects import OBJECTS_MAX, DeleteObjects, GetObject, ListObjects, PutObject, Write
+from rafka.core.effects import (
+    OBJECTS_MAX,
+    DeleteObjects,
+    GetObject,
+    ListObjects,
+    ObjectSlice,
+    PutObject,
+    Write,
+)
 from rafka.core.errors import RafkaError
 from rafka.core.events import Done
+from rafka.core.record.crc32c import crc32c
 from rafka.core.store.failures import StoreFailure, failure_of
 from rafka.core.types import FileSlice
 from rafka.io.storage.object_store import StoreClient, check_at_start, store_of
@@ -116,6 +125,18 @@ def test_a_put_that_cannot_read_its_file_stores_nothing(store, file, length):
         failure_of(store.perform(PutObject("a", [b"x", FileSlice(file, 0, length)]))) is StoreFailure.SOURCE
     )
     assert names(store) == []
+
+
+@pytest.mark.parametrize("length", [10, PART_BYTES])
+def test_a_put_takes_slices_of_other_objects_only_if_they_are_intact(store, length):
+    data = Random(1).randbytes(length + 1)
+    store.perform(PutObject("a", [data]))
+    piece = ObjectSlice("a", 1, length, crc32c(data[1:]))
+    for wrong in (ObjectSlice("a", 0, length, piece.crc), ObjectSlice("missing", 1, length, piece.crc)):
+        assert failure_of(store.perform(PutObject("b", [b"x", wrong]))) is StoreFailure.SOURCE
+    assert names(store) == ["a"]
+    assert isinstance(store.perform(PutObject("b", [piece, b"end"])), Done)
+    assert store.perform(GetObject("b", 0, 2 * length)).data == data[1:] + b"end"
 
 
 def test_only_a_put_that_is_not_exclusive_replaces(store):

@@ -21,6 +21,7 @@ from rafka.core.backup.metadata import image_of
 from rafka.core.backup.points import read_state
 from rafka.core.backup.replay import plan_replay, replay
 from rafka.core.backup.rows import LogKey
+from rafka.core.backup.segments import read_pins
 from rafka.core.config.remote import store
 from rafka.core.errors import RafkaError
 from rafka.core.metadata.image import BROKER
@@ -161,6 +162,10 @@ def list_(
         for one in found
     ]
     show_listing(["source", "cluster_id", "points", "first", "last"], rows, as_json=as_json)
+    for pin in (name for one in found for name in reader.run(read_pins(one.source))):
+        click.echo(
+            f"a restored cluster still needs this backup; if that cluster is gone, delete {pin}", err=True
+        )
 
 
 @backup.command(

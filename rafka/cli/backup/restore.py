@@ -7,7 +7,7 @@ from typing import Final
 
 import click
 
-from rafka.cli.backup.store import BackupReader, given_settings, point_at, with_store, with_time
+from rafka.cli.backup.store import BackupReader, point_at, settings_and_store, with_store, with_time
 from rafka.cli.command import Command
 from rafka.cli.node.storage import DEFAULT_DATA_DIR, add_options, first_voters
 from rafka.cli.options import directories, read_pairs, refuse_idle, with_broker
@@ -15,6 +15,7 @@ from rafka.cli.terminal.output import show_json
 from rafka.cli.terminal.progress import ProgressLine
 from rafka.core.backup.metadata import image_of, switched_off
 from rafka.core.config.quorum import BROKER, CONTROLLER
+from rafka.core.config.remote.store import STORE_URL
 from rafka.core.config.settings import Settings
 from rafka.core.effects import Rename, SyncDir, Unlink
 from rafka.core.errors import RafkaError
@@ -88,6 +89,11 @@ def _read_brokers(_ctx: click.Context, _param: click.Parameter, text: str | None
     metavar="OLD=NEW",
     help="Restore only this topic, as a new one in the running cluster of --bootstrap. Repeatable.",
 )
+@click.option(
+    "--download",
+    is_flag=True,
+    help="Also download tiered topics, so that the new cluster never needs the backup; the same on each node.",
+)
 @with_broker
 @click.pass_context
 def restore(  # noqa: PLR0913 – one parameter for each option
@@ -103,6 +109,7 @@ def restore(  # noqa: PLR0913 – one parameter for each option
     brokers: list[int] | None,
     initial_controllers: str | None,
     topics: tuple[str, ...],
+    download: bool,
     bootstrap: str,
     as_json: bool,
 ) -> None:
@@ -113,7 +120,7 @@ def restore(  # noqa: PLR0913 – one parameter for each option
 
     With --topic it writes that topic's committed records into a running cluster instead, at new offsets.
     """
-    given = given_settings(url, sources, pairs)
+    given, own_store = settings_and_store(url, sources, pairs)
     if topics:
         refuse_idle(
             ctx, ("data_dir", "node_id", "brokers", "initial_controllers"), "a restore without --topic"
@@ -127,22 +134,39 @@ def restore(  # noqa: PLR0913 – one parameter for each option
     _need_empty(path)
     reader = BackupReader(given, str(path / UNFINISHED))
     catalogue = reader.catalogue(source)
-    restoration = reader.run(plan_restoration(catalogue, point_at(catalogue, at_ms), node.brokers))
-    point, state = restoration.point, restoration.state
-    if cluster_id == state.cluster_id:
+    has_store = own_store in (None, given[STORE_URL])
+    borrower = node.directory_id if has_store and not download else b""
+    restoration = reader.run(
+        plan_restoration(catalogue, point_at(catalogue, at_ms), node.brokers, borrower=borrower)
+    )
+    if cluster_id == restoration.state.cluster_id:
         raise RafkaError(
             "cluster.id is that of the old cluster, whose nodes could join the new one: remove it"
         )
     cluster_id = cluster_id or _shared_id(restoration, node.brokers)
-    logs = _fill(path, reader, restoration, node, cluster_id)
-    notes = switched_off(image_of(state.metadata))
+    _report(
+        path, restoration, _fill(path, reader, restoration, node, cluster_id), cluster_id, as_json=as_json
+    )
+
+
+def _report(
+    path: Path, restoration: Restoration, logs: RestoredLogs, cluster_id: str, *, as_json: bool
+) -> None:
+    point, notes = restoration.point, switched_off(image_of(restoration.state.metadata))
     if as_json:
         told = {"time": iso(point.time_ms), "data_dir": str(path), "cluster_id": cluster_id}
         counts = {"partitions": logs.partitions, "bytes": logs.size_bytes, "abort_markers": logs.aborted}
-        show_json({**told, **counts, "switched_off": notes})
+        show_json(
+            {**told, **counts, "borrowing_partitions": len(restoration.borrowing), "switched_off": notes}
+        )
         return
     what = f"{counted(logs.partitions, 'partition')}, {size_text(logs.size_bytes)}"
     click.echo(f"{path} is restored to {iso(point.time_ms)}: {what}, cluster.id={cluster_id}")
+    if restoration.borrowing:
+        notes.append(
+            f"the older records of {counted(len(restoration.borrowing), 'tiered partition')} stay in the backup: "
+            f"start the nodes with its store as {STORE_URL}, and keep it until they have copied them"
+        )
     for note in (*notes, "the new cluster has no backup until `rafka backup enable`"):
         click.echo(note, err=True)
 
@@ -198,9 +222,8 @@ def _new_node(given: dict[str, str], brokers: list[int] | None, controllers: str
 def _shared_id(restoration: Restoration, brokers: list[int]) -> str:
     """Return a cluster id that nodes share only if they have restored the same, so that others cannot join."""
     erasures = sum(len(one.entries) for one in restoration.image.erasures.values())
-    digest = bytearray(
-        blake2b(f"{restoration.point.name} {brokers} {erasures}".encode(), digest_size=16).digest()
-    )
+    restored = f"{restoration.point.name} {brokers} {erasures} {len(restoration.borrowing)}"
+    digest = bytearray(blake2b(restored.encode(), digest_size=16).digest())
     digest[0] &= 0x7F  # its text must not begin with "-"
     return uuid_text(bytes(digest))
 

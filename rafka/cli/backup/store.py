@@ -55,12 +55,20 @@ def with_time(command: F) -> F:
 
 def given_settings(url: str | None, sources: tuple[str, ...], pairs: tuple[str, ...]) -> dict[str, str]:
     """Return the broker settings that the options give. Raises RafkaError."""
+    return settings_and_store(url, sources, pairs)[0]
+
+
+def settings_and_store(
+    url: str | None, sources: tuple[str, ...], pairs: tuple[str, ...]
+) -> tuple[dict[str, str], str | None]:
+    """Return those settings, and the broker's own store, which `--store` may have replaced in them."""
     given = read_settings(sources, read_pairs(pairs, "--set"), partial(click.echo, err=True))
+    own = given.get(STORE_URL)
     if url is not None:
         given[STORE_URL] = url if "://" in url else str(Path(url).absolute())
     if STORE_URL not in given:
         raise click.UsageError(f"name the object store: give --store, or a --config that has {STORE_URL}")
-    return given
+    return given, own
 
 
 class BackupReader(ReadWriteRunner):

@@ -5,9 +5,8 @@ a restore point. So whoever deletes, however late and by whatever clock, the hig
 """
 
 from rafka.core.backup.names import CHAINS, DATA, POINTS, ROOT, SOURCE, ChainId, PointId, chain_of, point_of
-from rafka.core.backup.reads import BackupError, each_name, ensure_stored, page_of
-from rafka.core.effects import OBJECTS_MAX, DeleteObjects
-from rafka.core.events import Listed
+from rafka.core.backup.reads import delete, each_entry, page_of
+from rafka.core.effects import OBJECTS_MAX
 from rafka.core.script import Script
 from rafka.core.shape import value
 
@@ -39,9 +38,9 @@ def read_sources() -> Script[list[str]]:
 def read_catalogue(source: str) -> Script[Catalogue]:
     """List a cluster's backup. Raises BackupError."""
     points: list[PointId | None] = []
-    yield from each_name(f"{ROOT}/{source}/{POINTS}", lambda name: points.append(point_of(name)))
+    yield from each_entry(f"{ROOT}/{source}/{POINTS}", lambda one: points.append(point_of(one.name)))
     markers: dict[ChainId | None, None] = {}
-    yield from each_name(f"{ROOT}/{source}/{CHAINS}", lambda name: markers.setdefault(chain_of(name)))
+    yield from each_entry(f"{ROOT}/{source}/{CHAINS}", lambda one: markers.setdefault(chain_of(one.name)))
     counted = sorted(one for one in points if one is not None and one.chain in markers)
     return Catalogue(source, [one for one in markers if one is not None], counted)
 
@@ -57,16 +56,8 @@ def expire(catalogue: Catalogue, oldest_ms: int) -> Script[None]:
             found = [(chain, one.name) for one in page if (chain := chain_of(one.name)) is not None]
             doomed = [(chain, name) for chain, name in found if chain < oldest.chain]
             if kind != CHAINS:  # a chain may have begun since the markers were listed
-                yield from _delete(list(dict.fromkeys(chain.folder(CHAINS) for chain, _ in doomed)))
-            yield from _delete([name for _, name in doomed])
+                yield from delete(list(dict.fromkeys(chain.folder(CHAINS) for chain, _ in doomed)))
+            yield from delete([name for _, name in doomed])
             if len(page) < OBJECTS_MAX or (found and found[-1][0] >= oldest.chain):
                 break
             after = page[-1].name
-
-
-def _delete(names: list[str]) -> Script[None]:
-    if names:
-        answer = yield DeleteObjects(names)
-        ensure_stored(answer)
-        if isinstance(answer, Listed) and answer.entries:
-            raise BackupError(f"the object store does not delete {answer.entries[0].name}")

@@ -1,18 +1,20 @@
 """The metadata that a restore point keeps, and the metadata of the new cluster that is made from it.
 
 Topics keep their ids, which encrypted batches depend on. The new cluster has no nodes yet, and nothing that would let
-it act in the name of its origin: no backup, no mirror, no receipts, and no list of objects.
+it act in the name of its origin: no backup, no mirror, no receipts, and no list of the origin's objects.
 """
 
 from collections.abc import Iterable, Iterator, Sequence
 from typing import Final
 
 from rafka.core.backup.reads import BackupError
-from rafka.core.backup.rows import Cut
+from rafka.core.backup.rows import Cut, LogKey
 from rafka.core.config.remote.store import BACKUP_ENABLE
+from rafka.core.config.security.erasures import STORED
 from rafka.core.config.topic import MIRROR_MARKS, MIRROR_STATE, READ_ONLY, RECEIPTS
 from rafka.core.message import Message
 from rafka.core.metadata.image import BROKER, MIRROR, NO_BROKER, NO_LEADER, RECEIPT_FACTS, TOPIC, Image
+from rafka.core.metadata.opaque_records import ERASURE
 from rafka.core.metadata.records import decode, encode
 from rafka.core.metadata.snapshot import records_of_image
 from rafka.core.metadata.topics.names import REMOTE_EXTENTS, TRANSACTION_STATE
@@ -25,9 +27,9 @@ from rafka.core.stored.topic_record import TopicRecord
 from rafka.core.types import ZERO_UUID, NodeId
 
 NOT_COPIED: Final = (TRANSACTION_STATE, REMOTE_EXTENTS)
-"""A restore point has no undecided transaction, and has the tiered records themselves."""
-_TIES: Final = ("rafka.mirror.", "rafka.fork.")
-"""How the names of the records begin that tie a topic to another one."""
+"""A restore point has no undecided transaction, and has copies of the tiered records."""
+_TIES: Final = ("rafka.mirror.", "rafka.fork.", ERASURE + STORED)
+"""How the names of the records begin that tie a topic to another one, or to its objects."""
 
 
 def kept_metadata(image: Image) -> list[bytes]:
@@ -47,6 +49,20 @@ def image_of(metadata: Iterable[bytes]) -> Image:
 def restored_image(old: Image, cuts: Iterable[Cut], brokers: Sequence[int]) -> Image:
     """Return the first metadata of a cluster with these brokers, each of which has all records of its replicas."""
     return _folded(_restored_records(old, {one.key: one for one in cuts}, sorted(brokers)))
+
+
+def first_state(key: LogKey, replicas: list[int], leader_epoch: int) -> PartitionRecord:
+    """Return a restored partition, all of whose replicas have the same log."""
+    return PartitionRecord(
+        topic_id=key[0],
+        partition_id=key[1],
+        replicas=replicas,
+        isr=replicas,
+        leader=NO_LEADER,
+        leader_epoch=leader_epoch,
+        partition_epoch=0,
+        directories=[ZERO_UUID] * len(replicas),
+    )
 
 
 def switched_off(old: Image) -> list[str]:
@@ -81,16 +97,7 @@ def _restored_records(
             if not keeps_places:
                 count = min(len(replicas), len(brokers))
                 replicas, turn = [brokers[(turn + at) % len(brokers)] for at in range(count)], turn + 1
-            yield PartitionRecord(
-                topic_id=record.topic_id,
-                partition_id=record.partition_id,
-                replicas=replicas,
-                isr=replicas,
-                leader=NO_LEADER,
-                leader_epoch=max(record.leader_epoch, cut.last_epoch),
-                partition_epoch=0,
-                directories=[ZERO_UUID] * len(replicas),
-            )
+            yield first_state(cut.key, replicas, max(record.leader_epoch, cut.last_epoch))
         elif _is_restored(record, old):
             yield record
     yield ProducerIdsRecord(broker_id=NO_BROKER, next_producer_id=old.next_producer_id)

@@ -1,11 +1,14 @@
 """The names of a backup's objects.
 
-    backups/<source>/chains/<chain>                            empty; without it the chain does not count
+    backups/<source>/chains/<chain>                            the marker; without it the chain does not count
     backups/<source>/points/<chain>/<number>-<time>-<nonce>    a restore point (`points.py`)
     backups/<source>/data/<chain>/<nonce>                      a bundle: the pieces that one broker has copied at once
+    backups/<source>/segments/<maker>/…                        a chain's copy of an extent's object (`store/extents.py`)
+    backups/<source>/pins/<home>                               empty; that restored cluster still needs segments
 
-A chain, `<number>-<time>-<nonce>`, is a full copy and what was appended to the logs since. It needs no object of
-another chain. Names of chains sort by their numbers. Objects never change, and no name is used twice.
+A chain, `<number>-<time>-<nonce>`, is a full copy and what was appended to the logs since. Of other chains it needs
+only the segments that its marker lists (`segments.py`). Names of chains sort by their numbers. Objects never change,
+and no name is used twice.
 """
 
 import re
@@ -13,7 +16,7 @@ from hashlib import blake2b
 from typing import Final, NamedTuple
 
 ROOT: Final = "backups"
-CHAINS, POINTS, DATA = "chains", "points", "data"
+CHAINS, POINTS, DATA, SEGMENTS, PINS = "chains", "points", "data", "segments", "pins"
 CHAIN: Final = re.compile(r"(\d{8})-(\d{13})-[0-9a-f]{8}")
 SOURCE: Final = re.compile(r"[0-9a-f]{16}")
 _POINT: Final = re.compile(rf"{ROOT}/(\w+)/{POINTS}/([\w-]+)/(\d{{10}})-(\d{{13}})-([0-9a-f]{{8}})")
@@ -34,6 +37,11 @@ class ChainId(NamedTuple):
     def begun_ms(self) -> int:
         """When its full copy began."""
         return int(self.text[9:22])
+
+    @property
+    def home(self) -> bytes:
+        """The home of the segments that it copies: its source, and then its number and nonce, which are the maker."""
+        return bytes.fromhex(f"{self.source}{self.number:08x}{self.text[-8:]}")
 
     def folder(self, kind: str) -> str:
         """Return the folder of its points or bundles, or for CHAINS the name of its marker."""
@@ -64,6 +72,11 @@ class PointId(NamedTuple):
 def source_of(cluster_id: str, first_producer_id: int) -> str:
     """Return the folder of a cluster. Any restore changes the second argument, so a copy has a folder of its own."""
     return blake2b(f"{first_producer_id} {cluster_id}".encode(), digest_size=8).hexdigest()
+
+
+def pin_of(source: str, home: bytes) -> str:
+    """Return the name of a restored cluster's pin."""
+    return f"{ROOT}/{source}/{PINS}/{home.hex()}"
 
 
 def new_chain(source: str, number: int, wall_ms: int, nonce: int) -> ChainId:

@@ -1,9 +1,9 @@
-"""Reads of the store for scripts that end with a sentence if they cannot go on."""
+"""Requests to the store for scripts that end with a sentence if they cannot go on."""
 
 from collections.abc import Callable
 from typing import Final
 
-from rafka.core.effects import OBJECTS_MAX, GetObject, ListObjects
+from rafka.core.effects import OBJECTS_MAX, DeleteObjects, GetObject, ListObjects
 from rafka.core.errors import RafkaError
 from rafka.core.events import DiskEvent, Entry, Failed, Listed, Loaded
 from rafka.core.record.crc32c import crc32c
@@ -56,13 +56,22 @@ def page_of(folder: str, after: str) -> Script[list[Entry]]:
     return answer.entries
 
 
-def each_name(folder: str, take: Callable[[str], None]) -> Script[None]:
-    """Give `take` the name of each object in a folder. Raises BackupError."""
+def delete(names: list[str]) -> Script[None]:
+    """Delete objects. Raises BackupError."""
+    if names:
+        answer = yield DeleteObjects(names)
+        ensure_stored(answer)
+        if isinstance(answer, Listed) and answer.entries:
+            raise BackupError(f"the object store does not delete {answer.entries[0].name}")
+
+
+def each_entry(folder: str, take: Callable[[Entry], None]) -> Script[None]:
+    """Give `take` each object in a folder. Raises BackupError."""
     after = ""
     while True:
         page = yield from page_of(folder, after)
         for entry in page:
-            take(entry.name)
+            take(entry)
         if len(page) < OBJECTS_MAX:
             return
         after = page[-1].name

@@ -1,10 +1,10 @@
 """Reads the records of a restore point: first which pieces it needs, newest first, then their bytes, oldest first.
 
 A partition that was copied anew has older pieces in the chain too. They are passed over, since the new ones already
-reach back to its start. Memory grows with the partitions and the points, and not with the pieces.
+reach back to its start. Memory grows with the partitions, the points and the segments, and not with the pieces.
 """
 
-from collections.abc import Callable, Iterable
+from collections.abc import Callable, Sequence
 from functools import partial
 from itertools import groupby
 
@@ -12,6 +12,7 @@ from rafka.core.backup.names import PointId
 from rafka.core.backup.points import read_pieces
 from rafka.core.backup.reads import DamagedBackup, read_until
 from rafka.core.backup.rows import CopiedPiece, Cut, LogKey
+from rafka.core.backup.segments import ExtentsByLog, read_chunk, read_extents, read_index
 from rafka.core.record.batch import Batch, split
 from rafka.core.record.crc32c import crc32c
 from rafka.core.script import Script
@@ -22,19 +23,25 @@ TakeBatches = Callable[[LogKey, list[Batch]], Script[None]]
 
 @value
 class ReplayPlan:
-    """points: those with needed pieces, oldest first. firsts: the point's number and the place of each first piece."""
+    """points: those with needed pieces, oldest first. firsts: the point's number and the place of each first piece.
+
+    extents: the segments, which come before the pieces.
+    """
 
     points: list[PointId]
     firsts: dict[LogKey, tuple[int, int]]
+    extents: ExtentsByLog
     size_bytes: int
 
 
-def plan_replay(point: PointId, cuts: Iterable[Cut]) -> Script[ReplayPlan]:
-    """Find the pieces of some of a point's partitions. Raises BackupError."""
+def plan_replay(point: PointId, cuts: Sequence[Cut]) -> Script[ReplayPlan]:
+    """Find the segments and pieces of some of a point's partitions. Raises BackupError."""
+    extents = yield from read_extents(point, cuts)
+    tails = (one.tail for one in cuts)
     lacking = {
-        one.key: (one.start_offset, one.end_offset) for one in cuts if one.start_offset < one.end_offset
+        one.key: (one.start_offset, one.end_offset) for one in tails if one.start_offset < one.end_offset
     }
-    points, firsts, size_bytes = [], {}, 0
+    points, firsts, size_bytes = [], {}, sum(one.size_bytes for one in extents.values())
     step: PointId | None = point
     while lacking and step is not None:
         pieces, parent = yield from read_pieces(step)
@@ -57,14 +64,20 @@ def plan_replay(point: PointId, cuts: Iterable[Cut]) -> Script[ReplayPlan]:
         raise DamagedBackup(
             f"the chain of {point.name} lacks the first records of {len(lacking)} partition(s)"
         )
-    return ReplayPlan(points[::-1], firsts, size_bytes)
+    return ReplayPlan(points[::-1], firsts, extents, size_bytes)
 
 
 def replay(plan: ReplayPlan, take: TakeBatches) -> Script[None]:
     """Give `take` the checked batches of each partition, in order. The first may lie below its start.
 
-    It costs one request for each bundle. Raises BackupError.
+    It costs one request for each bundle, and for each chunk of a segment. Raises BackupError.
     """
+    stored_ends = {}
+    for key, extents in plan.extents.items():
+        for extent in map(extents.at, range(len(extents))):
+            index, stored_ends[key] = (yield from read_index(extent)), extent.end_offset
+            for number in range(len(index.chunks)):
+                yield from take(key, (yield from read_chunk(extent, index, number, key[0])))
     for point in plan.points:
         pieces, _ = yield from read_pieces(point)
         needed = (
@@ -77,7 +90,8 @@ def replay(plan: ReplayPlan, take: TakeBatches) -> Script[None]:
             start, end = group[0].position, group[-1].position + group[-1].size_bytes
             data = yield from read_until(point.chain.bundle(bundle), start, end - start, partial(_fit, group))
             for piece in group:
-                yield from take(piece.key, split(_part(data, piece, start)))
+                batches, stored_end = split(_part(data, piece, start)), stored_ends.get(piece.key, 0)
+                yield from take(piece.key, [one for one in batches if one[1].last_offset >= stored_end])
 
 
 def _part(data: bytes, piece: CopiedPiece, start: int) -> memoryview:

@@ -1,17 +1,20 @@
 """What a backup knows of a partition, as rows of fixed size: the same in requests and in the store."""
 
-from collections.abc import Iterable
+from collections.abc import Iterable, Iterator
 from struct import Struct
 from typing import Final, NamedTuple
 
+from rafka.core.store.extents import EXTENT_BYTES, Extent
 from rafka.core.types import Buffer, Uuid
 
 LogKey = tuple[Uuid, int]
 """A topic id and a partition."""
 
-_CUT: Final = Struct(">16siiqqi")
+_CUT: Final = Struct(">16siiqqiqi")
 _PROGRESS: Final = Struct(">qqiq")
 _PIECE: Final = Struct(">16siqqiqqqqI")
+_SEGMENT: Final = Struct(f">16si8xq{EXTENT_BYTES - 16}x")
+"""A partition and an extent, of which this reads only the end offset."""
 _WANTED: Final = Struct(f"{_CUT.size}s{_PROGRESS.size}s")
 WANTED_BYTES: Final = _WANTED.size
 OUTDATED: Final = -1
@@ -19,7 +22,11 @@ OUTDATED: Final = -1
 
 
 class Cut(NamedTuple):
-    """The committed offsets of a partition at one moment. last_epoch: of the last record; -1: unknown."""
+    """The committed offsets of a partition at one moment. last_epoch: of the last record; -1: unknown.
+
+    stored_end, stored_epoch: those of its last extent; 0: it has none. A restore point has the records below that as
+    segments, and the others as pieces.
+    """
 
     topic_id: Uuid
     partition: int
@@ -27,11 +34,20 @@ class Cut(NamedTuple):
     start_offset: int
     end_offset: int
     last_epoch: int
+    stored_end: int = 0
+    stored_epoch: int = -1
 
     @property
     def key(self) -> LogKey:
         """Its partition."""
         return self.topic_id, self.partition
+
+    @property
+    def tail(self) -> "Cut":
+        """The same without the records in extents."""
+        return self._replace(
+            start_offset=max(self.start_offset, self.stored_end), stored_end=0, stored_epoch=-1
+        )
 
 
 class CopyProgress(NamedTuple):
@@ -85,6 +101,18 @@ def piece_rows(pieces: Iterable[CopiedPiece]) -> bytes:
 def pieces_in(rows: Buffer) -> list[CopiedPiece]:
     """Decode pieces."""
     return [CopiedPiece._make(row) for row in _PIECE.iter_unpack(rows)]
+
+
+def segment_row(key: LogKey, extent: Extent) -> bytes:
+    """Encode the copy of one of a partition's extents."""
+    return key[0] + key[1].to_bytes(4) + extent.row
+
+
+def segments_from_last(rows: bytes) -> Iterator[tuple[LogKey, int, bytes]]:
+    """Yield the partition, the end offset and the extent's row of each copy, backwards."""
+    for end in range(len(rows), 0, -_SEGMENT.size):
+        topic_id, partition, end_offset = _SEGMENT.unpack_from(rows, end - _SEGMENT.size)
+        yield (topic_id, partition), end_offset, rows[end - EXTENT_BYTES : end]
 
 
 def wanted_rows(wanted: Iterable[tuple[Cut, CopyProgress]]) -> bytes:

@@ -124,6 +124,7 @@ MIRRORED_OFFSETS: Final = Channel(
 EXTENTS: Final = Channel("extents", INTER_BROKER, ("UpdateExtents",), timeout_ms=10_000, backoff_ms=10)
 BACKUP_CUTS: Final = Channel("backup-cuts", INTER_BROKER, ("BackUpLogs",), timeout_ms=10_000)
 BACKUP_COPIES: Final = Channel("backup-copies", INTER_BROKER, ("BackUpLogs",), timeout_ms=120_000)
+BACKUP_SEGMENTS: Final = Channel("backup-segments", INTER_BROKER, ("BackUpLogs",), timeout_ms=10_000)
 BUSY_CHANNELS: Final = (REPLICA_FETCH, RAFT_FETCH, TRANSACTION_PARTITIONS, TRANSACTION_MARKERS, SHARE_STATE)
 """Clients wait for these all the time, so they may move to UCX. For the others it is not worth its memory."""
 PARTITION_LAG: Final = 120

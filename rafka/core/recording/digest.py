@@ -9,7 +9,19 @@ The buffers of a Write are joined first, because one call per buffer costs more 
 
 from collections.abc import Sequence
 
-from rafka.core.effects import Dial, Effect, Fill, Listen, Note, PutObject, Send, Sync, Unread, Write
+from rafka.core.effects import (
+    Dial,
+    Effect,
+    Fill,
+    Listen,
+    Note,
+    ObjectSlice,
+    PutObject,
+    Send,
+    Sync,
+    Unread,
+    Write,
+)
 from rafka.core.record.crc32c import summed
 from rafka.core.types import Buffer, FileSlice, Piece
 
@@ -83,7 +95,7 @@ def effect_text(effect: Effect) -> str:
     if isinstance(effect, PutObject):
         crc = 0
         for piece in effect.pieces:
-            crc = _piece(crc, piece)
+            crc = _piece(crc, f"{piece!r}".encode() if isinstance(piece, ObjectSlice) else piece)
         return f"PutObject({effect.name}, sum {crc:08x}, {effect.is_exclusive}, token={effect.token})"
     if isinstance(effect, Note):
         return f"Note({effect.level}, {effect.name}, {effect.fields})"

@@ -4,8 +4,10 @@ An extent is a row of fixed size, the same in memory, in requests and in `__remo
 
     segments/<home>/<topic id>/<partition>/<end offset>-<version>-<nonce>
 
-The home is the id of the cluster's `__remote_extents`. A cluster writes and deletes only in its own home, so clusters
+The home is the cluster's own (`metadata/topics/extents_home.py`). A cluster writes and deletes only there, so clusters
 may share a store. Objects never change, and no name is used twice.
+
+The first extents of a restored partition are *borrowed*: their objects are a backup's (`backup/names.py`).
 """
 
 import re
@@ -17,8 +19,10 @@ from rafka.core.types import Buffer
 
 _ROW: Final = Struct(">qqqqqiII16s16siqI")
 _END: Final = Struct(">8xq")
-_SIZE: Final = Struct(">16xq44x16s16x")
-"""The size and the topic id in a row."""
+_SIZE: Final = Struct(">16xq44x16s4xq4x")
+"""The size, the topic id and the version in a row."""
+BORROWED: Final = -1
+"""The version of a backup's object. Its home is the backup's source and then its chain, in 8 bytes each."""
 EXTENT_BYTES: Final = _ROW.size
 _NAME: Final = re.compile(r"segments/([0-9a-f]{32})/([0-9a-f]{32})/(\d+)/(\d{20})-(\d+)-([0-9a-f]{8})")
 
@@ -36,8 +40,10 @@ class ObjectId(NamedTuple):
     @property
     def name(self) -> str:
         """The name in the store."""
-        folder = f"{folder_of(self.home)}/{self.topic_id.hex()}/{self.partition}"
-        return f"{folder}/{self.end_offset:020d}-{self.version}-{self.nonce:08x}"
+        place = f"{self.topic_id.hex()}/{self.partition}/{self.end_offset:020d}"
+        if self.version == BORROWED:
+            return f"backups/{self.home[:8].hex()}/segments/{self.home[8:].hex()}/{place}-{self.nonce:08x}"
+        return f"{folder_of(self.home)}/{place}-{self.version}-{self.nonce:08x}"
 
 
 class Extent(NamedTuple):
@@ -92,13 +98,16 @@ def extents_in(rows: Buffer) -> list[Extent]:
 
 
 class Extents:
-    """A partition's extents in offset order, packed. size_bytes: of their batches; bytes_by_uploader: by topic id."""
+    """A partition's extents in offset order, packed. size_bytes: of their batches; bytes_by_uploader: by topic id.
 
-    __slots__ = ("_rows", "bytes_by_uploader", "size_bytes")
+    borrowed: how many are a backup's.
+    """
+
+    __slots__ = ("_rows", "borrowed", "bytes_by_uploader", "size_bytes")
 
     def __init__(self) -> None:
         self._rows = bytearray()
-        self.size_bytes = 0
+        self.size_bytes = self.borrowed = 0
         self.bytes_by_uploader: dict[bytes, int] = {}
 
     def __len__(self) -> int:
@@ -162,7 +171,8 @@ class Extents:
 
     def _count(self, rows: Buffer, sign: int) -> None:
         sizes = self.bytes_by_uploader
-        for size_bytes, topic_id in _SIZE.iter_unpack(rows):
+        for size_bytes, topic_id, version in _SIZE.iter_unpack(rows):
+            self.borrowed += sign * (version == BORROWED)
             sizes[topic_id] = sizes.get(topic_id, 0) + sign * size_bytes
         self.size_bytes = sum(sizes.values())
 

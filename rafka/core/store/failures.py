@@ -22,7 +22,7 @@ class StoreFailure(IntEnum):
     FULL = errno.ENOSPC
     """Space or a quota has run out. Gets and deletes still work."""
     SOURCE = errno.EIO
-    """A put could not read a slice of a local file. Nothing was stored, and the store is not to blame."""
+    """A put could not read a slice of a local file or of another object. Nothing was stored."""
 
 
 def failure_of(answer: DiskEvent) -> StoreFailure | None:

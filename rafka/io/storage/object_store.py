@@ -6,6 +6,7 @@ The threads end with the process: law 10 lets a stop abandon a request.
 
 from collections import deque
 from collections.abc import Iterator
+from concurrent.futures import ThreadPoolExecutor
 from contextlib import suppress
 from pathlib import Path
 from queue import SimpleQueue
@@ -21,6 +22,7 @@ from rafka.core.effects import (
     GetObject,
     ListObjects,
     Note,
+    ObjectSlice,
     PutObject,
     Stop,
     StoreEffect,
@@ -28,6 +30,7 @@ from rafka.core.effects import (
 from rafka.core.errors import RafkaError
 from rafka.core.events import DiskEvent, Done, Entry, Event, Failed, Listed, Loaded
 from rafka.core.machine import Machine
+from rafka.core.record.crc32c import crc32c
 from rafka.core.store.failures import StoreFailure, failure_of
 from rafka.core.types import File, FileSlice, MonoNs, Now
 from rafka.hosting.extras import missing_extra
@@ -39,6 +42,8 @@ from rafka.observe.tally import StoreCounters
 
 THREADS = {"get": 8, "put": 4, "delete": 1, "list": 1}
 CHUNK_BYTES = 1 << 20
+READS_MAX = 4
+"""How often a slice of an object is read before it counts as damaged."""
 
 
 def store_of(settings: Settings) -> ObjectStore:
@@ -114,7 +119,9 @@ class StoreClient:
 
 
 def _size(effect: PutObject) -> int:
-    return sum(piece.length if isinstance(piece, FileSlice) else len(piece) for piece in effect.pieces)
+    return sum(
+        piece.length if isinstance(piece, FileSlice | ObjectSlice) else len(piece) for piece in effect.pieces
+    )
 
 
 def _put(store: ObjectStore, effect: PutObject, data_dir: str) -> None:
@@ -122,12 +129,15 @@ def _put(store: ObjectStore, effect: PutObject, data_dir: str) -> None:
 
     def chunks() -> Iterator[bytes]:
         for piece in effect.pieces:
-            if not isinstance(piece, FileSlice):
-                yield bytes(piece)
-                continue
             try:
-                yield from _chunks_of(piece, data_dir)
-            except (OSError, EOFError) as error:
+                if isinstance(piece, FileSlice):
+                    yield from _chunks_of(piece, data_dir)
+                elif isinstance(piece, ObjectSlice):
+                    with ThreadPoolExecutor(1) as other:  # a library takes no request from within another
+                        yield other.submit(_bytes_of, piece, store).result()
+                else:
+                    yield bytes(piece)
+            except (OSError, EOFError, StoreRequestError) as error:
                 unread.append(StoreRequestError(StoreFailure.SOURCE, str(error)))
                 raise unread[0] from error
 
@@ -136,6 +146,14 @@ def _put(store: ObjectStore, effect: PutObject, data_dir: str) -> None:
     finally:
         if unread:
             raise unread[0]
+
+
+def _bytes_of(piece: ObjectSlice, store: ObjectStore) -> bytes:
+    for _ in range(READS_MAX):
+        data = store.get(piece.name, piece.position, piece.length)
+        if len(data) == piece.length and crc32c(data) == piece.crc:
+            return data
+    raise StoreRequestError(StoreFailure.SOURCE, f"{piece.name} is damaged at position {piece.position}")
 
 
 def _chunks_of(piece: FileSlice, data_dir: str) -> Iterator[bytes]:

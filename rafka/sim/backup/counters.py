@@ -9,6 +9,7 @@ from rafka.core.api.delete_records_request import (
     DeleteRecordsRequest,
     DeleteRecordsTopic,
 )
+from rafka.core.api.fetch_request import FetchPartition, FetchRequest, FetchTopic
 from rafka.core.api.init_producer_id_request import InitProducerIdRequest
 from rafka.core.api.offset_commit_request import (
     OffsetCommitRequest,
@@ -17,10 +18,13 @@ from rafka.core.api.offset_commit_request import (
 )
 from rafka.core.api.produce_request import PartitionProduceData, ProduceRequest, TopicProduceData
 from rafka.core.config.remote.tiering import IS_TIERED
-from rafka.core.record.builder import Record, build_batch
+from rafka.core.errors import ErrorCode
+from rafka.core.record.batch import split
+from rafka.core.record.builder import Record, build_batch, records_of
 from rafka.core.record.schema_id import SCHEMAS_TOPIC
 from rafka.sim.clients.broker_route import RETRY_MS, BrokerRoute
 from rafka.sim.clients.scripted_client import Wait, WorkloadScript
+from rafka.sim.oracles.ledger import Violation
 from rafka.sim.random_streams import RandomStream
 
 READ, KEYED, TIERED, TRIMMED, UNCLEAN = "read", "keyed", "tiered", "trimmed", "unclean"
@@ -40,8 +44,6 @@ TOPICS: Final[dict[str, dict[str, str]]] = {
     UNCLEAN: {"unclean.leader.election.enable": "true", "min.insync.replicas": "1"},
 }
 """UNCLEAN may lose records, so its offsets are not its numbers."""
-_FUTURE_MS: Final = 1 << 42
-"""A restart could forget a producer whose records are old, and its retry would then be stored twice."""
 
 
 def counted(number: int) -> tuple[bytes, bytes | None]:
@@ -58,6 +60,7 @@ class Counters:
     acknowledged: dict[str, int] = attrs.field(factory=lambda: dict.fromkeys(TOPICS, 0))
     has_offset: bool = False
     deleted_below: int = 0
+    whole_reads: int = 0
     rest_ms: int = 0
     is_over: bool = False
 
@@ -79,11 +82,34 @@ class Counters:
                 yield from self._trim(route, self.acknowledged[TRIMMED] - chance.below(8))
             yield Wait(chance.one_of(0, 5, RETRY_MS) + self.rest_ms)
 
+    def read_restored(
+        self, end: int, _name: str, route: BrokerRoute, _chance: RandomStream
+    ) -> WorkloadScript:
+        """Read TIERED from its start to an offset. Raises Violation."""
+        offset = 0
+        while offset < end:
+            wanted = FetchPartition(fetch_offset=offset, partition_max_bytes=1 << 20)
+            request = FetchRequest(
+                topics=[FetchTopic(topic=TIERED, partitions=[wanted])], max_wait_ms=300, min_bytes=1
+            )
+            response = (yield from route.to_leader(TIERED, 0)) and (yield from route.ask(request, 12))
+            data = response.responses[0].partitions[0] if response and response.responses else None
+            if data is not None and data.error_code == ErrorCode.OFFSET_OUT_OF_RANGE:
+                raise Violation("BK8", f"the restored {TIERED} lacks offset {offset}")
+            if data is None or not data.records:
+                yield Wait(RETRY_MS)
+                continue
+            for record in (one for view, _ in split(memoryview(data.records)) for one in records_of(view)):
+                if (record.offset, record.key, record.value) != (offset, *counted(offset)):
+                    raise Violation("BK8", f"the restored {TIERED} has {record} in place of offset {offset}")
+                offset += 1
+        self.whole_reads += 1
+
     def _append(self, route: BrokerRoute, topic: str, producer_id: int) -> WorkloadScript:
         number, is_plain = self.acknowledged[topic], producer_id < 0
         batch = build_batch(
             [Record(*counted(number))],
-            timestamp=_FUTURE_MS + 70 * number,
+            timestamp=1 + 70 * number,
             producer_id=producer_id,
             producer_epoch=-1 if is_plain else 0,
             base_sequence=-1 if is_plain else number,

@@ -9,7 +9,7 @@ from typing import TypeVar
 import attrs
 
 from rafka.core.backup.catalogue import Catalogue, read_catalogue
-from rafka.core.backup.names import CHAINS, ROOT, PointId, chain_of, point_of
+from rafka.core.backup.names import CHAINS, PINS, ROOT, SEGMENTS, ChainId, PointId, chain_of, point_of
 from rafka.core.backup.points import read_pieces
 from rafka.core.backup.reads import BackupError
 from rafka.core.coordinator.group.records import key_of, offset_value
@@ -69,6 +69,8 @@ class BackupOracle:
     counters: Counters
     source: str = ""
     """That of the first object: the origin's."""
+    lost: set[str] = attrs.field(factory=set)
+    """The origin's segments that are gone, as they may be once no pin keeps them."""
     _told: dict[str, _Acknowledged] = attrs.field(factory=dict)
     """When each marker and point was stored."""
     _cut_after: dict[PointId, int] = attrs.field(factory=dict)
@@ -103,16 +105,42 @@ class BackupOracle:
         """List the backup of a cluster; by default the origin's."""
         return self.perform(read_catalogue(source or self.source))
 
-    def restore(self, point: PointId, node_id: int, brokers: list[int]) -> tuple[Restoration, DiskCopy]:
+    def restore(
+        self, point: PointId, node_id: int, brokers: list[int], *, borrower: bytes = b""
+    ) -> tuple[Restoration, DiskCopy]:
         """Return a broker's logs at a point."""
         disk = SimDisk()
         try:
-            restoration = self.perform(plan_restoration(Catalogue(self.source, [], [point]), point, brokers))
+            restoration = self.perform(
+                plan_restoration(Catalogue(self.source, [], [point]), point, brokers, borrower=borrower)
+            )
             self.perform(restoration.write_logs(node_id, lambda *_: None), disk)
         except BackupError as error:
             raise Violation("BK5", f"{point.name} cannot be restored: {error}") from error
         self.transactions.ledger.count("BK5")
         return restoration, disk.copy()
+
+    def names_in(self, kind: str) -> list[str]:
+        """Return the objects in a folder of the origin's backup."""
+        return [name for name in self.store.names if name.startswith(f"{ROOT}/{self.source}/{kind}/")]
+
+    def unneeded_segments(self, oldest: ChainId) -> list[str]:
+        """Return the segments that were copied before a chain, and that no marker from that chain on lists."""
+        chains = [one for one in self.catalogue().chains if one >= oldest]
+        markers = (self.store.objects[one.folder(CHAINS)] for one in chains)
+        listed = {marker[at : at + 8].hex() for marker in markers for at in range(0, len(marker), 8)}
+        numbers = {name: name.split("/")[3][:8] for name in self.names_in(SEGMENTS)}
+        return [
+            name
+            for name, text in numbers.items()
+            if int(text, 16) < oldest.number and text + name[-8:] not in listed
+        ]
+
+    def lose_segments(self) -> None:
+        """Remove the origin's segments."""
+        for name in self.names_in(SEGMENTS):
+            self.lost.add(name)
+            self.store.lose(name)
 
     def _put(self, name: str, data: bytes) -> None:
         chain, point = chain_of(name), point_of(name)
@@ -131,6 +159,8 @@ class BackupOracle:
             self._judge(point, self._told[chain.folder(CHAINS) if parent is None else parent.name])
 
     def _delete(self, name: str) -> None:
+        if name in self.names_in(PINS):
+            self.lose_segments()
         chain = chain_of(name)
         if chain is None or chain.folder(CHAINS) not in self.store.objects:
             return

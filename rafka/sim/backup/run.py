@@ -4,6 +4,7 @@
 2  chaos; then all nodes are killed, and every listed point must be whole
 3  new disks are filled from one of those points, and the restored cluster begins a backup of its own
 4  chaos; then the checks of `restore/run.py`, and the origin's objects must be as they were
+5  the restored cluster must still have its tiered records when the origin's segments are gone
 """
 
 from collections.abc import Callable
@@ -19,12 +20,17 @@ from rafka.core.api.incremental_alter_configs_request import (
     IncrementalAlterConfigsRequest,
 )
 from rafka.core.backup.catalogue import read_sources
-from rafka.core.backup.names import PointId, chain_of
+from rafka.core.backup.metadata import image_of
+from rafka.core.backup.names import PINS, PointId, chain_of
+from rafka.core.backup.points import read_state
 from rafka.core.config.remote import store
+from rafka.core.config.remote.tiering import IS_TIERED
 from rafka.core.metadata.image import BROKER
 from rafka.core.node.quorum.config import DIRECTORY
+from rafka.core.node.services import services_of
 from rafka.core.raft.voters import NO_VOTERS
 from rafka.core.record.schema_id import SCHEMAS_TOPIC
+from rafka.sim.authentication.client import node_on
 from rafka.sim.backup import counters
 from rafka.sim.backup.counters import Counters
 from rafka.sim.backup.oracle import BackupOracle, committed_records
@@ -35,9 +41,10 @@ from rafka.sim.oracles.ledger import Violation
 from rafka.sim.random_streams import RandomStream
 from rafka.sim.restore.oracle import Era
 from rafka.sim.restore.run import KEYS, RestoreRun, replicas_of
+from rafka.sim.runs import single_node
 from rafka.sim.runs.multi_host import STEP_MS
 from rafka.sim.runs.single_node import SETTLE_MS
-from rafka.sim.world.process import MS
+from rafka.sim.world.process import MS, WALL_MS
 from rafka.sim.world.store import STORE_FAULTS
 
 _WRITTEN_TOGETHER: Final = (
@@ -69,6 +76,10 @@ class BackupRun(RestoreRun):
             store.BACKUP_BUNDLE: str(chance.one_of(1000, 5000, 1 << 20)),
         }
         self._counters = Counters()
+        for (
+            host
+        ) in self.world.hosts:  # a start takes the age of a producer with old timestamps from its segment
+            host.disk.wall_ms = lambda: WALL_MS + self.world.time_ns // MS
         super()._begin()
         self._backups = BackupOracle(self.world.store, self._oracle, self._counters)
         self._clients.start("backup-set-up", self._create_topics)
@@ -94,21 +105,31 @@ class BackupRun(RestoreRun):
         self._stop_all(is_clean=False)
         self._await("the store to be idle", lambda: not self.world.store.in_flight)
         origin = dict(self.world.store.objects)
-        self._restore(first)
+        read = partial(self._counters.read_restored, self._restore(first))
+        self._clients.start("first-reader", read, 700)
         self._clients.start("backup-operator", self._enable)
         self._live(Era.AFTER_RESTORE)
+        self.shared.rest_ms = 300
         self._await("a backup of the restored cluster", self._has_second_backup)
-        if changed := [name for name, data in origin.items() if self.world.store.objects.get(name) != data]:
+        self._await("the records of a tiered topic", lambda: self._counters.whole_reads, "BK8")
+        self._await("the end of borrowing", self._borrows_nothing, "BK8")
+        objects, lost = self.world.store.objects, self._backups.lost
+        if changed := [
+            name for name, data in origin.items() if name not in lost and objects.get(name) != data
+        ]:
             raise Violation("BK7", f"the restored cluster has changed {changed[0]}")
         self.ledger.count("BK7", len(origin))
+        self._backups.lose_segments()
+        self._clients.start("last-reader", read, 700)
+        self._await("its own copy of a tiered topic", lambda: self._counters.whole_reads > 1, "BK8")
 
-    def _await(self, what: str, is_done: Callable[[], object]) -> None:
-        until = self.world.time_ns + SETTLE_MS * MS
+    def _await(self, what: str, is_done: Callable[[], object], promise: str = "BK6") -> None:
+        until = self.world.time_ns + single_node.SETTLE_MS * MS  # the zoo shortens it
         while not is_done():
             if self.world.time_ns > until:
-                raise Violation("BK6", f"a healthy cluster waits in vain for {what}")
+                raise Violation(promise, f"a healthy cluster waits in vain for {what}")
             self.world.pass_time(STEP_MS)
-        self.ledger.count("BK6")
+        self.ledger.count(promise)
 
     def _await_point(self) -> int:
         """Wait for a point that has all that is acknowledged by now, and return the moment of this call."""
@@ -120,6 +141,7 @@ class BackupRun(RestoreRun):
         """Wait until the chains before those of the newest points are gone."""
         oldest = min(one.chain for one in self._backups.points_since(moment))
         doomed = [name for name in self.world.store.names if (chain_of(name) or oldest) < oldest]
+        doomed += self._backups.unneeded_segments(oldest)
         self._await("the deletion of expired chains", lambda: not self.world.store.objects.keys() & doomed)
 
     def _compare_unclean(self) -> None:
@@ -140,8 +162,18 @@ class BackupRun(RestoreRun):
         others = [one for one in backups.perform(read_sources()) if one != backups.source]
         return any(backups.catalogue(one).points for one in others)
 
-    def _restore(self, moment: int) -> None:
-        """Check all listed points, and replace the disks with one that is not older than a moment."""
+    def _borrows_nothing(self) -> bool:
+        nodes = (node for host in self.world.hosts if (node := node_on(host)) is not None)
+        services = (services_of(node.context)["tiering"] for node in nodes)
+        shard = next((one.collector.shard for one in services if one and one.collector.shard), None)
+        borrows = shard is None or any(one.extents.borrowed for one in shard.lists.values())
+        return not borrows and not self._backups.names_in(PINS)
+
+    def _restore(self, moment: int) -> int:
+        """Check all listed points, and replace the disks with one that is not older than a moment.
+
+        Return the end of the tiered topic.
+        """
         hosts, chance = self.world.hosts, self.chance.fork("restore")
         for point in self._backups.catalogue().points:
             self._backups.restore(point, 1, [1])
@@ -150,19 +182,25 @@ class BackupRun(RestoreRun):
             raise Violation("BK5", "expiry has left no recent restore point")
         point, brokers = chance.one_of(*usable), [host.number for host in hosts]
         discarded, disks = [host.disk.copy() for host in hosts], []
+        borrower = b"restored" * chance.happens(0.8)
         for host in hosts:
-            restoration, files = self._backups.restore(point, host.number, brokers)
+            restoration, files = self._backups.restore(point, host.number, brokers, borrower=borrower)
             voters = self._first_voters if len(hosts) > 1 else NO_VOTERS
             disks.append({**files, DIRECTORY: None, **restoration.metadata_files(voters)})
             host.disk.hold(disks[-1])
         for key in KEYS:
             self._oracle.restored(key, replicas_of(disks, key), replicas_of(discarded, key))
         self.ledger.count("backups restored")
+        state = self._backups.perform(read_state(point))
+        topic_id = image_of(state.metadata).topics[counters.TIERED].topic_id
+        return next(one.end_offset for one in state.cuts if one.topic_id == topic_id)
 
     # ---- clients -------------------------------------------------------------------------------------
 
-    def _create_topics(self, _name: str, route: BrokerRoute, _chance: RandomStream) -> WorkloadScript:
-        for name, own in counters.TOPICS.items():
+    def _create_topics(self, _name: str, route: BrokerRoute, chance: RandomStream) -> WorkloadScript:
+        uploaded = {IS_TIERED: "true", "segment.ms": "200"} if chance.happens(0.5) else {}
+        for name, given in counters.TOPICS.items():
+            own = given | uploaded if name == counters.UNCLEAN else given
             configs = [CreatableTopicConfig(name=key, value=text) for key, text in own.items()]
             topic = CreatableTopic(name=name, num_partitions=1, replication_factor=-1, configs=configs)
             while not (yield from route.to_leader(name, 0)):

@@ -14,11 +14,13 @@ from rafka.core.effects import (
     DeleteObjects,
     GetObject,
     ListObjects,
+    ObjectSlice,
     PutObject,
     Read,
     StoreEffect,
 )
 from rafka.core.events import DiskEvent, Done, Entry, Failed, Listed, Loaded
+from rafka.core.record.crc32c import crc32c
 from rafka.core.store.failures import StoreFailure
 from rafka.core.types import File, FileSlice
 from rafka.sim.faults import FaultSchedule, Source, kinds_of
@@ -139,7 +141,7 @@ class SimStore:
     def _send(self, request: _Request, disk: SimDisk) -> None:
         effect = request.effect
         if isinstance(effect, PutObject):
-            body = _body(effect, disk) if request.is_alive() else None
+            body = _body(effect, disk, self.objects) if request.is_alive() else None
             if body is None:
                 self._drop(request, StoreFailure.SOURCE)
                 return
@@ -253,8 +255,8 @@ class SimStore:
         return Listed(File(effect.name), effect.token, entries)
 
 
-def _body(effect: PutObject, disk: SimDisk) -> bytes | None:
-    """Join the pieces of a put; None if a file lacks its slice."""
+def _body(effect: PutObject, disk: SimDisk, objects: dict[str, bytes]) -> bytes | None:
+    """Join the pieces of a put; None if a file or an object lacks its slice."""
     parts = []
     for piece in effect.pieces:
         if isinstance(piece, FileSlice):
@@ -262,6 +264,10 @@ def _body(effect: PutObject, disk: SimDisk) -> bytes | None:
             if not isinstance(loaded, Loaded) or len(loaded.data) < piece.length:
                 return None
             parts.append(loaded.data)
+        elif isinstance(piece, ObjectSlice):
+            parts.append(objects.get(piece.name, b"")[piece.position : piece.position + piece.length])
+            if (len(parts[-1]), crc32c(parts[-1])) != (piece.length, piece.crc):
+                return None
         else:
             parts.append(bytes(piece))
     return b"".join(parts)

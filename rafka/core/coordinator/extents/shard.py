@@ -32,6 +32,7 @@ from rafka.core.errors import ErrorCode
 from rafka.core.events import Requested
 from rafka.core.grouping import grouped
 from rafka.core.metadata.image import Image
+from rafka.core.metadata.topics.extents_home import home_of
 from rafka.core.metadata.topics.fork_origins import all_forks, fork_origin
 from rafka.core.metadata.topics.names import REMOTE_EXTENTS
 from rafka.core.record.marker import ProducerIdAndEpoch, TransactionMarker
@@ -409,7 +410,7 @@ class ExtentCoordinator:
 
     def new_shard(self, _partition: ShardPartition, /) -> ExtentShard:
         """Create an empty shard."""
-        return ExtentShard(self.image, self.image.topics[REMOTE_EXTENTS].topic_id, self.on_garbage)
+        return ExtentShard(self.image, home_of(self.image), self.on_garbage)
 
     def split(self, event: Requested, partition_count: int) -> dict[int, object]:
         """Give every request to the one shard."""

@@ -2,6 +2,7 @@
 
 What was copied for an attempt that fails is kept for the next, so a full copy of many hours survives any number of
 elections. Its first attempt is seldom a restore point: retention and compaction have moved on meanwhile.
+The pieces of a tiered partition begin behind its extents, which `chain_segments.py` copies.
 """
 
 from collections import deque
@@ -22,14 +23,15 @@ from rafka.core.backup.rows import (
     pieces_in,
     wanted_rows,
 )
+from rafka.core.backup.segments import ExtentsByLog
 from rafka.core.effects import PutObject
 from rafka.core.events import PeerEvent, Unanswered
 from rafka.core.node import channels
+from rafka.core.node.backup.chain_segments import ChainSegments
 from rafka.core.node.backup.round import ClusterCut, Round, response_or_reason
 from rafka.core.node.backup.steps import BackupStep
 from rafka.core.node.context import NodeContext
 from rafka.core.script import Script, run
-from rafka.core.shape import field, mutable
 from rafka.core.types import Now, Token
 
 BUNDLES_AT_ONCE: Final = 4
@@ -38,36 +40,49 @@ PARTITIONS_MAX: Final = 5_000
 """In one request."""
 
 
-@mutable(repr=False)
 class ChainWriter:
     """on_attempt: takes the writer after each attempt. point: the last one stored. problem: of the last attempt."""
 
-    node: NodeContext
-    cluster_id: str
-    chain: ChainId
-    on_attempt: Callable[["ChainWriter", Now], None]
-    point: PointId | None = None
-    progress: dict[LogKey, CopyProgress] = field(factory=dict)
-    problem: str = ""
-    copied_bytes: int = 0
-    _session: int = 0
-    _pieces: bytearray = field(factory=bytearray)
-    """The rows of those since `point`."""
-    _round: Round | None = None
-    _queues: dict[int, deque[Cut]] = field(factory=dict)
-    """By leader: the partitions that are behind their cut, and in no request."""
-    _asked: dict[Token, tuple[int, list[Cut]]] = field(factory=dict)
-    _cut: ClusterCut | None = None
-    _obstacle: str = ""
-    """Why the present attempt will give no restore point."""
-    _is_stopped: bool = False
+    def __init__(
+        self,
+        node: NodeContext,
+        cluster_id: str,
+        chain: ChainId,
+        spare: ExtentsByLog,
+        on_attempt: Callable[["ChainWriter", Now], None],
+    ) -> None:
+        self.node = node
+        self.cluster_id = cluster_id
+        self.chain = chain
+        self.on_attempt = on_attempt
+        self.point: PointId | None = None
+        self.progress: dict[LogKey, CopyProgress] = {}
+        self.problem = ""
+        self._segments = ChainSegments(node.brokers, chain, self._segments_changed, spare)
+        self._session = self._pieces_bytes = 0
+        self._pieces = bytearray()
+        """The rows of those since `point`."""
+        self._round: Round | None = None
+        self._queues: dict[int, deque[Cut]] = {}
+        """By leader: the partitions that are behind their cut, and in no request."""
+        self._asked: dict[Token, tuple[int, list[Cut]]] = {}
+        self._cut: ClusterCut | None = None
+        self._obstacle = ""
+        """Why the present attempt will give no restore point."""
+        self._is_stopped = False
+
+    @property
+    def copied_bytes(self) -> int:
+        """The size of the records that it has uploaded."""
+        return self._pieces_bytes + self._segments.copied_bytes
 
     def resume(self, point: PointId, cuts: list[Cut]) -> None:
         """Go on from a stored point."""
         self.point = point
         self.progress = {
-            one.key: CopyProgress(one.start_offset, one.end_offset, one.last_epoch) for one in cuts
+            one.key: CopyProgress(one.tail.start_offset, one.end_offset, one.last_epoch) for one in cuts
         }
+        self._segments.resume(cuts)
 
     def attempt(self, now: Now) -> None:
         """Try to add a point. The last attempt must have ended."""
@@ -78,6 +93,7 @@ class ChainWriter:
     def stop(self) -> None:
         """Begin nothing more, and report nothing."""
         self._is_stopped, self._asked = True, {}
+        self._segments.stop()
         if self._round is not None:
             self._round.cancel()
 
@@ -94,7 +110,11 @@ class ChainWriter:
             self._end(result, now)
             return
         self._cut, self._queues = result, {}
-        self.progress = {cut.key: _continued(self.progress.get(cut.key), cut) for cut, _ in result.cuts}
+        self.progress = {
+            cut.key: _continued(None if self._segments.has_shrunk(cut) else self.progress.get(cut.key), cut)
+            for cut, _ in result.cuts
+        }
+        self._segments.follow(result.cuts, self.progress, now)
         for cut, leader in result.cuts:
             if self.progress[cut.key].end_offset < cut.end_offset:
                 self._queues.setdefault(leader, deque()).append(cut)
@@ -143,7 +163,7 @@ class ChainWriter:
                 before.start_offset, piece.end_offset, piece.last_epoch, least_end
             )
             self._pieces += piece_rows([piece] if piece.size_bytes else [])
-            self.copied_bytes += piece.size_bytes
+            self._pieces_bytes += piece.size_bytes
             if piece.end_offset < cut.end_offset and piece.size_bytes:
                 return True
             if least_end <= cut.end_offset:
@@ -153,42 +173,54 @@ class ChainWriter:
         self._obstacle = self._obstacle or f"records of {name} were removed before they were copied"
         return False
 
+    def _segments_changed(self, obstacle: str, now: Now) -> None:
+        if self._cut is not None:
+            self._obstacle = self._obstacle or obstacle
+            self._conclude(now)
+
     # ---- the point -----------------------------------------------------------------------------------
 
     def _conclude(self, now: Now) -> None:
-        if self._asked or self._cut is None:
+        if self._asked or self._cut is None or (self._segments.awaited and not self._obstacle):
             return
         if self._obstacle:
             self._end(self._obstacle, now)
             return
         number = 0 if self.point is None else self.point.number + 1
         point = PointId(self.chain, number, self._cut.time_ms, self.node.entropy.below(1 << 32))
-        run(self._store(point, self._cut), self.node.out, self._end)
+        whole, self._cut = self._cut, None
+        run(self._store(point, whole), self.node.out, self._end)
 
     def _store(self, point: PointId, whole: ClusterCut) -> Script[str]:
         """A put that fails may land later. That point is right too, and the next one does not build on it."""
         cuts = [
-            cut._replace(
-                start_offset=max(cut.start_offset, copied.start_offset), last_epoch=copied.last_epoch
+            self._segments.completed(
+                cut._replace(
+                    start_offset=max(cut.start_offset, copied.start_offset), last_epoch=copied.last_epoch
+                )
             )
             for cut, _ in whole.cuts
             for copied in (self.progress[cut.key],)
         ]
         state = PointState(self.cluster_id, cuts, whole.metadata)
+        segments = bytes(self._segments.rows)
+        parts = encode_point(point, self.point, bytes(self._pieces), segments, state)
         try:
-            ensure_stored(
-                (yield PutObject(point.name, encode_point(point, self.point, bytes(self._pieces), state)))
-            )
+            ensure_stored((yield PutObject(point.name, parts)))
         except BackupError as error:
             return str(error)
         self.point, self._pieces = point, bytearray()
+        self._segments.rows, self._segments.spare = self._segments.rows[len(segments) :], {}
         return ""
 
 
 def _continued(copied: CopyProgress | None, cut: Cut) -> CopyProgress:
-    """Return what is copied of a partition; nothing if retention has passed it, or the log has lost some of it."""
-    if copied is not None and max(cut.start_offset, copied.start_offset) < copied.end_offset:
+    """Return what is copied of a partition; nothing if retention or the extents have passed it, or the log differs."""
+    if (
+        copied is not None
+        and max(cut.start_offset, copied.start_offset, cut.stored_end - 1) < copied.end_offset
+    ):
         has_diverged = copied.end_offset == cut.end_offset and cut.last_epoch not in (-1, copied.last_epoch)
         if max(copied.end_offset, copied.least_end) <= cut.end_offset and not has_diverged:
             return copied
-    return CopyProgress(cut.start_offset, cut.start_offset)
+    return CopyProgress(cut.tail.start_offset, cut.tail.start_offset)

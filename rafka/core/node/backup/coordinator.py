@@ -8,13 +8,13 @@ its first point. Until then the old one goes on.
 from typing import Final
 
 from rafka.core.backup.catalogue import Catalogue, expire, read_catalogue
-from rafka.core.backup.names import CHAINS, ChainId, PointId, new_chain
+from rafka.core.backup.names import ChainId, PointId, new_chain
 from rafka.core.backup.points import read_state
-from rafka.core.backup.reads import BackupError, DamagedBackup, ensure_stored
+from rafka.core.backup.reads import BackupError, DamagedBackup
 from rafka.core.backup.rows import Cut
+from rafka.core.backup.segments import ExtentsByLog, begin_chain, collect_segments, read_extents
 from rafka.core.config.remote.store import BACKUP_FULL_INTERVAL, BACKUP_INTERVAL, BACKUP_RETENTION
 from rafka.core.config.resolve import broker_number
-from rafka.core.effects import PutObject
 from rafka.core.machine import bind
 from rafka.core.node.backup.chain import ChainWriter
 from rafka.core.node.context import NodeContext
@@ -105,9 +105,18 @@ class BackupCoordinator:
 
     def _begin_chain(self, now: Now) -> Script[None]:
         chain = new_chain(self.source, self._chains + 1, now.wall, self.node.entropy.below(1 << 32))
-        ensure_stored((yield PutObject(chain.folder(CHAINS), [b""])))
+        last = None if self.writer is None else self.writer.point
+        spare = {} if last is None else (yield from self._spare_segments(last))
+        spare = yield from begin_chain(chain, last and last.chain, spare)
         self._chains = chain.number
-        self.full = self._start(chain)
+        self.full = self._start(chain, spare)
+
+    def _spare_segments(self, point: PointId) -> Script[ExtentsByLog]:
+        try:
+            return (yield from read_extents(point, (yield from read_state(point)).cuts))
+        except DamagedBackup as error:
+            self.node.out.note("error", "backup damaged", reason=str(error))
+            return {}
 
     def _list(self, now: Now) -> Script[None]:
         catalogue = yield from read_catalogue(self.source)
@@ -122,10 +131,11 @@ class BackupCoordinator:
             and self.writer is None
             and (self.full is None or self.full.chain != last[0].chain)
         ):
-            self.writer = self._start(last[0].chain)
+            self.writer = self._start(last[0].chain, {})
             self.writer.resume(*last)
         self._has_listed, retention_ms = True, self._setting(BACKUP_RETENTION)
         yield from expire(catalogue, now.wall - retention_ms)
+        yield from collect_segments(self.source)
         self._list_at = now.mono + min(LISTING_MS_MAX, retention_ms // 4) * MS
 
     def _is_superseded(self, writer: ChainWriter, catalogue: Catalogue) -> bool:
@@ -146,8 +156,8 @@ class BackupCoordinator:
 
     # ---- the writers ---------------------------------------------------------------------------------
 
-    def _start(self, chain: ChainId) -> ChainWriter:
-        writer = ChainWriter(self.node, self.cluster_id, chain, self._attempted)
+    def _start(self, chain: ChainId, spare: ExtentsByLog) -> ChainWriter:
+        writer = ChainWriter(self.node, self.cluster_id, chain, spare, self._attempted)
         self._attempts[chain] = 0, 0
         self.node.out.alarms.set(bind(self._attempt, chain), MonoNs(0))
         return writer

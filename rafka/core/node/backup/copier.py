@@ -9,8 +9,9 @@ from typing import Final
 
 from rafka.core.api.back_up_logs_response import BackUpLogsResponse
 from rafka.core.backup.names import ChainId
-from rafka.core.backup.reads import BackupError, ensure_stored, read_checked
+from rafka.core.backup.reads import BackupError, ensure_stored
 from rafka.core.backup.rows import OUTDATED, CopiedPiece, CopyProgress, Cut, piece_rows
+from rafka.core.backup.segments import read_chunk, read_index
 from rafka.core.effects import PutObject
 from rafka.core.errors import ErrorCode
 from rafka.core.log.compaction.removals import FollowerFetch
@@ -22,7 +23,6 @@ from rafka.core.record.crc32c import crc32c_from
 from rafka.core.replication.partition import Partition
 from rafka.core.script import Script
 from rafka.core.shape import field, mutable
-from rafka.core.store.layout import index_in
 
 TOMBSTONES_NS: Final = 60_000_000_000
 """How long the cleaner keeps tombstones and markers for a copy that has not come back."""
@@ -60,7 +60,7 @@ class Copier:
         return BackUpLogsResponse(rows=piece_rows(pieces))
 
     def _piece(self, cut: Cut, progress: CopyProgress) -> Script[CopiedPiece]:
-        partition, offset = self._led(cut), progress.end_offset
+        partition, offset = led(self.partitions, cut), progress.end_offset
         log, is_empty = partition.log, progress.start_offset == offset
         outdated = CopiedPiece(*cut.key, offset, OUTDATED)
         has_diverged = offset > log.log_start_offset and log.epochs.at(offset - 1) != progress.last_epoch
@@ -70,7 +70,7 @@ class Copier:
         while piece.end_offset < cut.end_offset and self._size_bytes < self.bundle_bytes:
             reached = piece.end_offset
             batches = yield from _read(log, reached, min(ON_LOOP_BYTES, self.bundle_bytes), piece.last_epoch)
-            self._led(cut)
+            led(self.partitions, cut)
             if batches is None:
                 return outdated
             first, is_first = batches[0][1], is_empty and reached == offset
@@ -106,12 +106,6 @@ class Copier:
             end_offset=end, last_epoch=epoch, least_end=least_end, size_bytes=size_bytes, crc=crc
         )
 
-    def _led(self, cut: Cut) -> Partition:
-        partition = (self.partitions.by_id(cut.topic_id) or {}).get(cut.partition)
-        if partition is None or partition.following is not None or partition.leader_epoch != cut.leader_epoch:
-            raise BackupError("a partition was deleted, or has a new leader")
-        return partition
-
     def _may_continue(self, partition: Partition, offset: int, *, is_empty: bool) -> bool:
         """Like a follower, a copy must not miss the tombstone or marker of a record that it has."""
         log = partition.log
@@ -120,6 +114,14 @@ class Copier:
         reader = -1 - self.chain.number % 2  # two chains are copied at a time
         fetch = FollowerFetch(reader, self.session, partition.leader_epoch, offset, is_empty)
         return log.removals.admits(fetch, self.mono_ns + TOMBSTONES_NS)
+
+
+def led(partitions: Partitions, cut: Cut) -> Partition:
+    """Return the partition of a cut, if this broker still leads it in that epoch. Raises BackupError."""
+    partition = (partitions.by_id(cut.topic_id) or {}).get(cut.partition)
+    if partition is None or partition.following is not None or partition.leader_epoch != cut.leader_epoch:
+        raise BackupError("a partition was deleted, or has a new leader")
+    return partition
 
 
 def _read(log: Log, offset: int, size_bytes: int, last_epoch: int) -> Script[list[Batch] | None]:
@@ -136,12 +138,7 @@ def _read(log: Log, offset: int, size_bytes: int, last_epoch: int) -> Script[lis
         gap = empty_batch(offset, min(log.log_start_offset, offset + _GAP_MAX))
         patch(gap, offset, max(last_epoch, 0))
         return split(memoryview(gap))
-    name = extent.object_id.name
-    index = index_in((yield from read_checked(name, extent.size_bytes, extent.index_bytes, extent.index_crc)))
+    index = yield from read_index(extent)
     number = next(at for at, one in enumerate(index.chunks) if one.end_offset > offset)
-    start, chunk = index.chunks[number - 1].end_position if number else 0, index.chunks[number]
-    data = bytearray((yield from read_checked(name, start, chunk.end_position - start, chunk.crc)))
-    if extent.topic_id != log.identity[0]:  # its readers see epoch 0 too
-        for view, header in split(memoryview(data)):
-            patch(view, header.base_offset, 0)
-    return [one for one in split(memoryview(data)) if one[1].last_offset >= offset]
+    batches = yield from read_chunk(extent, index, number, log.identity[0])
+    return [one for one in batches if one[1].last_offset >= offset]

@@ -1,4 +1,4 @@
-"""A leader's part in cutting a restore point: every step of `steps.py` but the copy."""
+"""A leader's part in cutting a restore point: every step of `steps.py` but the copies."""
 
 from typing import Final
 
@@ -130,6 +130,8 @@ class Cutter:
         if log.is_offline:
             return f"{log.directory} is offline"
         is_loading = self.node.is_opening(partition) or log.earliest_offset < 0
+        if log.config.tiering is not None and REMOTE_EXTENTS in self.node.image.topics:
+            is_loading = is_loading or log.remote is None
         if partition.topic == TRANSACTION_STATE:
             runtime = self.node.coordinators.find(TRANSACTION_STATE)
             is_loading = is_loading or runtime is None or partition.index not in runtime.shards
@@ -151,10 +153,12 @@ class Cutter:
 def cut_of(partition: Partition) -> Cut:
     """Return the committed offsets of a partition that this broker leads."""
     log, end = partition.log, partition.high_watermark
-    start = min(log.earliest_offset, end)
-    return Cut(
-        partition.topic_id, partition.index, partition.leader_epoch, start, end, log.epochs.at(end - 1)
-    )
+    start = min(log.earliest_offset if log.remote is None else log.remote_start, end)
+    cut = Cut(partition.topic_id, partition.index, partition.leader_epoch, start, end, log.epochs.at(end - 1))
+    if log.remote is None or not (count := log.remote.extents.index_of(end)):
+        return cut
+    last = log.remote.extents.at(count - 1)
+    return cut._replace(stored_end=last.end_offset, stored_epoch=last.last_epoch)
 
 
 def _has_led(partition: Partition, leader_epoch: int, time_ns: int) -> bool:

@@ -3,6 +3,8 @@
 Each node does this by itself, and all compute the same metadata. The first voters get it as a snapshot, and the
 directory is marked as a restored copy: so the first controller skips the origin's producer ids and leader epochs
 (`quorum/restore_records.py`). The store is only read.
+
+The segments of tiered topics need no download: the new cluster borrows them, and copies them while it runs.
 """
 
 from collections.abc import Callable, Sequence
@@ -10,14 +12,19 @@ from typing import Final
 
 from rafka.core.backup.catalogue import Catalogue
 from rafka.core.backup.erasures import newest_erasures
+from rafka.core.backup.first_lists import list_batches, topic_records
 from rafka.core.backup.log_files import LogFiles
 from rafka.core.backup.metadata import image_of, restored_image
 from rafka.core.backup.names import PointId
 from rafka.core.backup.points import PointState, read_state
 from rafka.core.backup.replay import plan_replay, replay
-from rafka.core.backup.rows import LogKey
+from rafka.core.backup.rows import Cut, LogKey
+from rafka.core.backup.segments import read_extents
+from rafka.core.config.remote.tiering import is_tiered
 from rafka.core.metadata.image import Image
 from rafka.core.metadata.topics.erasures import erasure_records
+from rafka.core.metadata.topics.extents_home import home_record
+from rafka.core.metadata.topics.names import REMOTE_EXTENTS
 from rafka.core.node.partitions import directory_of
 from rafka.core.node.quorum.config import DIRECTORY
 from rafka.core.node.quorum.image_snapshot import encode_image
@@ -43,15 +50,22 @@ class RestoredLogs:
 
 @value
 class Restoration:
-    """A restore point, and the metadata of the cluster that is made from it."""
+    """A restore point, and the metadata of the cluster that is made from it.
+
+    borrowing: the partitions whose segments stay in the store.
+    """
 
     point: PointId
     state: PointState
     image: Image
+    borrowing: list[Cut]
+    borrower: bytes
 
     def metadata_files(self, voters: VoterSet) -> dict[str, bytes]:
         """Return the files of a first voter, by name. voters: empty for a node on its own."""
         time_ms = self.point.time_ms
+        if self.borrowing and not voters:
+            self.image.apply(home_record(self.borrower))
         snapshot = encode_image(
             self.image, FIRST_SNAPSHOT.epoch, voters, contained_ms=time_ms, wall_ms=time_ms
         )
@@ -62,12 +76,8 @@ class Restoration:
 
         Raises BackupError and StorageError.
         """
-        logs: dict[LogKey, LogFiles] = {}
-        for cut in self.state.cuts:
-            topic = self.image.topics_by_id[cut.topic_id]
-            if node_id in topic.partitions[cut.partition].replicas:
-                segment_bytes = self.image.log_config(topic.name).segment_bytes
-                logs[cut.key] = LogFiles(directory_of(topic.name, cut.partition), cut, segment_bytes)
+        cuts = {one.key: one for one in (*self.state.cuts, *(cut.tail for cut in self.borrowing))}
+        logs = {key: log for key, cut in cuts.items() if (log := self._files(cut, node_id)) is not None}
         plan = yield from plan_replay(self.point, [one.cut for one in logs.values()])
         done_bytes = 0
 
@@ -83,14 +93,43 @@ class Restoration:
         yield from replay(plan, take)
         for log in used:
             yield from log.end(self.point.time_ms)
+        if self.borrowing:
+            yield from self._write_lists(node_id)
         return RestoredLogs(len(logs), plan.size_bytes, sum(one.aborted for one in used))
 
+    def _files(self, cut: Cut, node_id: int) -> LogFiles | None:
+        topic = self.image.topics_by_id[cut.topic_id]
+        if node_id not in topic.partitions[cut.partition].replicas:
+            return None
+        segment_bytes = self.image.log_config(topic.name).segment_bytes
+        return LogFiles(directory_of(topic.name, cut.partition), cut, segment_bytes)
 
-def plan_restoration(catalogue: Catalogue, point: PointId, brokers: Sequence[int]) -> Script[Restoration]:
-    """Plan a cluster with these brokers. Raises BackupError."""
+    def _write_lists(self, node_id: int) -> Script[None]:
+        log = self._files(Cut(self.image.topics[REMOTE_EXTENTS].topic_id, 0, 0, 0, 0, 0), node_id)
+        if log is not None:
+            lists = yield from read_extents(self.point, self.borrowing)
+            yield from log.begin()
+            for batch in list_batches(self.borrowing, lists, self.point.time_ms):
+                yield from log.append([batch])
+            yield from log.end(self.point.time_ms)
+
+
+def plan_restoration(
+    catalogue: Catalogue, point: PointId, brokers: Sequence[int], *, borrower: bytes = b""
+) -> Script[Restoration]:
+    """Plan a cluster with these brokers. Raises BackupError.
+
+    borrower: the id of this node's directory, if the cluster will have the backup's store. Otherwise all is downloaded.
+    """
     state = yield from read_state(point)
-    image = restored_image(image_of(state.metadata), state.cuts, brokers)
-    for topic_id, erasures in (yield from newest_erasures(catalogue, point, image.topics_by_id)).items():
+    old = image_of(state.metadata)
+    image = restored_image(old, state.cuts, brokers)
+    tiered = {one.topic_id for one in old.topics.values() if borrower and is_tiered(old.own_config(one.name))}
+    borrowing = [one for one in state.cuts if one.topic_id in tiered and one.start_offset < one.stored_end]
+    for record in topic_records(old, point, brokers) if borrowing else ():
+        image.apply(record)
+    topics = [one.topic_id for one in image.topics.values() if one.name != REMOTE_EXTENTS]
+    for topic_id, erasures in (yield from newest_erasures(catalogue, point, topics)).items():
         for record in erasure_records(image, image.topics_by_id[topic_id], erasures):
             image.apply(record)
-    return Restoration(point, state, image)
+    return Restoration(point, state, image, borrowing, borrower)

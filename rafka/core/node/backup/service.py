@@ -18,9 +18,11 @@ from rafka.core.metadata.image import NO_BROKER
 from rafka.core.node.backup.coordinator import BackupCoordinator
 from rafka.core.node.backup.copier import Copier
 from rafka.core.node.backup.cutter import Cutter
+from rafka.core.node.backup.segment_copier import SegmentCopier
 from rafka.core.node.backup.steps import BackupStep
 from rafka.core.node.context import NodeContext
 from rafka.core.script import run, until
+from rafka.core.store.extents import EXTENT_BYTES, extents_in
 from rafka.core.types import ConnId, Now
 
 
@@ -30,6 +32,7 @@ class BackupService:
     def __init__(self, node: NodeContext) -> None:
         self._node = node
         self._cutter = Cutter(node, node.entropy.below(1 << 62))
+        self._segments = SegmentCopier(node)
         self._cluster_id = node.control.quorum.config.cluster_id
         self._is_serving = False
         self.coordinator: BackupCoordinator | None = None
@@ -97,6 +100,11 @@ class BackupService:
             copier = Copier(node.partitions, chain, request.session, *bundle, now.mono)
             script = until(lambda: not self._is_serving, copier.copy(wanted_in(request.rows)))
             run(script, node.out, bind(self._reply, asker))
+        elif request.step == BackupStep.SEGMENTS:
+            (wanted,), spare = wanted_in(request.rows[:WANTED_BYTES]), extents_in(request.rows[WANTED_BYTES:])
+            self._reply(
+                asker, self._segments.answer(ChainId(self._source, request.chain), *wanted, spare), now
+            )
         else:
             self._cutter.handle(event, now)
 
@@ -123,8 +131,9 @@ class BackupService:
 
 
 def _fault_of(request: BackUpLogsRequest) -> str:
-    is_whole = CHAIN.fullmatch(request.chain) and not len(request.rows) % WANTED_BYTES
-    is_valid = BackupStep.PROBE <= request.step < BackupStep.COPY or (
-        request.step == BackupStep.COPY and is_whole
+    step, size_bytes = request.step, len(request.rows)
+    is_whole = (step == BackupStep.COPY and not size_bytes % WANTED_BYTES) or (
+        step == BackupStep.SEGMENTS and size_bytes % EXTENT_BYTES == WANTED_BYTES
     )
+    is_valid = BackupStep.PROBE <= step < BackupStep.COPY or (is_whole and CHAIN.fullmatch(request.chain))
     return "" if is_valid else "the request is malformed"

@@ -7,6 +7,7 @@
     SCHEMAS   then the schemas, which therefore include all that a record names
     CONFIRM   commits go on. None has happened since HOLD, and each leader proves that it was not deposed
     COPY      the leaders upload their logs up to the cuts
+    SEGMENTS  the leaders copy the objects of tiered topics, also between the rounds
 
 So each transaction has its commit marker in all cuts of its partitions, or in none. That rests on what CONFIRM checks.
 The hold only makes the check likely to pass, and may end at any time.
@@ -30,6 +31,7 @@ class BackupStep(IntEnum):
     CONFIRM = 5
     RELEASE = 6
     COPY = 7
+    SEGMENTS = 8
 
 
 def step_of(topic: str) -> BackupStep:

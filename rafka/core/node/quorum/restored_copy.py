@@ -47,10 +47,13 @@ class RestoredCopy:
 
     def records(self, now: Now) -> list[Message]:
         """Return the records that skip the original's numbers."""
+        from rafka.core.metadata.topics.extents_home import home_records
         from rafka.core.node.quorum.restore_records import restore_records
 
         self.measure_age(now)
-        return restore_records(self.quorum.image, self._age_ms, now.wall)
+        return restore_records(self.quorum.image, self._age_ms, now.wall) + home_records(
+            self.quorum.image, now
+        )
 
     def finish(self) -> None:
         """Remove the marker."""

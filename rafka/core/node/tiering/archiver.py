@@ -79,7 +79,7 @@ class Archiver:
     end_offset: int = 0
     _call: ExtentCall | None = None
     eraser: StoreEraser | None = None
-    """Set with the first list, if the store may have erased records."""
+    """Set with the first list, if the store may have erased records or the list borrows objects."""
     _tail: TailWait | None = None
     _has_tail: bool = False
     _wanted_end: int = 0
@@ -170,6 +170,8 @@ class Archiver:
             )
         if self.failures >= _FAILURES_REPORTED and self._due_ms is not None:
             return f"uploads fail, so records stay on the disks: {self._last_failure}"
+        if self.extents.borrowed and self.erasure_problem:
+            return f"restored records cannot be copied from the backup: {self.erasure_problem}"
         return self.reader.problem(now)
 
     # ---- the next step -------------------------------------------------------------------------------
@@ -285,7 +287,7 @@ class Archiver:
             self._ask(ExtentOperation.LIST, bind(self._listed, (head, extents)), last)
             return
         self.reader.extents, self._has_strays = extents, False
-        if self.eraser is None and self._has_erased_objects:
+        if self.eraser is None and self._must_rewrite:
             tools = self.reader.cache, self.tools.client
             self.eraser = StoreEraser(self.partition, self.leader_epoch, *tools, page.list_version)
         self._take_head(replaced(page, extents=b""))
@@ -377,17 +379,18 @@ class Archiver:
             self.tools.uploads.add(until(lambda: not self.is_current, self._upload(due)), self._put)
         elif self._has_strays:
             self._ask(ExtentOperation.APPEND, bind(self._changed, None))
-        elif self.eraser is not None and self._has_erased_objects and now.mono >= self.eraser.retry_at:
+        elif self.eraser is not None and self._must_rewrite and now.mono >= self.eraser.retry_at:
             self._is_uploading = True
             self.tools.uploads.add(until(lambda: not self.is_current, self._erase(self.eraser)), self._erased)
 
     @property
-    def _has_erased_objects(self) -> bool:
+    def _must_rewrite(self) -> bool:
         erasures = self.partition.log.config.erasures
-        return erasures is not None and not erasures.is_stored(self.partition.index)
+        has_erased = erasures is not None and not erasures.is_stored(self.partition.index)
+        return has_erased or self.extents.borrowed > 0
 
     def _erase(self, eraser: StoreEraser) -> Script[Extent | str | None]:
-        if self._list is None:
+        if self._list is None or not self._must_rewrite:
             return None
         return (yield from eraser.step(self.extents, self._list, self.tools.entropy.below(1 << 32)))
 

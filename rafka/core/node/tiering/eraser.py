@@ -4,6 +4,7 @@
     then: wait until the store has no older object that the list lacks ──▶ tell the controller
 
 Uploads wait until the local log is erased. So objects from this epoch's first version on need no scan.
+Borrowed extents come first, from the newest back, and are copied with or without a hit.
 """
 
 from collections.abc import Iterator
@@ -65,6 +66,8 @@ class StoreEraser:
         while extent is not None and extent.version >= self.first_version:
             self._offset = extent.end_offset
             extent = extents.after(self._offset)
+        if is_borrowed := extents.borrowed > 0:
+            extent = extents.at(extents.borrowed - 1)
         try:
             if extent is None:
                 yield from self._finish(extents, head)
@@ -72,7 +75,7 @@ class StoreEraser:
             index = index_in(
                 (yield from self._read(extent, extent.size_bytes, extent.index_bytes, extent.index_crc))
             )
-            if (yield from self._has_hit(extent, index)):
+            if is_borrowed or (yield from self._has_hit(extent, index)):
                 identity = (head.home, *self.partition.log.identity, head.list_version, nonce)
                 return (yield from self._copy(extent, index, Extent._make((*extent[:-5], *identity))))
         except (CorruptRecord, DecryptionError, ErasureFailure, StorageError) as error:
@@ -149,6 +152,7 @@ class StoreEraser:
         if isinstance(answer, Failed):
             self.problem = f"a rewritten object cannot be stored: {answer.text}"
             return answer.text
+        self.problem, self._pauses = "", 0
         return renamed._replace(size_bytes=size_bytes, index_bytes=len(encoded), index_crc=crc32c(encoded))
 
     # ---- the end -------------------------------------------------------------------------------------

@@ -15,6 +15,7 @@ from rafka.core.effects import Reply
 from rafka.core.errors import ErrorCode
 from rafka.core.events import Requested
 from rafka.core.machine import bind
+from rafka.core.metadata.topics.extents_home import lender_of
 from rafka.core.metadata.topics.names import REMOTE_EXTENTS
 from rafka.core.node.context import NodeContext
 from rafka.core.node.script_pool import ScriptPool
@@ -22,6 +23,7 @@ from rafka.core.node.tiering.archiver import Archiver, ArchiveTools
 from rafka.core.node.tiering.chunks import ChunkCache
 from rafka.core.node.tiering.client import ExtentCall, ExtentClient
 from rafka.core.node.tiering.collector import Collector
+from rafka.core.node.tiering.pin import Pin
 from rafka.core.node.tiering.reader import RemoteReader
 from rafka.core.node.tiering.routes import ExtentRoutes
 from rafka.core.replication.partition import Partition
@@ -45,6 +47,7 @@ class TieringService:
         self.archivers: dict[Partition, Archiver] = {}
         self.cache = ChunkCache(out, settings.number(CACHE_BYTES))
         self.collector = Collector(out, node.coordinators, settings.number(ORPHAN_INTERVAL) * MS)
+        self._pin: Pin | None = None
         routes.on_garbage, routes.take = self._collect, self._take_upload
         chunk_bytes, uploads = settings.number(CHUNK_BYTES), ScriptPool(out, settings.number(UPLOADS))
         client = ExtentClient(node.brokers)
@@ -111,6 +114,9 @@ class TieringService:
         if not self._is_serving:
             return
         self.collector.check(now)
+        if (shard := self.collector.shard) is not None and (source := lender_of(self._node.image)):
+            self._pin = self._pin or Pin(self._node.out, source, self.collector.interval_ns)
+            self._pin.check(shard, now)
         tiered = (one for one in self._node.partitions if one.log.config.tiering is not None)
         self._checks.begin(dict.fromkeys([*self.archivers, *tiered]), now)
 

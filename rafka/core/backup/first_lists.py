@@ -1,0 +1,56 @@
+"""The `__remote_extents` that a restored cluster begins with. Its lists borrow the segments of the restore point."""
+
+from collections.abc import Iterator, Sequence
+from hashlib import blake2b
+from itertools import islice
+from typing import Final
+
+from rafka.core.backup.metadata import first_state
+from rafka.core.backup.names import PointId
+from rafka.core.backup.rows import Cut
+from rafka.core.backup.segments import ExtentsByLog
+from rafka.core.coordinator.extents.records import ListHead, extent_record, head_record
+from rafka.core.coordinator.shard import ShardRecord
+from rafka.core.message import Message
+from rafka.core.metadata.image import TOPIC, Image
+from rafka.core.metadata.topics.extents_home import lender_record
+from rafka.core.metadata.topics.names import REMOTE_EXTENTS
+from rafka.core.record.batch import Batch, Header, patch
+from rafka.core.record.builder import Record, build_batch
+from rafka.core.stored.config_record import ConfigRecord
+from rafka.core.stored.topic_record import TopicRecord
+from rafka.core.types import Uuid
+
+BATCH_RECORDS: Final = 1_000
+
+
+def topic_records(old: Image, point: PointId, brokers: Sequence[int]) -> list[Message]:
+    """Return the topic with the origin's settings and number of replicas, and with another id."""
+    topic_id = Uuid(b"\x01" + blake2b(point.name.encode(), digest_size=15).digest())
+    replicas = sorted(brokers)[: len(old.topics[REMOTE_EXTENTS].partitions[0].replicas)]
+    return [
+        TopicRecord(name=REMOTE_EXTENTS, topic_id=topic_id),
+        first_state((topic_id, 0), replicas, 0),
+        *(
+            ConfigRecord(resource_type=TOPIC, resource_name=REMOTE_EXTENTS, name=name, value=text)
+            for name, text in old.own_config(REMOTE_EXTENTS).items()
+        ),
+        lender_record(point.chain.source),
+    ]
+
+
+def list_batches(cuts: Sequence[Cut], lists: ExtentsByLog, time_ms: int) -> Iterator[Batch]:
+    """Yield the topic's log."""
+    records, offset = _list_records(cuts, lists), 0
+    while page := [Record(*one) for one in islice(records, BATCH_RECORDS)]:
+        batch = bytearray(build_batch(page, timestamp=time_ms))
+        patch(batch, offset, 0)
+        offset += len(page)
+        yield memoryview(batch), Header(batch)
+
+
+def _list_records(cuts: Sequence[Cut], lists: ExtentsByLog) -> Iterator[ShardRecord]:
+    for cut in cuts:
+        extents = lists[cut.key]
+        yield from (extent_record(cut.key, extents.at(index)) for index in range(len(extents)))
+        yield head_record(cut.key, ListHead(1, 0, cut.start_offset, cut.stored_end, cut.stored_epoch))

@@ -1,0 +1,144 @@
+"""The segments of a backup: copies of the objects of tiered topics, which chains share.
+
+A chain names the segments that it has copied itself, and those that its marker lists. It may take over those of a
+restore point only if that point's marker is still there after its own was stored. So a segment that is older than a
+listing of the markers, and that no listed chain may name, is garbage for good, whoever else begins or deletes chains.
+
+    marker   for each segment the number of its maker and its nonce, uint32 each; then the CRC. Empty if it lists none
+"""
+
+import re
+from collections.abc import Iterable, Iterator
+from struct import Struct
+from typing import Final
+
+from rafka.core.backup.names import CHAINS, PINS, ROOT, SEGMENTS, ChainId, PointId, chain_of
+from rafka.core.backup.points import read_segments
+from rafka.core.backup.reads import (
+    DamagedBackup,
+    delete,
+    each_entry,
+    ensure_stored,
+    page_of,
+    read_checked,
+    read_until,
+)
+from rafka.core.backup.rows import Cut, LogKey, segments_from_last
+from rafka.core.effects import OBJECTS_MAX, PutObject
+from rafka.core.events import Entry
+from rafka.core.record.batch import Batch, patch, split
+from rafka.core.record.crc32c import crc32c
+from rafka.core.script import Script
+from rafka.core.store.extents import Extent, Extents
+from rafka.core.store.layout import ExtentIndex, index_in
+
+ExtentsByLog = dict[LogKey, Extents]
+
+_NAME: Final = re.compile(rf"{ROOT}/\w+/{SEGMENTS}/([0-9a-f]{{16}})/.*-([0-9a-f]{{8}})")
+_LISTED: Final = Struct(">60x4s32x4s")
+"""Of an extent's row: the number of its maker, and its nonce."""
+
+
+def read_extents(point: PointId, cuts: Iterable[Cut]) -> Script[ExtentsByLog]:
+    """Return the segments of those of a point's partitions that have any. Raises BackupError.
+
+    Each begins where the one before it ends. If a partition was copied anew, the newest row with that end counts.
+    """
+    lacking = {
+        one.key: (one.start_offset, one.stored_end) for one in cuts if one.start_offset < one.stored_end
+    }
+    found = {key: bytearray() for key in lacking}
+    step: PointId | None = point
+    while lacking and step is not None:
+        rows, step = yield from read_segments(step)
+        for key, end_offset, row in segments_from_last(rows):
+            if key in lacking and lacking[key][1] == end_offset:
+                found[key] += row[::-1]
+                start, end = lacking[key] = lacking[key][0], int.from_bytes(row[:8])
+                if end <= start:
+                    del lacking[key]
+    if lacking:
+        raise DamagedBackup(f"the chain of {point.name} lacks segments of {len(lacking)} partition(s)")
+    lists = {key: Extents() for key in found}
+    for key, extents in lists.items():
+        extents.extend(bytes(found.pop(key)[::-1]))
+    return lists
+
+
+def read_index(extent: Extent) -> Script[ExtentIndex]:
+    """Return the index of an extent's object. Raises BackupError."""
+    name = extent.object_id.name
+    return index_in((yield from read_checked(name, extent.size_bytes, extent.index_bytes, extent.index_crc)))
+
+
+def read_chunk(extent: Extent, index: ExtentIndex, number: int, topic_id: bytes) -> Script[list[Batch]]:
+    """Return a chunk as a topic's readers see it: with epoch 0 if another has uploaded it. Raises BackupError."""
+    start, chunk = index.chunks[number - 1].end_position if number else 0, index.chunks[number]
+    data = yield from read_checked(extent.object_id.name, start, chunk.end_position - start, chunk.crc)
+    if extent.topic_id == topic_id:
+        return split(memoryview(data))
+    own = memoryview(bytearray(data))
+    for view, header in split(own):
+        patch(view, header.base_offset, 0)
+    return split(own)
+
+
+# ---- sharing -----------------------------------------------------------------------------------------
+
+
+def begin_chain(chain: ChainId, before: ChainId | None, spare: ExtentsByLog) -> Script[ExtentsByLog]:
+    """Store a chain's marker. Return the segments of the chain before that it may name. Raises BackupError."""
+    listed = b"".join(
+        b"".join(maker + nonce for maker, nonce in _LISTED.iter_unpack(page)) for page in _pages(spare)
+    )
+    ensure_stored((yield PutObject(chain.folder(CHAINS), [listed and listed + crc32c(listed).to_bytes(4)])))
+    return spare if spare and before in (yield from _markers(chain.source)) else {}
+
+
+def read_pins(source: str) -> Script[list[str]]:
+    """Return the names of the pins of a backup. Raises BackupError."""
+    return [one.name for one in (yield from page_of(f"{ROOT}/{source}/{PINS}", ""))]
+
+
+def collect_segments(source: str) -> Script[None]:
+    """Delete the segments that no chain may name, unless a restored cluster has a pin. Raises BackupError."""
+    after = ""
+    read: set[ChainId] = set()
+    listed: set[int] = set()
+    while page := (yield from page_of(f"{ROOT}/{source}/{SEGMENTS}", after)):
+        markers = yield from _markers(source)
+        makers = {one.home[8:].hex() for one in markers}
+        others = [parts for one in page if (parts := _NAME.fullmatch(one.name)) and parts[1] not in makers]
+        for chain, marker in markers.items() if others else ():
+            if chain not in read:
+                listed.update((yield from _listed_by(marker)))
+                read.add(chain)
+        doomed = [parts[0] for parts in others if int(parts[1][:8] + parts[2], 16) not in listed]
+        if doomed and (yield from read_pins(source)):
+            return
+        yield from delete(doomed)
+        if len(page) < OBJECTS_MAX:
+            return
+        after = page[-1].name
+
+
+def _pages(lists: ExtentsByLog) -> Iterator[bytes]:
+    for extents in lists.values():
+        for start in range(0, len(extents), OBJECTS_MAX):
+            yield extents.rows(start, start + OBJECTS_MAX)
+
+
+def _markers(source: str) -> Script[dict[ChainId, Entry]]:
+    entries: list[Entry] = []
+    yield from each_entry(f"{ROOT}/{source}/{CHAINS}", entries.append)
+    return {chain: one for one in entries if (chain := chain_of(one.name)) is not None}
+
+
+def _listed_by(marker: Entry) -> Script[Iterator[int]]:
+    """A marker that is deleted meanwhile fails the collection: a chain that the listing lacks may have its segments."""
+    data = b""
+    if marker.size:
+        data = yield from read_until(
+            marker.name, 0, marker.size, lambda one: crc32c(one[:-4]).to_bytes(4) == one[-4:]
+        )
+    return (int.from_bytes(data[at : at + 8]) for at in range(0, len(data) - 4, 8))

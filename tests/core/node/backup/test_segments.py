@@ -1,0 +1,183 @@
+"""A backup has one copy of each object of a tiered topic, and a restored broker reads it from there."""
+
+from rafka.core.api.delete_topics_request import DeleteTopicsRequest, DeleteTopicState
+from rafka.core.api.describe_backup_request import DescribeBackupRequest
+from rafka.core.backup.names import CHAINS, new_chain
+from rafka.core.backup.points import read_state
+from rafka.core.backup.segments import begin_chain, read_extents
+from rafka.core.effects import PutObject
+from rafka.core.events import Done
+from rafka.core.metadata.image import BROKER
+from rafka.core.node.backup.restore import plan_restoration
+from rafka.core.node.quorum.config import DIRECTORY
+from rafka.core.raft.voters import NO_VOTERS
+from rafka.core.record.builder import Record, build_batch
+from rafka.sim.world.disk import SimDisk
+from tests.core.node.backup.test_restore_points import catalogue_of, enable, perform
+from tests.core.node.encryption.test_encrypted_topics import alter
+from tests.core.node.erasure.test_erasure import erase
+from tests.core.node.requests.test_fetch import values
+from tests.core.node.tiering.tiered import LOCAL_START, SETTINGS, VALUES, Tiered, time_of
+from tests.core.node.world import World
+
+
+class Restored(Tiered):
+    """A broker that shares its origin's store. holds: which requests to the store wait."""
+
+    def __init__(self, origin, point=None, borrower=b"1"):
+        catalogue = catalogue_of(origin)
+        plan = plan_restoration(catalogue, point or catalogue.points[-1], [1], borrower=borrower)
+        restoration, disk = perform(origin.store, plan), SimDisk()
+        self.logs = perform(origin.store, restoration.write_logs(1, lambda *_: None), disk)
+        self.store, self.stalled, self.held, self.id = origin.store, None, [], origin.id
+        self.holds = lambda effect: isinstance(effect, PutObject) and effect.name.startswith("segments/")
+        World.__init__(self, **SETTINGS)
+        self.disk.hold({**disk.copy(), DIRECTORY: None, **restoration.metadata_files(NO_VOTERS)})
+        self.boot()
+        self.topic_id = self.id
+        self.pass_time()
+
+    def perform(self, effect):
+        self.held.append(effect) if self.holds(effect) else super().perform(effect)
+
+    def release(self):
+        self.holds, self.stalled = lambda _: False, self.held
+        self.unstall()
+        self.pass_time()
+
+    def pass_time(self):
+        for _ in range(3):
+            self.wait(100)
+
+
+def backed_up(**settings):
+    origin = Tiered().fill()
+    assert (
+        alter(origin.connect(), "", BROKER, backup_enable="true", backup_interval_ms="100", **settings)
+        is None
+    )
+    catalogue_of(origin)
+    return origin
+
+
+def in_folder(world, kind):
+    return {name for name in world.store.names if name.split("/")[2:3] == [kind]}
+
+
+def live(world, time_ms):
+    for _ in range(time_ms // 100):
+        world.wait(100)
+
+
+def test_a_restored_broker_downloads_only_the_tail_and_copies_the_rest_while_it_serves():
+    origin = backed_up()
+    before = dict(origin.store.objects)
+    world = Restored(origin)
+    assert (world.log.earliest_offset, world.log.log_start_offset) == (0, LOCAL_START)
+    assert world.read() == VALUES
+    assert world.listed(time_of(5)) == 5
+    assert (len(in_folder(world, "pins")), world.log.remote.extents.borrowed) == (1, 2)
+    world.release()
+    assert (len(in_folder(world, "pins")), world.log.remote.extents.borrowed) == (0, 0)
+    assert before.items() <= origin.store.objects.items()
+    for name in list(origin.store.names):
+        if name in before or name.startswith("backups/"):
+            origin.store.lose(name)
+    assert world.read() == VALUES
+
+
+def test_a_restored_broker_that_deletes_its_records_leaves_the_backup_whole():
+    origin = backed_up()
+    world, before = Restored(origin), dict(origin.store.objects)
+    assert world.delete_before(4) == 4
+    world.connect().ask(DeleteTopicsRequest(topics=[DeleteTopicState(name="jobs")]))
+    world.release()
+    assert before.keys() - origin.store.objects.keys() == {name for name in before if "/pins/" in name}
+    assert Restored(origin, borrower=b"").read() == VALUES
+
+
+def test_two_brokers_from_one_point_have_homes_and_pins_of_their_own():
+    origin = backed_up()
+    point = catalogue_of(origin).points[-1]
+    first, second = Restored(origin, point), Restored(origin, point, borrower=b"2")
+    assert len({one.service.collector.shard.home for one in (origin, first, second)}) == 3
+    first.release()
+    assert len(in_folder(origin, "pins")) == 1
+
+
+def test_chains_share_segments_until_no_chain_and_no_pin_needs_them():
+    origin = backed_up(backup_full_interval_ms="1000", backup_retention_ms="1000")
+    first, segments = catalogue_of(origin).chains[0], in_folder(origin, "segments")
+    live(origin, 4000)
+    assert first not in catalogue_of(origin).chains
+    assert in_folder(origin, "segments") == segments
+    assert len(segments) == 2
+    world = Restored(origin)
+    origin.connect().ask(DeleteTopicsRequest(topics=[DeleteTopicState(name="jobs")]))
+    live(origin, 5000)
+    assert in_folder(origin, "segments") == segments
+    assert world.read() == VALUES
+    world.release()
+    live(origin, 500)
+    assert not in_folder(origin, "segments")
+
+
+def test_a_chain_takes_over_no_segment_of_one_that_is_deleted_before_its_marker_is_stored():
+    origin = backed_up()
+    point = catalogue_of(origin).points[-1]
+    spare = perform(origin.store, read_extents(point, perform(origin.store, read_state(point)).cuts))
+    for is_deleted in (False, True):
+        script = begin_chain(new_chain(point.chain.source, 2, 0, 0), point.chain, spare)
+        marker = next(script)
+        if is_deleted:
+            origin.store.lose(point.chain.folder(CHAINS))
+        listing = script.send(Done(marker.name, 0))
+        try:
+            script.send(origin.store.answer_at_once(listing))
+        except StopIteration as stop:
+            assert bool(stop.value) is not is_deleted
+        assert script.gi_frame is None
+
+
+def test_a_key_that_was_erased_after_its_segment_was_copied_stays_erased():
+    origin = Tiered()
+    for offset in range(len(VALUES)):
+        record = Record(b"%d" % (offset % 2), VALUES[offset])
+        assert not origin.admin.produce(build_batch([record], timestamp=time_of(offset)), 0)
+    live(origin, 300)
+    enable(origin)
+    catalogue_of(origin)
+    assert not erase(origin, b"1", topic="jobs").error_code
+    live(origin, 3000)
+    assert origin.log.config.erasures.is_stored(0)
+    world = Restored(origin)
+    assert world.log.remote.extents.borrowed
+    for _ in ("borrowed", "copied"):
+        assert [value for offset in (0, 2, 4, 6) for value in values(world.fetch(offset))] == VALUES[:8:2]
+        world.release()
+
+
+def test_a_damaged_object_does_not_reach_the_backup():
+    origin = Tiered().fill()
+    name = origin.log.remote.extents.at(0).object_id.name
+    origin.store.plant(name, b"!" + origin.store.objects[name][1:])
+    enable(origin)
+    assert not catalogue_of(origin).points
+    assert "fails to put" in origin.connect().ask(DescribeBackupRequest()).problem
+
+
+def test_a_missing_segment_is_a_problem_of_the_restored_topic():
+    origin = backed_up()
+    origin.store.lose(max(in_folder(origin, "segments")))
+    world = Restored(origin)
+    (archiver,) = world.service.archivers.values()
+    assert "cannot be copied from the backup: backups/" in archiver.problem(world.now)
+
+
+def test_records_are_copied_anew_when_tiering_is_switched_off_and_the_disk_still_has_them():
+    origin = Tiered({"local_retention_bytes": "-1"}).fill()
+    enable(origin)
+    catalogue_of(origin)
+    assert origin.alter(remote_storage_enable="false", remote_log_delete_on_disable="true") is None
+    world = Restored(origin)
+    assert (world.log.log_start_offset, world.read()) == (0, VALUES)
