@@ -1,7 +1,8 @@
 """The node addresses that responses advertise.
 
-This node's address is the one that the requesting client can dial. Other nodes appear with their registered
-endpoint for the client's listener, or are omitted if they have none.
+A lone broker's address is the one that the requesting client can dial. Several appear with their registered endpoints
+for the client's listener, or are omitted if they have none. All of them must give a broker the same address, because a
+client hangs up when it changes.
 """
 
 from rafka.core.metadata.decision import ControllerContext
@@ -42,9 +43,12 @@ def endpoint_of(broker: BrokerImage, context: ControllerContext) -> Endpoint | N
 
 
 def _address(broker: BrokerImage, context: ControllerContext) -> AdvertisedNode | None:
-    if broker.node_id == context.node_id:
-        return AdvertisedNode(broker.node_id, context.host, context.port, broker.rack, broker.fenced)
     endpoint = endpoint_of(broker, context)
+    if broker.node_id == context.node_id:
+        host = context.host
+        if endpoint is not None and endpoint.name == context.listener and len(context.image.brokers) > 1:
+            host = endpoint.host
+        return AdvertisedNode(broker.node_id, host, context.port, broker.rack, broker.fenced)
     if endpoint is None:
         return None
     return AdvertisedNode(broker.node_id, endpoint.host, endpoint.port, broker.rack, broker.fenced)
