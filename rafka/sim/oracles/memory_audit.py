@@ -146,6 +146,8 @@ def check_readers(node: Node, partition: Partition) -> None:
             continue
         if node.fetches.is_marked(ticket):
             continue  # a turn retries only so many
+        if fetch.doubted_ns is not None:
+            continue  # it is beyond the end of a log, and is retried until the leader is sure of that
         for entry in fetch.context.entries():
             if entry.key in ((partition.topic, partition.index), (partition.topic_id, partition.index)):
                 end = (
