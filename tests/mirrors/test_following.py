@@ -6,8 +6,11 @@ from rafka.client.errors import BrokerError
 from rafka.client.mirrors.rewind import truncate
 from rafka.client.mirrors.status import alter_mirror
 from rafka.client.mirrors.verify import verify
+from rafka.client.network.discovery import fetch_metadata
+from rafka.client.network.topology import metadata_request
 from rafka.client.offsets import TopicPartition
 from rafka.client.reports.problems import notices
+from rafka.client.script import RequestStep
 from rafka.core.errors import ErrorCode
 from rafka.core.metadata.mirrors.model import MirrorAction
 from rafka.core.record.compression import LZ4
@@ -140,6 +143,28 @@ def test_the_log_start_follows_and_records_that_were_never_copied_are_reported()
     ]
     act(west, MirrorAction.RESUME)
     assert west.status().notices == []
+
+
+def test_a_distant_mirror_begins_although_the_source_s_start_keeps_moving():
+    east, west = sites(1, 1)
+    east.world.sites.connect("east", "west", round_trip_ms=300)
+    east.admin("create_topic", "t", partitions=2)
+    west.follow(east)
+    for _ in range(20):
+        east.admin("delete_records", {FIRST: east.write("t", b"one", b"two") + 1})
+        east.world.pass_time(500)
+    assert west.range("t")[1] > 0
+
+
+def test_the_brokers_of_a_source_agree_on_their_addresses():
+    (east,) = sites(3)
+
+    def addresses(topology):
+        yield from fetch_metadata([], topology)
+        replies = yield [RequestStep(metadata_request([]), node) for node in (1, 2, 3)]
+        return [[one.host for one in reply.brokers] for reply in replies]
+
+    assert east.script(addresses) == [["east-1", "east-2", "east-3"]] * 3
 
 
 def test_a_new_mirror_begins_where_an_empty_source_does_however_far_that_is():

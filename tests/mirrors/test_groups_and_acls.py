@@ -3,8 +3,16 @@
 import pytest
 
 from rafka.client import make_consumer
-from rafka.client.offsets import TopicPartition
+from rafka.client.group.requests import commit_request, offset_fetch_request, read_offsets
+from rafka.client.mirrors.status import alter_mirror
+from rafka.client.network.discovery import fetch_metadata
+from rafka.client.offsets import Position, TopicPartition
+from rafka.client.script import call
+from rafka.core.api.alter_mirror_request import AlteredMirrorTopic
+from rafka.core.api.offset_commit_response import OffsetCommitResponse
+from rafka.core.api.offset_fetch_response import OffsetFetchResponse
 from rafka.core.metadata.mirrors.model import MirrorAction
+from rafka.core.node.mirrors.group_rounds import GroupRounds
 from rafka.core.security.acl.model import Acl, AclOperation, ResourceType
 from rafka.sim.clients.scripted_client import Wait
 from tests.mirrors.pair import sites
@@ -41,6 +49,48 @@ def test_a_reset_that_may_undo_progress_here_is_reported_until_it_is_repeated():
     assert notice.startswith("the group g keeps its own offset 2 in t-0, where the source has 0")
     commit(west, 0)
     assert west.status().notices == []
+
+
+def test_a_commit_here_is_kept_if_it_comes_between_the_mirror_s_reading_and_its_commit(monkeypatch):
+    east, west = mirrored()
+    commit(east, 0)
+    held = []
+    with monkeypatch.context() as patch:
+        decide = GroupRounds._commit
+        patch.setattr(
+            GroupRounds, "_commit", lambda *stage: held.append(stage) if stage[0]._wanted else decide(*stage)
+        )
+        commit(east, 1)
+    commit(west, 2)
+    (stage,) = held
+    decide(*stage)
+    west.world.pass_time(1500)
+    assert west.admin("group_offsets", "g") == {FIRST: 2}
+    assert "keeps its own offset 2" in west.status().notices[0]
+
+
+def test_a_leader_epoch_that_the_mirror_has_not_reached_is_added_later():
+    east, west = mirrored()
+
+    def commit_with_epoch(topology):
+        yield from fetch_metadata(["t"], topology)
+        yield from call(
+            commit_request(topology, "g", {FIRST: Position(2, 500)}, "", -1), OffsetCommitResponse
+        )
+
+    def copied(topology):
+        yield from fetch_metadata(["t"], topology)
+        response = yield from call(offset_fetch_request(topology, "g", None), OffsetFetchResponse)
+        found = read_offsets(topology, response, "g")[FIRST]
+        return found.offset, found.leader_epoch
+
+    commit(east, 1)
+    east.script(commit_with_epoch)
+    west.world.pass_time(700)
+    assert west.script(copied) == (2, -1)
+    raised = AlteredMirrorTopic(name="t", offsets=[2], source_epoch=500)
+    west.script(alter_mirror, "m", MirrorAction.REWIND, None, [raised])
+    west.until(lambda: west.script(copied) == (2, 500))
 
 
 def test_a_group_that_runs_in_both_regions_skips_nothing():

@@ -9,7 +9,7 @@ from rafka.client.mirrors.status import alter_mirror
 from rafka.client.mirrors.verify import verify
 from rafka.core.metadata.mirrors.model import MirrorAction
 from rafka.core.node.quorum.restored_copy import RESTORED
-from tests.mirrors.pair import CODECS, sites
+from tests.mirrors.pair import CODECS, cut, sites
 from tests.mirrors.test_following import COMPACTED, FIRST, act, compact, mirrored
 
 pytestmark = pytest.mark.simulator
@@ -32,6 +32,20 @@ def test_the_first_reversal_is_refused_once_the_writes_have_moved_back():
     follow_back(west, east)
     west.has("t", east.range("t")[1])
     assert west.values("t") == [b"one", b"two", b"live", b"still live"]
+
+
+def test_a_failover_back_is_the_later_one_even_if_the_reversed_mirror_has_never_reached_its_source():
+    east, west = mirrored(configs=COMPACTED)
+    mend = cut(east, west)
+    west.drive(fail_over("m"))
+    east.write("t", (b"k", b"never copied"))
+    follow_back(east, west)
+    east.drive(fail_over("m"))
+    mend()
+    east.write("t", (b"k", b"live"))
+    follow_back(west, east)
+    west.has("t", east.range("t")[1])
+    assert (west.values("t"), west.values("t.unmirrored")[-1]) == ([b"live"], b"two")
 
 
 def test_a_second_mirror_that_failed_over_is_not_merged_with_the_first():

@@ -139,10 +139,19 @@ def reverse(
         yield from freeze(TARGET, [one.name for one in stopped], [])
     yield from _lower_cuts(cuts, stopped)
     rewound = [
-        AlteredMirrorTopic(name=one.name, source_topic_id=one.topic_id, origins=[source_id])
+        AlteredMirrorTopic(
+            name=one.name,
+            source_topic_id=one.topic_id,
+            origins=[source_id],
+            source_epoch=_failover_epoch(one),
+        )
         for one in stopped
     ]
     return (yield from _rewind(name, rewound, cuts, codecs))
+
+
+def _failover_epoch(topic: MirrorTopicStatus) -> int:
+    return topic.partitions[0].facts[MirrorFact.EPOCH][0]
 
 
 def _lower_cuts(
@@ -150,7 +159,7 @@ def _lower_cuts(
 ) -> MirrorProcedure[None]:
     """Move the cuts back to where the histories parted, if that was before the failover."""
     for one in stopped:
-        failover_epoch = one.partitions[0].facts[MirrorFact.EPOCH][0]
+        failover_epoch = _failover_epoch(one)
         for place in [place for place in cuts if place.topic == one.name and cuts[place].offset]:
             if 0 <= (shared := (yield from _shared_end(place, failover_epoch))) < cuts[place].offset:
                 cuts[place] = PartitionCut(shared, (yield from _open_at(place, shared)))
@@ -181,9 +190,9 @@ def _epoch_end(topology: Topology, place: TopicPartition, epoch: int) -> Steps[t
 def _outdates(own: MirrorTopicStatus, theirs: MirrorTopicStatus) -> bool:
     """Whether a topic's own failover makes the cuts of the other cluster's void.
 
-    A failover's epoch exceeds all that the mirror has seen. One that has never reached its source has the same cuts.
+    A failover's epoch exceeds all that the mirror has seen, and that of the failover which it has reversed.
     """
-    own_epoch, their_epoch = (one.partitions[0].facts[MirrorFact.EPOCH] for one in (own, theirs))
+    own_epoch, their_epoch = _failover_epoch(own), _failover_epoch(theirs)
     pairs = zip(own.partitions, theirs.partitions, strict=False)
     return own_epoch >= their_epoch and any(one.cut_offset != other.cut_offset for one, other in pairs)
 

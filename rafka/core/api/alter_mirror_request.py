@@ -28,7 +28,7 @@ class MirrorSettingChange(Message):
 
 
 class AlteredMirrorTopic(Message):
-    __slots__ = ("name", "source_topic_id", "origins", "offsets")
+    __slots__ = ("name", "source_topic_id", "origins", "offsets", "source_epoch")
     VERSIONS = range(0, 1)
     FLEXIBLE_FROM = 0
     SCHEMA: ClassVar[Schema] = (
@@ -36,6 +36,7 @@ class AlteredMirrorTopic(Message):
         ("source_topic_id", "uuid", None, "0+", "", "", ZERO_UUID, False),
         ("origins", "[]string", None, "0+", "", "", (), False),
         ("offsets", "[]int64", None, "0+", "", "", (), False),
+        ("source_epoch", "int32", None, "0+", "", "", 0, False),
     )
 
     def __init__(
@@ -45,11 +46,13 @@ class AlteredMirrorTopic(Message):
         source_topic_id: Uuid = ZERO_UUID,
         origins: list[str] | None = None,
         offsets: list[int] | None = None,
+        source_epoch: int = 0,
     ) -> None:
         self.name: str = name
         self.source_topic_id: Uuid = source_topic_id
         self.origins: list[str] = [] if origins is None else origins
         self.offsets: list[int] = [] if offsets is None else offsets
+        self.source_epoch: int = source_epoch
 
 
 class AlterMirrorRequest(Message):

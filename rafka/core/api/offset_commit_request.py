@@ -14,6 +14,7 @@ class OffsetCommitRequestPartition(Message):
         "committed_offset",
         "committed_leader_epoch",
         "committed_metadata",
+        "expected_offset",
     )
     VERSIONS = range(2, 11)
     FLEXIBLE_FROM = 8
@@ -22,6 +23,7 @@ class OffsetCommitRequestPartition(Message):
         ("committed_offset", "int64", None, "0+", "", "", 0, False),
         ("committed_leader_epoch", "int32", None, "6+", "", "", -1, True),
         ("committed_metadata", "string", None, "0+", "0+", "", "", False),
+        ("expected_offset", "int64", None, "8+", "", "10000:8+", -2, False),
     )
 
     def __init__(
@@ -31,11 +33,13 @@ class OffsetCommitRequestPartition(Message):
         committed_offset: int = 0,
         committed_leader_epoch: int = -1,
         committed_metadata: str | None = "",
+        expected_offset: int = -2,
     ) -> None:
         self.partition_index: int = partition_index
         self.committed_offset: int = committed_offset
         self.committed_leader_epoch: int = committed_leader_epoch
         self.committed_metadata: str | None = committed_metadata
+        self.expected_offset: int = expected_offset
 
 
 class OffsetCommitRequestTopic(Message):

@@ -93,7 +93,9 @@ def _group(
         rows = [
             _partition(index, None, ErrorCode.UNSTABLE_OFFSET_COMMIT)
             if require_stable and offsets.pending.has(asked.group_id, (name or "", index))
-            else _partition(index, _committed(asked.group_id, name or "", index, offsets, topics), code)
+            else _partition(
+                index, committed_in_topic(asked.group_id, name or "", index, offsets, topics), code
+            )
             for index in indexes
         ]
         answers.append(
@@ -106,7 +108,7 @@ def _group(
     return OffsetFetchResponseGroup(group_id=asked.group_id, topics=answers)
 
 
-def _committed(
+def committed_in_topic(
     group_id: str, topic: str, index: int, offsets: CommittedOffsets, topics: Topics
 ) -> OffsetCommitValue | None:
     """Return a partition's committed offset, unless it belongs to an earlier topic of the same name."""
@@ -120,7 +122,7 @@ def _committed(
 def _all_topics(group_id: str, offsets: CommittedOffsets, topics: Topics) -> list[OffsetFetchRequestTopics]:
     found: dict[str, list[int]] = {}
     for topic, index in offsets.of.get(group_id, {}):
-        if _committed(group_id, topic, index, offsets, topics) is not None:
+        if committed_in_topic(group_id, topic, index, offsets, topics) is not None:
             found.setdefault(topic, []).append(index)
     return [OffsetFetchRequestTopics(name=name, partition_indexes=indexes) for name, indexes in found.items()]
 

@@ -31,7 +31,7 @@ from rafka.core.coordinator.group.classic import Group, GroupState, ReplyAddress
 from rafka.core.coordinator.group.fan_out import is_txn_commit
 from rafka.core.coordinator.group.join import Join, on_join
 from rafka.core.coordinator.group.modern.types import TIMER, TYPE_BY_API, TYPE_BY_RECORD
-from rafka.core.coordinator.group.offset_fetch import distinct_groups, fetch
+from rafka.core.coordinator.group.offset_fetch import committed_in_topic, distinct_groups, fetch
 from rafka.core.coordinator.group.offsets import (
     CommittedOffsets,
     commit,
@@ -198,9 +198,24 @@ class GroupShard:
             member = group.members[request.member_id]
             if member.joining is None:  # a commit counts as a heartbeat
                 self.rebalancer.start_session(group, member, update)
+        if refusal is ErrorCode.NONE and not request.member_id and not self._is_as_expected(request):
+            refusal = ErrorCode.UNSTABLE_OFFSET_COMMIT
         response = commit(request, version, refusal, self.topics, self.settings, update)
         self._committing.update(key for key, _ in update.rows)
         return response
+
+    def _is_as_expected(self, request: OffsetCommitRequest) -> bool:
+        """Whether the offsets that a mirror means to replace are still the group's, and no others are being stored."""
+        group_id = request.group_id
+        for topic in request.topics:
+            for one in (each for each in topic.partitions if each.expected_offset >= -1):
+                name, index = topic.name or self.topics.name_of(topic.topic_id) or "", one.partition_index
+                found = committed_in_topic(group_id, name, index, self.offsets, self.topics)
+                if (-1 if found is None else max(found.offset, -1)) != one.expected_offset or offset_row(
+                    group_id, name, index, None
+                )[0] in self._committing:
+                    return False
+        return True
 
     def _refusal_of_commit(self, request: OffsetCommitRequest, version: int) -> ErrorCode:
         if (modern := self._modern(request.group_id)) is not None:

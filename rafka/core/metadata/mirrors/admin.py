@@ -51,7 +51,7 @@ from rafka.core.metadata.mirrors.model import (
     topic_marks,
     topics_of,
 )
-from rafka.core.metadata.mirrors.records import with_epoch, without_facts
+from rafka.core.metadata.mirrors.records import EPOCH_MAX, with_epoch, without_facts
 from rafka.core.metadata.topics.names import BROKERS_TOPICS
 from rafka.core.stored.partition_change_record import PartitionChangeRecord
 from rafka.core.stored.remove_topic_record import RemoveTopicRecord
@@ -232,12 +232,17 @@ def _fail_over(topic: TopicImage, image: Image) -> list[Message]:
 
 
 def _rewind(mirror: str, wanted: AlteredMirrorTopic, image: Image) -> list[Message]:
-    """Return the records that cut a topic's partitions, and make it follow the source from there."""
+    """Return the records that cut a topic's partitions, and make it follow the source from there.
+
+    Their epochs pass the source's at once: a failover back must be the later one, even if the source was never reached.
+    """
     topic, own = image.topic(wanted.name), image.own_config(wanted.name)
     if topic is None:
         raise _Refused(f"There is no topic {wanted.name}.", ErrorCode.UNKNOWN_TOPIC_OR_PARTITION)
     if len(wanted.offsets) != len(topic.partitions):
         raise _Refused(f"{topic.name} has {len(topic.partitions)} partitions, and each needs an offset.")
+    if wanted.source_epoch > EPOCH_MAX:
+        raise _Refused(f"The source of {topic.name} has an impossible leader epoch.")
     records: list[Message] = []
     if own.get(MIRROR_STATE, STOPPED) == STOPPED:
         records += _adopt(mirror, wanted, image)
@@ -254,7 +259,7 @@ def _rewind(mirror: str, wanted: AlteredMirrorTopic, image: Image) -> list[Messa
                 topic_id=topic.topic_id, partition_id=one.index, leader_recovery_state=RECOVERING
             )
         )
-        records.append(with_epoch(topic, one, one.leader_epoch + 1))
+        records.append(with_epoch(topic, one, max(one.leader_epoch, wanted.source_epoch) + 1))
     return records
 
 

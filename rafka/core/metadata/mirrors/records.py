@@ -1,10 +1,16 @@
 """The records that both of the controller's requests about mirrors write."""
 
+from typing import Final
+
+from rafka.core.config.setting import INT32_MAX
 from rafka.core.message import Message
 from rafka.core.metadata.image import Image, PartitionImage, TopicImage
 from rafka.core.metadata.mirrors.model import MirrorFact, fact, fact_record
 from rafka.core.metadata.snapshot import whole_partition
 from rafka.core.shape import evolve
+
+EPOCH_MAX: Final = INT32_MAX // 2
+"""The highest leader epoch that a source may have."""
 
 
 def with_epoch(topic: TopicImage, partition: PartitionImage, leader_epoch: int) -> Message:

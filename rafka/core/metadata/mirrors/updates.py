@@ -11,7 +11,6 @@ from rafka.core.api.create_topics_request import CreatableTopic, CreatableTopicC
 from rafka.core.api.update_mirror_request import ReportedMirrorFact, SourceTopic, UpdateMirrorRequest
 from rafka.core.api.update_mirror_response import RefusedSourceTopic, UpdateMirrorResponse
 from rafka.core.config.remote.mirror import SOURCE_CLUSTER
-from rafka.core.config.setting import INT32_MAX
 from rafka.core.config.topic import MIRROR_NAME, MIRROR_STATE, MIRRORING, STOPPED, STOPPING
 from rafka.core.errors import ErrorCode
 from rafka.core.grouping import grouped
@@ -35,7 +34,7 @@ from rafka.core.metadata.mirrors.model import (
     source_id,
     topic_marks,
 )
-from rafka.core.metadata.mirrors.records import with_epoch
+from rafka.core.metadata.mirrors.records import EPOCH_MAX, with_epoch
 from rafka.core.metadata.topics.creation import (
     PARTITIONS_MAX,
     TopicPlan,
@@ -51,7 +50,6 @@ from rafka.core.shape import evolve
 
 NUMBERS_MAX: Final = 1_001
 """Of one fact: it must fit into a record."""
-_EPOCH_MAX: Final = INT32_MAX // 2
 
 
 def update_mirror(request: UpdateMirrorRequest, context: ControllerContext) -> ControllerResult:
@@ -94,7 +92,7 @@ def _follow(
 ) -> list[Message] | Refusal:
     """Return the records that create a topic like the source's, or bring it up to date."""
     image, name = context.image, mirror.prefix + wanted.name
-    if not 0 < len(wanted.leader_epochs) <= PARTITIONS_MAX or max(wanted.leader_epochs) > _EPOCH_MAX:
+    if not 0 < len(wanted.leader_epochs) <= PARTITIONS_MAX or max(wanted.leader_epochs) > EPOCH_MAX:
         return Refusal(
             ErrorCode.INVALID_REQUEST, "It has too many partitions, or an impossible leader epoch."
         )

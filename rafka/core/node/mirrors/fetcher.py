@@ -19,11 +19,11 @@ from rafka.core.machine import Address
 from rafka.core.node.mirrors.copier import BACKOFF_NS, PartitionCopier
 from rafka.core.node.mirrors.source import SourceCluster
 from rafka.core.shape import field, mutable
-from rafka.core.types import Now, TopicIdPartition
+from rafka.core.types import Now, Token, TopicIdPartition
 
 WAIT_MS: Final = 500
 SOON_MS: Final = 10
-"""The wait while a partition is left out whose last records are being replicated."""
+"""The wait while a partition is left out whose last records are being replicated, or whose range is looked up."""
 TIMEOUT_MS: Final = 30_000
 FIRST_BYTES: Final = 1 << 20
 LEAST_BYTES: Final = 64 << 10
@@ -44,6 +44,8 @@ class SourceFetcher:
     _asked: dict[TopicIdPartition, PartitionCopier] = field(factory=dict)
     _told: dict[TopicIdPartition, tuple[int, int, int, int]] = field(factory=dict)
     """The session's content: each partition's position and limit."""
+    looked_up: set[PartitionCopier] = field(factory=set)
+    """Those that wait for a `_RangeLookup`."""
     _session_id: int = 0
     _session_epoch: int = 0
     _rest_until: int = 0
@@ -54,7 +56,9 @@ class SourceFetcher:
         """Send a Fetch, unless one is in flight or no partition is ready."""
         if self._asked or now.mono < self._rest_until:
             return
-        asked = self._asked = {key: one for key, one in self.copiers.items() if one.is_ready(now)}
+        asked = self._asked = {
+            key: one for key, one in self.copiers.items() if one.is_ready(now) and one not in self.looked_up
+        }
         if not asked:
             return
         if any(key in self._told and (one.problem or one.source_end < 0) for key, one in asked.items()):
@@ -69,7 +73,7 @@ class SourceFetcher:
         self._told, self._asked_ns = told, now.mono
         self._size_bytes = min(self._size_bytes, bytes_max)
         request = FetchRequest(
-            max_wait_ms=SOON_MS if is_hurried else WAIT_MS,
+            max_wait_ms=SOON_MS if is_hurried or self.looked_up else WAIT_MS,
             min_bytes=1,
             max_bytes=self._size_bytes,
             session_id=self._session_id,
@@ -136,7 +140,7 @@ class SourceFetcher:
         copier.fail(f"the source answers {code_of(data.error_code).name}", now)
         topic = self.source.by_id.get(copier.source_id)
         if data.error_code == ErrorCode.OFFSET_OUT_OF_RANGE and topic is not None:
-            _RangeLookup(self, copier, topic.name or "", copier.partition.log.log_end_offset).ask(EARLIEST)
+            _RangeLookup(self, copier, copier.partition.log.log_end_offset).ask(topic.name or "")
         else:
             self.source.refresh(now)
 
@@ -153,42 +157,42 @@ def _wanted(index: int, offset: int, last_epoch: int, leader_epoch: int, bytes_m
 
 @mutable(repr=False)
 class _RangeLookup:
-    """Asks for the start and then the end of a partition at the source. own_end: of the log here, when it began."""
+    """Asks for the start and then the end of a partition at the source. own_end: of the log here, when it began.
+
+    Retention may move the start again at any time, so the next fetch must follow soon: both requests leave together,
+    and no fetch waits at the source meanwhile.
+    """
 
     fetcher: SourceFetcher
     copier: PartitionCopier
-    topic: str
     own_end: int
-    start: int = -1
+    _found: dict[Token, int | None] = field(factory=dict)
+    """The offset for each request: None until its outcome is known, -1 after a failure."""
 
-    def ask(self, timestamp: int) -> None:
-        copier = self.copier
-        wanted = ListOffsetsPartition(
-            partition_index=copier.partition.index,
-            current_leader_epoch=copier.leader_epoch,
-            timestamp=timestamp,
-        )
-        request = ListOffsetsRequest(
-            replica_id=-1, topics=[ListOffsetsTopic(name=self.topic, partitions=[wanted])]
-        )
-        self.fetcher.source.send(self, self.fetcher.address, "offsets", request)
+    def ask(self, topic: str) -> None:
+        fetcher, copier = self.fetcher, self.copier
+        fetcher.looked_up.add(copier)
+        for timestamp in (EARLIEST, LATEST):
+            wanted = ListOffsetsPartition(
+                partition_index=copier.partition.index,
+                current_leader_epoch=copier.leader_epoch,
+                timestamp=timestamp,
+            )
+            request = ListOffsetsRequest(
+                replica_id=-1, topics=[ListOffsetsTopic(name=topic, partitions=[wanted])]
+            )
+            self._found[fetcher.source.send(self, fetcher.address, "offsets", request)] = None
 
     def answered(self, event: PeerEvent, now: Now) -> None:
         copier, response = self.copier, event.body if isinstance(event, Answered) else None
         topics = response.topics if isinstance(response, ListOffsetsResponse) else []
-        found = [
-            one.offset
-            for topic in topics
-            for one in topic.partitions
-            if not one.error_code and one.offset >= 0
-        ]
-        is_wanted = self.fetcher.copiers.get((copier.source_id, copier.partition.index)) is copier
-        if not (
-            found and is_wanted and copier.problem and copier.partition.log.log_end_offset == self.own_end
-        ):
+        offsets = [one.offset for topic in topics for one in topic.partitions if not one.error_code]
+        self._found[event.token] = offsets[0] if offsets else -1
+        start, end = self._found.values()
+        if start is None or end is None:
             return
-        if self.start < 0:
-            self.start = found[0]
-            self.ask(LATEST)
-        else:
-            copier.out_of_range(self.start, found[0], now)
+        self.fetcher.looked_up.remove(copier)
+        is_wanted = self.fetcher.copiers.get((copier.source_id, copier.partition.index)) is copier
+        is_current = bool(copier.problem) and copier.partition.log.log_end_offset == self.own_end
+        if is_wanted and is_current and min(start, end) >= 0:
+            copier.out_of_range(start, end, now)

@@ -5,7 +5,11 @@
 An offset is never copied beyond the high watermark here. One that this broker has placed follows the source in both
 directions. Any other may be a consumer's progress here, so it never goes back. In a mirror with a prefix it does not go
 forward either if consumers have joined the group here: each region may run its own under that name, and they would
-skip records. A group that has members here keeps all its offsets: its coordinator refuses the commit.
+skip records. A group that has members here keeps all its offsets: its coordinator refuses the commit. It also
+refuses one if the offset that was read here has changed since.
+
+A consumer waits until its partition has the leader epoch of its commit. So an epoch that this cluster has not reached
+is left out, and added once it has.
 """
 
 from collections.abc import Iterator
@@ -176,6 +180,7 @@ class GroupRounds(Rounds):
                 self.failed("offsets", f"the end of {topic.name}-{index} is not known")
                 continue
             offset, epoch = commit[:2] if commit[0] <= end[0] else end
+            is_reached = epoch <= max(end[1], topic.partitions[index].leader_epoch)
             here, listed = own.get(place, -1), known[group]
             if listed.group_state not in _WITHOUT_MEMBERS:
                 if here < 0:
@@ -185,12 +190,13 @@ class GroupRounds(Rounds):
             elif self._is_own(place, here, commit[0], listed):
                 where = f"{here} in {topic.name}-{index}, where the source has {commit[0]}"
                 notices.setdefault(group, f"keeps its own offset {where}: reset it here if it is to follow")
-            elif offset == commit[0] or offset > here:
+            elif offset > here or (offset == commit[0] and (offset < here or is_reached)):
                 entry = OffsetCommitRequestPartition(
                     partition_index=index,
                     committed_offset=offset,
-                    committed_leader_epoch=min(epoch, topic.partitions[index].leader_epoch),
+                    committed_leader_epoch=epoch if is_reached else -1,
                     committed_metadata=commit[2],
+                    expected_offset=max(here, -1),
                 )
                 commits.append((group, (topic_id, entry)))
         self.notices = [f"the group {group} {what}" for group, what in notices.items()]
@@ -247,6 +253,9 @@ class GroupRounds(Rounds):
             codes = [
                 one.error_code for topic in response.topics for one in topic.partitions if one.error_code
             ]
+            if ErrorCode.UNSTABLE_OFFSET_COMMIT in codes:
+                self._has_more = True
+                continue
             if codes and codes[0] not in _HAS_MEMBERS:
                 self.failed(f"the offsets of {request.group_id}", codes[0])
                 continue
@@ -255,7 +264,10 @@ class GroupRounds(Rounds):
                     place = request.group_id, topic.topic_id, one.partition_index
                     if not codes:
                         self._placed[place] = one.committed_offset
-                    if not codes and one.committed_offset == self._wanted[place][0]:
+                    if (
+                        not codes
+                        and (one.committed_offset, one.committed_leader_epoch) == self._wanted[place][:2]
+                    ):
                         self._copied[place] = self._wanted[place]
         has_more, self._has_more = self._has_more, False
         self.finish(now, has_more=has_more)
