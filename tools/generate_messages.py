@@ -90,7 +90,14 @@ OURS: dict[str, list[Json]] = {
         {"name": "ProducerSnapshot", "type": "bytes", "tag": 10_000, "versions": "6+", "ignorable": True}
     ],
     "OffsetCommitRequestPartition": [
-        {"name": "ExpectedOffset", "type": "int64", "tag": 10_000, "versions": "8+", "default": "-2"}
+        {
+            "name": "ExpectedOffset",
+            "type": "int64",
+            "tag": 10_000,
+            "versions": "8+",
+            "default": "-2",
+            "ignorable": True,
+        }
     ],
     "SaslAuthenticateResponse": [
         {"name": "RevokedAtMs", "type": "int64", "tag": 10_000, "versions": "2+", "ignorable": True}

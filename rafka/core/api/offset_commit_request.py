@@ -23,7 +23,7 @@ class OffsetCommitRequestPartition(Message):
         ("committed_offset", "int64", None, "0+", "", "", 0, False),
         ("committed_leader_epoch", "int32", None, "6+", "", "", -1, True),
         ("committed_metadata", "string", None, "0+", "0+", "", "", False),
-        ("expected_offset", "int64", None, "8+", "", "10000:8+", -2, False),
+        ("expected_offset", "int64", None, "8+", "", "10000:8+", -2, True),
     )
 
     def __init__(
