@@ -4,10 +4,13 @@ from itertools import permutations
 
 import pytest
 
+from rafka.client import make_consumer
 from rafka.client.errors import ClientError
 from rafka.client.mirrors.failover import fail_over, need_unfrozen, promote
 from rafka.client.mirrors.verify import verify
+from rafka.client.offsets import TopicPartition
 from rafka.core.metadata.mirrors.model import MirrorAction
+from rafka.sim.clients.scripted_client import Wait
 from tests.mirrors.pair import CODECS, sites
 from tests.mirrors.test_following import act, mirrored
 from tests.mirrors.test_reversal import follow_back
@@ -35,6 +38,70 @@ def test_each_of_three_regions_gets_every_record_once():
         ["east.t", "north.t", "t"],
         ["east.t", "t", "west.t"],
     ]
+
+
+def join(site):
+    """Give the group g a member for a moment."""
+
+    def consume(machine, client):
+        machine.subscribe(["t"], client.now)
+        yield Wait(500)
+        machine.close(client.now)
+        yield Wait(100)
+
+    site.run(make_consumer, consume, group_id="g", enable_auto_commit=False)
+
+
+def commit(site, offsets):
+    site.admin("alter_group_offsets", "g", {TopicPartition(name, 0): one for name, one in offsets.items()})
+    site.world.pass_time(700)
+
+
+def offsets_at(site):
+    return {place.topic: one for place, one in site.admin("group_offsets", "g").items()}
+
+
+def test_a_group_moves_to_the_other_region_and_back_with_its_offsets_in_both_topics():
+    east, west = regions(2, topics_include="t")
+    join(east)
+    commit(east, {"t": 2, "west.t": 1})
+    assert offsets_at(west) == {"east.t": 2, "t": 1}
+    assert (east.status("west").notices, west.status("east").notices) == ([], [])
+    join(west)
+    commit(west, {"t": 2})
+    assert offsets_at(east) == {"t": 2, "west.t": 1}
+    assert "delete the group here" in east.status("west").notices[0]
+    east.admin("delete_group", "g")
+    east.world.pass_time(700)
+    assert offsets_at(east) == {"t": 2, "west.t": 2}
+
+
+def test_offsets_do_not_come_back_from_a_copy_that_has_failed_over():
+    east, west = regions(2)
+    east.drive(fail_over("west"))
+    join(east)
+    commit(east, {"t": 1, "west.t": 2})
+    assert offsets_at(west) == {"east.t": 1}
+
+
+def test_a_group_in_both_regions_skips_nothing_after_it_has_stopped_at_the_same_offset():
+    east, west = regions(2)
+    join(west)
+    commit(west, {"east.t": 1})
+    join(east)
+    for offset in (1, 2):
+        commit(east, {"t": offset})
+    assert offsets_at(west)["east.t"] == 1
+
+
+def test_a_topic_that_has_moved_to_another_region_is_mirrored_back_once_its_original_is_gone():
+    east, west = mirrored()
+    west.drive(promote("m"), east)
+    east.follow(west, topic_prefix="west.")
+    act(east, MirrorAction.ALTER)
+    assert east.admin("list_topics") == ["t"]
+    east.admin("delete_topic", "t")
+    east.until(lambda: east.admin("list_topics") == ["west.t"])
 
 
 def test_a_chain_with_a_prefix_copies_mirrored_topics_when_asked():

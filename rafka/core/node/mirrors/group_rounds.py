@@ -3,10 +3,13 @@
     ListGroups ──▶ OffsetFetch ──▶ ListOffsets, ListGroups and OffsetFetch here ──▶ OffsetCommit here
 
 An offset is never copied beyond the high watermark here. One that this broker has placed follows the source in both
-directions. Any other may be a consumer's progress here, so it never goes back. In a mirror with a prefix it does not go
-forward either if consumers have joined the group here: each region may run its own under that name, and they would
-skip records. A group that has members here keeps all its offsets: its coordinator refuses the commit. It also
-refuses one if the offset that was read here has changed since.
+directions. Any other may be a consumer's progress here, so it never goes back. A mirror with a prefix leaves a group
+alone once consumers have joined it here: each region may run its own under that name, and they would skip records.
+A group that has members here keeps all its offsets: its coordinator refuses the commit. It also refuses one if the
+offset that was read here has changed since.
+
+With a prefix, offsets also come back from the source's copies of this cluster's topics, so that a group can move
+between active regions. Only groups that have had members there count: the others' offsets came from here.
 
 A consumer waits until its partition has the leader epoch of its commit. So an epoch that this cluster has not reached
 is left out, and added once it has.
@@ -15,6 +18,8 @@ is left out, and added once it has.
 from collections.abc import Iterator
 from typing import Final
 
+from rafka.core.api.describe_configs_request import DescribeConfigsRequest, DescribeConfigsResource
+from rafka.core.api.describe_configs_response import DescribeConfigsResponse
 from rafka.core.api.find_coordinator_request import FindCoordinatorRequest
 from rafka.core.api.list_groups_request import ListGroupsRequest
 from rafka.core.api.list_groups_response import ListedGroup, ListGroupsResponse
@@ -28,11 +33,11 @@ from rafka.core.api.offset_commit_request import (
 from rafka.core.api.offset_commit_response import OffsetCommitResponse
 from rafka.core.api.offset_fetch_request import OffsetFetchRequest, OffsetFetchRequestGroup
 from rafka.core.api.offset_fetch_response import OffsetFetchResponse, OffsetFetchResponseTopics
-from rafka.core.config.topic import MIRRORING
+from rafka.core.config.topic import MIRROR_SOURCE, MIRROR_STATE, MIRRORING
 from rafka.core.errors import ErrorCode
 from rafka.core.grouping import grouped
 from rafka.core.message import Message
-from rafka.core.metadata.image import TopicImage
+from rafka.core.metadata.image import TOPIC, TopicImage
 from rafka.core.metadata.mirrors.model import is_halted, source_id, topics_of
 from rafka.core.metadata.topics.names import CONSUMER_OFFSETS
 from rafka.core.node.context import NodeContext
@@ -73,6 +78,11 @@ class GroupRounds(Rounds):
         self._wanted: dict[_Place, _Commit] = {}
         self._listed: set[_Place] = set()
         """The source's commits in the last round."""
+        self._joined: set[str] = set()
+        """The groups that have had members at the source, if the mirror has a prefix."""
+        self._fetched: list[tuple[str, OffsetFetchResponseTopics]] = []
+        self._returned: set[Uuid] = set()
+        """This cluster's own topics whose copies the source's groups read."""
         self._has_more = False
 
     def first_stage(self, now: Now) -> None:
@@ -90,6 +100,7 @@ class GroupRounds(Rounds):
 
     def _fetch(self, outcomes: StageOutcomes, now: Now) -> None:
         requests: list[tuple[Receiver, Message]] = []
+        self._joined = set()
         for to, _, response in outcomes:
             if not isinstance(response, ListGroupsResponse) or response.error_code:
                 self.failed(
@@ -101,7 +112,46 @@ class GroupRounds(Rounds):
             ]
             selected = [one for one in names if self.source.mirror.groups.selects(one) and not prefix_of(one)]
             requests += ((to, one) for one in _offset_fetches(selected))
+            if self.source.mirror.prefix:
+                self._joined.update(one.group_id for one in response.groups if one.protocol_type)
+        self.ask(requests, self._find_copies, now)
+
+    def _find_copies(self, outcomes: StageOutcomes, now: Now) -> None:
+        """Ask which topics follow this cluster's. That comes after the offsets, which mean the same only until then."""
+        source, own = self.source, self.node.image.topics
+        self._fetched = list(self._topics_in(outcomes))
+        read = (self._source_id(topic) for group, topic in self._fetched if group in self._joined)
+        names = [source.by_id[one].name or "" for one in dict.fromkeys(read) if one in source.by_id]
+        keys = [MIRROR_SOURCE, MIRROR_STATE]
+        resources = [
+            DescribeConfigsResource(resource_type=TOPIC, resource_name=name, configuration_keys=keys)
+            for name in names
+            if any(name[at:] in own for at in range(1, len(name)))
+        ]
+        requests = [(source.address, DescribeConfigsRequest(resources=resources))] if resources else []
         self.ask(requests, self._compare, now)
+
+    def _source_id(self, topic: OffsetFetchResponseTopics) -> Uuid:
+        known = self.source.topics.get(topic.name)
+        return topic.topic_id if known is None else known.topic_id
+
+    def _copies_in(self, outcomes: StageOutcomes) -> Iterator[tuple[Uuid, TopicImage]]:
+        image = self.node.image
+        for _, _, response in outcomes:
+            if not isinstance(response, DescribeConfigsResponse):
+                self.failed("offsets", response)
+                continue
+            own = {key.hex(): one for key, one in image.topics_by_id.items()}
+            for result in response.results:
+                marks = {one.name: one.value or "" for one in result.configs}
+                copy, topic = (
+                    self.source.topics.get(result.resource_name),
+                    own.get(marks.get(MIRROR_SOURCE, "")),
+                )
+                if copy is None or topic is None or image.log_config(topic.name).is_mirrored:
+                    continue
+                if marks.get(MIRROR_STATE) == MIRRORING:
+                    yield copy.topic_id, topic
 
     def _compare(self, outcomes: StageOutcomes, now: Now) -> None:
         """Ask this cluster about the partitions and groups whose offsets have changed at the source."""
@@ -110,10 +160,11 @@ class GroupRounds(Rounds):
             source_id(image, one.name): one for one in topics_of(image, source.mirror.name, MIRRORING)
         }
         found: dict[_Place, _Commit] = {}
-        for group, topic in self._topics_in(outcomes):
-            own = mirrored.get(
-                source.topics[topic.name].topic_id if topic.name in source.topics else topic.topic_id
-            )
+        fetched, self._fetched, returned = self._fetched, [], dict(self._copies_in(outcomes))
+        self._returned = {one.topic_id for one in returned.values()}
+        for group, topic in fetched:
+            key = self._source_id(topic)
+            own = mirrored.get(key) or (returned.get(key) if group in self._joined else None)
             for one in topic.partitions if own is not None else ():
                 assert own is not None
                 place = group, own.topic_id, one.partition_index
@@ -170,6 +221,9 @@ class GroupRounds(Rounds):
             for one in topic.partitions
         }
         known = self._groups_in(outcomes)
+        if self.source.mirror.prefix:  # a group that is left alone follows as a whole once it is deleted
+            joined = {group for group, one in known.items() if one.protocol_type}
+            self._copied = {place: one for place, one in self._copied.items() if place[0] not in joined}
         commits: list[tuple[str, tuple[Uuid, OffsetCommitRequestPartition]]] = []
         notices: dict[str, str] = {}
         for place, commit in self._wanted.items():
@@ -187,7 +241,12 @@ class GroupRounds(Rounds):
                     notices.setdefault(
                         group, f"has members here, so its offsets in {topic.name} do not follow"
                     )
-            elif self._is_own(place, here, commit[0], listed):
+            elif self.source.mirror.prefix and listed.protocol_type:
+                if here != commit[0]:
+                    kept = f"keeps its own offset {here}" if here >= 0 else "has no offset"
+                    where = f"in {topic.name}-{index}, where the source has {commit[0]}"
+                    notices.setdefault(group, f"{kept} {where}: delete the group here if it is to follow")
+            elif self._is_own(place, here, commit[0]):
                 where = f"{here} in {topic.name}-{index}, where the source has {commit[0]}"
                 notices.setdefault(group, f"keeps its own offset {where}: reset it here if it is to follow")
             elif offset > here or (offset == commit[0] and (offset < here or is_reached)):
@@ -221,15 +280,14 @@ class GroupRounds(Rounds):
             if not group.error_code
         }
 
-    def _is_own(self, place: _Place, here: int, theirs: int, listed: ListedGroup) -> bool:
+    def _is_own(self, place: _Place, here: int, theirs: int) -> bool:
         """Whether a group's offset here is to stay, although the source has another."""
-        if here in (-1, theirs, self._placed.get(place)):
-            return False
-        return theirs < here or bool(self.source.mirror.prefix and listed.protocol_type)
+        return theirs < here != self._placed.get(place)
 
     def _is_copied(self, topic: TopicImage, index: int) -> bool:
         image = self.node.image
-        return image.log_config(topic.name).is_mirrored and not is_halted(image, topic.name, index)
+        is_shared = image.log_config(topic.name).is_mirrored or topic.topic_id in self._returned
+        return is_shared and not is_halted(image, topic.name, index)
 
     def _commit_request(
         self, group: str, entries: list[tuple[Uuid, OffsetCommitRequestPartition]]

@@ -4,7 +4,7 @@
 
 A setting follows if the source's topic overrides it, or if its value there differs from the default here: after a
 failover the topic must keep its records for as long as it did at the source. A topic whose records have come through
-this cluster is never mirrored back, so mirrors cannot loop. A mirror with a prefix leaves out the source's own mirrored
+this cluster is not mirrored back, so mirrors cannot loop. A mirror with a prefix leaves out the source's own mirrored
 topics, or each of three regions would get another's records by two ways.
 """
 
@@ -27,9 +27,11 @@ from rafka.core.config.setting import entries
 from rafka.core.config.topic import (
     MIRROR_NAME,
     MIRROR_ORIGINS,
+    MIRROR_SOURCE,
     MIRROR_STATE,
     MIRRORING,
     READ_ONLY,
+    STOPPED,
     TOPIC_SETTINGS,
 )
 from rafka.core.errors import ConfigError, ErrorCode, code_of
@@ -167,7 +169,7 @@ class TopicRounds(Rounds):
             own = image.own_config(local)
             if all(own.get(key) == settings.get(key) for key in source.mirror.followed_settings):
                 return None
-        elif source.own_id in origins:
+        elif source.own_id in origins and not self._is_independent(theirs):
             starts = (at for at in range(1, len(name)) if name[at:] in image.topics)
             self._prefixes.update(name[:at] for at in starts)
             return None
@@ -180,6 +182,12 @@ class TopicRounds(Rounds):
         found.origins = [*origins, source.cluster_id]
         found.settings = [SourceTopicSetting(name=key, value=text) for key, text in settings.items()]
         return found
+
+    def _is_independent(self, theirs: dict[str, str]) -> bool:
+        """Whether a former copy is now another region's own topic: it takes writes, and its original is gone."""
+        if not self.source.mirror.prefix or theirs.get(MIRROR_STATE) != STOPPED:
+            return False
+        return all(one.hex() != theirs.get(MIRROR_SOURCE) for one in self.node.image.topics_by_id)
 
     def _followed_settings(self, result: DescribeConfigsResult) -> dict[str, str]:
         defaults = resolve.topic_defaults(self.node.image.layers())
