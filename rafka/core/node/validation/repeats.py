@@ -28,6 +28,8 @@ from rafka.core.shape import mutable
 from rafka.core.types import Now
 
 READS_AT_ONCE: Final = 8
+READ_ATTEMPTS: Final = 3
+"""The batches behind a refused repeat succeed, and after five of them the log no longer knows the repeat's numbers."""
 _TAKEN: Final = "another batch of this producer id and epoch has these sequence numbers"
 NEEDS_NEW_EPOCH: Final = BatchRejection(ErrorCode.UNKNOWN_PRODUCER_ID, _TAKEN)
 """Clients abort and take a new epoch after this code. OUT_OF_ORDER_SEQUENCE_NUMBER would be fatal in librdkafka."""
@@ -71,6 +73,9 @@ class RepeatChecker:
 
     def _compare(self, log: Log, base_offset: int, sent: Batch) -> Script[BatchRejection | None]:
         stored = yield from log.read_batch_at(base_offset)
+        for _ in range(READ_ATTEMPTS - 1):
+            if stored is ErrorCode.KAFKA_STORAGE_ERROR:
+                stored = yield from log.read_batch_at(base_offset)
         if isinstance(stored, ErrorCode):
             return _UNREADABLE
         if stored is None:  # it is deleted or compacted away, so only the numbers are left

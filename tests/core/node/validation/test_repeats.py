@@ -8,6 +8,7 @@ from rafka.core.api.delete_topics_request import DeleteTopicsRequest, DeleteTopi
 from rafka.core.effects import Read
 from rafka.core.errors import ErrorCode
 from rafka.core.events import Failed
+from rafka.core.node.validation.repeats import READ_ATTEMPTS
 from rafka.core.record.builder import Record, build_batch
 from rafka.core.record.compression import GZIP, ZSTD
 from rafka.net.compression import Compression
@@ -86,17 +87,30 @@ def test_a_batch_that_is_not_yet_on_the_disk_is_compared_later():
     assert codes == [0, 0, ErrorCode.OUT_OF_ORDER_SEQUENCE_NUMBER]
 
 
+def repeat_with_failing_reads(world, failures):
+    world.stalled = "t-0"
+    client = world.begin(request([A]), 11)
+    for _ in range(failures):
+        (read,), world.held = world.held, []
+        assert isinstance(read, Read)
+        world.server.handle(Failed(read.file, read.token, "read", errno.EIO, ""), world.now)
+        world.run()
+    world.resume()
+    return only(*client.answers().values()).error_code
+
+
 def test_a_repeat_is_not_confirmed_while_the_first_attempt_cannot_be_read():
     world = TransactionWorld()
     assert send(world, [A]) == (0, 0)
-    world.stalled = "t-0"
-    client = world.begin(request([A]), 11)
-    (read,), world.held = world.held, []
-    assert isinstance(read, Read)
-    world.server.handle(Failed(read.file, read.token, "read", errno.EIO, ""), world.now)
-    world.resume()
-    assert only(*client.answers().values()).error_code == ErrorCode.KAFKA_STORAGE_ERROR
+    assert repeat_with_failing_reads(world, READ_ATTEMPTS) == ErrorCode.KAFKA_STORAGE_ERROR
     assert send(world, [A]) == (0, 0)
+
+
+@pytest.mark.parametrize("failures", [1, 2])
+def test_a_repeat_outlasts_reads_that_fail_for_a_moment(failures):
+    world = TransactionWorld()
+    assert send(world, [A]) == (0, 0)
+    assert repeat_with_failing_reads(world, failures) == ErrorCode.NONE
 
 
 def test_repeats_that_wait_for_their_turn_end_with_their_topic():
