@@ -37,18 +37,59 @@ class ErasedCopy:
     pending: str = ""
 
 
-def erase_keys(_topology: Topology, topic: str, keys: Sequence[bytes]) -> Steps[int]:
-    """Have the present records of some keys erased, and return the number of the topic's erasures with these.
+@value
+class AcceptedErasure:
+    """positions: of the keys in the topic's list, from 0. count: the length of the list with them."""
+
+    topic: str
+    positions: Mapping[bytes, int]
+    count: int
+    leader_epoch: int
+    """That of all partitions, unless a leader has changed or restarted, or another erasure has come between."""
+
+
+def erase_keys(_topology: Topology, topic: str, keys: Sequence[bytes]) -> Steps[AcceptedErasure]:
+    """Have the present records of some keys erased.
 
     Only hashes of the keys are sent. It returns before the copies are rewritten.
     """
-    topic_id = (yield from _described(topic)).topic_id
-    hashes = [Uuid(key_hash(key, topic_id)) for key in keys]
-    count = 0
-    for at in range(0, len(hashes), ERASURES_AT_ONCE):
-        part = hashes[at : at + ERASURES_AT_ONCE]
-        count = yield from _erase(EraseRecordsRequest(topic=topic, topic_id=topic_id, key_hashes=part))
-    return count
+    before, wanted = (yield from _described(topic)), list(dict.fromkeys(keys))
+    positions: dict[bytes, int] = {}
+    count, epoch = 0, max([one.leader_epoch for one in before.partitions], default=0)
+    for at in range(0, len(wanted), ERASURES_AT_ONCE):
+        part = wanted[at : at + ERASURES_AT_ONCE]
+        hashes = [Uuid(key_hash(key, before.topic_id)) for key in part]
+        request = EraseRecordsRequest(topic=topic, topic_id=before.topic_id, key_hashes=hashes)
+        count, epoch = (yield from _erase(request)), epoch + 1
+        positions |= {key: position for position, key in enumerate(part, count - len(part))}
+    return AcceptedErasure(topic, positions, count, epoch)
+
+
+def keys_found(topology: Topology, accepted: AcceptedErasure) -> Steps[dict[bytes, bool | None]]:
+    """Return whether each key of an erasure had a record; None if nobody can tell."""
+    answers = yield from _ask_all(topology, accepted.topic, min(accepted.positions.values(), default=-1))
+    return found_in(accepted, answers)
+
+
+def found_in(accepted: AcceptedErasure, answers: ErasureAnswers) -> dict[bytes, bool | None]:
+    """Judge the keys. A broker forgets its matches at a restart, so only a leader of the first epoch can deny one."""
+    matched = {position for one in answers.values() for position in one.matched}
+    newest = max(answers.values(), key=lambda one: one.metadata_offset)
+
+    def is_searched(index: int, state: PartitionErasure) -> bool:
+        leader = answers.get(state.leader_id)
+        if leader is None or _layout(leader) != _layout(newest):
+            return False
+        own = leader.partitions[index]
+        is_stored = not leader.is_tiered or own.store_count >= accepted.count
+        is_read = own.erased_count >= accepted.count and own.erased_offset >= own.end_offset >= 0
+        return own.leader_epoch == accepted.leader_epoch and is_read and is_stored
+
+    is_certain = all(is_searched(*one) for one in enumerate(newest.partitions))
+    return {
+        key: position in matched or (False if is_certain else None)
+        for key, position in accepted.positions.items()
+    }
 
 
 def adopt_erasures(_topology: Topology, topic: str, topic_id: Uuid, erasures: Sequence[str]) -> Steps[int]:
@@ -138,11 +179,16 @@ def _of_broker(answer: DescribeErasuresResponse) -> Iterator[str]:
         yield "its journal is being renewed"
 
 
-def _ask_all(topology: Topology, topic: str) -> Steps[dict[int, DescribeErasuresResponse]]:
+def _ask_all(
+    topology: Topology, topic: str, matched_from: int = -1
+) -> Steps[dict[int, DescribeErasuresResponse]]:
     """Return the answers of the brokers that give one; at least one."""
     yield from _need_erasures()
     yield from fetch_metadata([], topology)
-    nodes, request = sorted(topology.addresses), DescribeErasuresRequest(topic=topic)
+    nodes, request = (
+        sorted(topology.addresses),
+        DescribeErasuresRequest(topic=topic, matched_from=matched_from),
+    )
     replies = yield [RequestStep(request, node, timeout_ms=PROBE_MS) for node in nodes]
     given = {node: one for node, one in zip(nodes, replies, strict=True) if not isinstance(one, ClientError)}
     answers = {node: one for node, one in given.items() if not one.error_code}

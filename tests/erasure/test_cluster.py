@@ -104,6 +104,9 @@ def test_a_key_leaves_every_object_of_a_tiered_topic(tmp_path):
         cluster.await_topic("visits", 1)
         fill(cluster, "visits")
         until(lambda: holders(store), "records are in the store")
+        mistyped = in_process("erase", "visits", "--key", KEY.upper(), "--json", "-b", cluster.bootstrap)
+        assert (mistyped.returncode, json.loads(mistyped.stdout)["found"]) == (0, [False])
+        assert f"no record of visits had the key '{KEY.upper()}'" in mistyped.stderr
         code, text = rafka(cluster, "erase", "visits", "--key", KEY)
         assert (code, "visits-0 in the object store" in text) == (0, True), text
         assert holders(tmp_path) == []

@@ -2,7 +2,7 @@
 
 import pytest
 
-from rafka.client.erasure import adopt_erasures, erase_keys, erasure_status, list_erasures
+from rafka.client.erasure import adopt_erasures, erase_keys, erasure_status, keys_found, list_erasures
 from rafka.client.errors import BrokerError
 from tests.mirrors.pair import sites
 
@@ -27,8 +27,9 @@ def test_the_records_leave_the_mirror_and_later_ones_of_the_key_stay():
     west.has("t", 2)
     with pytest.raises(BrokerError, match="erase the key at the source"):
         west.script(erase_keys, "t", [b"ada"])
-    east.script(erase_keys, "t", [b"ada"])
+    accepted = east.script(erase_keys, "t", [b"ada", b"ada"])
     east.until(lambda: is_done(east))
+    assert east.script(keys_found, accepted) == {b"ada": True}
     east.write("t", (b"ada", b"later"))
     west.has("t", 3)
     west.until(lambda: is_done(west))

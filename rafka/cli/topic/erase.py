@@ -14,7 +14,14 @@ from rafka.cli.network.pool import ConnectionPool
 from rafka.cli.network.scripts import perform
 from rafka.cli.options import suggested, with_broker
 from rafka.cli.terminal.output import json_of, show_json, show_rows
-from rafka.client.erasure import ErasedCopy, adopt_erasures, erase_keys, erasure_status, list_erasures
+from rafka.client.erasure import (
+    ErasedCopy,
+    adopt_erasures,
+    erase_keys,
+    erasure_status,
+    keys_found,
+    list_erasures,
+)
 from rafka.core.config.security.erasures import erasure_in
 from rafka.core.errors import RafkaError
 from rafka.core.types import Uuid
@@ -78,8 +85,8 @@ def erase(  # noqa: PLR0913 – one parameter for each option
 ) -> None:
     """Remove the records that TOPIC has with a key, in all partitions. This cannot be undone.
 
-    Offsets stay, and so do later records of the key. The brokers go on if the command ends. The exit code is 0 if
-    every copy is done, and 3 while one is pending.
+    Offsets stay, and so do later records of the key. A key that no record had is named on standard error. The brokers
+    go on if the command ends. The exit code is 0 if every copy is done, and 3 while one is pending.
     """
     if bool(keys) + is_status + is_export + (saved is not None) != 1:
         raise click.UsageError("give exactly one of --key, --status, --export and --import")
@@ -92,13 +99,16 @@ def erase(  # noqa: PLR0913 – one parameter for each option
             topic_id, erasures = perform(cluster, list_erasures, topic)
             click.echo(json_of({"topic": topic, "topic_id": topic_id.hex(), "erasures": erasures}))
             return
-        count = 0
+        count, accepted = 0, None
         if listed is not None:
             count = perform(cluster, adopt_erasures, topic, *listed)
         elif wanted:
-            count = perform(cluster, erase_keys, topic, wanted)
+            accepted = perform(cluster, erase_keys, topic, wanted)
+            count = accepted.count
         count, copies = _await_copies(cluster, topic, count, wait_ms)
-    _report(topic, count, copies, as_json=as_json)
+        found = {} if accepted is None else perform(cluster, keys_found, accepted)
+    verdicts = [(text, found[key]) for text, key in zip(keys, wanted, strict=True)]
+    _report(topic, count, copies, verdicts, as_json=as_json)
 
 
 def _decoded(key: str) -> bytes:
@@ -134,18 +144,28 @@ def _await_copies(
         pause_s = min(1.5 * pause_s, POLL_S_MAX)
 
 
-def _report(topic: str, count: int, copies: list[ErasedCopy], *, as_json: bool) -> None:
+def _report(
+    topic: str, count: int, copies: list[ErasedCopy], keys: list[tuple[str, bool | None]], *, as_json: bool
+) -> None:
     rows = [
         {"copy": one.name, "state": "pending" if one.pending else "done", "why": one.pending or None}
         for one in copies
     ]
     pending = sum(bool(one.pending) for one in copies)
     if as_json:
-        show_json({"topic": topic, "erasures": count, "done": not pending, "copies": rows})
+        found = {"found": [is_found for _, is_found in keys]} if keys else {}
+        show_json({"topic": topic, "erasures": count, "done": not pending, "copies": rows, **found})
     elif not rows:
         click.echo(f"{topic} has no erasures")
     else:
         show_rows(rows, rare=["why"])
+    for key, is_found in keys:
+        if is_found is None:
+            why = "the search has not ended" if pending else "a leader epoch has changed meanwhile"
+            click.echo(f"it is not known whether a record of {topic} had the key {key!r}: {why}", err=True)
+        elif not is_found:
+            advice = "check its spelling, and use --base64 for a key that is not plain text"
+            click.echo(f"no record of {topic} had the key {key!r}: {advice}", err=True)
     if pending:
         later = f"`rafka erase {topic} --status` reports them later"
         click.echo(f"{pending} of {len(copies)} copies are pending: {later}", err=True)

@@ -8,13 +8,14 @@ from rafka.core.message.base import Message, Schema
 
 
 class DescribeErasuresRequest(Message):
-    __slots__ = ("topic", "list_from")
+    __slots__ = ("topic", "list_from", "matched_from")
     API_KEY: ClassVar[int] = 10041
     VERSIONS = range(0, 1)
     FLEXIBLE_FROM = 0
     SCHEMA: ClassVar[Schema] = (
         ("topic", "string", None, "0+", "", "", "", False),
         ("list_from", "int32", None, "0+", "", "", -1, False),
+        ("matched_from", "int32", None, "0+", "", "0:0+", -1, False),
     )
 
     def __init__(
@@ -22,6 +23,8 @@ class DescribeErasuresRequest(Message):
         *,
         topic: str = "",
         list_from: int = -1,
+        matched_from: int = -1,
     ) -> None:
         self.topic: str = topic
         self.list_from: int = list_from
+        self.matched_from: int = matched_from

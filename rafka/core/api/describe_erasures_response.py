@@ -73,6 +73,7 @@ class DescribeErasuresResponse(Message):
         "is_journal_pending",
         "leftovers",
         "partitions",
+        "matched",
     )
     API_KEY: ClassVar[int] = 10041
     VERSIONS = range(0, 1)
@@ -91,6 +92,7 @@ class DescribeErasuresResponse(Message):
         ("is_journal_pending", "bool", None, "0+", "", "", False, False),
         ("leftovers", "[]string", None, "0+", "", "", (), False),
         ("partitions", "[]struct", PartitionErasure, "0+", "", "", (), False),
+        ("matched", "[]int32", None, "0+", "", "0:0+", (), False),
     )
 
     def __init__(
@@ -109,6 +111,7 @@ class DescribeErasuresResponse(Message):
         is_journal_pending: bool = False,
         leftovers: list[str] | None = None,
         partitions: list[PartitionErasure] | None = None,
+        matched: list[int] | None = None,
     ) -> None:
         self.throttle_time_ms: int = throttle_time_ms
         self.error_code: int = error_code
@@ -123,3 +126,4 @@ class DescribeErasuresResponse(Message):
         self.is_journal_pending: bool = is_journal_pending
         self.leftovers: list[str] = [] if leftovers is None else leftovers
         self.partitions: list[PartitionErasure] = [] if partitions is None else partitions
+        self.matched: list[int] = [] if matched is None else matched

@@ -92,6 +92,13 @@ class Erasures:
         """Return a number that tells the first `count` erasures from those of another history; -1: there are fewer."""
         return crc32(self.entries[count - 1].text.encode()) if 0 < count <= len(self.entries) else -1
 
+    def covering(self, key: bytes, index: int, leader_epoch: int) -> list[Erasure]:
+        """Return the erasures that cover the records of a key in a batch of a partition."""
+        known = (
+            one for salt, by_hash in self._by_hash.items() for one in by_hash.get(key_hash(key, salt), ())
+        )
+        return [one for one in known if leader_epoch < one.epoch and index < one.partitions]
+
     def erased(self, keys: Collection[bytes], index: int, leader_epoch: int) -> set[bytes]:
         """Return those of some keys whose records are erased in a batch of a partition."""
         return {

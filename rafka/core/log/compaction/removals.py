@@ -32,7 +32,7 @@ from rafka.core.shape import mutable, value
 from rafka.core.types import File
 
 if TYPE_CHECKING:
-    from rafka.core.config.security.erasures import Erasures
+    from rafka.core.config.security.erasures import Erasure, Erasures
 
 NOTHING_HELD: Final = 1 << 63
 _NO_FOLLOWERS: Final[Mapping[int, Any]] = {}
@@ -151,6 +151,8 @@ class LogErasure:
     """Whether the cleaner or the eraser is at work. They take turns."""
     wanted_offset: int = 0
     """The batches below it are about to be rewritten, for which receipts must keep their hashes first."""
+    matched: "set[Erasure] | None" = None
+    """The erasures of which a record was met since the log was opened."""
 
     def checked(self, erasures: "Erasures | None") -> ErasureProgress | None:
         """Return the progress if it is about this list."""

@@ -29,9 +29,15 @@ def is_covered(log: LogState, header: Header) -> bool:
 
 
 def erased_among(log: LogState, header: Header, keys: Collection[bytes]) -> set[bytes]:
-    """Return those of a batch's keys that are erased."""
-    erasures = log.config.erasures
-    return set() if erasures is None else erasures.erased(keys, log.identity[1], header.leader_epoch)
+    """Return those of a batch's keys that are erased, and note that their erasures have met a record."""
+    erasures, place = log.config.erasures, (log.identity[1], header.leader_epoch)
+    if erasures is None:
+        return set()
+    found = erasures.erased(keys, *place)
+    if found:
+        log.erasure.matched = log.erasure.matched or set()
+        log.erasure.matched.update(one for key in found for one in erasures.covering(key, *place))
+    return found
 
 
 def erased_keys(log: LogState, batch: Batch) -> CpuSteps[set[bytes]]:

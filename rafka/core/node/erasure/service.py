@@ -185,6 +185,8 @@ class ErasureService:
             response = DescribeErasuresResponse(error_code=ErrorCode.KAFKA_STORAGE_ERROR, error_message=why)
         else:
             response = self._describe(topic, request.list_from)
+            if request.matched_from >= 0:
+                response.matched = self._matched(topic, request.matched_from)
             names = (one.name for one in listed.entries if one.is_dir)
             response.leftovers = sorted(name for name in names if self._is_leftover(topic, name))
         self._node.out.effects.append(Reply(event.conn, event.correlation, response))
@@ -205,6 +207,12 @@ class ErasureService:
             is_journal_pending=journal is not None and (journal.is_purging or not is_seen),
             partitions=[self._partition(topic, one) for one in topic.partitions],
         )
+
+    def _matched(self, topic: TopicImage, first: int) -> list[int]:
+        replicas = (self._node.partitions.by_id(topic.topic_id) or {}).values()
+        matched = {one for replica in replicas for one in replica.log.erasure.matched or ()}
+        erasures = erasures_of(self._node.image, topic.name)
+        return [at for at in range(first, len(erasures)) if erasures[at] in matched]
 
     def _partition(self, topic: TopicImage, state: PartitionImage) -> PartitionErasure:
         found = PartitionErasure(

@@ -5,7 +5,7 @@ from random import Random
 
 import pytest
 
-from rafka.client.erasure import copies_of
+from rafka.client.erasure import AcceptedErasure, copies_of, found_in
 from rafka.core.api.alter_configs_request import AlterConfigsRequest, AlterConfigsResource
 from rafka.core.api.describe_erasures_request import DescribeErasuresRequest
 from rafka.core.api.erase_records_request import EraseRecordsRequest
@@ -51,6 +51,20 @@ def settle(world, topic="t"):
     for _ in range(30):
         world.wait(100)
     return pending(world, topic)
+
+
+def erased(world, *keys, topic="t"):
+    """Erase keys, and return a function that tells which of them had a record."""
+    epoch = max(one.leader_epoch for one in world.node.image.topics[topic].partitions) + 1
+    count = erase(world, *keys, topic=topic).count
+    first = count - len(keys)
+    accepted = AcceptedErasure(topic, {key: at for at, key in enumerate(keys, first)}, count, epoch)
+
+    def found():
+        answer = world.connect().ask(DescribeErasuresRequest(topic=topic, matched_from=first))
+        return list(found_in(accepted, {world.node.image.node_id: answer}).values())
+
+    return found
 
 
 def keys(world):
@@ -160,6 +174,38 @@ def test_a_batch_that_cannot_be_read_keeps_its_replica_pending():
     erase(world, ADA.key)
     assert "the records of the batch at offset 0 cannot be read" in settle(world)["t-0 on broker 1"]
     assert holders(world, b"readable") == []
+
+
+def test_it_tells_which_keys_had_no_record():
+    world = broker(partitions=2)
+    write(world, ADA, BOB)
+    for expected in ([False, True], [False, False]):
+        found = erased(world, b"ada-kye", ADA.key)
+        assert settle(world) == {}
+        assert found() == expected
+
+
+@pytest.mark.pure
+def test_no_key_is_denied_before_the_search_has_ended(stalled):
+    world = broker()
+    write(world, ADA)
+    found = erased(world, ADA.key)
+    assert settle(world)
+    assert found() == [None]
+
+
+@pytest.mark.parametrize("is_repeated", [False, True])
+def test_no_key_is_denied_after_a_restart_or_a_repeated_request(is_repeated):
+    world = broker()
+    write(world, ADA)
+    found = erased(world, ADA.key, b"other")
+    assert settle(world) == {}
+    if is_repeated:
+        erase(world, ADA.key, b"other")
+    else:
+        world.restart()
+    assert settle(world) == {}
+    assert found() == [is_repeated or None, None]
 
 
 def test_a_legal_hold_refuses_it():

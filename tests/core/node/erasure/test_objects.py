@@ -4,7 +4,7 @@ import pytest
 
 from rafka.core.record.builder import Record, build_batch
 from tests.core.node.encryption.test_encrypted_topics import A
-from tests.core.node.erasure.test_erasure import erase, holders, settle
+from tests.core.node.erasure.test_erasure import erase, erased, holders, settle
 from tests.core.node.requests.test_fetch import values
 from tests.core.node.tiering.tiered import CHECK_MS, Tiered, time_of
 
@@ -35,6 +35,18 @@ def test_only_the_objects_with_the_key_are_replaced_and_a_restart_reads_none_aga
     assert world.store.requests["get"] == gets
     assert [values(world.fetch(offset))[0] for offset in (0, 2, 3, 4)] == [b"0", b"2", b"3", b"4"]
     assert world.listed(time_of(1)) == 2
+
+
+def test_a_key_that_only_the_store_has_is_found():
+    world = Tiered({})
+    for offset in range(12):
+        record = Record(b"ada-key" if offset == 1 else None, b"%d" % offset)
+        assert not world.admin.produce(build_batch([record], timestamp=time_of(offset)), 0)
+    world.wait(3 * CHECK_MS)
+    assert not holders(world, b"ada-key")
+    found = erased(world, b"ada-key", b"other", topic="jobs")
+    assert settle(world, "jobs") == {}
+    assert found() == [True, False]
 
 
 def test_the_store_stays_pending_while_it_does_not_answer():
