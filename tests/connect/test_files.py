@@ -236,7 +236,19 @@ def test_whole_files_are_read_exactly_once_and_byte_for_byte(tmp_path):
     for name, content in (contents | {"d.xml.gz": gzip.compress(b"<d/>"), "empty.xml": b""}).items():
         (tmp_path / name).write_bytes(content)
     records = check_source(FileSource, {"path": str(tmp_path), "format": "whole"})
-    assert [one.value for one in records] == [*contents.values(), b"<d/>"]
+    assert [one.value for one in records] == [*contents.values(), b"<d/>", b""]
+
+
+@pytest.mark.parametrize("name", ["a", "a.gz"])
+def test_an_empty_whole_file_is_one_record_and_is_read_again_when_it_is_filled(tmp_path, name):
+    settings = {"path": str(tmp_path), "format": "whole", "follow": True, "complete_after": "1h"}
+    harness, expected = SourceHarness(FileSource, settings), []
+    for file, content in [(name, b""), ("b", b"<b/>"), ("c", b""), (name, b"<a/>"), ("d", b"<d/>")]:
+        (tmp_path / file).write_bytes(gzip.compress(content) if file.endswith(".gz") else content)
+        expected.append(content)
+        os.utime(tmp_path / file, (len(expected), len(expected)))
+        harness.read(lambda: len(harness.output.records) >= len(expected))
+        assert [one.value for one in harness.records] == expected
 
 
 def test_a_whole_file_waits_until_it_is_complete_and_is_never_cut(tmp_path, monkeypatch):

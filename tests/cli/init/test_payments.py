@@ -88,7 +88,7 @@ MISTAKES = [
     ("</PmtMtd>", "</PmtMtd><NbOfTxs>1</NbOfTxs>", "NbOfTxs is 1"),
     ("<CdtrAcct>.*", "", "there is no CdtrAcct"),
     ("<IBAN>XX..TEST00000003</IBAN>", "<Othr><Id>7</Id></Othr>", "needs its bank's code"),
-    ("(?s).*", "", "not well-formed"),
+    ("(?s).*", "", "the file is empty"),
 ]
 
 

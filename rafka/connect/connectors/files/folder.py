@@ -74,8 +74,10 @@ class _Rotation:
 class FileFolder:
     """Names are relative to the last folder of the path that has no wildcard."""
 
-    def __init__(self, path: Path, positions: SourcePositions, context: ConnectorContext) -> None:
-        self._given, self._context = path, context
+    def __init__(
+        self, path: Path, positions: SourcePositions, context: ConnectorContext, *, reads_empty: bool = False
+    ) -> None:
+        self._given, self._context, self._reads_empty = path, context, reads_empty
         self._locate()
         self.marks = {name: FileMark(**mark) for name, mark in positions.items()}
         self.unsaved: set[str] = set()
@@ -231,7 +233,9 @@ class FileFolder:
             mark.inode, mark.size = listed.inode, listed.size
             if not listed.size:
                 self.unsaved.add(name)
-        return listed.size > 0 and not (_is_unchanged(mark, listed) and _is_read(name, mark))
+        if not listed.size:
+            return self._reads_empty and not mark.digest
+        return not (_is_unchanged(mark, listed) and _is_read(name, mark))
 
     def _opened(self, name: str, listed: FileVersion) -> BinaryIO:
         """Open a file as it was listed, or longer. Raises FileMoved and OSError."""
@@ -262,7 +266,7 @@ class FileFolder:
         if mark is None or listed is None or mark.inode != listed.inode or mark.missing_since_s:
             return False
         if mark.is_blank:
-            return bool(mark.origin)
+            return bool(mark.origin) or (mark.is_empty_record and _is_unchanged(mark, listed))
         with suppress(FileMoved):
             return _is_unchanged(mark, listed) or self._continued(mark, name, listed) is not None
         return False
@@ -497,5 +501,5 @@ def _is_plainly(mark: FileMark, listed: FileVersion) -> bool:
 def _is_read(name: str, mark: FileMark) -> bool:
     """Return whether all records were delivered that the file had when it was last looked at."""
     if is_packed(name):
-        return mark.start == mark.seen > 0 or not mark.size
+        return mark.start == mark.seen > 0 or not mark.size or mark.is_empty_record
     return mark.seen >= mark.size and (mark.start == mark.seen or mark.is_blank)

@@ -7,6 +7,7 @@ from typing import Any, BinaryIO, Self
 import attrs
 
 EDGE_BYTES = 1024
+_NO_BYTES = hashlib.sha256().hexdigest()[:16]
 
 
 class FileMoved(Exception):
@@ -42,8 +43,13 @@ class FileMark:
 
     @property
     def is_blank(self) -> bool:
-        """Whether no record was delivered."""
+        """Whether no byte was delivered."""
         return not (self.start or self.records)
+
+    @property
+    def is_empty_record(self) -> bool:
+        """Whether the file was delivered whole, and had no bytes. The mark is blank, as nothing identifies the file."""
+        return self.digest == _NO_BYTES
 
     def after(self, file: BinaryIO, seen: int) -> Self:
         """Note that a file is known up to a byte."""

@@ -123,7 +123,7 @@ class FileRound:
             self.mark.seen = 0
         if self._format == "whole":
             self.is_settled = not self._is_growing
-            if self.is_settled and status.st_size > self.mark.start:
+            if self.is_settled and (status.st_size > self.mark.start or not self.mark.digest):
                 yield self._whole(file, status.st_size)
             return
         self._first = _after_hole(file)

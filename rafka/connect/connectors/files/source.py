@@ -51,7 +51,8 @@ class FileSource(SourceConnector):
 
     def open(self, positions: SourcePositions) -> None:
         self.check()
-        self._folder = FileFolder(self.settings.path, positions, self.context)
+        is_whole = self.settings.format == "whole"
+        self._folder = FileFolder(self.settings.path, positions, self.context, reads_empty=is_whole)
         self._due = deque(self._folder.scan())
 
     def poll(self, timeout_s: float) -> SourceBatch | None:

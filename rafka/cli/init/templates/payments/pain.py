@@ -48,6 +48,8 @@ def _schema(version: str) -> etree.XMLSchema:
 
 
 def _validated(data: bytes) -> XmlNode:
+    if not data or data.isspace():
+        raise BadPayment("the file is empty")
     try:
         document = etree.fromstring(data.lstrip(), PARSER)
     except etree.XMLSyntaxError as error:
