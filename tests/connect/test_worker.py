@@ -25,6 +25,7 @@ from tests.connect.support import (
     await_markers,
     committed,
     drain,
+    run_of,
     running,
     unique,
     values,
@@ -237,6 +238,39 @@ def test_only_records_that_retention_would_delete_get_the_present_time(broker):
         admin.create_topic(kept, 1, configs={"retention.ms": "-1"})
     drain(broker, counting(kept, 0, Backfill))
     assert committed(broker, kept)[0].timestamp == 5
+
+
+class Skewed(Count):
+    """Its clock is at first right, then two hours fast, and then a day slow."""
+
+    def poll(self, timeout_s):
+        times = [time.time_ns() // 1_000_000 + hours * 3_600_000 for hours in (0, 2, -24)]
+        return SourceBatch([ConnectRecord(b"%d" % one, timestamp=one) for one in times], is_last=True)
+
+
+@pytest.mark.parametrize("is_copy", [False, True])
+def test_a_time_that_the_topic_would_refuse_moves_to_a_header(broker, is_copy):
+    name = unique()
+    strict = f"{name}.copy" if is_copy else name
+    with Admin(broker.bootstrap) as admin:
+        admin.create_topic(strict, 1, configs={"message.timestamp.before.max.ms": "3600000"})
+        if is_copy:
+            admin.create_topic(name, 1, configs={"message.timestamp.after.max.ms": str(1 << 62)})
+    drain(broker, counting(name, 0, Skewed))
+    if is_copy:
+        drain(broker, collecting(name, None, None, writes=TopicSinkSettings(topic="{topic}.copy")))
+    right, *wrong = committed(broker, strict)
+    assert (right.timestamp, list(right.headers)) == (int(right.value), [])
+    assert [list(one.headers) for one in wrong] == [[("rafka.connect.timestamp", one.value)] for one in wrong]
+    assert len(wrong) == 2
+
+
+def test_a_task_is_rejecting_from_its_fifth_dead_letter_in_a_row_to_its_next_good_record(broker):
+    run, states = run_of(broker, counting(unique(), 0)), []
+    for read, written, rejected in [(4, 0, 4), (1, 0, 1), (0, 0, 0), (9, 0, 8), (5, 0, 5), (2, 1, 1)]:
+        run.count(read, written, rejected)
+        states.append(run.progress.state)
+    assert states == ["running", "rejecting", "rejecting", "running", "rejecting", "running"]
 
 
 def test_a_linked_sink_gets_an_old_record_with_its_own_time(broker):

@@ -110,6 +110,18 @@ def test_each_record_is_written_once_over_kills_and_replacements(broker, kills):
     assert {key: value for key, value in dict(broker.records(TRANSFORMS_TOPIC)).items() if value} == {}
 
 
+@pytest.mark.long
+def test_a_module_that_rejects_every_record_is_not_listed_as_running(broker):
+    Path("m.wasm").write_bytes(module(when("L", LOOP) + COPY))
+    transform("deploy m.wasm -i in -o out --fuel 100000")
+    broker.produce("in", *[b"L"] * 5, partition=0)
+    with host(broker):
+        wait_until(lambda: transform("list --json")[0]["state"] == "rejecting")
+        assert "m.dlq has them" in transform("list")
+        broker.produce("in", b"good", partition=0)
+        wait_until(lambda: transform("list --json")[0]["state"] == "running")
+
+
 def test_a_deployment_that_cannot_work_is_refused(broker):
     Path("bad.wasm").write_bytes(module(start=LOOP.replace("(br $ever)", "(unreachable)")))
     assert "needs --input-topic" in transform("deploy m.wasm", 2)

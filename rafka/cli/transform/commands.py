@@ -17,7 +17,7 @@ if TYPE_CHECKING:
 
 TEMPLATES = Path(__file__).with_name("templates")
 COLUMNS = ("name", "state", "input", "outputs", "lag", "written", "rejected", "module", "error")
-WORST_FIRST = ("failed", "restarting", "waiting", "starting", "running")
+WORST_FIRST = ("failed", "restarting", "waiting", "rejecting", "starting", "running")
 
 
 @click.group(

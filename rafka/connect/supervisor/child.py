@@ -26,6 +26,7 @@ from rafka.hosting.supervisor import STEADY_S, SupervisedChild
 IDLE_STOP_S = 3.0
 """The time to end for a connector that is not running, and so has no batch to finish."""
 LINE_BYTES_MAX = 1 << 20
+WORKING = ("running", "rejecting")
 COUNTS = ("read", "written", "rejected", "retries", "gaps")
 
 
@@ -80,7 +81,7 @@ class ConnectorProcess(SupervisedChild[Popen[bytes]]):
         if self.process is None and not self.has_ended:
             self.status.state = "stopped"
         if at_once or not self.is_stopping:
-            self.stop(0 if at_once else STOP_S if self.status.state == "running" else IDLE_STOP_S)
+            self.stop(0 if at_once else STOP_S if self.status.state in WORKING else IDLE_STOP_S)
 
     def launch(self) -> Popen[bytes]:
         reports, their_end = os.pipe()
@@ -190,9 +191,11 @@ class ConnectorProcess(SupervisedChild[Popen[bytes]]):
             setattr(status, name, self._earlier[name] + report[name])
         status.lag = report["lag"]
         status.last_record_ms = max(status.last_record_ms, report["last_record_ms"])
-        if report["state"] in ("running", "waiting"):
+        if report["state"] in (*WORKING, "waiting"):
             if report["state"] == "running" and status.error:
                 self._log("running again")
+            elif report["state"] == "rejecting" != status.state:
+                self._log(f"warning: {report['error']}")
             status.state, status.error = report["state"], report["error"]
 
 

@@ -7,7 +7,7 @@ from rafka.observe.catalogue import COUNTER, GAUGE, Metric
 from rafka.observe.page import Page
 
 LABELS = ("pipeline", "role")
-STATES = ("starting", "running", "waiting", "restarting", *ENDED)
+STATES = ("starting", "running", "rejecting", "waiting", "restarting", *ENDED)
 STATE = Metric("rafka_connect_state", GAUGE, "1 for the state that a connector is in.", (*LABELS, "state"))
 FIGURES: Sequence[tuple[str, str, str, Callable[[ConnectorStatus], float | None]]] = (
     ("records_read_total", COUNTER, "Records read.", lambda one: one.read),

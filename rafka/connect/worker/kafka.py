@@ -25,7 +25,7 @@ from rafka.connect.errors import FatalError, RetriableError
 from rafka.connect.positions import SinkOffset, position_in, resumed
 from rafka.connect.records import EncodedRecord, RecordOrigin, SourcePositions, to_bytes
 from rafka.connect.worker.ports import OffsetLookup, size_of
-from rafka.connect.worker.retention import RetentionGuard, with_own_time
+from rafka.connect.worker.retention import RetentionGuard, time_bounds, with_own_time
 from rafka.connect.worker.task import LETTER_BYTES_MAX, ConnectTask
 from rafka.core.record.columns import EncodedTails
 
@@ -48,8 +48,6 @@ HEARTBEAT_MS = 1000
 """A sink learns this soon that another instance wants a share of its partitions."""
 METADATA_AGE_MS = 10_000
 """And this soon that a topic has more partitions."""
-TRAVEL_MS = 60_000
-"""The most that a record is expected to age on its way to the broker."""
 
 
 class TopicTerms(NamedTuple):
@@ -414,10 +412,7 @@ class KafkaInput:
             configs = admin.describe_configs(topic)
             size = min(size, int(configs[MESSAGE_BYTES].value or size) - HEAD_BYTES)
             needs_keys = "compact" in (configs["cleanup.policy"].value or "")
-            if configs["message.timestamp.type"].value == "CreateTime":
-                bounds = (configs.get(f"message.timestamp.{side}.max.ms") for side in ("before", "after"))
-                past_ms, future_ms = (float(one.value) if one and one.value else inf for one in bounds)
-                past_ms -= min(past_ms / 10, TRAVEL_MS)
+            past_ms, future_ms, _ = time_bounds({name: one.value for name, one in configs.items()})
         return TopicTerms(len(admin.describe_topic(topic).partitions), size, needs_keys, past_ms, future_ms)
 
     def forward_tails(

@@ -23,6 +23,8 @@ COPY_RECORDS, COPY_BYTES = 10_000, 8 << 20
 CIRCLE = "the pipeline would write to a topic that it reads: name another topic"
 STEADY_TURNS = 50
 """A connector that has polled this often has got on, even if it has found nothing."""
+REJECTIONS_MIN = 5
+"""With this many dead letters in a row, a task's state is "rejecting"."""
 
 
 @attrs.define
@@ -37,6 +39,7 @@ class TaskRun:
     """The batches that were committed, and the polls that found nothing."""
     policy: FailurePolicy = attrs.field(factory=FailurePolicy, kw_only=True)
     _lag_due: float = 0.0
+    _rejections: int = 0
 
     def attempt(self, life: Callable[[], None]) -> float | None:
         """Run one life. Return the pause before the next, or None if it has ended well. Raises FatalError."""
@@ -66,7 +69,13 @@ class TaskRun:
         """Note a turn that has ended well."""
         progress = self.progress
         self.turns += 1
-        progress.state, progress.error = "running", ""
+        if read:
+            self._rejections = self._rejections + read if rejected >= read and not written else 0
+        if self._rejections < REJECTIONS_MIN:
+            progress.state, progress.error = "running", ""
+        else:
+            why = f"its last records were all rejected: {self.task.dead_letters} has them, with the reasons"
+            progress.state, progress.error = "rejecting", why
         progress.read += read
         progress.written += written
         progress.rejected += rejected

@@ -1,8 +1,10 @@
-"""Retention goes by records' timestamps, so a backfill would be deleted as soon as it is written."""
+"""A topic refuses timestamps beyond its bounds, and its retention would delete a backfill as soon as it is written."""
 
 import time
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from contextlib import suppress
+from math import inf
+from typing import NamedTuple
 
 from rafka.client.blocking import Admin
 from rafka.client.errors import NotAuthorized
@@ -11,63 +13,79 @@ from rafka.connect.worker.task import ConnectTask
 
 TIME_HEADER = "rafka.connect.timestamp"
 """The first header of a record that was given the present time. It has the record's own."""
+RENEWED = f"get the present time, and their own in {TIME_HEADER}"
 FRESH_MS = 60_000
-"""Younger records are not worth asking for their topic's retention."""
+"""Younger records keep their time, however short the retention is."""
+TRAVEL_MS = 60_000
+"""The most that a record is expected to age on its way to the broker, and that the broker's clock may differ."""
 AGE_SHARE, LINKED_AGE_SHARE = 0.9, 0.1
 """The share of the retention that a record may have used up. A linked sink gets the time back, so nothing is lost."""
 
 
+class TimeBounds(NamedTuple):
+    """How far a record's time may be from the present for its topic to take it, and then to keep it."""
+
+    past_ms: float = inf
+    future_ms: float = inf
+    kept_ms: float = inf
+
+
+def time_bounds(configs: Mapping[str, str | None]) -> TimeBounds:
+    """Return those of a topic's settings, with a margin for the first two."""
+    if configs["message.timestamp.type"] != "CreateTime":
+        return TimeBounds()
+    sides = (float(configs.get(f"message.timestamp.{side}.max.ms") or inf) for side in ("before", "after"))
+    past_ms, future_ms = (one - min(one / 10, TRAVEL_MS) for one in sides)
+    kept_ms = int(configs["retention.ms"] or -1) if "delete" in (configs["cleanup.policy"] or "") else -1
+    return TimeBounds(past_ms, future_ms, inf if kept_ms < 0 else kept_ms)
+
+
 class RetentionGuard:
-    """Gives a source's old records the present time. A copy of a topic keeps its times, and gets a warning."""
+    """Gives the present time to records that their topic would refuse, and to a source's old ones.
+
+    A copy of a topic keeps old times, and gets a warning.
+    """
 
     def __init__(self, admin: Admin, task: ConnectTask, log: Callable[[str], None]) -> None:
         self._admin, self._task, self._log = admin, task, log
-        self._ages_max: dict[str, float] = {}
-        self._warned: set[str] = set()
+        self._bounds: dict[str, TimeBounds] = {}
+        self._warned: set[tuple[str, str]] = set()
 
     def kept(self, records: Sequence[EncodedRecord]) -> Sequence[EncodedRecord]:
         """Return the records to write. Their topics exist."""
         now_ms = time.time_ns() // 1_000_000
-        if all(one.timestamp is None or now_ms - one.timestamp < FRESH_MS for one in records):
-            return records
-        return [
-            self._renewed(one)
-            if one.timestamp is not None and now_ms - one.timestamp > self._age_max(one.topic)
-            else one
-            for one in records
-        ]
+        return [one if one.timestamp is None else self._timed(one, one.timestamp, now_ms) for one in records]
 
-    def _renewed(self, record: EncodedRecord) -> EncodedRecord:
-        is_copy = self._task.reads is not None
-        if record.topic not in self._warned and not self._task.is_linked:
-            self._warned.add(record.topic)
-            fate = (
-                "will soon be deleted" if is_copy else f"get the present time, and their own in {TIME_HEADER}"
-            )
-            self._log(
-                f"records that are too old for {record.topic} {fate}: to keep them as they are, raise its retention.ms"
-            )
-        if is_copy:
+    def _timed(self, record: EncodedRecord, own_ms: int, now_ms: int) -> EncodedRecord:
+        topic, age_ms = record.topic, now_ms - own_ms
+        past_ms, future_ms, kept_ms = self._bounds.get(topic) or self._look_up(topic)
+        if not -future_ms <= age_ms <= past_ms:
+            what, setting = ("old", "before") if age_ms > 0 else ("far ahead", "after")
+            self._warn(topic, what, RENEWED, f"message.timestamp.{setting}.max.ms")
+        elif age_ms <= max(kept_ms, FRESH_MS):
             return record
-        return record._replace(
-            timestamp=None, headers=((TIME_HEADER, b"%d" % (record.timestamp or 0)), *record.headers)
-        )
+        elif self._task.reads is None:
+            self._warn(topic, "old", RENEWED, "retention.ms")
+        else:
+            self._warn(topic, "old", "will soon be deleted", "retention.ms")
+            return record
+        return record._replace(timestamp=None, headers=((TIME_HEADER, b"%d" % own_ms), *record.headers))
 
-    def _age_max(self, topic: str) -> float:
-        if topic not in self._ages_max:
-            self._ages_max[topic] = float("inf")
-            with suppress(NotAuthorized):
-                configs = {name: one.value or "" for name, one in self._admin.describe_configs(topic).items()}
-                is_by_record = configs["message.timestamp.type"] == "CreateTime"
-                if (
-                    is_by_record
-                    and "delete" in configs["cleanup.policy"]
-                    and (kept_ms := int(configs["retention.ms"])) >= 0
-                ):
-                    self._ages_max[topic] = kept_ms * (
-                        LINKED_AGE_SHARE if self._task.is_linked else AGE_SHARE
-                    )
-        return self._ages_max[topic]
+    def _warn(self, topic: str, what: str, fate: str, setting: str) -> None:
+        if (topic, setting) not in self._warned and not self._task.is_linked:
+            self._warned.add((topic, setting))
+            advice = f"to keep them as they are, raise its {setting}"
+            self._log(f"records that are too {what} for {topic} {fate}: {advice}")
+
+    def _look_up(self, topic: str) -> TimeBounds:
+        found = TimeBounds()
+        with suppress(NotAuthorized):
+            found = time_bounds(
+                {name: one.value for name, one in self._admin.describe_configs(topic).items()}
+            )
+        share = LINKED_AGE_SHARE if self._task.is_linked else AGE_SHARE
+        self._bounds[topic] = found._replace(kept_ms=found.kept_ms * share)
+        return self._bounds[topic]
 
 
 def with_own_time(read: RecordOrigin) -> RecordOrigin:
@@ -75,7 +93,7 @@ def with_own_time(read: RecordOrigin) -> RecordOrigin:
     if (
         not read.headers
         or read.headers[0][0] != TIME_HEADER
-        or not (own := read.headers[0][1] or b"").isdigit()
+        or not (own := read.headers[0][1] or b"").removeprefix(b"-").isdigit()
     ):
         return read
     return RecordOrigin(
