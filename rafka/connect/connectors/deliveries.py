@@ -4,6 +4,7 @@ import errno
 import socket
 import ssl
 import threading
+import time
 from collections import OrderedDict
 from typing import TypeVar
 
@@ -19,6 +20,8 @@ from rafka.hosting.listener import ThreadedListener
 COMMIT_S = 30.0
 BATCH_BYTES = 16 << 20
 BATCH_RECORDS = 10_000
+GATHER_S_MAX = 0.02
+"""After a commit, the next waits for the senders that were just answered: as long as it took, and at most this long."""
 ListenerT = TypeVar("ListenerT", bound=ThreadedListener)
 
 
@@ -55,8 +58,12 @@ class ListeningSource(SourceConnector):
 
     def __init__(self, settings: object, context: ConnectorContext) -> None:
         super().__init__(settings, context)
-        self._changed = threading.Condition()
+        lock = threading.Lock()
+        self._arrived, self._stored = threading.Condition(lock), threading.Condition(lock)
         self._waiting: list[InboundDelivery] = []
+        self._senders = 0
+        """How many were waiting, or were answered, at the last commit."""
+        self._polled_at = self._gather_until = 0.0
         self._recent = OrderedDict[str, str | None]()
         self._count = 0
         self._is_closed = False
@@ -88,17 +95,21 @@ class ListeningSource(SourceConnector):
 
     def deliver(self, delivery: InboundDelivery) -> None:
         """Wait for a commit, in a connection's thread. Without `is_stored` afterwards, its outcome is unknown."""
-        with self._changed:
+        with self._stored:
             self._waiting.append(delivery)
-            self._changed.notify_all()
-            self._changed.wait_for(lambda: delivery.is_stored or self._is_closed, COMMIT_S)
-            if delivery in self._waiting:
+            if len(self._waiting) in (1, self._senders):
+                self._arrived.notify()
+            self._stored.wait_for(lambda: delivery.is_stored or self._is_closed, COMMIT_S)
+            if not delivery.is_stored and delivery in self._waiting:
                 self._waiting.remove(delivery)
 
     def poll(self, timeout_s: float) -> SourceBatch | None:
         batch, size_bytes = SourceBatch(), 0
-        with self._changed:
-            self._changed.wait_for(lambda: self._waiting, timeout_s)
+        with self._arrived:
+            if self._arrived.wait_for(lambda: self._waiting, timeout_s):
+                gather_s = self._gather_until - time.monotonic()
+                self._arrived.wait_for(lambda: len(self._waiting) >= self._senders, gather_s)
+            self._polled_at = time.monotonic()
             while self._waiting and size_bytes < BATCH_BYTES and len(batch.records) < BATCH_RECORDS:
                 batch.receipts.append(delivery := self._waiting.pop(0))
                 if delivery.name is not None and delivery.name in self._recent:
@@ -128,14 +139,17 @@ class ListeningSource(SourceConnector):
         batch.positions[name] = None
 
     def acknowledge(self, batch: SourceBatch) -> None:
-        with self._changed:
+        with self._stored:
+            now = time.monotonic()
+            self._senders = len(batch.receipts) + len(self._waiting)
+            self._gather_until = now + min(now - self._polled_at, GATHER_S_MAX)
             for delivery in batch.receipts:
                 delivery.is_stored = True
-            self._changed.notify_all()
+            self._stored.notify_all()
 
     def close(self) -> None:
-        with self._changed:
+        with self._stored:
             self._is_closed = True
-            self._changed.notify_all()
+            self._stored.notify_all()
         if self._listener is not None:
             self._listener.close()
