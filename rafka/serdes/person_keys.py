@@ -178,23 +178,26 @@ class PersonKeys:
                 return key and AESGCM(key).decrypt(nonce, sealed[_ID_BYTES + _NONCE_BYTES :], None)
         raise Unreadable("it was changed after its encryption")
 
-    def add(self, persons: Iterable[str]) -> None:
+    def add(self, persons: Iterable[str | int]) -> None:
         """Store a key for each of these persons who has none, all in one write."""
         with self._lock:
             if time.monotonic() > self._read_at + FRESH_S:
                 self._read(may_create=True)
             new = {
                 self._random(_ID_BYTES): self._random(KEY_BYTES) + one.encode(errors="surrogatepass")
-                for one in dict.fromkeys(persons)
+                for one in dict.fromkeys(map(str, persons))
                 if one not in self._ids
             }
             self._write({key_id: self._wrapped(key_id, one) for key_id, one in new.items()})
             for key_id, one in new.items():
                 self._keep(key_id, one)
 
-    def forget(self, person: str) -> list[str]:
-        """Delete a person's keys, and return their keys in the topic. Running readers follow within a second."""
-        name = person.encode(errors="surrogatepass")
+    def forget(self, person: str | int) -> list[str]:
+        """Delete a person's keys, and return their keys in the topic: none for a person who is not known.
+
+        Running readers follow within a second.
+        """
+        name = str(person).encode(errors="surrogatepass")
         with self._lock:
             self._read()
             found = [key_id for key_id, one in self._keys.items() if one[KEY_BYTES:] == name]
@@ -217,7 +220,9 @@ class PersonKeys:
         """
         from rafka.serdes.person_fields import encrypting_serde
 
-        return encrypting_serde(self, person, list(fields), record, form)
+        return encrypting_serde(
+            self, person, [fields] if isinstance(fields, str) else list(fields), record, form
+        )
 
     def _key(self, key_id: bytes) -> bytes | None:
         with self._lock:

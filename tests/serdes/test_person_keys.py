@@ -83,6 +83,14 @@ def test_a_value_without_its_person_or_field_is_not_written(value):
         PersonKeys.in_memory().serde("id", ["name"]).encode(value)
 
 
+def test_a_person_may_be_a_number_and_one_field_needs_no_list():
+    keys = PersonKeys.in_memory()
+    serde = keys.serde("id", "name")
+    stored = serde.encode({"id": 17, "name": "Ada"})
+    assert (keys.forget(18), len(keys.forget(17))) == ([], 1)
+    assert serde.decode(stored)["name"] is None
+
+
 def test_a_changed_field_is_unreadable_and_a_plain_one_too():
     keys = PersonKeys.in_memory()
     sealed = b64decode(keys.encrypt("p", b"1").removeprefix("enc1:"))
