@@ -144,7 +144,16 @@ def copies_of(topic: str, count: int, answers: ErasureAnswers) -> list[ErasedCop
     for node in newest.brokers:
         why = next(_of_broker(current[node]), "") if node in current else silent[node]
         copies.append(ErasedCopy(f"other files of broker {node}", why))
+    if newest.backup_count >= 0:
+        copies.append(ErasedCopy("the list in the backup", _of_backup(count, answers)))
     return copies
+
+
+def _of_backup(count: int, answers: ErasureAnswers) -> str:
+    if any(one.backup_count >= count for one in answers.values()):
+        return ""
+    problem = max(one.backup_problem for one in answers.values())
+    return f"the backup fails: {problem}" if problem else "no restore point has the erasure yet"
 
 
 def _layout(answer: DescribeErasuresResponse) -> object:

@@ -2,12 +2,15 @@
 
 import json
 import shutil
+from contextlib import ExitStack
 
+import pytest
 from confluent_kafka import Consumer, Producer, TopicPartition
 from confluent_kafka.admin import NewTopic
 
 from tests.cli.command import in_process
 from tests.clients.support import PATIENCE, admin_of, only, until
+from tests.observe.deployment import MonitoredNode
 from tests.process.cluster import Cluster
 
 PLANTED, KEY = b"planted-4f1c9e", "patient-7d2a"
@@ -111,3 +114,36 @@ def test_a_key_leaves_every_object_of_a_tiered_topic(tmp_path):
         assert (code, "visits-0 in the object store" in text) == (0, True), text
         assert holders(tmp_path) == []
         assert offsets(cluster, "visits") == [number for number in range(RECORDS) if number % 10 != 9]
+
+
+@pytest.mark.long
+def test_no_restore_of_a_topic_or_its_fork_brings_a_key_back(tmp_path):
+    (store := tmp_path / "store").mkdir()
+    tiered = "--config", "remote.storage.enable=true", "--config", "retention.ms=-1"
+
+    def done(*words):
+        code, text = rafka(node, *words)
+        assert code == 0, text
+        return text
+
+    def restored(pair, *more):
+        report = done("restore", "--store", store, "--topic", pair, "--json", *more)
+        return sum(json.loads(report)["records"].values())
+
+    settings = {"remote.storage.url": store, "remote.log.manager.task.interval.ms": 200}
+    node = MonitoredNode(tmp_path / "node", settings | {"listeners": "PLAINTEXT://127.0.0.1:0"})
+    with ExitStack() as stack:
+        stack.callback(node.kill)
+        node.start()
+        done("topic", "create", "visits", "--partitions", "1", *tiered)
+        fill(node, "visits")
+        done("topic", "fork", "visits", "fork")
+        done("backup", "enable", "--every", "1h")
+        assert "the list in the backup" in done("erase", "visits", "--key", "nobody")
+        done("backup", "disable")
+        assert "backup" not in done("erase", "visits", "--key", KEY)
+        (saved := tmp_path / "list").write_text(done("erase", "visits", "--export"))
+        assert restored("visits=a") == RECORDS * 9 // 10
+        done("topic", "delete", "fork")
+        assert restored("fork=b") == RECORDS
+        assert restored("fork=c", "--erasures", saved) == RECORDS * 9 // 10

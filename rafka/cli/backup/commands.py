@@ -94,6 +94,7 @@ def disable(*, bootstrap: str, as_json: bool) -> None:
         show_json({"enabled": False})
     else:
         click.echo("the backup is off; its restore points stay in the store")
+        click.echo("they will lack later erasures: restore them with --erasures", err=True)
 
 
 @backup.command(

@@ -7,12 +7,14 @@ from typing import Final
 
 import click
 
+from rafka.cli.backup.erasures import with_erasures
 from rafka.cli.backup.store import BackupReader, point_at, settings_and_store, with_store, with_time
 from rafka.cli.command import Command
 from rafka.cli.node.storage import DEFAULT_DATA_DIR, add_options, first_voters
 from rafka.cli.options import directories, read_pairs, refuse_idle, with_broker
 from rafka.cli.terminal.output import show_json
 from rafka.cli.terminal.progress import ProgressLine
+from rafka.core.backup.erasures import SavedErasures
 from rafka.core.backup.metadata import image_of, switched_off
 from rafka.core.config.quorum import BROKER, CONTROLLER
 from rafka.core.config.remote.store import STORE_URL
@@ -94,6 +96,7 @@ def _read_brokers(_ctx: click.Context, _param: click.Parameter, text: str | None
     is_flag=True,
     help="Also download tiered topics, so that the new cluster never needs the backup; the same on each node.",
 )
+@with_erasures
 @with_broker
 @click.pass_context
 def restore(  # noqa: PLR0913 – one parameter for each option
@@ -110,6 +113,7 @@ def restore(  # noqa: PLR0913 – one parameter for each option
     initial_controllers: str | None,
     topics: tuple[str, ...],
     download: bool,
+    saved: list[SavedErasures],
     bootstrap: str,
     as_json: bool,
 ) -> None:
@@ -125,7 +129,7 @@ def restore(  # noqa: PLR0913 – one parameter for each option
         refuse_idle(
             ctx, ("data_dir", "node_id", "brokers", "initial_controllers"), "a restore without --topic"
         )
-        _restore_topics(BackupReader(given), source, at_ms, topics, bootstrap, as_json=as_json)
+        _restore_topics(BackupReader(given), source, at_ms, topics, bootstrap, saved=saved, as_json=as_json)
         return
     refuse_idle(ctx, ("bootstrap",), "--topic")
     cluster_id = add_options(given, data_dir, node_id, None)
@@ -137,7 +141,7 @@ def restore(  # noqa: PLR0913 – one parameter for each option
     has_store = own_store in (None, given[STORE_URL])
     borrower = node.directory_id if has_store and not download else b""
     restoration = reader.run(
-        plan_restoration(catalogue, point_at(catalogue, at_ms), node.brokers, borrower=borrower)
+        plan_restoration(catalogue, point_at(catalogue, at_ms), node.brokers, borrower=borrower, saved=saved)
     )
     if cluster_id == restoration.state.cluster_id:
         raise RafkaError(
@@ -167,6 +171,8 @@ def _report(
             f"the older records of {counted(len(restoration.borrowing), 'tiered partition')} stay in the backup: "
             f"start the nodes with its store as {STORE_URL}, and keep it until they have copied them"
         )
+    if restoration.image.erasures:
+        notes.append("its files have erased records until the node has run: see `rafka erase --status`")
     for note in (*notes, "the new cluster has no backup until `rafka backup enable`"):
         click.echo(note, err=True)
 
@@ -178,6 +184,7 @@ def _restore_topics(
     pairs: tuple[str, ...],
     bootstrap: str,
     *,
+    saved: list[SavedErasures],
     as_json: bool,
 ) -> None:
     from rafka.cli.backup.topics import restore_topics
@@ -187,7 +194,7 @@ def _restore_topics(
         raise click.UsageError("--topic names an old or a new topic twice")
     catalogue = reader.catalogue(source)
     point = point_at(catalogue, at_ms)
-    counts = restore_topics(reader, catalogue, point, names, bootstrap)
+    counts = restore_topics(reader, catalogue, point, names, bootstrap, saved)
     if as_json:
         show_json({"time": iso(point.time_ms), "records": counts})
         return

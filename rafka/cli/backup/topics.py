@@ -3,9 +3,10 @@
 The records are read twice. The first pass checks them all, and finds the aborted ones, before anything is created.
 """
 
-from collections.abc import Mapping
+from collections.abc import Mapping, Sequence
 from typing import Final
 
+from rafka.cli.backup.erasures import live_erasures
 from rafka.cli.backup.store import BackupReader
 from rafka.cli.network import credentials
 from rafka.cli.network.admin import admin_of
@@ -14,7 +15,7 @@ from rafka.cli.terminal.progress import ProgressLine
 from rafka.client.blocking import Producer
 from rafka.core.backup.catalogue import Catalogue
 from rafka.core.backup.committed import CommittedRecords
-from rafka.core.backup.erasures import newest_erasures
+from rafka.core.backup.erasures import SavedErasures, newest_erasures
 from rafka.core.backup.metadata import image_of
 from rafka.core.backup.names import PointId
 from rafka.core.backup.points import read_state
@@ -38,14 +39,20 @@ _RECORD_BYTES_MAX: Final = 30 << 20
 
 
 def restore_topics(
-    reader: BackupReader, catalogue: Catalogue, point: PointId, names: Mapping[str, str], bootstrap: str
+    reader: BackupReader,
+    catalogue: Catalogue,
+    point: PointId,
+    names: Mapping[str, str],
+    bootstrap: str,
+    saved: Sequence[SavedErasures],
 ) -> dict[str, int]:
     """Create a new topic for each old name, and fill it. Return their numbers of records. Raises RafkaError."""
     state = reader.run(read_state(point))
     image = image_of(state.metadata)
     topics = {_topic(image, old, point).topic_id: new for old, new in names.items()}
     cuts = [one for one in state.cuts if one.topic_id in topics]
-    erasures = reader.run(newest_erasures(catalogue, point, topics))
+    saved = [*saved, *live_erasures(bootstrap, (image.topics[old] for old in names))]
+    erasures = reader.run(newest_erasures(catalogue, point, topics, saved))
     codecs = Compression()
     logs = {one.key: CommittedRecords(one, erasures.get(one.topic_id, ()), codecs) for one in cuts}
     plan = reader.run(plan_replay(point, cuts))

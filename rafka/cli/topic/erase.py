@@ -1,7 +1,6 @@
 """`rafka erase`: remove the records of keys from every copy of a topic, and report each copy."""
 
 import binascii
-import json
 import os
 import time
 from base64 import b64decode
@@ -9,6 +8,7 @@ from pathlib import Path
 
 import click
 
+from rafka.cli.backup.erasures import read_list
 from rafka.cli.command import Command
 from rafka.cli.network.pool import ConnectionPool
 from rafka.cli.network.scripts import perform
@@ -22,9 +22,6 @@ from rafka.client.erasure import (
     keys_found,
     list_erasures,
 )
-from rafka.core.config.security.erasures import erasure_in
-from rafka.core.errors import RafkaError
-from rafka.core.types import Uuid
 from rafka.formats.timestamps import duration_ms
 
 PENDING = 3
@@ -91,7 +88,7 @@ def erase(  # noqa: PLR0913 – one parameter for each option
     if bool(keys) + is_status + is_export + (saved is not None) != 1:
         raise click.UsageError("give exactly one of --key, --status, --export and --import")
     wanted = [_decoded(key) if is_base64 else os.fsencode(key) for key in keys]
-    listed = None if saved is None else _read_list(saved)
+    listed = None if saved is None else read_list(saved)
     if wait_ms is None:
         wait_ms = 0 if is_status else 60_000
     with ConnectionPool(bootstrap, [topic]) as cluster:
@@ -116,20 +113,6 @@ def _decoded(key: str) -> bytes:
         return b64decode(key, validate=True)
     except (binascii.Error, ValueError) as error:
         raise click.UsageError(f"a key is not base64: {error}") from error
-
-
-def _read_list(file: Path) -> tuple[Uuid, list[str]]:
-    """Return the topic id and the erasures of an exported list. Raises RafkaError."""
-    try:
-        saved = json.loads(file.read_bytes())
-        topic_id, erasures = bytes.fromhex(saved["topic_id"]), saved["erasures"]
-        if not isinstance(erasures, list) or not all(map(erasure_in, erasures)):
-            raise ValueError("an entry is malformed")  # noqa: TRY301
-    except OSError as error:
-        raise RafkaError(f"{file}: {error.strerror}") from error
-    except (ValueError, KeyError, TypeError, RecursionError) as error:
-        raise RafkaError(f"{file} is not the output of `rafka erase --export`: {error}") from error
-    return Uuid(topic_id), erasures
 
 
 def _await_copies(

@@ -74,6 +74,8 @@ class DescribeErasuresResponse(Message):
         "leftovers",
         "partitions",
         "matched",
+        "backup_count",
+        "backup_problem",
     )
     API_KEY: ClassVar[int] = 10041
     VERSIONS = range(0, 1)
@@ -93,6 +95,8 @@ class DescribeErasuresResponse(Message):
         ("leftovers", "[]string", None, "0+", "", "", (), False),
         ("partitions", "[]struct", PartitionErasure, "0+", "", "", (), False),
         ("matched", "[]int32", None, "0+", "", "0:0+", (), False),
+        ("backup_count", "int32", None, "0+", "", "1:0+", -1, False),
+        ("backup_problem", "string", None, "0+", "", "2:0+", "", False),
     )
 
     def __init__(
@@ -112,6 +116,8 @@ class DescribeErasuresResponse(Message):
         leftovers: list[str] | None = None,
         partitions: list[PartitionErasure] | None = None,
         matched: list[int] | None = None,
+        backup_count: int = -1,
+        backup_problem: str = "",
     ) -> None:
         self.throttle_time_ms: int = throttle_time_ms
         self.error_code: int = error_code
@@ -127,3 +133,5 @@ class DescribeErasuresResponse(Message):
         self.leftovers: list[str] = [] if leftovers is None else leftovers
         self.partitions: list[PartitionErasure] = [] if partitions is None else partitions
         self.matched: list[int] = [] if matched is None else matched
+        self.backup_count: int = backup_count
+        self.backup_problem: str = backup_problem

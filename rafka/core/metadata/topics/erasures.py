@@ -98,7 +98,11 @@ def _wanted(
         return Refusal(ErrorCode.INVALID_REQUEST, f"A request may have {ERASURES_AT_ONCE} erasures at most.")
     own = context.image.own_config(topic.name)
     if request.key_hashes and own.get(MIRROR_STATE, STOPPED) != STOPPED:
-        why = f"The topic follows the mirror {own[MIRROR_NAME]}: erase the key at the source."
+        mirror = own[MIRROR_NAME]
+        why = (
+            f"The topic follows the mirror {mirror}: erase the key at the source. If that is gone, first run"
+        )
+        why += f" `rafka mirror failover {mirror} --topic {topic.name}`."
         return Refusal(ErrorCode.POLICY_VIOLATION, why)
     epoch = 1 + max([one.leader_epoch for one in topic.partitions], default=0)
     size, now_ms = len(topic.partitions), max(context.wall_ms, 0)

@@ -21,7 +21,7 @@ from rafka.core.node.context import NodeContext
 from rafka.core.script import Script, run, until
 from rafka.core.shape import field, mutable
 from rafka.core.store.failures import backoff_ns
-from rafka.core.types import MonoNs, Now
+from rafka.core.types import MonoNs, Now, Uuid
 
 MS: Final = 1_000_000
 LISTING_MS_MAX: Final = 3_600_000
@@ -40,11 +40,15 @@ class BackupCoordinator:
     since_ms: int
     writer: ChainWriter | None = None
     full: ChainWriter | None = None
+    erasures: dict[Uuid, int] = field(factory=dict)
+    """How many erasures of each topic its last restore point has at least."""
+    _erasures_begun: dict[ChainId, dict[Uuid, int]] = field(factory=dict)
+    """The same for each writer's last attempt."""
     _store_problem: str = ""
     _has_listed: bool = False
     _chains: int = 0
     """The highest known number of a chain."""
-    _list_at: int = 0
+    _listed_at: int | None = None
     _is_busy: bool = False
     _is_stopped: bool = False
     _store_failures: int = 0
@@ -61,6 +65,11 @@ class BackupCoordinator:
         """Why the last attempt at a restore point, a full copy or a deletion has failed; empty: none has."""
         problems = [one.problem for one in (self.writer, self.full) if one is not None]
         return next(filter(None, [*problems, self._store_problem]), "")
+
+    @property
+    def _list_at(self) -> int:
+        pause_ms = min(LISTING_MS_MAX, self._setting(BACKUP_RETENTION) // 4)
+        return 0 if self._listed_at is None else self._listed_at + pause_ms * MS
 
     def age_ms(self, wall_ms: int) -> int:
         """Return the age of the last restore point; without one, for how long this coordinator has tried."""
@@ -136,7 +145,7 @@ class BackupCoordinator:
         self._has_listed, retention_ms = True, self._setting(BACKUP_RETENTION)
         yield from expire(catalogue, now.wall - retention_ms)
         yield from collect_segments(self.source)
-        self._list_at = now.mono + min(LISTING_MS_MAX, retention_ms // 4) * MS
+        self._listed_at = now.mono
 
     def _is_superseded(self, writer: ChainWriter, catalogue: Catalogue) -> bool:
         """Return whether another coordinator has deleted a writer's chain, or has completed a later one."""
@@ -166,17 +175,20 @@ class BackupCoordinator:
         if writer is not None:
             writer.stop()
             self._attempts.pop(writer.chain, None)
+            self._erasures_begun.pop(writer.chain, None)
             self.node.out.alarms.clear(bind(self._attempt, writer.chain))
         return None
 
     def _attempt(self, chain: ChainId, now: Now) -> None:
-        """Begin a writer's next attempt if it is due. The interval may change while it waits."""
-        began, failures = self._attempts[chain]
-        due = began + self._setting(BACKUP_INTERVAL) * MS if began and not failures else 0
+        """Begin a writer's next attempt if it is due. An erasure makes it due, and the interval may change."""
+        (began, failures), image = self._attempts[chain], self.node.image
+        erasures = {image.topics[name].topic_id: len(one.entries) for name, one in image.erasures.items()}
+        is_current = began and not failures and erasures == self._erasures_begun.get(chain)
+        due = began + self._setting(BACKUP_INTERVAL) * MS if is_current else 0
         if now.mono < due:
             self.node.out.alarms.set(bind(self._attempt, chain), MonoNs(min(due, now.mono + 1_000 * MS)))
             return
-        self._attempts[chain] = now.mono, failures
+        self._attempts[chain], self._erasures_begun[chain] = (now.mono, failures), erasures
         next(one for one in (self.writer, self.full) if one is not None and one.chain == chain).attempt(now)
 
     def _attempted(self, writer: ChainWriter, now: Now) -> None:
@@ -184,6 +196,8 @@ class BackupCoordinator:
         failures = failures + 1 if writer.problem else 0
         self._attempts[writer.chain] = began, failures
         self._report(failures, writer.problem)
+        if not writer.problem:
+            self.erasures = self._erasures_begun[writer.chain]
         if writer is self.full and writer.point is not None:
             self._drop(self.writer)
             self.writer, self.full = writer, None

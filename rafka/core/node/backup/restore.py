@@ -11,7 +11,7 @@ from collections.abc import Callable, Sequence
 from typing import Final
 
 from rafka.core.backup.catalogue import Catalogue
-from rafka.core.backup.erasures import newest_erasures
+from rafka.core.backup.erasures import SavedErasures, newest_erasures
 from rafka.core.backup.first_lists import list_batches, topic_records
 from rafka.core.backup.log_files import LogFiles
 from rafka.core.backup.metadata import image_of, restored_image
@@ -115,7 +115,12 @@ class Restoration:
 
 
 def plan_restoration(
-    catalogue: Catalogue, point: PointId, brokers: Sequence[int], *, borrower: bytes = b""
+    catalogue: Catalogue,
+    point: PointId,
+    brokers: Sequence[int],
+    *,
+    borrower: bytes = b"",
+    saved: Sequence[SavedErasures] = (),
 ) -> Script[Restoration]:
     """Plan a cluster with these brokers. Raises BackupError.
 
@@ -129,7 +134,7 @@ def plan_restoration(
     for record in topic_records(old, point, brokers) if borrowing else ():
         image.apply(record)
     topics = [one.topic_id for one in image.topics.values() if one.name != REMOTE_EXTENTS]
-    for topic_id, erasures in (yield from newest_erasures(catalogue, point, topics)).items():
+    for topic_id, erasures in (yield from newest_erasures(catalogue, point, topics, saved)).items():
         for record in erasure_records(image, image.topics_by_id[topic_id], erasures):
             image.apply(record)
     return Restoration(point, state, image, borrowing, borrower)

@@ -5,7 +5,7 @@ records that their log no longer has. So it is purged with each new erasure, fin
 """
 
 import re
-from typing import Final
+from typing import TYPE_CHECKING, Final, cast
 
 from rafka.core.api.describe_erasures_request import DescribeErasuresRequest
 from rafka.core.api.describe_erasures_response import DescribeErasuresResponse, PartitionErasure
@@ -19,6 +19,7 @@ from rafka.core.events import DiskEvent, Listed, Requested
 from rafka.core.log.directory import ROOT
 from rafka.core.log.erasure.eraser import Eraser, next_pass
 from rafka.core.machine import bind
+from rafka.core.metadata.capabilities import has_backup
 from rafka.core.metadata.image import PartitionImage, TopicImage
 from rafka.core.metadata.mirrors.model import source_id
 from rafka.core.metadata.topics.erasures import ERASURES_AT_ONCE, erasures_of
@@ -30,6 +31,9 @@ from rafka.core.script import Script, run, until
 from rafka.core.shape import mutable
 from rafka.core.sweep import Sweep
 from rafka.core.types import NO_ANSWER, ZERO_UUID, MonoNs, Now, Uuid
+
+if TYPE_CHECKING:
+    from rafka.core.node.backup.service import BackupService
 
 MS: Final = 1_000_000
 BUSY_NS: Final = 50 * MS
@@ -185,6 +189,8 @@ class ErasureService:
             response = DescribeErasuresResponse(error_code=ErrorCode.KAFKA_STORAGE_ERROR, error_message=why)
         else:
             response = self._describe(topic, request.list_from)
+            if has_backup(self._node.image):
+                response.backup_count, response.backup_problem = self._backed_up(topic)
             if request.matched_from >= 0:
                 response.matched = self._matched(topic, request.matched_from)
             names = (one.name for one in listed.entries if one.is_dir)
@@ -207,6 +213,12 @@ class ErasureService:
             is_journal_pending=journal is not None and (journal.is_purging or not is_seen),
             partitions=[self._partition(topic, one) for one in topic.partitions],
         )
+
+    def _backed_up(self, topic: TopicImage) -> tuple[int, str]:
+        backup = cast("BackupService | None", self._node.services["backup"])
+        if backup is None or backup.coordinator is None:
+            return 0, ""
+        return backup.coordinator.erasures.get(topic.topic_id, 0), backup.coordinator.problem
 
     def _matched(self, topic: TopicImage, first: int) -> list[int]:
         replicas = (self._node.partitions.by_id(topic.topic_id) or {}).values()

@@ -6,7 +6,9 @@ from rafka.core.api.delete_topics_request import DeleteTopicsRequest, DeleteTopi
 from rafka.core.api.describe_backup_request import DescribeBackupRequest
 from rafka.core.backup.catalogue import read_catalogue, read_sources
 from rafka.core.backup.committed import CommittedRecords
+from rafka.core.backup.erasures import SavedErasures, newest_erasures
 from rafka.core.backup.log_files import LogFiles
+from rafka.core.backup.reads import BackupError
 from rafka.core.backup.rows import Cut
 from rafka.core.config.security.erasures import Erasure, key_hash
 from rafka.core.config.settings import Settings
@@ -23,7 +25,7 @@ from rafka.core.store.failures import StoreFailure
 from rafka.net.compression import Compression
 from rafka.sim.world.disk import SimDisk
 from tests.core.node.encryption.test_encrypted_topics import A, alter, write
-from tests.core.node.erasure.test_erasure import ADA, BOB, SECRET, erase, keys
+from tests.core.node.erasure.test_erasure import ADA, BOB, SECRET, erase, keys, settle
 from tests.core.node.tiering.tiered import VALUES, Tiered
 from tests.core.node.world import World
 
@@ -49,8 +51,8 @@ def catalogue_of(world):
     return perform(world.store, read_catalogue(source))
 
 
-def restored(origin, point, **settings):
-    restoration = perform(origin.store, plan_restoration(catalogue_of(origin), point, [1]))
+def restored(origin, point, saved=(), **settings):
+    restoration = perform(origin.store, plan_restoration(catalogue_of(origin), point, [1], saved=saved))
     disk, world = SimDisk(), World(**settings)
     perform(origin.store, restoration.write_logs(1, lambda *_: None), disk)
     world.disk.hold({**disk.copy(), DIRECTORY: None, **restoration.metadata_files(NO_VOTERS)})
@@ -79,6 +81,62 @@ def test_a_key_that_was_erased_after_the_point_stays_erased(is_deleted):
     if is_deleted:
         origin.connect().ask(DeleteTopicsRequest(topics=[DeleteTopicState(name="t")]))
     assert keys(restored(origin, point, encryption_keys=A)) == {1: BOB.key}
+
+
+def seldom_backed_up():
+    """Return a broker whose topic t is in a restore point, and that point. The next is due in an hour."""
+    origin = Tiered()
+    origin.create("t")
+    write(origin, ADA, BOB)
+    alter(origin.connect(), "", BROKER, backup_enable="true", backup_interval_ms="3600000")
+    return origin, catalogue_of(origin).points[-1]
+
+
+def test_an_erasure_makes_a_point_due_and_is_pending_until_one_has_it():
+    origin, point = seldom_backed_up()
+    origin.store.failing = StoreFailure.FULL
+    erase(origin, ADA.key)
+    ((copy, why),) = settle(origin).items()
+    assert (copy, why.endswith("full")) == ("the list in the backup", True)
+    origin.store.failing = None
+    origin.wait(60_000)
+    assert settle(origin) == {}
+    assert keys(restored(origin, point)) == {1: BOB.key}
+    assert len(catalogue_of(origin).points) == 2
+
+
+def test_a_saved_list_applies_the_erasures_that_came_after_the_backup():
+    origin, point = seldom_backed_up()
+    alter(origin.connect(), "", BROKER, backup_enable="false")
+    erase(origin, ADA.key)
+    assert settle(origin) == {}
+    image = origin.node.image
+    saved = SavedErasures(image.topics["t"].topic_id, image.erasures["t"].entries)
+    assert keys(restored(origin, point)) == {0: ADA.key, 1: BOB.key}
+    assert keys(restored(origin, point, [saved])) == {1: BOB.key}
+    with pytest.raises(BackupError, match="has neither it nor a fork"):
+        restored(origin, point, [saved._replace(topic_id=bytes(16))])
+
+
+def test_an_old_chain_that_has_gone_beyond_a_new_ones_first_point_gives_its_erasures():
+    origin, first = seldom_backed_up()
+    erase(origin, ADA.key)
+    assert settle(origin) == {}
+    alter(origin.connect(), "", BROKER, backup_full_interval_ms="1000", backup_interval_ms="100")
+    assert settle(origin) == {}
+    catalogue, topic_id = catalogue_of(origin), origin.node.image.topics["t"].topic_id
+    assert catalogue.points[-1].chain != first.chain
+    catalogue.points[:] = catalogue.points[-1], first  # as if the chains had the opposite order
+    assert len(perform(origin.store, newest_erasures(catalogue, first, [topic_id]))[topic_id]) == 1
+
+
+def test_a_lower_retention_applies_at_once():
+    origin, point = seldom_backed_up()
+    settings = {"backup_retention_ms": "1000", "backup_full_interval_ms": "1000", "backup_interval_ms": "100"}
+    assert alter(origin.connect(), "", BROKER, **settings) is None
+    for _ in range(50):
+        origin.wait(100)
+    assert point not in catalogue_of(origin).points
 
 
 def test_tiered_records_outlast_their_topic():
