@@ -5,7 +5,7 @@ from collections.abc import Mapping, Sequence
 from rafka.contents.state import WantedMirror
 from rafka.core.config.remote.mirror import MIRROR_SETTINGS, wrong_with_mirror, wrong_with_source
 from rafka.core.config.security.secret import HIDDEN, Secret
-from rafka.core.config.setting import nearest
+from rafka.core.config.setting import INT64_MAX, nearest
 from rafka.core.errors import ConfigError
 from rafka.core.metadata.topics.names import wrong_with
 from rafka.core.quota.entity import wrong_quota
@@ -56,12 +56,12 @@ def checked_mirror(
 
 
 def setting_text(path: SettingPath, content: object) -> str:
-    """Return a setting's value as a broker takes it. Helm writes a large whole number as 6.048e+08."""
+    """Return a setting's value as a broker takes it. Helm writes 604800000 as 6.048e+08, and rounds 2^63 - 1 up."""
     match content:
         case bool():
             return str(content).lower()
         case float() if content.is_integer():
-            return str(int(content))
+            return str(INT64_MAX if content == float(INT64_MAX) else int(content))
         case str() | int() | float():
             return str(content)
         case list() if not any(isinstance(one, list) for one in content):

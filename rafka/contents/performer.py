@@ -104,7 +104,7 @@ def _perform_batch(
 
     def once() -> Steps[None]:
         nonlocal batch
-        errors = yield from _send(cluster, batch, entropy, validate_only)
+        errors = yield from _send_in_parts(cluster, batch, entropy, validate_only)
         failures = [(one, error) for one, error in zip(batch, errors, strict=True) if error]
         failed.extend(FailedAction(one, error) for one, error in failures if not is_retriable(error))
         batch = [one for one, error in failures if is_retriable(error)]
@@ -117,6 +117,16 @@ def _perform_batch(
     except ClientError as error:
         failed += [FailedAction(one, error) for one in batch]
     return failed
+
+
+def _send_in_parts(cluster: NetworkClient, batch: _Batch, entropy: Entropy, validate_only: bool) -> _Outcomes:
+    """A controller refuses all of a request that needs over 10,000 records, so such a batch is halved."""
+    errors = yield from _send(cluster, batch, entropy, validate_only)
+    if len(batch) == 1 or any(getattr(one, "code", None) != ErrorCode.POLICY_VIOLATION for one in errors):
+        return errors
+    half = len(batch) // 2
+    first = yield from _send_in_parts(cluster, batch[:half], entropy, validate_only)
+    return first + (yield from _send_in_parts(cluster, batch[half:], entropy, validate_only))
 
 
 def _outcome(action: ContentsAction, code: int, message: str | None) -> ClientError | None:

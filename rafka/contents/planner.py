@@ -39,9 +39,11 @@ from rafka.contents.state import (
     WantedTopic,
 )
 from rafka.core.config.remote.mirror import LOGIN_SETTINGS, SERVERS, SOURCE_CLUSTER, TOPIC_PREFIX
+from rafka.core.config.remote.racks import RACK_LIMIT
+from rafka.core.config.security.encryption import ENCRYPTION_KEY, KEY_IDS
 from rafka.core.config.security.secret import HIDDEN
 from rafka.core.config.setting import entries
-from rafka.core.config.topic import MIRRORING, READ_ONLY
+from rafka.core.config.topic import LEGAL_HOLD, MIRRORING, READ_ONLY
 from rafka.core.metadata.mirrors.model import PAUSED, MirrorAction
 from rafka.core.metadata.tenants.settings import NEW_ID
 from rafka.core.quota.entity import USER, QuotaEntity, entity_text
@@ -51,8 +53,10 @@ from rafka.formats.units import counted
 
 V = TypeVar("V", str, float)
 Differences: TypeAlias = Iterator[ContentsAction | ContentsProblem]
-THROTTLES: Final = frozenset((*LISTS, *RATES))
-"""A running reassignment sets and removes these."""
+RECORDED_STATE: Final = frozenset((*LISTS, *RATES, RACK_LIMIT, KEY_IDS))
+"""The settings in which a reassignment, the loss of a rack and the controller keep state. No export has them."""
+_SAFEGUARDS: Final = frozenset((READ_ONLY, LEGAL_HOLD, ENCRYPTION_KEY))
+"""A promotion, a lawyer or the controller sets these on a topic, whoever keeps its file."""
 _SOURCE: Final = frozenset((SERVERS, *LOGIN_SETTINGS))
 _ORDER: Final = (
     SettingsEdit,
@@ -112,7 +116,9 @@ def _meaning(key: str, given: str | float) -> object:
         number = Decimal(text)
     except InvalidOperation:
         return text.lower() if text.lower() in ("true", "false") else entries(text)
-    return number if number.is_finite() else text
+    if not number.is_finite():
+        return text
+    return number if number == number.to_integral_value() else float(number)
 
 
 def _shown(given: str | float | None) -> str:
@@ -150,7 +156,8 @@ def _edits(
 
 def _cluster(wanted: WantedContents, observed: ObservedContents) -> Differences:
     # Kafka's controller sets min.insync.replicas itself, and refuses its removal.
-    spared = {*THROTTLES, MIN_IN_SYNC} if wanted.covers("cluster", "") else observed.cluster
+    secrets = (key for key, text in observed.cluster.items() if text == HIDDEN)  # no file can declare them
+    spared = {*RECORDED_STATE, MIN_IN_SYNC, *secrets} if wanted.covers("cluster", "") else observed.cluster
     return _edits("cluster", "", wanted.cluster, observed.cluster, SettingsEdit, spared)
 
 
@@ -179,7 +186,10 @@ def _undeclared(
 
 def _topics(wanted: WantedContents, observed: ObservedContents) -> Differences:
     for name, topic in sorted(wanted.topics.items()):
-        if (found := observed.topics.get(name)) is None:
+        found = observed.topics.get(name)
+        if why := _contradiction(topic, found):
+            yield ContentsProblem("topic", name, why)
+        elif found is None:
             facts = [counted(topic.partitions, "partition")] if topic.partitions else []
             facts += [counted(topic.replication_factor, "replica")] if topic.replication_factor else []
             reason = ", ".join(facts + _listed(topic.settings))
@@ -194,6 +204,16 @@ def _topics(wanted: WantedContents, observed: ObservedContents) -> Differences:
         yield ContentsAction("delete", "topic", name, reason, TopicDeletion(observed.topics[name].topic_id))
 
 
+def _contradiction(topic: WantedTopic, found: ObservedTopic | None) -> str | None:
+    """Brokers take a min.insync.replicas above the replicas, and do not keep it. A topic that has one may stay so."""
+    factor, text = topic.replication_factor, topic.settings.get(MIN_IN_SYNC, "").strip()
+    if factor is None or not text.isdecimal() or int(text) <= factor:
+        return None
+    if found is not None and found.min_in_sync == int(text):
+        return None
+    return f"{counted(factor, 'replica')} would be fewer than {MIN_IN_SYNC}={text}"
+
+
 def _min_in_sync(topic: WantedTopic, found: ObservedTopic) -> int:
     text = topic.settings.get(MIN_IN_SYNC, "").strip()
     return int(text) if text.isdecimal() else found.min_in_sync
@@ -206,8 +226,7 @@ def _topic_settings(name: str, topic: WantedTopic, found: ObservedTopic) -> Diff
         settings = {key: text for key, text in settings.items() if key != MIN_IN_SYNC}
         why = f"{MIN_IN_SYNC}={least} waits until each partition has {least} replicas in sync"
         yield ContentsProblem("topic", name, why, is_temporary=True)
-    # A promotion leaves the old source read-only, so that only one cluster takes writes.
-    spared = found.settings if found.is_mirrored else {*THROTTLES, READ_ONLY, *topic.settings}
+    spared = found.settings if found.is_mirrored else {*RECORDED_STATE, *_SAFEGUARDS, *topic.settings}
     yield from _edits("topic", name, settings, found.settings, SettingsEdit, spared)
 
 

@@ -7,7 +7,7 @@ from collections.abc import Iterator, Mapping
 
 from rafka.cli.acl.arguments import word_of
 from rafka.cli.contents.toml_file import DEFAULT_ENTITY, ENTITY_KEYS, TENANT_KEYS
-from rafka.contents.planner import THROTTLES, is_own_acl, is_own_quota
+from rafka.contents.planner import RECORDED_STATE, is_own_acl, is_own_quota
 from rafka.contents.state import ObservedContents, OwnSettings, SubjectSchema, WantedContents
 from rafka.core.config.security.secret import HIDDEN
 from rafka.core.metadata.mirrors.model import PAUSED
@@ -60,7 +60,7 @@ def _settings(settings: OwnSettings, under: str = "settings.") -> dict[str, obje
     return {
         under + _key(key): int(text) if _WHOLE.fullmatch(text) else text
         for key, text in sorted(settings.items())
-        if key not in THROTTLES and text != HIDDEN
+        if key not in RECORDED_STATE and text != HIDDEN
     }
 
 

@@ -18,7 +18,13 @@ from rafka.formats.settings.yaml import read_yaml
 TOPICS, USERS = ("KafkaTopic", "RafkaTopic"), ("KafkaUser", "RafkaUser")
 KEYS = ("apiVersion", "kind", "metadata", "spec", "status")
 CLUSTER_LABELS = ("strimzi.io/cluster", "rafka.io/cluster")
-UNMANAGED = {"strimzi.io/managed": "false", "strimzi.io/pause-reconciliation": "true"}
+CLUSTERS = ("Kafka", "RafkaCluster")
+UNMANAGED = {
+    "strimzi.io/managed": "false",
+    "strimzi.io/pause-reconciliation": "true",
+    "rafka.io/pause": "true",
+    "rafka.io/delete": "true",
+}
 
 
 class _Resource(NamedTuple):
@@ -74,7 +80,7 @@ class ResourceFiles:
                 self._secrets.setdefault(name, []).append(_Resource(content, place))
             case {"kind": str(kind)}:
                 hint = nearest(kind, (*TOPICS, *USERS))
-                if hint and kind.lower().removesuffix("s") != "kafka":
+                if hint and kind not in CLUSTERS:
                     raise RafkaError(printable(f"{place.within('kind')}: there is no kind {kind}: {hint}"))
                 warn(place.within("kind"), f"a {kind} is left out: only topics and users are applied")
             case _:

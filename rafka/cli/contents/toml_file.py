@@ -1,6 +1,7 @@
 """A TOML file of contents, as docs/apply.md describes it."""
 
 import inspect
+import math
 from collections.abc import Collection, Iterator, Mapping
 from contextlib import contextmanager
 from functools import partial
@@ -172,7 +173,7 @@ def _leaves(
 
 def _with_units_resolved(key: str, text: str) -> str:
     if key.endswith(".ms") and (ms := duration_ms(text)) is not None:
-        return str(round(ms))
+        return str(round(ms)) if math.isclose(ms, round(ms)) else text  # a broker refuses it
     return without_unit(text) if "byte" in key else text
 
 

@@ -139,6 +139,7 @@ def check_whole_life(bootstrap, folder):
     check_created(judge)
     check_export(team, Team(folder / "exported", bootstrap))
     check_refusals(team)
+    check_large_batches(Team(folder / "large", bootstrap))
     team.run("topic", "create", "shop-counts-changelog")
     before = judge.list_topics(timeout=60).topics.keys()
 
@@ -207,11 +208,22 @@ def check_export(team, copy):
     assert json.loads(team.run("export", "--prefix", "pay", "--json").stdout).keys() == {"topics"}
 
 
+def check_large_batches(team):
+    """A controller takes 10,000 partitions in one request."""
+    counts = {"a": 6000, "b": 6000, "huge": 2_000_000}
+    team.file.write_text("".join(f"[topics.{name}]\npartitions = {n}\n" for name, n in counts.items()))
+    found = team("plan", code=1)
+    assert summary(found["actions"]) == ["create topic a", "create topic b"]
+    assert [one["name"] for one in found["problems"]] == ["huge"]
+
+
 def check_refusals(team):
     """Each names its line, and keeps --prune from deleting the topic that the file has lost."""
     for old, new, line, why in (
         ("settings.preallocate", "settings.preallocated", 13, "preallocated"),
         ('"7d"', '"a week"', 9, "a week"),
+        ('"7d"', '"0.4ms"', 9, "0.4ms"),
+        ("settings.preallocate = false", "settings.min.insync.replicas = 2", 13, "1 replica would be fewer"),
         ("partitions = 2", "partitions = 1", 7, "cannot go back"),
         ("replication_factor = 1", "replication_factor = 2", 8, "2 brokers"),
     ):

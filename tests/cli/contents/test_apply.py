@@ -129,6 +129,24 @@ def test_a_topic_that_was_created_again_since_the_plan_stays(team):
     team.run("topic", "describe", "again")
 
 
+def test_pruning_leaves_what_others_have_put_on_a_topic_or_the_cluster(tmp_path):
+    (tmp_path / "keys").write_text(f"first={'ab' * 32}\n")
+    settings = {"encryption.key.file": str(tmp_path / "keys"), "encryption.default.key": "first"}
+    with testing.broker(settings=settings) as broker:
+        team = Team(tmp_path / "team", broker.bootstrap)
+        team.file.write_text(
+            'prefixes = [""]\n[cluster]\n[topics.t.settings]\nmin.cleanable.dirty.ratio = "0.12345678901234567890"'
+        )
+        assert team.converge("--prune") == ["create topic t"]
+        team.run("topic", "config", "t", "--set", "legal.hold=true")
+        team.run("broker", "config", "--set", "min.insync.racks.limit=1")
+        assert team("plan", "--prune") == {"actions": [], "kept": [], "problems": []}
+        exported = team.run("export").stdout
+        assert [word in exported for word in ("legal.hold", "key.ids", "racks.limit")] == [True, False, False]
+        team.edit("[topics.t.settings]", "[topics.t.settings]\nlegal.hold = false")
+        assert team.converge() == ["change topic t"]
+
+
 def record(name, *fields):
     return json.dumps({"type": "record", "name": name, "fields": list(fields)}, indent=1)
 

@@ -8,8 +8,10 @@ from hypothesis import strategies as st
 
 from rafka.cli.contents.export import toml_of
 from rafka.cli.contents.files import read_files
+from rafka.contents.planner import plan_contents
 from rafka.contents.state import ObservedContents, SubjectSchema, WantedContents
 from rafka.contents.strimzi import topic_of
+from rafka.core.config.security.secret import HIDDEN
 from rafka.core.errors import RafkaError
 from tests.cli.command import in_process
 from tests.cli.contents.scenario import SHOP, STRIMZI, Team
@@ -116,6 +118,26 @@ items:
     warnings = capsys.readouterr().err
     assert "all.yml:9: topic c is left as it is" in warnings
     assert "all.yml:11: a Kafka is left out" in warnings
+
+
+def test_the_operators_resources_are_read_with_their_annotations(tmp_path):
+    text = """
+kind: List
+items:
+- {kind: RafkaCluster, metadata: {name: shop}}
+- {kind: RafkaTopic, metadata: {name: a}, spec: {config: {flush.ms: 9.223372036854776e+18}}}
+- {kind: RafkaTopic, metadata: {name: b, annotations: {rafka.io/pause: "true"}}}
+- {kind: RafkaTopic, metadata: {name: c, annotations: {rafka.io/delete: "true"}}}
+"""
+    wanted = wanted_in(tmp_path, "all.yml", text, [""])
+    assert {name: one.settings for name, one in wanted.topics.items()} == {"a": {"flush.ms": str(2**63 - 1)}}
+    assert [wanted.covers("topic", name) for name in "bcd"] == [False, False, True]
+
+
+def test_a_secret_of_the_cluster_is_not_pruned():
+    found = ObservedContents(cluster={"ssl.key.password": HIDDEN, "log.retention.ms": "5"})
+    (action,) = plan_contents(WantedContents(prefixes={"cluster": ("",)}), found, prune=True).actions
+    assert action.edit.changes == {"log.retention.ms": None}
 
 
 def test_a_prefix_covers_only_the_kinds_that_the_files_are_about(tmp_path):
