@@ -93,7 +93,7 @@ spec:
             - {name: KAFKA_OFFSETS_TOPIC_REPLICATION_FACTOR, value: "3"}
             - {name: KAFKA_MIN_INSYNC_REPLICAS, value: "2"}
           readinessProbe:
-            httpGet: {path: /readyz, port: 9644}
+            httpGet: {path: /readyz/in-sync, port: 9644}  # so a drain waits until this pod has caught up
             periodSeconds: 5
           livenessProbe:
             httpGet: {path: /healthz, port: 9644}

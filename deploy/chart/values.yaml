@@ -18,6 +18,7 @@ cluster:
   id: ""        # required, and never changed: the output of `rafka random-uuid`
   isNew: true   # set it to false once all pods have been ready
   nodes: 3
+  drainedTo: 0  # to remove nodes: the new number, once the others have no replicas
   voters: 3     # the first nodes are controllers too; never changed
   settings: {}  # the brokers' settings, by Kafka's names
   envFromSecrets: []  # Secrets with KAFKA_… variables, for the settings that are secret

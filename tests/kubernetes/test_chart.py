@@ -32,7 +32,8 @@ def test_the_manifest_passes_the_restricted_level(control_plane, namespace):
 @pytest.mark.parametrize("values", sorted(CHART.glob("examples/*.yaml")), ids=lambda path: path.stem)
 def test_the_values_for_a_cloud_pass_the_restricted_level(control_plane, namespace, values):
     assert control_plane.helm("install", "shop", CHART, "-n", namespace, ID, "--values", values).stderr == ""
-    admitted_pods(control_plane, namespace, 3)
+    (container,) = admitted_pods(control_plane, namespace, 3)[0]["spec"]["containers"]
+    assert container["readinessProbe"]["httpGet"]["path"] == "/readyz/in-sync"
     claims = control_plane.call("GET", f"/api/v1/namespaces/{namespace}/persistentvolumeclaims")["items"]
     wanted = yaml.safe_load(values.read_text())["cluster"]["storage"]["className"]
     assert [one["spec"]["storageClassName"] for one in claims] == [wanted] * 3
@@ -58,9 +59,17 @@ def test_a_release_keeps_its_identity_its_pods_and_its_claims(control_plane, nam
         "cluster.nodes=2": "at least",
         "cluster.settings.listeners=x": "the chart sets",
         "cluster.node=5": "not allowed",
+        "clusters.nodes=5": "not allowed",
+        "cluster.allowFrom[0].namespaceSelector.matchLabel.team=shop": "not allowed",
+        "cluster.nodes=3": "there are 4 nodes",
+        "cluster.nodes=5,cluster.drainedTo=4": "will get replicas",
+        "operator.enabled=true": "a release of its own",
     }.items():
         with pytest.raises(AssertionError, match=why):
             upgrade(f"--set={change}")
+    with pytest.raises(AssertionError, match="write it in quotes"):
+        upgrade('--set-json=cluster.settings={"log.flush.interval.ms": 9223372036854775807}')
+    assert upgrade("--set=cluster.nodes=3,cluster.drainedTo=3").stderr == ""
     control_plane.helm("uninstall", "shop", "-n", namespace)
     claims = control_plane.call("GET", f"/api/v1/namespaces/{namespace}/persistentvolumeclaims")["items"]
     assert [one["metadata"].get("ownerReferences") for one in claims] == [None] * 4

@@ -29,6 +29,9 @@
 {{- if or (hasKey $own $name) (has $name (list "node.id" "broker.id" "cluster.id" "process.roles" "listeners" "advertised.listeners" "log.dir" "log.dirs" "controller.quorum.voters" "metrics.listen")) -}}
 {{- fail (printf "cluster.settings: the chart sets %s; leave it out" $name) -}}
 {{- end -}}
+{{- if and (kindIs "float64" $value) (gt (float64 $value) 9007199254740991.0) -}}
+{{- fail (printf "cluster.settings: Helm would round %s; write it in quotes" $name) -}}
+{{- end -}}
 {{- $_ := set $settings $name $value -}}
 {{- end -}}
 {{- range $name, $value := $own -}}

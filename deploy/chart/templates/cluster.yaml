@@ -1,3 +1,7 @@
+{{- $before := (lookup "v1" "ConfigMap" .Release.Namespace .Release.Name).data | default dict }}
+{{- if and .Release.IsUpgrade $before.VOTERS .Values.operator.enabled }}
+{{- fail "this release is a plain cluster, which the operator would replace: give the operator a release of its own" }}
+{{- end }}
 {{- if and .Values.cluster.enabled (not .Values.operator.enabled) }}
 {{- $name := .Release.Name }}
 {{- $labels := include "rafka.nodeLabels" . }}
@@ -6,7 +10,13 @@
 {{- if lt (int .nodes) (int .voters) }}
 {{- fail "cluster.nodes must be at least cluster.voters" }}
 {{- end }}
-{{- $before := (lookup "v1" "ConfigMap" $.Release.Namespace $name).data | default dict }}
+{{- $running := ((lookup "apps/v1" "StatefulSet" $.Release.Namespace $name).spec).replicas | default 0 | int }}
+{{- if and (lt (int .nodes) $running) (ne (int .nodes) (int .drainedTo)) }}
+{{- fail (printf "there are %d nodes: move the replicas off the last ones by `rafka balance --drain`, then set cluster.drainedTo=%d" $running (int .nodes)) }}
+{{- end }}
+{{- if and $running (gt (int .nodes) $running) (int .drainedTo) }}
+{{- fail "the new nodes will get replicas: set cluster.drainedTo=0" }}
+{{- end }}
 {{- if and $before.VOTERS (or (ne $before.CLUSTER_ID $id) (ne $before.VOTERS (toString .voters))) }}
 {{- fail (printf "cluster.id and cluster.voters cannot change: they are %s and %s" $before.CLUSTER_ID $before.VOTERS) }}
 {{- end }}
@@ -79,7 +89,7 @@ spec:
   serviceName: {{ $name }}
   replicas: {{ .nodes }}
   podManagementPolicy: Parallel
-  updateStrategy: {type: OnDelete}  # a ready pod may still be catching up: restart by `rafka health --wait`
+  updateStrategy: {type: OnDelete}  # restart by `rafka health --wait`, which also asks the quorum
   selector:
     matchLabels: {{ $labels }}
   template:
@@ -143,7 +153,7 @@ spec:
             - {name: clients, containerPort: 9092}
             - {name: metrics, containerPort: 9644}
           readinessProbe:
-            httpGet: {path: /readyz, port: 9644}
+            httpGet: {path: /readyz/in-sync, port: 9644}  # so a drain waits until this pod has caught up
             periodSeconds: 5
           livenessProbe:
             httpGet: {path: /healthz, port: 9644}
