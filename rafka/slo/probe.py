@@ -1,6 +1,7 @@
 """The probe, a pure client machine. Each round writes a record to every partition of its topic, and reads it back.
 
-A check retries as a client would, so a quick change of leader shows as latency. The probe records only what it has
+A check retries as a client would, so a quick change of leader shows as latency. It ends with a new connection, since
+an old one outlives an expired certificate or a listener that admits nobody. The probe records only what it has
 seen: a time in which it was paused, or was refused for its own login, leaves a gap. Measurements wait in memory while
 the cluster cannot take them.
 """
@@ -16,10 +17,12 @@ from rafka.client.errors import AuthenticationFailed, NotAuthorized, Unanswered,
 from rafka.client.machine import ClientMachine
 from rafka.client.network.discovery import fetch_metadata
 from rafka.client.network.network_client import MS
+from rafka.client.network.topology import metadata_request
 from rafka.client.offsets import TopicPartition
 from rafka.client.outputs import Pending
 from rafka.client.script import Steps, Until, call, persist
 from rafka.client.settings import ClientSettings
+from rafka.core.api.metadata_response import MetadataResponse
 from rafka.core.api.produce_response import ProduceResponse
 from rafka.core.machine import Entropy
 from rafka.core.metadata.topics.names import MEASUREMENTS_TOPIC, PROBE_TOPIC
@@ -38,7 +41,14 @@ UNSENT_BYTES_MAX: Final = 64 << 20
 LATENESS_MS: Final = 1_000
 """A round that is later than this, or slower than its timeouts allow, shows that the probe has not run."""
 CARE_MS: Final = 60_000
-_OWN_FAULTS: Final = (AuthenticationFailed, NotAuthorized)
+_REFUSALS: Final = (AuthenticationFailed, NotAuthorized)
+_NEW_CONNECTIONS: Final = "new"
+"""The lane whose connections end with each round."""
+
+
+def _is_own_fault(error: object) -> bool:
+    """Whether the probe was refused. A broker's certificate that it has trusted before is the cluster's fault."""
+    return isinstance(error, _REFUSALS) and "the other end's certificate is rejected" not in str(error)
 
 
 class ProbeMachine(ClientMachine):
@@ -125,7 +135,7 @@ class ProbeMachine(ClientMachine):
             yield [preparing]
             if preparing.error is None:
                 return preparing.result()
-            if isinstance(preparing.error, _OWN_FAULTS):
+            if isinstance(preparing.error, _REFUSALS):
                 self.out.fail(self.ended, preparing.error)
                 yield [Pending[None]()]
             self._say("start", "nothing is measured yet", preparing.error, "")
@@ -142,6 +152,7 @@ class ProbeMachine(ClientMachine):
                 at: self.run(self._check(at, began), began, "a check", self._timeout_ms) for at in indexes
             }
             yield list(checks.values())
+            self.cluster.close_lane(_NEW_CONNECTIONS, self._now)
             looking = self._started(lambda: survey_cluster(self.cluster), "reading the metadata")
             yield [looking]
             earlier, survey = survey, survey if looking.error else looking.result()
@@ -166,7 +177,7 @@ class ProbeMachine(ClientMachine):
         is_late = not 0 <= began.wall - before.wall <= max(self._interval_ms + LATENESS_MS, longest_ms)
         if is_late or self._now.mono - began.mono > longest_ms * MS:
             return "the probe was paused, or its clock has jumped"
-        for error in (one for one in (*errors, looking.error) if isinstance(one, _OWN_FAULTS)):
+        for error in filter(_is_own_fault, (*errors, looking.error)):
             return str(error)
         if looking.error:
             return "" if errors else str(looking.error)
@@ -193,9 +204,14 @@ class ProbeMachine(ClientMachine):
         place, topology = TopicPartition(PROBE_TOPIC, index), self.cluster.topology
         mark = self.entropy.bytes(16)
 
+        def tried_leader() -> int:
+            if (leader := topology.leader(*place)) < 0:
+                raise Unanswered(f"{place} has no leader")
+            self._tried[index] = leader
+            return leader
+
         def write() -> Steps[int]:
-            if (leader := topology.leader(*place)) >= 0:
-                self._tried[index] = leader
+            tried_leader()
             return (yield from self._append(place, mark, began.wall))
 
         def read() -> Steps[None]:
@@ -205,9 +221,18 @@ class ProbeMachine(ClientMachine):
             if [row[1] for one in batches for row in one.rows(Compression(), offset, offset + 1)] != [mark]:
                 raise Unanswered(f"{place} does not give back the record at {offset}")
 
+        def connect() -> Steps[None]:
+            leader = tried_leader()
+            try:
+                yield from call(metadata_request([]), MetadataResponse, node=leader, lane=_NEW_CONNECTIONS)
+            except Unanswered as error:
+                raise Unanswered(f"a new connection fails: {error}") from error
+
         offset = yield from self._at_leader(place, write)
         yield from self._at_leader(place, read)
-        return float(f"{(self._now.mono - began.mono) / MS:.2g}")
+        latency_ms = float(f"{(self._now.mono - began.mono) / MS:.2g}")
+        yield from self._at_leader(place, connect)
+        return latency_ms
 
     def _at_leader(self, place: TopicPartition, attempt: Callable[[], Steps[T]]) -> Steps[T]:
         """Retry a script, each time with fresh metadata."""

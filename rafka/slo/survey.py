@@ -23,6 +23,7 @@ from rafka.core.api.create_partitions_response import CreatePartitionsResponse
 from rafka.core.api.elect_leaders_request import ElectLeadersRequest, TopicPartitions
 from rafka.core.api.elect_leaders_response import ElectLeadersResponse
 from rafka.core.api.metadata_response import MetadataResponse, MetadataResponsePartition
+from rafka.core.config.topic import NEVER
 from rafka.core.metadata.topics.names import MEASUREMENTS_TOPIC, PROBE_TOPIC
 from rafka.core.shape import value
 from rafka.core.tenant.names import prefix_of, tenant_name
@@ -30,6 +31,11 @@ from rafka.slo.measurements import CLUSTER, BrokerIds, Subjects
 
 REPLICAS: Final = 3
 PARTITIONS_PER_BROKER_MAX: Final = 3
+_WHATEVER_THE_DEFAULTS: Final = {
+    "cleanup.policy": "delete",
+    "retention.bytes": "-1",
+    "message.timestamp.before.max.ms": NEVER,  # measurements wait for the end of an outage
+}
 _SETTINGS: Final = {
     PROBE_TOPIC: {"retention.ms": "3600000", "segment.ms": "3600000"},
     MEASUREMENTS_TOPIC: {"retention.ms": str(400 * 86_400_000), "max.message.bytes": str(16 << 20)},
@@ -89,7 +95,7 @@ def provide_topics(cluster: NetworkClient, survey: ClusterSurvey) -> Steps[None]
     for name, settings in _SETTINGS.items():
         if not (partitions := survey.partitions(name)):
             count = brokers if name == PROBE_TOPIC else 1
-            topic = WantedTopic(count, factor, {"cleanup.policy": "delete", **settings})
+            topic = WantedTopic(count, factor, _WHATEVER_THE_DEFAULTS | settings)
             actions.append(ContentsAction("create", "topic", name, "", TopicCreation(topic)))
         elif max(len(one.replica_nodes) for one in partitions) < factor:
             actions.append(ContentsAction("change", "topic", name, "", ReplicaChange(factor)))

@@ -11,8 +11,10 @@ import xml.etree.ElementTree as ET
 from contextlib import contextmanager
 
 import pytest
+from cryptography.hazmat.primitives.serialization import Encoding
 
 from rafka import testing
+from rafka.balance.settings import BROKER
 from rafka.cli.slo.output import span_text
 from rafka.cli.slo.period import period_of
 from rafka.client import Admin
@@ -20,10 +22,12 @@ from rafka.core.config.properties import write_properties
 from rafka.core.metadata.topics.names import USAGE_TOPIC
 from rafka.formats.timestamps import iso
 from rafka.hosting.ports import steady_ports
+from rafka.tls.authority import as_pem, issue, new_authority
 from tests.cli.command import in_process
 from tests.cli.contents.scenario import Team
 from tests.cli.process import ENVIRONMENT
 from tests.clients.support import until
+from tests.connect.services import wait_until
 from tests.test_docs import ROOT
 
 
@@ -130,12 +134,14 @@ def test_a_bill_has_what_was_produced_and_notices_deleted_records(tmp_path):
         "listeners": f"PLAINTEXT://127.0.0.1:{own},ACME://127.0.0.1:{inside}",
         "listener.security.protocol.map": "PLAINTEXT:PLAINTEXT,ACME:PLAINTEXT",
         "tenant.listeners": "ACME:acme",
+        "log.cleanup.policy": "compact",
+        "log.retention.bytes": "100000000",
     }
     with testing.broker(settings=settings, port=own) as broker, Admin(broker.bootstrap) as admin:
         run = Team(tmp_path, broker.bootstrap).run
         assert "no tenant has existed" in run("tenant", "usage", code=1).stderr
         run("tenant", "create", "acme")
-        Team(tmp_path, f"127.0.0.1:{inside}").run("produce", "orders", "x" * 1_000_000)
+        Team(tmp_path, f"127.0.0.1:{inside}").run("produce", "orders", "--key", "k", "x" * 1_000_000)
         until(lambda: USAGE_TOPIC in admin.list_topics(), "usage is written")
 
         def rows():
@@ -147,9 +153,57 @@ def test_a_bill_has_what_was_produced_and_notices_deleted_records(tmp_path):
         assert [(one["tenant"], one["id"], list(one)) for one in listed] == [("acme", "1", list(rows()[0]))]
         assert 1_000_000 < int(listed[0]["produced_bytes"]) < 1_000_100
         assert "no record of a tenant other" in run("tenant", "usage", "--tenant", "other").stderr
-        assert admin.describe_configs(USAGE_TOPIC)["retention.ms"].value == str(100 * 86_400_000)
+        kept = {"retention.ms": str(100 * 86_400_000), "retention.bytes": "-1", "cleanup.policy": "delete"}
+        assert {key: admin.describe_configs(USAGE_TOPIC)[key].value for key in kept} == kept
         admin.delete_records({(USAGE_TOPIC, 0): 1})
         assert "retention has deleted" in run("tenant", "usage", "--since", "1h", code=1).stderr
+
+
+@pytest.mark.long
+def test_a_bill_notices_compaction(tmp_path):
+    settings = {"tenant.usage.interval.ms": "100", "log.cleaner.backoff.ms": "100"}
+    with testing.broker(settings=settings) as broker, Admin(broker.bootstrap) as admin:
+        Team(tmp_path, broker.bootstrap).run("tenant", "create", "acme")
+        until(lambda: USAGE_TOPIC in admin.list_topics(), "usage is written")
+        admin.alter_configs(USAGE_TOPIC, {"cleanup.policy": "compact", "segment.ms": "500"})
+
+        def refusal():
+            done = in_process("tenant", "usage", "--since", "1h", "-b", broker.bootstrap)
+            return done.returncode == 1 and done.stderr
+
+        assert "compaction has deleted" in until(refusal, "the bill is refused")
+
+
+@pytest.mark.long
+def test_a_broker_that_admits_no_new_connection_is_down(tmp_path):
+    log = tmp_path / "log"
+    with (
+        testing.broker() as broker,
+        Admin(broker.bootstrap) as admin,
+        probing(broker.bootstrap, log, "--interval", "200ms"),
+    ):
+        until(lambda: "probing" in log.read_text(), "the probe begins")
+        for limit, words in (("1", "a new connection fails"), ("1000", "the cluster is available")):
+            admin.alter_configs("", {"max.connections.per.ip": limit}, kind=BROKER)
+            until(lambda: words in log.read_text(), words)  # noqa: B023
+
+
+@pytest.mark.long
+def test_a_certificate_that_expires_is_an_outage(tmp_path):
+    authority, log, own = new_authority(), tmp_path / "log", tmp_path / "probe.properties"
+    (tmp_path / "ca.pem").write_bytes(authority.chain[0].public_bytes(Encoding.PEM))
+    (tmp_path / "server.pem").write_bytes(as_pem(issue(authority, "CN=a", ["127.0.0.1"], days=40 / 86_400)))
+    own.write_text(f"security.protocol=SSL\nssl.truststore.location={tmp_path / 'ca.pem'}")
+    plain, secure = steady_ports(2)
+    settings = {
+        "listeners": f"PLAINTEXT://127.0.0.1:{plain},SSL://127.0.0.1:{secure}",
+        "ssl.keystore.type": "PEM",
+        "ssl.keystore.location": str(tmp_path / "server.pem"),
+    }
+    words = "--interval", "500ms", "--timeout", "1m", "--command-config", own
+    with testing.broker(settings=settings, port=plain), probing(f"127.0.0.1:{secure}", log, *words):
+        said = wait_until(lambda: re.search("the cluster is down.*", log.read_text()), "the outage")
+    assert "certificate has expired" in said[0]
 
 
 @pytest.mark.parametrize(

@@ -85,7 +85,8 @@ def test_a_lost_broker_takes_down_only_those_who_have_no_other():
 
 
 def test_an_outage_of_all_brokers_is_stored_after_it():
-    watched = Watched()
+    watched = Watched(log_retention_bytes="1000000", log_message_timestamp_before_max_ms="5000")
+    assert watched.site.admin("describe_configs", MEASUREMENTS_TOPIC)["retention.bytes"].value == "-1"
     watched.add_tenant("acme", 1, replicas=3)
     for host in watched.site.hosts:
         host.crash(power=True)

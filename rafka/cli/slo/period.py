@@ -80,7 +80,7 @@ def second_text(ms: int) -> str:
 class TopicHistory:
     """A topic's first partition, up to its present end. if_missing: why it may not exist. Raises RafkaError.
 
-    first_offset: 0 if retention has deleted nothing.
+    first_offset: 0 if retention has deleted nothing. has_gaps: whether `values` has met offsets without a record.
     """
 
     def __init__(self, admin: "Admin", topic: str, if_missing: str) -> None:
@@ -93,6 +93,7 @@ class TopicHistory:
         if found.error_code == ErrorCode.UNKNOWN_TOPIC_OR_PARTITION:
             raise RafkaError(f"there is no topic {topic}: {if_missing}")
         self.first_offset, self._end = self._offset(EARLIEST), self._offset(LATEST)
+        self.has_gaps = False
 
     def _offset(self, timestamp: int) -> int:
         from rafka.client.mirrors.procedure import offsets_of
@@ -119,6 +120,9 @@ class TopicHistory:
             if not batches:
                 raise RafkaError(f"records of {place.topic} were deleted while they were read: try again")
             for batch in batches:
+                end = min(batch.header.last_offset + 1, self._end)
                 if batch.header.base_timestamp <= until_ms:
-                    yield from (row[1] or b"" for row in batch.rows(codecs, offset, self._end))
-            offset = batches[-1].header.last_offset + 1
+                    rows = batch.rows(codecs, offset, end)
+                    self.has_gaps |= len(rows) < end - offset
+                    yield from (row[1] or b"" for row in rows)
+                offset = end

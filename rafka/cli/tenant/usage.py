@@ -43,7 +43,7 @@ def usage(
 ) -> None:
     """Show the bytes, requests, storage, partitions and connections of each tenant in a period, also of deleted ones.
 
-    The exit code is 1 if retention has deleted records of the period.
+    The exit code is 1 if retention or compaction has deleted records of the period.
     """
     from rafka.slo.report import DAY_MS, HOUR_MS
     from rafka.slo.usage import HELD, TOTALS
@@ -51,7 +51,7 @@ def usage(
     if as_csv and as_json:
         raise click.UsageError("give --csv or --json, not both")
     period = period_of(month, since, until)
-    ledger, is_whole = _read(bootstrap, period, is_daily=daily)
+    ledger, loss = _read(bootstrap, period, is_daily=daily)
     rows = []
     for (start_ms, name, number), used in sorted(ledger.used.items()):
         end_ms = min(
@@ -70,15 +70,12 @@ def usage(
         click.echo(f"warning: there is no record of a tenant {name} in this period", err=True)
     if ledger.unreadable:
         click.echo(f"warning: left out {counted(ledger.unreadable, 'record')} that no broker wrote", err=True)
-    if not is_whole:
-        kept = (
-            "all records" if ledger.first_ms is None else f"the records before {second_text(ledger.first_ms)}"
-        )
-        raise RafkaError(f"this is not the whole usage: retention has deleted {kept} from __tenant_usage")
+    if loss:
+        raise RafkaError(f"this is not the whole usage: {loss}")
 
 
-def _read(bootstrap: str, period: ReportPeriod, *, is_daily: bool) -> tuple["UsageLedger", bool]:
-    """Return the usage, and whether it is whole. The totals before the period are usually in the hour before it."""
+def _read(bootstrap: str, period: ReportPeriod, *, is_daily: bool) -> tuple["UsageLedger", str]:
+    """Return the usage, and what it lacks, or "". The totals before the period are usually in the hour before it."""
     from rafka.cli.network.admin import admin_of
     from rafka.core.metadata.topics.names import USAGE_TOPIC
     from rafka.slo.report import DAY_MS, HOUR_MS
@@ -97,4 +94,9 @@ def _read(bootstrap: str, period: ReportPeriod, *, is_daily: bool) -> tuple["Usa
         if not ledger.is_certain and offset > first:
             ledger = read(first)
     reaches_back = first == 0 or offset > first or (ledger.first_ms or sys.maxsize) < period.start_ms
-    return ledger, ledger.is_certain and reaches_back
+    if history.has_gaps:
+        return ledger, f"compaction has deleted records from {USAGE_TOPIC}; set its cleanup.policy=delete"
+    if ledger.is_certain and reaches_back:
+        return ledger, ""
+    lost = "all records" if ledger.first_ms is None else f"the records before {second_text(ledger.first_ms)}"
+    return ledger, f"retention has deleted {lost} from {USAGE_TOPIC}"

@@ -252,6 +252,11 @@ class NetworkClient:
                 self._out.outputs.append(Transmit(link.number, data))
                 link.unsent.clear()
 
+    def close_lane(self, lane: str, now: Now) -> None:
+        """Close the links of a lane, so that its next request needs a new connection."""
+        for link in [link for link in self._links.values() if link.lane == lane]:
+            self._end(link, "the client has hung up", now, must_hang_up=link.state is not LinkState.WAITING)
+
     def hang_up(self) -> None:
         """Close all links and discard their requests."""
         self.flush()

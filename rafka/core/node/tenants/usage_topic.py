@@ -22,6 +22,12 @@ from rafka.core.types import Now
 
 BATCH_RECORDS_MAX: Final = 1_000
 UNSENT_MAX: Final = 20_000
+_SETTINGS: Final = {
+    "cleanup.policy": "delete",
+    "retention.ms": str(USAGE_RETENTION_MS),
+    "retention.bytes": "-1",
+}
+"""A bill needs every record, whatever the brokers' defaults."""
 
 
 @mutable(repr=False)
@@ -62,9 +68,9 @@ class UsageWriter(TopicWriter):
 
     def _send(self, now: Now) -> None:
         self._in_flight = dict(islice(self._unsent.items(), BATCH_RECORDS_MAX))
-        kept = CreatableTopicConfig(name="retention.ms", value=str(USAGE_RETENTION_MS))
+        kept = [CreatableTopicConfig(name=name, value=text) for name, text in _SETTINGS.items()]
         wanted = CreatableTopic(
-            name=USAGE_TOPIC, num_partitions=1, replication_factor=self.replicas, configs=[kept]
+            name=USAGE_TOPIC, num_partitions=1, replication_factor=self.replicas, configs=kept
         )
         if (topic := self.find_topic(wanted)) is not None:
             records = [Record(tenant_name(prefix).encode(), one) for prefix, one in self._in_flight.items()]
