@@ -25,6 +25,7 @@ def test_a_forgotten_patient_is_in_no_file_of_the_demo(tmp_path):
         send_until_answered(int(demo.addresses["DEMO_MLLP"].rpartition(":")[2]), messages)
         both = {"clinic.hl7", "clinic.fhir"}
         until(lambda: both <= holders(b"Invented-7") & holders(b"Invented-8"), "both patients are stored")
+        assert "no message of the patient NOWHRE 7" in demo.shell("! sh forget.sh NOWHRE 7 2>&1")
         demo.shell("sh forget.sh NOWHERE 7")
         assert holders(b"Invented-7") == set()
         assert both <= holders(b"Invented-8")

@@ -6,6 +6,11 @@ unset RAFKA_PROFILE
 export RAFKA_BOOTSTRAP="${DEMO_BROKER:-127.0.0.1:9092}" RAFKA_COMMAND_CONFIG=run/data-secure/admin.properties
 key=$(PSEUDONYM_KEY=$(cat run/pseudonym.key) python3 pseudonym.py "$@")
 
+# Keeps the warning about a key without records in $said: a patient need not be in every topic.
+erase() {
+    { said=$(rafka erase "$1" --key "$key" 2>&1 >&3); } 3>&1 || { echo "$said" >&2; exit 1; }
+}
+
 tombstone() {
     rafka produce clinic.hl7 --key "$key" --null - - > /dev/null
 }
@@ -16,8 +21,9 @@ is_last_record_a_tombstone() {
 }
 
 # Once the application has passed the tombstone on, it has written all that it will for the earlier messages.
-rafka erase clinic.hl7 --key "$key"
-rafka erase clinic.fhir --key "$key" > /dev/null
+erase clinic.hl7
+of_messages=$said
+erase clinic.fhir > /dev/null
 tombstone
 tries=0
 until is_last_record_a_tombstone; do
@@ -27,8 +33,12 @@ until is_last_record_a_tombstone; do
 done
 
 for topic in clinic.fhir clinic.research clinic.dlq; do
-    rafka erase "$topic" --key "$key"
+    erase "$topic"
 done
 
 # That has erased the tombstones too, and the readers of the views need one.
 tombstone
+
+case $of_messages in
+    "no record"*) echo "clinic.hl7 had no message of the patient $*: check the issuer and the number" >&2; exit 1 ;;
+esac
