@@ -20,6 +20,7 @@ from rafka.cli.slo.period import period_of
 from rafka.client import Admin
 from rafka.core.config.properties import write_properties
 from rafka.core.metadata.topics.names import USAGE_TOPIC
+from rafka.core.tenant.image import TENANT
 from rafka.formats.timestamps import iso
 from rafka.hosting.ports import steady_ports
 from rafka.tls.authority import as_pem, issue, new_authority
@@ -157,6 +158,28 @@ def test_a_bill_has_what_was_produced_and_notices_deleted_records(tmp_path):
         assert {key: admin.describe_configs(USAGE_TOPIC)[key].value for key in kept} == kept
         admin.delete_records({(USAGE_TOPIC, 0): 1})
         assert "retention has deleted" in run("tenant", "usage", "--since", "1h", code=1).stderr
+
+
+@pytest.mark.long
+def test_a_tenants_storage_includes_the_object_store(tmp_path):
+    (tmp_path / "store").mkdir()
+    settings = {
+        "remote.storage.url": str(tmp_path / "store"),
+        "remote.log.manager.task.interval.ms": "100",
+        "log.retention.check.interval.ms": "100",
+    }
+    with testing.broker(settings=settings) as broker, Admin(broker.bootstrap) as admin:
+        run, topic = Team(tmp_path, broker.bootstrap).run, "_tenant.acme.1.orders"
+        run("tenant", "create", "acme")
+        admin.create_topic(topic, configs={"remote.storage.enable": "true", "local.retention.ms": "100"})
+        run("produce", topic, "x" * 500_000)
+
+        def local_bytes():
+            return json.loads(run("topic", "describe", topic, "--json").stdout)["partitions"][0]["bytes"]
+
+        until(lambda: local_bytes() == 0, "the records have left the disk")
+        used = admin.describe_configs("acme", kind=TENANT)["usage.storage.bytes"]
+        assert 500_000 < int(used.value) < 501_000
 
 
 @pytest.mark.long

@@ -105,6 +105,10 @@ class RemoteLog(Protocol):
         """Every record below it is in the store or deleted."""
 
     @property
+    def local_only_bytes(self) -> int:
+        """The size of the records that the store lacks."""
+
+    @property
     def erasure_problem(self) -> str:
         """What the erasure of objects waits for, or why it has failed."""
 

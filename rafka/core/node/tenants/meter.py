@@ -144,8 +144,10 @@ class UsageMeter:
 
 
 def _stored_bytes(log: Log) -> int:
-    closed = log.summaries()[:-1]
-    return log.size_bytes + sum(max(0, SEGMENT_BYTES_LEAST - one.size_bytes) for one in closed)
+    """A record that is both on the disk and in the object store counts once."""
+    closed, remote = log.summaries()[:-1], log.remote
+    size_bytes = log.size_bytes if remote is None else remote.extents.size_bytes + remote.local_only_bytes
+    return size_bytes + sum(max(0, SEGMENT_BYTES_LEAST - one.size_bytes) for one in closed)
 
 
 def group_ids(coordinators: Coordinators) -> Iterator[str]:
