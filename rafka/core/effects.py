@@ -165,12 +165,14 @@ class PutObject:
     """Store the pieces as one object, replacing any of that name. Answered by Done.
 
     Slices must be written already, and are read at any time until the answer. is_exclusive: fail with EXISTS instead
-    of replacing; such an object must be small enough for one request.
+    of replacing; such an object must be small enough for one request. is_awaited: clients wait for it, so it does not
+    queue behind other puts.
     """
 
     name: str
     pieces: Sequence[Piece | ObjectSlice]
     is_exclusive: bool = False
+    is_awaited: bool = False
     token: Token = NO_ANSWER
 
     @property

@@ -5,6 +5,7 @@ from typing import TYPE_CHECKING, Any
 
 from rafka.core.api_rules import API_KEYS
 from rafka.core.config.quorum import TRANSPORT, UCX, UCX_POLL
+from rafka.core.config.remote.store import STORE_URL
 from rafka.core.config.security.listeners import BROKER_PEER, CONTROLLER_PEER, TLS_PROTOCOLS
 from rafka.core.config.security.native import native_listeners
 from rafka.core.config.settings import Settings
@@ -45,6 +46,7 @@ def limits_of(settings: Settings, unanswered_max: int = 128) -> Limits:
         connections_max=settings.max_connections,
         connections_per_ip_max=settings.max_connections_per_ip,
         unanswered_max=unanswered_max,
+        produces_max=8 * unanswered_max if STORE_URL in settings.given else 0,
         frame_bytes_max=settings.socket_request_max_bytes,
         queued_bytes_max=max(queued, settings.socket_request_max_bytes) if queued > 0 else 0,
         idle_ms_max=settings.connections_max_idle_ms,

@@ -10,6 +10,8 @@ Limits, with Kafka's setting where there is one:
   once, with a note. The node can replace both with a `Limit`.
 - `unanswered_max`: requests of one connection that wait for answers; then it is not read until half are out, and
   surplus bytes go back to the driver. This bounds the responses queued for a client that does not read them.
+- `produces_max`: so many produces under way do not count among those. A diskless topic keeps each for a long time,
+  and librdkafka sends one for each partition.
 - `frame_bytes_max` (socket.request.max.bytes): a larger frame ends its connection.
 - `queued_bytes_max` (queued.max.request.bytes): the memory of all large requests together; see `memory_pool.py`.
 - `idle_ms_max` (connections.max.idle.ms): without a byte from the client and without an open request for so
@@ -49,6 +51,7 @@ class Limits:
     connections_max: int = 10_000
     connections_per_ip_max: int = (1 << 31) - 1
     unanswered_max: int = 128
+    produces_max: int = 0
     frame_bytes_max: int = 100 << 20
     queued_bytes_max: int = 256 << 20
     idle_ms_max: int = 600_000
@@ -286,25 +289,35 @@ class Server(Generic[W]):
         else:
             del self._per_ip[ip]
 
+    def _counted(self, session: Session) -> int:
+        """Return how many of a connection's requests count against `unanswered_max`."""
+        return session.unanswered - min(session.open_produces, self.limits.produces_max)
+
     def _received(self, event: Received, now: Now) -> None:
         connection = self._connections.get(event.conn)
         if connection is None or connection.is_closing:
             self._of_peer(event, now)  # or bytes that were on their way when we closed
             return
         session = connection.session
+        self._take(event.conn, connection, event.data, self.limits.unanswered_max - session.unanswered, now)
+        while (rest := session.frames.rest) is not None and not connection.is_closing:
+            session.frames.rest = None
+            self._take(event.conn, connection, rest, self.limits.unanswered_max - self._counted(session), now)
+
+    def _take(self, conn: ConnId, connection: _Connection, data: memoryview, free: int, now: Now) -> None:
+        session = connection.session
         was_mid_frame = session.frames.is_mid_frame
         session.now = now.mono
-        free = self.limits.unanswered_max - session.unanswered
         try:
-            requests = session.receive(event.data, free if free > 0 else 1)
+            requests = session.receive(data, free if free > 0 else 1)
         except RemoteProtocolError as error:
-            self._violated(event.conn, connection, error, now)
+            self._violated(conn, connection, error, now)
             return
         if requests or not was_mid_frame:
             connection.active = now.mono
         if was_mid_frame and (requests or not session.frames.is_mid_frame):
-            self._gathered(event.conn, connection, requests)
-        self._pass_on(event.conn, connection, requests, now)
+            self._gathered(conn, connection, requests)
+        self._pass_on(conn, connection, requests, now)
 
     def _filled(self, event: Filled, now: Now) -> None:
         connection = self._connections.get(event.conn)
@@ -333,7 +346,8 @@ class Server(Generic[W]):
                 self.node.handle(request, now)
         if session.frames.is_mid_frame:
             self._gather(conn, connection, now)
-        if session.unanswered >= self.limits.unanswered_max:
+        limit = self.limits.unanswered_max
+        if session.unanswered >= limit and self._counted(session) >= limit:
             if not connection.is_paused:
                 connection.is_paused = True
                 self._effects.append(Pause(conn))
@@ -423,7 +437,7 @@ class Server(Generic[W]):
             self._sendable[conn] = connection
 
     def _resume(self, conn: ConnId, connection: _Connection) -> None:
-        if connection.session.unanswered <= self.limits.unanswered_max // 2:
+        if self._counted(connection.session) <= self.limits.unanswered_max // 2:
             connection.is_paused = False
             if conn not in self.room.waiting and not connection.is_muted:
                 self._effects.append(Resume(conn))

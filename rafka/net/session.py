@@ -69,6 +69,10 @@ class Session(Protocol):
         """The number of requests so far, which is the `correlation` of the last."""
 
     @property
+    def open_produces(self) -> int:
+        """How many of the unanswered requests are produces under way, whose responses are small."""
+
+    @property
     def unanswered(self) -> int:
         """The number of requests whose response has not left."""
 

@@ -95,6 +95,11 @@ ALERTS: Final = (
         "Its log output names the object and the offsets. Restore the object, or add the key.",
     ),
     AlertRule(
+        "RafkaDisklessStalled", "rafka_diskless_wait_seconds{JOB} > 3", "1m", "critical",
+        f"{_NODE} has diskless partitions whose writes have waited for seconds.",
+        "`rafka health` names the topics and the cause. Check the object store, and the replicas of __remote_extents.",
+    ),
+    AlertRule(
         "RafkaBackupBehind", "rafka_backup_delay_seconds{JOB} > 0", "10m", "warning",
         _NODE + " has made no restore point for {{ $value | humanizeDuration }} too long.",
         "`rafka backup status` says why. Every partition needs a leader, and the object store must take writes.",

@@ -335,6 +335,11 @@ DAMAGED_READS = Metric(
     COUNTER,
     "Reads that met a missing or damaged object, or could not decrypt it.",
 )
+DISKLESS_WAIT = Metric(
+    "rafka_diskless_wait_seconds",
+    GAUGE,
+    "The longest that a diskless partition has been waiting for a bundle, or for its log to be rebuilt.",
+)
 BACKUP_AGE = Metric(
     "rafka_backup_age_seconds",
     GAUGE,

@@ -31,6 +31,8 @@ def put_tiering(page: Page, node: Node, now: Now) -> CpuSteps[None]:
     page.one(of.DELETION_BACKLOG, len(service.collector.garbage) if service else 0)
     page.one(of.REMOTE_CACHE_BYTES, service.cache.size_bytes if service else 0)
     page.one(of.DAMAGED_READS, service.cache.damaged_reads if service else 0)
+    diskless = services_of(node.context)["diskless"]
+    page.one(of.DISKLESS_WAIT, diskless.wait_ns(now) / 1e9 if diskless else 0)
 
 
 def put_backup(page: Page, node: Node, now: Now) -> None:

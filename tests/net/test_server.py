@@ -97,7 +97,7 @@ class LineSession:
 
     def __init__(self, conn, _frame_bytes_max):
         self.conn, self.count, self.unanswered, self.has_answers, self.lines = conn, 0, 0, False, []
-        self.frames = SimpleNamespace(is_mid_frame=False)
+        self.frames = SimpleNamespace(is_mid_frame=False, rest=None)
         self.admission = SimpleNamespace(admits=lambda _: True)
 
     def receive(self, _data, _requests_max):

@@ -165,6 +165,20 @@ class Asker:
         return None
 
 
+def test_uploads_do_not_delay_a_put_that_clients_wait_for(tmp_path):
+    class Busy(DirectoryStore):
+        def put(self, name, *words, **more):
+            was_put.set() if name == "bundle" else waits.append(was_put.wait(30))
+            return super().put(name, *words, **more)
+
+    was_put, waits, count = threading.Event(), [], 2 * THREADS["put"]
+    effects = [PutObject(f"o{n}", [b"1"], token=n + 2) for n in range(count)]
+    effects.append(PutObject("bundle", [b"1"], is_awaited=True, token=1))
+    driver = choose(REAL[0]).driver(print)
+    driver.run(StoreThreads(Asker(effects), StoreClient(Busy(str(tmp_path)), ""), driver), str(tmp_path))
+    assert waits == [True] * count
+
+
 @pytest.mark.parametrize("name", REAL)
 def test_uploads_do_not_delay_a_read_and_all_are_counted(tmp_path, name):
     count, before = 2 * THREADS["put"], set(threading.enumerate())

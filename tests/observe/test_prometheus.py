@@ -199,6 +199,12 @@ def too_few_brokers_for_the_lists(site):
 
 
 @contextmanager
+def diskless_topic_without_a_list(site):
+    with Topic(site.scraped, (2,), diskless_enable="true"):
+        yield
+
+
+@contextmanager
 def damaged_object(site):
     with Topic(site.single, **TIERED) as topic:
 
@@ -228,6 +234,7 @@ FAULTS = {
     "RafkaBackupBehind": backup_of_a_damaged_object,
     "RafkaStoreFailing": unmounted_store,
     "RafkaUploadsBehind": too_few_brokers_for_the_lists,
+    "RafkaDisklessStalled": diskless_topic_without_a_list,
     "RafkaMirrorBehind": mirror_of_itself,
     "RafkaRecordsRefused": oversized_records,
     "RafkaLoginsFailing": wrong_password,

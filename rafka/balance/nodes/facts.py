@@ -11,7 +11,7 @@ from rafka.client.network.discovery import fetch_metadata
 from rafka.client.network.topology import Topology, metadata_request
 from rafka.client.offsets import TopicPartition
 from rafka.client.reports.brokers import describe_brokers
-from rafka.client.reports.durability import RackRules, min_in_sync, rack_rules
+from rafka.client.reports.durability import RackRules, min_in_sync, rack_rules, topic_configs
 from rafka.client.reports.probes.leaders import UnservedPartition, log_ends, partitions_of
 from rafka.client.reports.probes.prober import BrokerProber
 from rafka.client.reports.quorum import QuorumStatus, describe_quorum
@@ -19,9 +19,10 @@ from rafka.client.reports.replication import reassignments
 from rafka.client.script import PROBE_MS, Steps
 from rafka.core.api.api_versions_response import ApiVersionsResponse
 from rafka.core.api.metadata_response import MetadataResponse
+from rafka.core.config.remote.tiering import DISKLESS, is_diskless
 from rafka.core.grouping import grouped
 from rafka.core.metadata.features import SUPPORTED, supported_in, versions_request
-from rafka.core.shape import field, value
+from rafka.core.shape import evolve, field, value
 
 
 @value
@@ -35,11 +36,13 @@ class PartitionFacts:
     adding: tuple[int, ...] | None = None
     lone_in_rack: tuple[int, ...] = ()
     """The replicas without any one of which the others are in fewer racks than min.insync.racks."""
+    can_move: bool = False
+    """Whether it is diskless, and another broker would take it over."""
 
     @property
     def is_scarce(self) -> bool:
         """Whether writes with acks=all need every replica."""
-        return len(self.replicas) - len(self.adding or ()) <= self.min_in_sync
+        return not self.can_move and len(self.replicas) - len(self.adding or ()) <= self.min_in_sync
 
 
 @value
@@ -77,12 +80,14 @@ def observe_cluster(topology: Topology) -> Steps[ClusterFacts]:
     newest = max(
         versions.values(), key=lambda one: one.finalized_features_epoch, default=ApiVersionsResponse()
     )
+    partitions = _partitions(seen, least, adding, (yield from rack_rules(metadata)))
+    movable = yield from _diskless(partitions if len(views) > 1 else ())
     return ClusterFacts(
         quorum=quorum,
         racks={one.node_id: one.rack for one in brokers},
         up=frozenset(views).intersection(*lists),
         listed=frozenset[int]().union(*lists),
-        partitions=_partitions(seen, least, adding, (yield from rack_rules(metadata))),
+        partitions=[evolve(one, can_move=True) if one.place.topic in movable else one for one in partitions],
         unserved=list(refused.values()),
         levels={one.name: one.max_version_level for one in newest.finalized_features},
         highest={
@@ -91,6 +96,16 @@ def observe_cluster(topology: Topology) -> Steps[ClusterFacts]:
         },
         cluster_id=metadata.cluster_id or "",
     )
+
+
+def _diskless(partitions: Sequence[PartitionFacts]) -> Steps[set[str]]:
+    names = sorted({one.place.topic for one in partitions if len(one.replicas) == 1})
+    results = (yield from topic_configs(names, [DISKLESS])).results if names else []
+    return {
+        one.resource_name
+        for one in results
+        if is_diskless({each.name: each.value or "" for each in one.configs})
+    }
 
 
 def _quorum() -> Steps[QuorumStatus | None]:

@@ -17,7 +17,7 @@ if TYPE_CHECKING:
     from rafka.client.reports.storage.cost import ClusterUse, StoragePrices, TopicUse
 
 SIZES = ("disk_bytes", "store_bytes")
-AMOUNTS = ("disk", "store", "requests", "traffic", "total", "if_tiered")
+AMOUNTS = ("disk", "store", "requests", "traffic", "total", "if_tiered", "if_diskless")
 NO_TENANT = "(none)"
 _Row = dict[str, float | None]
 
@@ -49,7 +49,7 @@ _Row = dict[str, float | None]
 )
 @with_broker
 def cost(*, file: Path, by: str, measure_s: float, local_s: float, bootstrap: str, as_json: bool) -> None:
-    """Show the monthly cost of disks, object store, its requests and traffic between zones, and the cost if tiered.
+    """Show the monthly cost of disks, object store, its requests and traffic between zones, also if tiered or diskless.
 
     PRICES is a TOML file with the numbers disk_gib_month, store_gib_month, thousand_puts, thousand_gets and
     cross_zone_gib. Machines are not counted. The exit code is 1 if the figures lack a broker's part.
@@ -104,15 +104,18 @@ def _row(use: "TopicUse", prices: "StoragePrices", zones: int, local_ms: int) ->
     now = use.cost(prices, zones)
     is_open = use.may_be_tiered and not use.is_tiered
     if_tiered = use.tiered(local_ms).cost(prices, zones).total if is_open else None
+    may_change = use.may_be_diskless and not use.is_diskless
+    if_diskless = use.diskless().cost(prices, zones).total if may_change else None
     numbers = use.disk_bytes, use.stored_bytes, now.disk, now.store, now.requests, now.traffic, now.total
-    return dict(zip((*SIZES, *AMOUNTS), (*numbers, if_tiered), strict=True))
+    return dict(zip((*SIZES, *AMOUNTS), (*numbers, if_tiered, if_diskless), strict=True))
 
 
 def _sum(rows: list[_Row]) -> _Row:
-    """Add rows. One that cannot become tiered counts with its present cost, unless none can."""
+    """Add rows. One that cannot change counts with its present cost, unless none can."""
     whole: _Row = {name: sum(row[name] or 0 for row in rows) for name in (*SIZES, *AMOUNTS)}
-    unchanged = [row["total"] or 0 for row in rows if row["if_tiered"] is None]
-    whole["if_tiered"] = None if len(unchanged) == len(rows) else (whole["if_tiered"] or 0) + sum(unchanged)
+    for name in ("if_tiered", "if_diskless"):
+        unchanged = [row["total"] or 0 for row in rows if row[name] is None]
+        whole[name] = None if len(unchanged) == len(rows) else (whole[name] or 0) + sum(unchanged)
     return whole
 
 

@@ -91,7 +91,16 @@ class DescribedStorageTopic(Message):
 
 
 class DescribeStorageResponse(Message):
-    __slots__ = ("throttle_time_ms", "error_code", "problem", "object_bytes", "topics")
+    __slots__ = (
+        "throttle_time_ms",
+        "error_code",
+        "problem",
+        "object_bytes",
+        "bundle_puts",
+        "commit_interval_ms",
+        "upload_interval_ms",
+        "topics",
+    )
     API_KEY: ClassVar[int] = 10021
     VERSIONS = range(0, 1)
     FLEXIBLE_FROM = 0
@@ -100,6 +109,9 @@ class DescribeStorageResponse(Message):
         ("error_code", "int16", None, "0+", "", "", 0, False),
         ("problem", "string", None, "0+", "", "", "", False),
         ("object_bytes", "int64", None, "0+", "", "", 0, False),
+        ("bundle_puts", "int64", None, "0+", "", "", 0, False),
+        ("commit_interval_ms", "int32", None, "0+", "", "", 250, False),
+        ("upload_interval_ms", "int64", None, "0+", "", "", 300000, False),
         ("topics", "[]struct", DescribedStorageTopic, "0+", "", "", (), False),
     )
 
@@ -110,10 +122,16 @@ class DescribeStorageResponse(Message):
         error_code: int = 0,
         problem: str = "",
         object_bytes: int = 0,
+        bundle_puts: int = 0,
+        commit_interval_ms: int = 250,
+        upload_interval_ms: int = 300000,
         topics: list[DescribedStorageTopic] | None = None,
     ) -> None:
         self.throttle_time_ms: int = throttle_time_ms
         self.error_code: int = error_code
         self.problem: str = problem
         self.object_bytes: int = object_bytes
+        self.bundle_puts: int = bundle_puts
+        self.commit_interval_ms: int = commit_interval_ms
+        self.upload_interval_ms: int = upload_interval_ms
         self.topics: list[DescribedStorageTopic] = [] if topics is None else topics

@@ -18,6 +18,7 @@ class UpdateExtentsRequest(Message):
         "offset",
         "last_epoch",
         "extents",
+        "producers",
     )
     API_KEY: ClassVar[int] = 10020
     VERSIONS = range(0, 1)
@@ -31,6 +32,7 @@ class UpdateExtentsRequest(Message):
         ("offset", "int64", None, "0+", "", "", 0, False),
         ("last_epoch", "int32", None, "0+", "", "", -1, False),
         ("extents", "bytes", None, "0+", "", "", b"", False),
+        ("producers", "bytes", None, "0+", "", "", b"", False),
     )
 
     def __init__(
@@ -44,6 +46,7 @@ class UpdateExtentsRequest(Message):
         offset: int = 0,
         last_epoch: int = -1,
         extents: bytes = b"",
+        producers: bytes = b"",
     ) -> None:
         self.operation: int = operation
         self.topic_id: Uuid = topic_id
@@ -53,3 +56,4 @@ class UpdateExtentsRequest(Message):
         self.offset: int = offset
         self.last_epoch: int = last_epoch
         self.extents: bytes = extents
+        self.producers: bytes = producers

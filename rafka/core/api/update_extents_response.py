@@ -20,6 +20,8 @@ class UpdateExtentsResponse(Message):
         "extents",
         "has_more",
         "wanted_offset",
+        "generation",
+        "producers",
     )
     API_KEY: ClassVar[int] = 10020
     VERSIONS = range(0, 1)
@@ -35,6 +37,8 @@ class UpdateExtentsResponse(Message):
         ("extents", "bytes", None, "0+", "", "", b"", False),
         ("has_more", "bool", None, "0+", "", "", False, False),
         ("wanted_offset", "int64", None, "0+", "", "", 0, False),
+        ("generation", "int64", None, "0+", "", "", 0, False),
+        ("producers", "bytes", None, "0+", "", "", b"", False),
     )
 
     def __init__(
@@ -50,6 +54,8 @@ class UpdateExtentsResponse(Message):
         extents: bytes = b"",
         has_more: bool = False,
         wanted_offset: int = 0,
+        generation: int = 0,
+        producers: bytes = b"",
     ) -> None:
         self.throttle_time_ms: int = throttle_time_ms
         self.error_code: int = error_code
@@ -61,3 +67,5 @@ class UpdateExtentsResponse(Message):
         self.extents: bytes = extents
         self.has_more: bool = has_more
         self.wanted_offset: int = wanted_offset
+        self.generation: int = generation
+        self.producers: bytes = producers

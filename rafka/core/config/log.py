@@ -46,7 +46,7 @@ _OBEYED = """
 """
 """The shortcuts compare a batch with these themselves."""
 _APPLIED_ELSEWHERE = """
-    erasures is_mirrored
+    erasures is_diskless is_mirrored
     cleanup_delete compression_gzip_level compression_lz4_level compression_zstd_level delete_retention_ms
     file_delete_delay_ms flush_fsync follower_quota leader_quota min_cleanable_dirty_ratio min_compaction_lag_ms
     min_insync_racks preferred_leader_rack
@@ -142,6 +142,8 @@ class LogConfig:
     receipts: bool = False
     tiering: Tiering | None = None
     """If it is set, `retention_ms` and `retention_bytes` concern only the local files."""
+    is_diskless: bool = False
+    """It is tiered, and a record is committed once it is in the store. The local files are a cache, and not synced."""
     unpack_bytes_max: int = UNPACK_BYTES
     """The broker's UNPACK_LIMIT. No client can change it, so bounds on memory follow it and no topic setting."""
     is_reading_cheap: bool = False

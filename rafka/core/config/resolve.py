@@ -22,7 +22,7 @@ from rafka.core.config.log import (
     LogConfig,
 )
 from rafka.core.config.remote.racks import LEADER_RACK, MIN_RACKS, limited
-from rafka.core.config.remote.tiering import local_retention, tiering_of
+from rafka.core.config.remote.tiering import is_diskless, local_retention, tiering_of
 from rafka.core.config.security.encryption import KEY_IDS
 from rafka.core.config.setting import Setting, entries
 from rafka.core.config.throttled import (
@@ -179,7 +179,7 @@ def log_config(own: Mapping[str, str], layers: Layers) -> LogConfig:
         return broker_origins(BROKER_SETTINGS[name], layers)[0].value
 
     return LogConfig(
-        flush_fsync=syncs(own, values),
+        flush_fsync=syncs(own, values) and not is_diskless(values),
         segment_bytes=number("segment.bytes"),
         segment_ms=number("segment.ms"),
         segment_jitter_ms=number("segment.jitter.ms"),
@@ -192,6 +192,7 @@ def log_config(own: Mapping[str, str], layers: Layers) -> LogConfig:
         cleanup_delete=(deletes or tiering is not None) and not is_mirrored,
         cleanup_compact=compacts and tiering is None,
         tiering=tiering,
+        is_diskless=is_diskless(values),
         delete_retention_ms=number("delete.retention.ms"),
         min_compaction_lag_ms=number("min.compaction.lag.ms"),
         max_compaction_lag_ms=number("max.compaction.lag.ms"),

@@ -16,7 +16,7 @@ from collections.abc import Mapping
 
 from rafka.core.config.log import DECOMPRESSED_BYTES_MAX, SEGMENT_BYTES_MIN
 from rafka.core.config.remote.racks import TOPIC_RACK_ROWS
-from rafka.core.config.remote.tiering import check_tiering
+from rafka.core.config.remote.tiering import DISKLESS, check_tiering
 from rafka.core.config.security.encryption import TOPIC_ENCRYPTION_ROWS
 from rafka.core.config.setting import INT32_MAX, INT64_MAX, ConfigType, Setting, entries, table
 from rafka.core.config.throttled import (
@@ -42,7 +42,7 @@ MIRROR_MARKS = {
     MIRROR_STATE: "Whether the topic is mirroring, stopping in a failover, or stopped and takes writes.",
 }
 """The settings that only the controller writes, with their documentation."""
-SHOWN_IF_SET = frozenset((RECEIPTS, READ_ONLY, LEGAL_HOLD, *MIRROR_MARKS))
+SHOWN_IF_SET = frozenset((RECEIPTS, READ_ONLY, LEGAL_HOLD, DISKLESS, *MIRROR_MARKS))
 """Tools that copy a topic's settings to Apache Kafka must not meet these on an ordinary topic."""
 SCHEMA_VALIDATION = {f"confluent.{side}.schema.validation": side for side in ("key", "value")}
 CODECS = ("uncompressed", "zstd", "lz4", "snappy", "gzip", "producer")
@@ -121,6 +121,12 @@ TOPIC_SETTINGS: dict[str, Setting] = table(
         ConfigType.BOOLEAN,
         "false",
         "Whether share groups may use this topic as a dead letter queue.",
+    ),
+    Setting(
+        DISKLESS,
+        ConfigType.BOOLEAN,
+        "false",
+        "Whether records are acknowledged once they are in the object store, in place of replicas. It cannot change.",
     ),
     Setting(
         "file.delete.delay.ms",

@@ -14,7 +14,7 @@ from typing import Final
 from rafka.core.api import APIS
 from rafka.core.config.remote.racks import CLUSTER_WIDE, LEADER_RACK
 from rafka.core.config.remote.store import STORE_URL, is_backed_up
-from rafka.core.config.remote.tiering import is_tiered
+from rafka.core.config.remote.tiering import is_diskless, is_tiered
 from rafka.core.config.security.encryption import KEY_IDS
 from rafka.core.config.security.topic_bounds import BOUND_SETTINGS
 from rafka.core.config.topic import LEGAL_HOLD, MIRROR_STATE, READ_ONLY, SCHEMA_VALIDATION
@@ -224,6 +224,7 @@ MIRRORS: Final = Capability(
 TIERING: Final = Capability(
     "tiered topics", 200, is_required=_has_extents, is_on_topic=is_tiered, apis=("UpdateExtents",)
 )
+DISKLESS_TOPICS: Final = Capability("diskless topics", 200, is_on_topic=is_diskless)
 STORAGE_REPORTS: Final = Capability("descriptions of storage", 200, apis=("DescribeStorage",))
 OBJECT_STORE: Final = Capability("the object store", 1, STORE_FEATURE, _needs_store, is_tiered)
 BACKUPS: Final = Capability(
@@ -248,7 +249,7 @@ CAPABILITIES: Final[tuple[Capability, ...]] = (
     UPGRADES,
     RACKS,
     MIRRORS,
-    *(TIERING, STORAGE_REPORTS, OBJECT_STORE),
+    *(TIERING, DISKLESS_TOPICS, STORAGE_REPORTS, OBJECT_STORE),
     BACKUPS,
     ERASURES,
 )
@@ -298,6 +299,10 @@ def backup_refusal(cluster: Mapping[str, str], context: ControllerContext) -> Re
     if STORE_URL not in context.settings.given:
         why = f"A backup needs an object store: start every node with {STORE_URL}."
         return Refusal(ErrorCode.INVALID_CONFIG, why)
+    if diskless := [name for name, own in context.image.topic_configs.items() if is_diskless(own)]:
+        return Refusal(
+            ErrorCode.INVALID_CONFIG, f"A backup cannot restore diskless topics, such as {diskless[0]}."
+        )
     return capability_refusal(BACKUPS, context) or capability_refusal(OBJECT_STORE, context)
 
 

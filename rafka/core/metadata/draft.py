@@ -14,6 +14,7 @@ Source: the brokers "to add" and "to remove" of Kafka's
 
 from collections.abc import Iterator
 
+from rafka.core.config.remote.tiering import is_diskless
 from rafka.core.config.resolve import topic_value
 from rafka.core.config.topic import TOPIC_SETTINGS
 from rafka.core.message import Message
@@ -125,6 +126,10 @@ class Draft:
         if self.all_report_logs is None:
             self.all_report_logs = compares_logs(self.image)
         return self.all_report_logs and self.has_elr and len(partition.replicas) > 1
+
+    def is_diskless(self, topic: TopicImage) -> bool:
+        """Whether a topic's records are in the object store, so that any broker may lead."""
+        return is_diskless(self.image.own_config(topic.name))
 
     def allows_unclean(self, topic: TopicImage) -> bool:
         """Whether a replica that is not in sync may lead when no other can."""

@@ -41,6 +41,8 @@ class NodeContext:
     partitions: Partitions
     is_opening: Callable[[Partition], bool]
     """Whether a log is being recovered, so that its content is not known yet."""
+    apply_role: Callable[[Partition, Now], None]
+    """Gives a diskless partition the role that follows from the metadata and from its `stored`."""
     purgatory: Purgatory
     router: Router
     served: dict[int, tuple[int, int]]

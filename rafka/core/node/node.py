@@ -197,6 +197,7 @@ class Node:
             self.image,
             self.partitions,
             self.replicas.is_opening,
+            self.replicas.apply_role,
             self.purgatory,
             self.router,
             self.served,

@@ -21,7 +21,7 @@ from rafka.core.config.loggers import REQUEST_LOGGER, LoggerLevels
 from rafka.core.config.observability import LAG_INTERVAL_ROW, LOGGER_LEVELS, number_of
 from rafka.core.config.quorum import TRANSPORT, UCX
 from rafka.core.config.remote.store import STORE_URL, is_backed_up
-from rafka.core.config.remote.tiering import is_tiered
+from rafka.core.config.remote.tiering import is_diskless, is_tiered
 from rafka.core.config.resolve import broker_number
 from rafka.core.config.security.audit import is_audited
 from rafka.core.config.security.tenants import TENANT_LISTENERS
@@ -51,6 +51,7 @@ if TYPE_CHECKING:
     from rafka.core.node.receipts.service import ReceiptService
     from rafka.core.node.share.handler import ShareFetchHandler
     from rafka.core.node.tenants.manager import TenantManager
+    from rafka.core.node.tiering.diskless.service import DisklessService
     from rafka.core.node.tiering.service import TieringService
 
 
@@ -172,6 +173,11 @@ SERVICES: Final = {
         families=(Family.EXTENTS,),
     ),
     "tiering": ServiceRow("tiering.service:TieringService", if_changed=_has_tiering, uses=("extents",)),
+    "diskless": ServiceRow(
+        "tiering.diskless.service:DisklessService",
+        if_changed=lambda image, topics: any(is_diskless(image.own_config(one)) for one in topics),
+        uses=("tiering",),
+    ),
     "storage": ServiceRow("tiering.descriptions:StorageDescriber", families=(Family.STORAGE,)),
     "erasure": ServiceRow(
         "erasure.service:ErasureService",
@@ -194,6 +200,7 @@ class VisibleServices(TypedDict):
     audit: "AuditStage | None"
     authentication: "Authentication | None"
     backup: "BackupService | None"
+    diskless: "DisklessService | None"
     lag: "LagMonitor | None"
     mirrors: "MirrorService | None"
     protections: "ProtectionMonitor | None"

@@ -11,10 +11,12 @@ a restart on full disks no follower can catch up before retention frees space, w
 A replica leaves the ISR when it has not reached the leader's end offset for replica.lag.time.max.ms. It rejoins once
 it has reached both the high watermark and the start of this leader epoch (a new leader's high watermark may be
 stale). Its broker must also be unfenced, not shutting down, and of the registered broker epoch (KIP-903).
+
+A diskless partition has no followers. The object store takes their place, as `StoreCommits` describes.
 Sources: KIP-497, KIP-903, KIP-966; Kafka's `Partition`, `Replica`.
 """
 
-from collections.abc import Iterable
+from collections.abc import Callable, Iterable
 
 from rafka.core.errors import ErrorCode
 from rafka.core.log.log import Log
@@ -29,6 +31,38 @@ LONG_AGO = MonoNs(-(1 << 62))
 FOREVER = MonoNs(1 << 62)
 SILENCE_NS = 1_000_000_000
 """Twice the default replica.fetch.wait.max.ms, and well below the session timeout after which a leader is replaced."""
+STALLED_NS = 10_000_000_000
+"""A diskless partition refuses appends once it has waited so long for a bundle."""
+
+
+@mutable
+class StoreCommits:
+    """What the object store has of a diskless partition that this broker leads. on_doubt: asks for a commit.
+
+    end_offset: the records below it are committed. proven_ns: when the last accepted commit was sent.
+    waiting_ns: since when it has been waiting for the next; FOREVER: it needs none.
+    """
+
+    leader_epoch: int
+    end_offset: int
+    on_doubt: Callable[[Now], None]
+    proven_ns: int = LONG_AGO
+    doubted_ns: int = LONG_AGO
+    waiting_ns: int = FOREVER
+
+    @property
+    def is_doubted(self) -> bool:
+        """Whether a request waits for a later proof."""
+        return self.doubted_ns > self.proven_ns
+
+    def doubt(self, now: Now) -> None:
+        """Ask for proof that no other broker has led up to now."""
+        self.doubted_ns = now.mono + 1
+        self.on_doubt(now)
+
+    def is_stalled(self, now: Now) -> bool:
+        """Whether more records would only pile up."""
+        return now.mono - STALLED_NS > self.waiting_ns
 
 
 class RemoteReplica:
@@ -130,6 +164,7 @@ class LeaderState:
     """Replicas that a reassignment adds and that have not been in the ISR. They do not raise `min_in_sync` yet."""
     candidates: tuple[int, ...] = ()
     """The ISR and the eligible leader replicas in the metadata, and any replica that has joined the ISR since."""
+    stored: StoreCommits | None = None
 
     def begin(self, replicas: Iterable[int], now: Now) -> None:
         """Start the epoch. ISR members have replica.lag.time.max.ms for their first fetch."""
@@ -217,6 +252,8 @@ class LeaderState:
     @property
     def proven_ns(self) -> int:
         """Until when no other broker can have led, because every electable replica still followed this leader."""
+        if self.stored is not None:
+            return self.stored.proven_ns
         others = (self.copies.get(node) for node in self.electable if node != self.brokers.node_id)
         return min((LONG_AGO if copy is None else copy.proven_ns for copy in others), default=FOREVER)
 
@@ -231,6 +268,8 @@ class LeaderState:
     def may_have_successor(self, now: Now) -> bool:
         """Whether an electable replica has stopped fetching, and so may lead a longer log by now."""
         since = now.mono - SILENCE_NS
+        if self.stored is not None:
+            return self.stored.waiting_ns < since
         return any(copy.fetched_ns < since for node, copy in self.copies.items() if node in self.electable)
 
     def is_alone(self, since: MonoNs) -> bool:
@@ -280,7 +319,7 @@ class LeaderState:
             if self.isr.pending is None:
                 self._propose(list(self.isr.members))
             return False
-        reached = self.log.durable_offset
+        reached = self.log.durable_offset if self.stored is None else self.stored.end_offset
         if reached <= self.high_watermark:
             return False
         needed = self.isr.maximal if has_enough else tuple(self.copies)

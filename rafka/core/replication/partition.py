@@ -22,7 +22,7 @@ from rafka.core.record.batch import Batch
 from rafka.core.record.compression import ZSTD
 from rafka.core.replication.follower import FollowerState
 from rafka.core.replication.isr import Isr
-from rafka.core.replication.leader import LeaderState, LiveBrokers
+from rafka.core.replication.leader import LeaderState, LiveBrokers, StoreCommits
 from rafka.core.script import Script
 from rafka.core.shape import value
 from rafka.core.types import Now, Ticket, Uuid
@@ -58,7 +58,8 @@ class Partition:
     The partition only queues waiters; the request handlers own them.
 
         acks      appends that wait for the high watermark
-        kept      appends that wait for the local disk only (acks=1); the same queue while there is one replica
+        kept      appends that wait for the local disk only (acks=1); the same queue while there is one replica,
+                  and in a diskless partition
         lines     these two queues, indexed by the acks of a Produce
         readers   tickets of fetches that wait for records
         copiers   the same for fetches by followers
@@ -85,6 +86,7 @@ class Partition:
         "readers",
         "replicas",
         "role",
+        "stored",
         "topic",
         "topic_id",
         "version",
@@ -122,6 +124,8 @@ class Partition:
         self.role: LeaderState | FollowerState | None = None
         self.leading: LeaderState | None = None
         self.following: FollowerState | None = None
+        self.stored: StoreCommits | None = None
+        """Set while a diskless partition may lead."""
 
     @property
     def high_watermark(self) -> int:
@@ -180,6 +184,7 @@ class Partition:
             known = min(self.high_watermark, self.log.durable_offset)
             self.leader_epoch, self.leader_id = leader_epoch, brokers.node_id
             leading = LeaderState(self.log, leader_epoch, isr, brokers, known)
+            leading.stored = self.stored
             leading.begin(replicas, now)
             self._set_role(leading)
         self.isr_changed()
@@ -189,6 +194,7 @@ class Partition:
     ) -> list[CommitWaiter]:
         """Become follower (leader_id -1: of no leader). Return the waiters whose appends may never be committed."""
         assert leader_epoch >= self.leader_epoch
+        self.stored = None
         if self.following is not None and leader_epoch == self.leader_epoch:
             self.following.leader_id = self.leader_id = leader_id
             return []
@@ -217,7 +223,7 @@ class Partition:
         self.leading = role if isinstance(role, LeaderState) else None
         self.following = role if isinstance(role, FollowerState) else None
         self.log.is_followed = self.leading is not None
-        if self.leading is not None and self.kept is self.acks:
+        if self.leading is not None and self.kept is self.acks and self.stored is None:
             self.kept = OffsetWaiters()
         self.lines = (self.acks, self.kept, self.acks)
 
@@ -265,6 +271,10 @@ class Partition:
         if self.following is not None:
             return ErrorCode.NOT_LEADER_OR_FOLLOWER
         refusal, config = self.log.refuses(now), self.log.config
+        if config.is_diskless:
+            if self.stored is None:
+                return ErrorCode.NOT_LEADER_OR_FOLLOWER
+            return ErrorCode.NOT_ENOUGH_REPLICAS if self.stored.is_stalled(now) else refusal
         if config.tiering is not None and not self.log.log_end_offset and self.log.remote is None:
             return ErrorCode.NOT_LEADER_OR_FOLLOWER  # it may have to continue records in the object store
         may_lack = self.replicas < config.min_insync_replicas or config.min_insync_racks > 1
@@ -336,7 +346,7 @@ class Partition:
         """Return whether a produce waits for the local disk and for no other replica."""
         leading, log = self.leading, self.log
         is_alone = leading is None or (self.replicas == 1 and leading.has_enough)
-        return (acks == 1 or is_alone) and log.durable_offset < log.log_end_offset
+        return (acks == 1 or is_alone) and log.durable_offset < log.log_end_offset and self.stored is None
 
     def advance(self) -> list[CommitWaiter]:
         """Advance the high watermark, and return the waiters whose offsets have been reached."""

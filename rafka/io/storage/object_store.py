@@ -40,7 +40,9 @@ from rafka.objects.errors import BucketSettingError, ObjectStoreRefusal, StoreRe
 from rafka.objects.store import ObjectStore, check_store, open_store
 from rafka.observe.tally import StoreCounters
 
-THREADS = {"get": 8, "put": 4, "delete": 1, "list": 1}
+THREADS = {"get": 32, "put": 4, "delete": 1, "list": 1}
+AWAITED = "awaited"
+"""The queue of the puts that clients wait for. It has one thread."""
 CHUNK_BYTES = 1 << 20
 READS_MAX = 4
 """How often a slice of an object is read before it counts as damaged."""
@@ -178,8 +180,9 @@ class StoreThreads:
         self._counters = driver.tally.store = {op: StoreCounters() for op in THREADS}
         self._answers: deque[tuple[StoreEffect, DiskEvent, int]] = deque()
         """Each with its effect, and its duration in ns."""
-        self._queues: dict[str, SimpleQueue[StoreEffect | None]] = {op: SimpleQueue() for op in THREADS}
-        for op, count in THREADS.items():
+        threads = THREADS | {AWAITED: 1}
+        self._queues: dict[str, SimpleQueue[StoreEffect | None]] = {op: SimpleQueue() for op in threads}
+        for op, count in threads.items():
             for _ in range(count):
                 Thread(target=self._work, args=(op,), name=f"rafka-store-{op}", daemon=True).start()
 
@@ -200,7 +203,8 @@ class StoreThreads:
         others: list[Effect] = []
         for effect in self._machine.drain():
             if isinstance(effect, StoreEffect):
-                self._queues[effect.op].put(effect)
+                is_awaited = isinstance(effect, PutObject) and effect.is_awaited
+                self._queues[AWAITED if is_awaited else effect.op].put(effect)
                 continue
             if type(effect) is Stop:
                 for queue in self._queues.values():

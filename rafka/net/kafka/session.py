@@ -216,6 +216,11 @@ class KafkaSession:
         return self._count
 
     @property
+    def open_produces(self) -> int:
+        """How many produces the node has begun and not answered."""
+        return self.admission.produces
+
+    @property
     def unanswered(self) -> int:
         """How many requests wait for their answer, or for the answers before theirs."""
         return len(self._order)

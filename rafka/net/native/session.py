@@ -59,6 +59,11 @@ class NativeSession:
         return self._connection.commands
 
     @property
+    def open_produces(self) -> int:
+        """None count apart: this protocol has limits of its own."""
+        return 0
+
+    @property
     def unanswered(self) -> int:
         """The number of running commands, or MANY to have the server pause the connection."""
         connection = self._connection

@@ -44,9 +44,9 @@ from rafka.sim.knobs import Knob
 from rafka.sim.oracles.ledger import Violation
 from rafka.sim.random_streams import RandomStream
 from rafka.sim.receipts.workload import moves
+from rafka.sim.tiering.requests import listed as listed_offset
+from rafka.sim.tiering.requests import send as send_batch
 from rafka.sim.tiering.workload import BROKER_SETTINGS
-from rafka.sim.tiering.workload import _listed as listed_offset
-from rafka.sim.tiering.workload import _send as send_batch
 from rafka.sim.workloads.interface import Workload, WorkloadClients
 from rafka.sim.world.process import MS
 from rafka.sim.world.store import STORE_FAULTS

@@ -62,7 +62,7 @@ class TieringOracle:
         """Check the response to a fetch of committed records, and return the offset of the next."""
         aborted = {one.producer_id for one in data.aborted_transactions or ()}
         found, end = {}, offset
-        for batch, header in _batches(topic, memoryview(cast("bytes", data.records or b""))):
+        for batch, header in whole_batches(topic, memoryview(cast("bytes", data.records or b""))):
             end = max(end, header.last_offset + 1)
             for record in () if header.is_control else records_of(batch, self._codecs):
                 found[record.offset] = record
@@ -117,12 +117,12 @@ class TieringOracle:
             yield Violation("TI3", "the store's requests do not end")
 
 
-def _batches(topic: str, data: memoryview) -> Iterator[Batch]:
+def whole_batches(topic: str, data: memoryview, promise: str = "TI1") -> Iterator[Batch]:
     """Yield the batches before one that a limit has cut off."""
     while len(data) >= HEADER_BYTES and size_at(data, 0)[1] <= len(data):
         try:
             header = check(data)
         except CorruptRecord as error:
-            raise Violation("TI1", f"{topic}: a fetch gives a corrupt batch: {error.reason}") from None
+            raise Violation(promise, f"{topic}: a fetch gives a corrupt batch: {error.reason}") from None
         yield data[: header.size_bytes], header
         data = data[header.size_bytes :]

@@ -6,12 +6,6 @@ from typing import Any, Final
 
 from rafka.client.receipts import parse_document
 from rafka.core.api.create_topics_request import CreatableTopic, CreatableTopicConfig, CreateTopicsRequest
-from rafka.core.api.delete_records_request import (
-    DeleteRecordsPartition,
-    DeleteRecordsRequest,
-    DeleteRecordsTopic,
-)
-from rafka.core.api.delete_topics_request import DeleteTopicsRequest, DeleteTopicState
 from rafka.core.api.end_txn_request import EndTxnRequest
 from rafka.core.api.fetch_request import FetchPartition, FetchRequest, FetchTopic
 from rafka.core.api.incremental_alter_configs_request import (
@@ -20,8 +14,6 @@ from rafka.core.api.incremental_alter_configs_request import (
     IncrementalAlterConfigsRequest,
 )
 from rafka.core.api.init_producer_id_request import InitProducerIdRequest
-from rafka.core.api.list_offsets_request import ListOffsetsPartition, ListOffsetsRequest, ListOffsetsTopic
-from rafka.core.api.produce_request import PartitionProduceData, ProduceRequest, TopicProduceData
 from rafka.core.config.remote import tiering
 from rafka.core.config.remote.store import STORE_URL
 from rafka.core.config.setting import INT32_MAX, INT64_MAX
@@ -43,6 +35,7 @@ from rafka.sim.random_streams import RandomStream
 from rafka.sim.receipts.workload import moves
 from rafka.sim.tiering.forks import ForkOracle, SimFork
 from rafka.sim.tiering.oracle import ABORTED, BRIEF, KEPT, TRIMMED, UNCLEAN, TieringOracle
+from rafka.sim.tiering.requests import creation, deletion, listed, send, trimmed
 from rafka.sim.transactions.workload import BROKER_SETTINGS as TRANSACTION_SETTINGS
 from rafka.sim.workloads.interface import Workload, WorkloadClients
 from rafka.sim.world.process import MS
@@ -126,7 +119,7 @@ class TieringClients(WorkloadClients):
     def _set_up(self, name: str, route: BrokerRoute, chance: RandomStream) -> WorkloadScript:
         """Create the topics, and move some records to the store, so that faults meet reads of it from the start."""
         while not (yield from route.to_leader(BRIEF, 0)):
-            yield from route.ask(_creation(*_TOPICS))
+            yield from route.ask(creation(_TOPICS, *_TOPICS))
         while not (yield from route.to_coordinator(KEPT, 1)):
             yield Wait(RETRY_MS)
         for _ in range(3):
@@ -184,7 +177,7 @@ class TieringClients(WorkloadClients):
             self._repeats += [] if sent is None else [sent]
 
     def _send_again(self, route: BrokerRoute, batch: bytes, offset: int) -> WorkloadSubscript:
-        again = yield from _send(route, KEPT, batch, None)
+        again = yield from send(route, KEPT, batch, None)
         if again is not None:
             self._oracle.retried(offset, again)
 
@@ -204,7 +197,7 @@ class TieringClients(WorkloadClients):
         batch = bytes(
             build_batch(records, timestamp=1, codec=shared.knobs.codec, codecs=shared.codecs, **fields)
         )
-        offset = yield from _send(route, topic, batch, KEPT if "transactional" in fields else None)
+        offset = yield from send(route, topic, batch, KEPT if "transactional" in fields else None)
         if offset is None:
             return None
         self._oracle.acknowledged(topic, records, offset)
@@ -227,7 +220,7 @@ class TieringClients(WorkloadClients):
                 yield from self._search(route, _FUTURE_MS + chance.below(1 + _TICK_MS * self._batches[KEPT]))
 
     def _start(self, route: BrokerRoute, topic: str) -> WorkloadSubscript:
-        start = yield from _listed(route, topic, EARLIEST)
+        start = yield from listed(route, topic, EARLIEST)
         self._oracle.started(topic, start or 0)
         return start
 
@@ -247,7 +240,7 @@ class TieringClients(WorkloadClients):
         return None if data.error_code else self._oracle.fetched(topic, offset, data)
 
     def _search(self, route: BrokerRoute, timestamp: int) -> WorkloadSubscript:
-        offset = yield from _listed(route, KEPT, timestamp)
+        offset = yield from listed(route, KEPT, timestamp)
         if offset is not None:
             self._oracle.searched(timestamp, offset)
 
@@ -295,7 +288,7 @@ class TieringClients(WorkloadClients):
     def _unread(self, route: BrokerRoute, topic: str, chance: RandomStream) -> WorkloadSubscript:
         """Read a whole topic; return what has prevented that."""
         offset = start = (yield from route.to_leader(topic, 0)) and (yield from self._start(route, topic))
-        end = None if start is None else (yield from _listed(route, topic, LATEST))
+        end = None if start is None else (yield from listed(route, topic, LATEST))
         if end is None:
             return Violation("TI1", f"{topic} does not list its offsets")
         empty = 0
@@ -341,7 +334,7 @@ class TieringClients(WorkloadClients):
                     yield from self._fetch(route, fork.name, chance.one_of(*fork.first), chance)
 
     def _create_fork(self, route: BrokerRoute, parent: str) -> WorkloadSubscript:
-        stable = (yield from route.to_leader(parent, 0)) and (yield from _listed(route, parent, LATEST, 1))
+        stable = (yield from route.to_leader(parent, 0)) and (yield from listed(route, parent, LATEST, 1))
         if stable is not None:
             name = f"ti-fork-{len(self._forks.forks)}"
             self._forks.forks[name] = SimFork(name, parent, stable)
@@ -349,14 +342,12 @@ class TieringClients(WorkloadClients):
 
     def _delete_fork(self, route: BrokerRoute, fork: SimFork) -> WorkloadSubscript:
         fork.is_doomed = True
-        yield from route.ask(_deletion(fork.name))
+        yield from route.ask(deletion(fork.name))
 
     def _list_fork(self, route: BrokerRoute, fork: SimFork) -> WorkloadSubscript:
         """Connect to a fork's leader, and return whether it tells its offsets."""
-        start = (yield from route.to_leader(fork.name, 0)) and (
-            yield from _listed(route, fork.name, EARLIEST)
-        )
-        end = None if start is None else (yield from _listed(route, fork.name, LATEST))
+        start = (yield from route.to_leader(fork.name, 0)) and (yield from listed(route, fork.name, EARLIEST))
+        end = None if start is None else (yield from listed(route, fork.name, LATEST))
         if end is not None:
             self._forks.listed(fork, start, end)
         return end is not None
@@ -383,52 +374,20 @@ class TieringClients(WorkloadClients):
         while not self._shared.is_over:
             yield Wait(100 + chance.below(700))
             if chance.happens(0.3):
-                yield from route.ask(chance.one_of(_deletion(BRIEF), _switch("false"), _switch("true")))
-                yield from route.ask(_creation(BRIEF))
+                yield from route.ask(chance.one_of(deletion(BRIEF), _switch("false"), _switch("true")))
+                yield from route.ask(creation(_TOPICS, BRIEF))
             elif (
                 chance.happens(0.3)
                 and self._oracle.records[TRIMMED]
                 and (yield from route.to_leader(TRIMMED, 0))
             ):
                 offset = chance.one_of(LATEST, chance.one_of(*self._oracle.records[TRIMMED]))
-                wanted = DeleteRecordsTopic(name=TRIMMED, partitions=[DeleteRecordsPartition(offset=offset)])
-                response = yield from route.ask(DeleteRecordsRequest(topics=[wanted], timeout_ms=500))
-                if response and not (result := response.topics[0].partitions[0]).error_code:
-                    self._oracle.deleted_below = max(self._oracle.deleted_below, result.low_watermark, offset)
+                start = yield from trimmed(route, TRIMMED, offset)
+                self._oracle.deleted_below = max(self._oracle.deleted_below, start)
             elif knobs.nodes > 1 and not self._shared.rest_ms:
                 nodes = sorted(range(1, knobs.nodes + 1), key=lambda _: chance.draw())[: knobs.replicas]
                 for request in moves(chance.one_of(KEPT, REMOTE_EXTENTS, *_TOPICS), nodes):
                     yield from route.ask(request)
-
-
-def _send(route: BrokerRoute, topic: str, batch: bytes, owner: str | None) -> WorkloadSubscript:
-    data = TopicProduceData(name=topic, partition_data=[PartitionProduceData(records=batch)])
-    request = ProduceRequest(transactional_id=owner, acks=-1, timeout_ms=600, topic_data=[data])
-    response = yield from route.ask(request, 12)
-    result = response and response.responses[0].partition_responses[0]
-    return None if not response or result.error_code else result.base_offset
-
-
-def _listed(route: BrokerRoute, topic: str, timestamp: int, isolation: int = 0) -> WorkloadSubscript:
-    wanted = ListOffsetsTopic(name=topic, partitions=[ListOffsetsPartition(timestamp=timestamp)])
-    response = yield from route.ask(
-        ListOffsetsRequest(replica_id=-1, isolation_level=isolation, topics=[wanted])
-    )
-    result = response and response.topics[0].partitions[0]
-    return None if not response or result.error_code else result.offset
-
-
-def _creation(*names: str) -> CreateTopicsRequest:
-    topics = [
-        CreatableTopic(
-            name=name,
-            num_partitions=1,
-            replication_factor=-1,
-            configs=[CreatableTopicConfig(name=key, value=text) for key, text in _TOPICS[name].items()],
-        )
-        for name in names
-    ]
-    return CreateTopicsRequest(topics=topics, timeout_ms=1000)
 
 
 def _forking(name: str, parent: str) -> CreateTopicsRequest:
@@ -436,10 +395,6 @@ def _forking(name: str, parent: str) -> CreateTopicsRequest:
     configs = [CreatableTopicConfig(name=key, value=text) for key, text in given.items()]
     topic = CreatableTopic(name=name, num_partitions=-1, replication_factor=-1, configs=configs)
     return CreateTopicsRequest(topics=[topic], timeout_ms=500)
-
-
-def _deletion(name: str) -> DeleteTopicsRequest:
-    return DeleteTopicsRequest(topics=[DeleteTopicState(name=name)], timeout_ms=500)
 
 
 def _switch(state: str) -> IncrementalAlterConfigsRequest:

@@ -43,6 +43,7 @@ TABLE: dict[str, tuple[str, str]] = {
     "erasure": ("rafka.sim.erasure.workload", "keys that are erased while replicas move and fail"),
     "mirrors": ("rafka.sim.mirrors.workload", "three clusters with mirrors, failovers and failbacks"),
     "backup": ("rafka.sim.backup.workload", "a running cluster is backed up, lost, and restored"),
+    "diskless": ("rafka.sim.diskless.workload", "diskless topics that move, with an object store that fails"),
 }
 """The module and a line of help, by the name of the workload's profile."""
 

@@ -79,6 +79,21 @@ def test_tiering_would_leave_the_local_retention_and_half_a_segment_on_each_repl
     assert topic.tiered(MONTH_MS).disk_bytes == topic.disk_bytes
 
 
+def test_a_diskless_topic_costs_its_measured_bundles_and_its_extents():
+    last = sample(1, is_tiered=True)
+    last.answers[1].bundle_puts = 1000
+    (topic,) = use(sample(0), last, **{"diskless.enable": "true"}).topics
+    assert topic.puts == pytest.approx(730 * (1000 + 1 + 12 * 2)), "85 MiB in five minutes are two extents"
+
+
+def test_a_topic_would_be_diskless_with_one_cache_no_copies_and_four_bundles_a_second():
+    (topic,) = use(sample(0), sample(1)).topics
+    diskless = topic.diskless()
+    assert (diskless.disk_bytes, diskless.stored_bytes, diskless.copied_bytes) == (1.5 * GIB, 100 * GIB, 0)
+    assert diskless.puts == pytest.approx(730 * (4 * 3600 + 1 + 12 * 2))
+    assert not use(sample(0), sample(1), receipts="on").topics[0].may_be_diskless
+
+
 @pytest.mark.parametrize("settings", [{"cleanup.policy": "compact,delete"}, {"mirror.state": "mirroring"}])
 def test_some_topics_cannot_be_tiered(settings):
     assert not use(sample(0), sample(1), **settings).topics[0].may_be_tiered

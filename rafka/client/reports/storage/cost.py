@@ -12,15 +12,16 @@ from rafka.client.reports.storage.description import StorageReport
 from rafka.client.script import Steps
 from rafka.core.api.describe_storage_response import DescribedStorageTopic
 from rafka.core.api.metadata_response import MetadataResponse, MetadataResponseTopic
+from rafka.core.config.remote.tiering import CACHED_MS, DISKLESS, TAIL_BYTES, is_diskless
 from rafka.core.config.setting import entries
-from rafka.core.config.topic import MIRROR_STATE, STOPPED
+from rafka.core.config.topic import MIRROR_STATE, RECEIPTS, STOPPED
 from rafka.core.errors import ErrorCode
 from rafka.core.metadata.topics.names import BROKERS_TOPICS
 from rafka.core.shape import evolve, value
 
 GIB: Final = 1 << 30
 MONTH_MS: Final = 730 * 3_600_000
-_SETTINGS: Final = ["cleanup.policy", "segment.bytes", "segment.ms", MIRROR_STATE]
+_SETTINGS: Final = ["cleanup.policy", "segment.bytes", "segment.ms", MIRROR_STATE, DISKLESS, RECEIPTS]
 
 
 @value
@@ -56,6 +57,8 @@ class TopicUse:
     """The sizes of a topic now, and its traffic in a month at the measured rates.
 
     led_bytes: on the leaders' disks; copied_bytes: between brokers in different racks.
+    bundles: its share of those that the brokers put, or would put if every topic that can be were diskless.
+    upload_ms: how often a diskless partition uploads an extent.
     """
 
     name: str
@@ -71,6 +74,10 @@ class TopicUse:
     fetched_bytes: float
     copied_bytes: float
     gets: float
+    is_diskless: bool = False
+    may_be_diskless: bool = False
+    bundles: float = 0
+    upload_ms: int = 1
 
     @property
     def closed_bytes(self) -> float:
@@ -89,6 +96,26 @@ class TopicUse:
             stored_bytes=round(self.led_bytes - open_bytes),
         )
 
+    def diskless(self) -> "TopicUse":
+        """Return the use that the topic would have diskless, with the default local retention."""
+        local = self.tiered(CACHED_MS)
+        stored_bytes = max(self.stored_bytes, self.led_bytes)
+        return evolve(
+            local, is_diskless=True, disk_bytes=local.led_bytes, stored_bytes=stored_bytes, copied_bytes=0
+        )
+
+    @property
+    def puts(self) -> float:
+        """The objects that it puts in a month."""
+        if not self.is_tiered or not self.produced_bytes:
+            return 0
+        closed = self.produced_bytes / self.closed_bytes
+        if not self.is_diskless:
+            return closed
+        by_time = self.partitions * MONTH_MS / self.upload_ms
+        early = self.produced_bytes / by_time // TAIL_BYTES
+        return self.bundles + closed + by_time * (1 + early)
+
     def cost(self, prices: StoragePrices, zones: int) -> MonthlyCost:
         """Return the cost in a cluster with so many racks."""
         even = 1 - 1 / max(zones, 1)
@@ -97,11 +124,10 @@ class TopicUse:
             for one in (prices.producer_cross_zone_share, prices.consumer_cross_zone_share)
         )
         crossing = self.copied_bytes + self.produced_bytes * producers + self.fetched_bytes * consumers
-        puts = self.produced_bytes / self.closed_bytes if self.is_tiered and self.produced_bytes else 0
         return MonthlyCost(
             disk=self.disk_bytes / GIB * prices.disk_gib_month,
             store=self.stored_bytes / GIB * prices.store_gib_month,
-            requests=(puts * prices.thousand_puts + self.gets * prices.thousand_gets) / 1000,
+            requests=(self.puts * prices.thousand_puts + self.gets * prices.thousand_gets) / 1000,
             traffic=crossing / GIB * prices.cross_zone_gib,
         )
 
@@ -140,21 +166,20 @@ def use_of(
     racks = {one.node_id: one.rack for one in metadata.brokers if one.rack}
     sizes, counts = {one.name: one for one in last.topics()}, _counted(first, last)
     topics, scale, billed = [], MONTH_MS / apart_ms, last.billed_bytes()
+    bundles = _bundles(settings, counts, samples, scale)
+    upload_ms = min((one.upload_interval_ms for one in last.answers.values()), default=1)
     for topic in metadata.topics:
         name = topic.name or ""
         if name not in settings or name not in sizes:
             continue
         own, size, by_node = settings[name], sizes[name], counts[name]
-        is_followed = own.get(MIRROR_STATE, "") not in ("", STOPPED)
         copies = _copies(topic, racks)
         topics.append(
             TopicUse(
                 name=name,
                 partitions=len(topic.partitions),
                 is_tiered=size.is_tiered,
-                may_be_tiered=not (
-                    "compact" in entries(own["cleanup.policy"]) or is_followed or name in BROKERS_TOPICS
-                ),
+                may_be_tiered=_may_be_tiered(name, own),
                 segment_bytes=int(own["segment.bytes"]),
                 segment_ms=int(own["segment.ms"]),
                 disk_bytes=size.disk_bytes,
@@ -164,6 +189,10 @@ def use_of(
                 fetched_bytes=scale * sum(one[1] for one in by_node.values()),
                 copied_bytes=scale * sum(one[0] * copies.get(node, 0) for node, one in by_node.items()),
                 gets=scale * sum(one[2] for one in by_node.values()),
+                is_diskless=is_diskless(own),
+                may_be_diskless=_may_be_diskless(name, own),
+                bundles=bundles[name],
+                upload_ms=upload_ms,
             )
         )
     holders = {node for topic in metadata.topics for one in topic.partitions for node in one.replica_nodes}
@@ -171,6 +200,40 @@ def use_of(
     gaps = [f"broker {node} has not answered" for node in absent]
     gaps += (f"{one.name} waits for its list of objects" for one in sizes.values() if one.unlisted_partitions)
     return ClusterUse(topics, len(set(racks.values())), gaps)
+
+
+def _may_be_tiered(name: str, own: Mapping[str, str]) -> bool:
+    is_followed = own.get(MIRROR_STATE, "") not in ("", STOPPED)
+    return not ("compact" in entries(own["cleanup.policy"]) or is_followed or name in BROKERS_TOPICS)
+
+
+def _may_be_diskless(name: str, own: Mapping[str, str]) -> bool:
+    return _may_be_tiered(name, own) and own.get(RECEIPTS) != "on"
+
+
+def _bundles(
+    settings: Mapping[str, Mapping[str, str]],
+    counts: Mapping[str, dict[int, tuple[int, ...]]],
+    samples: tuple[StorageReport, StorageReport],
+    scale: float,
+) -> Mapping[str, float]:
+    """Share each broker's bundles of a month among topics, by the bytes that they have taken there."""
+    first, last = samples
+    shares = defaultdict[str, float](float)
+    for node in first.answers.keys() & last.answers.keys():
+        answer = last.answers[node]
+        risen = answer.bundle_puts - first.answers[node].bundle_puts
+        measured = scale * (answer.bundle_puts if risen < 0 else risen)
+        able = (name for name, own in settings.items() if _may_be_diskless(name, own))
+        taken = {name: counts[name][node][0] for name in able if node in counts[name]}
+        diskless_bytes = sum(size for name, size in taken.items() if is_diskless(settings[name]))
+        all_bytes = sum(taken.values())
+        for name, size in taken.items():
+            if size and is_diskless(settings[name]):
+                shares[name] += measured * size / diskless_bytes
+            elif size:
+                shares[name] += MONTH_MS / answer.commit_interval_ms * size / all_bytes
+    return shares
 
 
 def _counted(first: StorageReport, last: StorageReport) -> Mapping[str, dict[int, tuple[int, ...]]]:

@@ -15,7 +15,7 @@ ALWAYS_COPIED = ("cleanup.policy", "retention.ms", "retention.bytes", "max.messa
 """Copied also where they are the cluster's defaults, since other defaults would lose or refuse records."""
 LOCAL = re.compile(
     r"min\.insync\.replicas|unclean\..*|.*\.throttled\.replicas|message\.timestamp\..*|message\.format\..*"
-    r"|remote\..*|local\..*|confluent\..*|encryption\..*|mirror\..*|read\.only"
+    r"|remote\..*|diskless\..*|local\..*|confluent\..*|encryption\..*|mirror\..*|read\.only"
 )
 """Settings that belong to a cluster rather than to its records. They are neither copied nor reset."""
 ANY_TIME = str((1 << 63) - 1)

@@ -1,6 +1,6 @@
-"""The settings of tiered topics: the broker's, and the rules among a topic's own.
+"""The settings of tiered and diskless topics: the broker's, and the rules among a topic's own.
 
-Sources: KIP-405, KIP-950, KIP-1241.
+Sources: KIP-405, KIP-950, KIP-1150, KIP-1241.
 """
 
 from collections.abc import Mapping
@@ -12,6 +12,7 @@ from rafka.core.config.setting import ConfigType, Setting, entries
 from rafka.core.errors import ConfigError
 
 IS_TIERED: Final = "remote.storage.enable"
+DISKLESS: Final = "diskless.enable"
 COPY_DISABLE: Final = "remote.log.copy.disable"
 DELETE_ON_DISABLE: Final = "remote.log.delete.on.disable"
 FORK_OF: Final = "fork.of"
@@ -22,6 +23,13 @@ UPLOADS: Final = "remote.log.manager.copier.thread.pool.size"
 CHUNK_BYTES: Final = "remote.log.chunk.bytes"
 CACHE_BYTES: Final = "remote.fetch.cache.bytes"
 ORPHAN_INTERVAL: Final = "remote.log.orphan.check.interval.ms"
+COMMIT_INTERVAL: Final = "produce.commit.interval.ms"
+BUNDLE_BYTES: Final = "produce.buffer.max.bytes"
+TAIL_INTERVAL: Final = "diskless.upload.interval.ms"
+TAIL_BYTES: Final = 64 << 20
+"""After so many bytes in bundles, a diskless partition uploads an extent without waiting for TAIL_INTERVAL."""
+CACHED_MS: Final = 3_600_000
+"""The local retention of a diskless topic that sets none."""
 _AS_WHOLE: Final = -2
 """A local limit that equals the limit of the whole log."""
 
@@ -62,12 +70,41 @@ TIERING_ROWS: Final = (
         "How often the object store is listed, to delete what failed uploads have left. Rafka's own.",
         low=1,
     ),
+    Setting(
+        COMMIT_INTERVAL,
+        ConfigType.INT,
+        "250",
+        "The least time between two bundles of a broker's diskless partitions, unless one is full.",
+        low=1,
+        high=5_000,
+    ),
+    Setting(
+        BUNDLE_BYTES,
+        ConfigType.INT,
+        str(32 << 20),
+        "The size at which a bundle of diskless partitions is full.",
+        low=1,
+        high=256 << 20,
+    ),
+    Setting(
+        TAIL_INTERVAL,
+        ConfigType.LONG,
+        "300000",
+        "How often a diskless partition's newest records get an object of their own, which frees their bundles. "
+        "Rafka's own.",
+        low=1,
+    ),
 )
 
 
 def is_tiered(own: Mapping[str, str]) -> bool:
-    """Return whether a topic with these overrides is tiered."""
-    return own.get(IS_TIERED) == "true"
+    """Return whether a topic with these overrides is tiered, as every diskless one is."""
+    return own.get(IS_TIERED) == "true" or is_diskless(own)
+
+
+def is_diskless(own: Mapping[str, str]) -> bool:
+    """Return whether a topic with these overrides is diskless."""
+    return own.get(DISKLESS) == "true"
 
 
 def check_system(given: Mapping[str, str]) -> None:
@@ -81,7 +118,8 @@ def check_tiering(values: Mapping[str, str]) -> None:
     if not is_tiered(values):
         return
     if "compact" in entries(values["cleanup.policy"]):
-        raise ConfigError(IS_TIERED, "true", "a compacted topic cannot be tiered")
+        name, kind = (DISKLESS, "diskless") if is_diskless(values) else (IS_TIERED, "tiered")
+        raise ConfigError(name, "true", f"a compacted topic cannot be {kind}")
     for unit in ("ms", "bytes"):
         name, whole = f"local.retention.{unit}", max(int(values[f"retention.{unit}"]), -1)
         local = local_retention(values, unit)
@@ -98,9 +136,10 @@ def check_tiering(values: Mapping[str, str]) -> None:
 def local_retention(values: Mapping[str, str], unit: str) -> int:
     """Return the limit on a tiered log's local part, in "ms" or "bytes"; -1: none."""
     local = int(values[f"local.retention.{unit}"])
-    if local == _AS_WHOLE:
-        return _whole_retention(values, unit)
-    return local
+    if local != _AS_WHOLE:
+        return local
+    whole = _whole_retention(values, unit)
+    return CACHED_MS if unit == "ms" and is_diskless(values) and not 0 <= whole < CACHED_MS else whole
 
 
 def tiering_of(values: Mapping[str, str]) -> Tiering | None:

@@ -4,6 +4,9 @@ kind  key                              value
 0     topic id, partition              the list's head
 1     topic id, partition, end offset  an extent's row (`store/extents.py`)
 2     nothing                          the highest version of any list, which outlasts deleted heads
+3     generation, nonce                the accepted pieces of a bundle (`store/bundles.py`)
+4     nothing                          the generation of bundles
+5     topic id, partition              a snapshot of a diskless partition's producers at the list's end
 """
 
 from struct import Struct
@@ -15,9 +18,13 @@ from rafka.core.store.extents import Extent
 HEAD: Final = 0
 EXTENT: Final = 1
 HIGHEST_VERSION: Final = 2
+BUNDLE: Final = 3
+GENERATION: Final = 4
+PRODUCERS: Final = 5
 
 HEAD_KEY: Final = Struct(">b16si")
 EXTENT_KEY: Final = Struct(">b16siq")
+BUNDLE_KEY: Final = Struct(">bIQ")
 HEAD_VALUE: Final = Struct(">qiqqiq?")
 
 ListKey = tuple[bytes, int]
@@ -62,3 +69,18 @@ def extent_tombstone(key: ListKey, extent: Extent) -> ShardRecord:
 def version_record(version: int) -> ShardRecord:
     """Return the record of the highest version."""
     return bytes([HIGHEST_VERSION]), version.to_bytes(8)
+
+
+def bundle_record(bundle: tuple[int, int], rows: bytes | None) -> ShardRecord:
+    """Return the record of a bundle, or its tombstone."""
+    return BUNDLE_KEY.pack(BUNDLE, *bundle), rows
+
+
+def generation_record(generation: int) -> ShardRecord:
+    """Return the record of the generation."""
+    return bytes([GENERATION]), generation.to_bytes(8)
+
+
+def producers_record(key: ListKey, snapshot: bytes | None) -> ShardRecord:
+    """Return the record of a partition's producers, or its tombstone."""
+    return HEAD_KEY.pack(PRODUCERS, *key), snapshot

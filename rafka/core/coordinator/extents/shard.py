@@ -8,6 +8,8 @@
     trim    raises the start. The shard then removes the extents below it
     cut     lowers the end, after an unclean election
     inherit copies a page of the parent's list to a fork, whose open is refused until the last (`forks.py`)
+    tail    a page of the pieces that follow a diskless partition's extents (`tails.py`)
+    commit  adds the pieces of an uploaded bundle to their tails
 
 So an object that no list names is garbage for good once its list has passed the version in its name, and deleting it
 needs no clock, grace period or conditional write. That also holds for a deposed shard, whose state is a committed
@@ -17,15 +19,17 @@ write pending, and its requests are told to try again meanwhile.
 
 from collections.abc import Callable, Sequence
 from enum import IntEnum
+from itertools import compress
 from typing import Final
 
 from rafka.core.api.update_extents_request import UpdateExtentsRequest
 from rafka.core.api.update_extents_response import UpdateExtentsResponse
 from rafka.core.client_identity import ClientIdentity
-from rafka.core.config.remote.tiering import is_tiered
+from rafka.core.config.remote.tiering import is_diskless, is_tiered
 from rafka.core.coordinator.extents import records
 from rafka.core.coordinator.extents.forks import next_step
 from rafka.core.coordinator.extents.records import ListHead, ListKey
+from rafka.core.coordinator.extents.tails import Tails
 from rafka.core.coordinator.shard import MetadataChange, ShardDecision, ShardPartition, ShardRecord
 from rafka.core.effects import Reply
 from rafka.core.errors import ErrorCode
@@ -37,6 +41,7 @@ from rafka.core.metadata.topics.fork_origins import all_forks, fork_origin
 from rafka.core.metadata.topics.names import REMOTE_EXTENTS
 from rafka.core.record.marker import ProducerIdAndEpoch, TransactionMarker
 from rafka.core.shape import field, mutable
+from rafka.core.store.bundles import PIECE_BYTES, PIECES_MAX, BundleId, pieces_in
 from rafka.core.store.extents import EXTENT_BYTES, Extent, Extents, ObjectId, extents_in
 from rafka.core.types import MonoNs, Now, Offset, Uuid
 
@@ -60,6 +65,8 @@ class ExtentOperation(IntEnum):
     INHERIT = 5
     UPLOAD = 6
     """Not for the shard: see `node/tiering/tails.py`."""
+    TAIL = 7
+    COMMIT = 8
     COLLECT = 20
 
 
@@ -86,7 +93,8 @@ class ExtentShard:
 
     image: Image
     home: Uuid
-    on_garbage: Callable[[ObjectId], None]
+    on_garbage: Callable[[ObjectId | BundleId], None]
+    tails: Tails
     lists: dict[ListKey, ExtentList] = field(factory=dict)
     highest_version: int = 0
     """The highest that is committed."""
@@ -108,6 +116,15 @@ class ExtentShard:
         own = self.lists.get((found.topic_id, found.partition))
         passed = self.highest_version + 1 if own is None else own.head.version
         return found.home == self.home and found.version < passed and not self.is_named(found)
+
+    def is_spent(self, found: BundleId) -> bool:
+        """Return whether a bundle is this cluster's, and no tail has or ever will have a piece of it."""
+        return found.home == self.home and self.tails.is_garbage((found.generation, found.nonce))
+
+    def head_of(self, key: ListKey) -> ListHead | None:
+        """Return the head of a list, if there is one."""
+        known = self.lists.get(key)
+        return None if known is None else known.head
 
     def is_named(self, found: ObjectId) -> bool:
         """Return whether any list names an object."""
@@ -132,10 +149,25 @@ class ExtentShard:
             self._apply_extent((topic_id, partition), end_offset, extents_in(content or b""))
         elif kind == (records.HIGHEST_VERSION, 1) and content is not None:
             self.highest_version = max(self.highest_version, int.from_bytes(content))
+        elif kind == (records.BUNDLE, records.BUNDLE_KEY.size) and (size_bytes or 0) % PIECE_BYTES == 0:
+            self._apply_bundle(records.BUNDLE_KEY.unpack(key)[1:], content)
+        elif kind == (records.GENERATION, 1) and content is not None:
+            self.tails.generation = max(self.tails.generation, int.from_bytes(content))
+        elif kind == (records.PRODUCERS, records.HEAD_KEY.size):
+            self.tails.keep_producers(records.HEAD_KEY.unpack(key)[1:], content)
+
+    def _apply_bundle(self, bundle: tuple[int, int], rows: bytes | None) -> None:
+        if rows is not None:
+            self.tails.add(bundle, pieces_in(rows), self.head_of)
+            return
+        self.tails.remove(bundle)
+        if self._has_started:
+            self.on_garbage(BundleId(self.home, *bundle))
 
     def _apply_head(self, key: ListKey, head: ListHead | None) -> None:
         """A head is the last record of each decision about its list."""
         self._pending.pop(key, None)
+        self.tails.cover(key, head)
         if head is None:
             for topic_id in self.lists.pop(key, ExtentList()).extents.bytes_by_uploader:
                 heirs = self._heirs.get((topic_id, key[1]), {})
@@ -170,7 +202,9 @@ class ExtentShard:
 
     def write_failed(self, decision: ShardDecision, now: Now) -> None:
         """Take the next request for the decision's list."""
-        if decision.records:
+        if decision.records and decision.records[-1][0][0] != records.HEAD:
+            self.tails.write_failed(decision.records, now)
+        elif decision.records:
             key: ListKey = records.HEAD_KEY.unpack(decision.records[-1][0])[1:]
             self._pending.pop(key, None)
             self._untidy[key], self._tidy_at = None, MonoNs(now.mono + RETRY_NS)
@@ -179,6 +213,7 @@ class ExtentShard:
         """Report garbage from now on. What the log has removed earlier is found by a listing."""
         del now
         self._has_started = True
+        self.tails.started(self.head_of)
 
     def ended(self) -> Sequence[Reply]:
         """No request is parked."""
@@ -191,10 +226,13 @@ class ExtentShard:
         del client, now
         request = event.body
         assert isinstance(request, UpdateExtentsRequest)
-        if request.operation == ExtentOperation.COLLECT:
-            return ShardDecision(
-                replies=[Reply(event.conn, event.correlation, self._collect(request.extents))]
-            )
+        if request.operation == ExtentOperation.COMMIT:
+            response, written = self._commit(request.extents)
+            return ShardDecision(written, [Reply(event.conn, event.correlation, response)])
+        if request.operation in (ExtentOperation.COLLECT, ExtentOperation.TAIL):
+            is_tail = request.operation == ExtentOperation.TAIL
+            response = self._tail(request) if is_tail else self._collect(request.extents)
+            return ShardDecision(replies=[Reply(event.conn, event.correlation, response)])
         key = request.topic_id, request.partition_index
         known = self.lists.get(key) or ExtentList()
         change = self._refusal(key, known, request) or self._change(key, known, request)
@@ -205,7 +243,46 @@ class ExtentShard:
         reply = Reply(event.conn, event.correlation, self._response(known, head, request))
         if request.operation == ExtentOperation.LIST:
             return ShardDecision(replies=[reply])
+        if request.producers and head.end_offset > known.head.end_offset:
+            others.append(records.producers_record(key, request.producers))
         return ShardDecision(self._written(key, head, others), [reply])
+
+    def _tail(self, request: UpdateExtentsRequest) -> UpdateExtentsResponse:
+        """Only a shard that has applied the sender's open answers, so no commit of a former leader is missing."""
+        key = request.topic_id, request.partition_index
+        head = self.head_of(key)
+        if head is None or head.is_closed or head.version < request.list_version:
+            return UpdateExtentsResponse(error_code=STALE)
+        if head.leader_epoch != request.leader_epoch:
+            return UpdateExtentsResponse(error_code=ErrorCode.FENCED_LEADER_EPOCH)
+        response = self._response(self.lists[key], head, request)
+        response.extents, response.has_more = self.tails.page(key, request.offset)
+        response.wanted_offset = self.tails.end_offset(key, head)
+        response.generation = self.tails.current_generation
+        response.producers = self.tails.producers.get(key, b"")
+        return response
+
+    def _commit(self, rows: bytes) -> tuple[UpdateExtentsResponse, list[ShardRecord]]:
+        """A bundle without an accepted piece is written too: that proves this shard current, and has it deleted."""
+        is_whole = len(rows) % PIECE_BYTES == 0 and len(rows) <= PIECES_MAX * PIECE_BYTES
+        pieces, tails = pieces_in(rows) if is_whole else [], self.tails
+        keys = dict.fromkeys(one.key for one in pieces)
+        if len(keys) < len(pieces) or len(dict.fromkeys(one.bundle for one in pieces)) != 1:
+            return UpdateExtentsResponse(error_code=ErrorCode.INVALID_REQUEST), []
+        if any(key in self._pending or tails.is_pending(key) for key in keys):
+            return UpdateExtentsResponse(error_code=BUSY), []
+        bundle = pieces[0].bundle
+        response = UpdateExtentsResponse(home=self.home, generation=tails.current_generation)
+        is_next = [tails.continues(one, self.head_of(one.key)) for one in pieces]
+        if bundle in tails.bundles:  # the first answer was lost
+            verdicts = zip(pieces, is_next, strict=True)
+            response.extents = bytes(tails.ends_with(one) if one.size_bytes else ok for one, ok in verdicts)
+        elif tails.is_too_old(bundle):
+            response.error_code = STALE
+        else:
+            response.extents = bytes(is_next)
+            return response, [tails.commit(bundle, list(compress(pieces, is_next)))]
+        return response, []
 
     def _collect(self, rows: bytes) -> UpdateExtentsResponse:
         if len(rows) % EXTENT_BYTES or len(rows) > REMOVALS_MAX * EXTENT_BYTES:
@@ -246,7 +323,7 @@ class ExtentShard:
                 seen = max(head.metadata_offset, self.image.offset)
                 return head._replace(
                     version=self._next_version(), leader_epoch=request.leader_epoch, metadata_offset=seen
-                ), []
+                ), self.tails.first_generation() if self._is_diskless(key) else []
             case ExtentOperation.APPEND:
                 return self._appended(key, head, request.extents)
             case ExtentOperation.TRIM if offset > head.end_offset:
@@ -255,6 +332,8 @@ class ExtentShard:
                 ), []
             case ExtentOperation.TRIM:
                 return head._replace(start_offset=max(head.start_offset, offset)), []
+            case ExtentOperation.CUT if self._is_diskless(key):
+                return ErrorCode.INVALID_REQUEST
             case ExtentOperation.CUT:
                 return self._cut(key, known, min(offset, head.end_offset))
             case ExtentOperation.INHERIT:
@@ -341,6 +420,10 @@ class ExtentShard:
             and is_tiered(self.image.own_config(topic.name))
         )
 
+    def _is_diskless(self, key: ListKey) -> bool:
+        topic = self.image.topic_by_id(Uuid(key[0]))
+        return topic is not None and is_diskless(self.image.own_config(topic.name))
+
     def _parent_of(self, key: ListKey) -> ListKey | None:
         topic = self.image.topic_by_id(Uuid(key[0]))
         origin = None if topic is None else fork_origin(self.image, topic.name)
@@ -373,12 +456,14 @@ class ExtentShard:
 
     def deadline(self) -> MonoNs | None:
         """Return when the next list is tidied."""
-        return self._tidy_at if self._untidy else None
+        at = self.tails.deadline()
+        return (self._tidy_at if at is None else min(at, self._tidy_at)) if self._untidy else at
 
     def tick(self, now: Now) -> ShardDecision:
         """Tidy one list. One with a write pending comes back with that write's outcome."""
-        del now
-        for _ in range(min(len(self._untidy), REMOVALS_MAX)):
+        if written := self.tails.due_records(now):
+            return ShardDecision(written)
+        for _ in range(min(len(self._untidy), REMOVALS_MAX if now.mono >= self._tidy_at else 0)):
             key, _ = self._untidy.popitem()
             known = self.lists.get(key)
             if known is not None and key not in self._pending and (written := self._tidied(key, known)):
@@ -394,7 +479,8 @@ class ExtentShard:
         if gone:
             return self._written(key, head, [records.extent_tombstone(key, one) for one in gone])
         if head.is_closed:
-            return self._written(key, None, [records.version_record(self.highest_version)])
+            producers = [records.producers_record(key, None)] if key in self.tails.producers else []
+            return self._written(key, None, [*producers, records.version_record(self.highest_version)])
         return []
 
 
@@ -403,14 +489,15 @@ class ExtentCoordinator:
     """The `Coordinator` of `__remote_extents`."""
 
     image: Image
-    on_garbage: Callable[[ObjectId], None]
+    on_garbage: Callable[[ObjectId | BundleId], None]
+    generation_ns: int
     topic: str = REMOTE_EXTENTS
     name: str = "extents"
     write_timeout_ms: int = 5_000
 
     def new_shard(self, _partition: ShardPartition, /) -> ExtentShard:
         """Create an empty shard."""
-        return ExtentShard(self.image, home_of(self.image), self.on_garbage)
+        return ExtentShard(self.image, home_of(self.image), self.on_garbage, Tails(self.generation_ns))
 
     def split(self, event: Requested, partition_count: int) -> dict[int, object]:
         """Give every request to the one shard."""

@@ -3,7 +3,13 @@
 from collections.abc import Mapping
 
 from rafka.core.config.remote.store import STORE_URL
-from rafka.core.config.remote.tiering import COPY_DISABLE, DELETE_ON_DISABLE, IS_TIERED, is_tiered
+from rafka.core.config.remote.tiering import (
+    COPY_DISABLE,
+    DELETE_ON_DISABLE,
+    IS_TIERED,
+    is_diskless,
+    is_tiered,
+)
 from rafka.core.errors import ErrorCode
 from rafka.core.metadata.decision import ControllerContext, Refusal
 from rafka.core.metadata.topics.extents_topic import refusal_of_configs
@@ -13,6 +19,11 @@ from rafka.core.metadata.topics.names import BROKERS_TOPICS
 def refusal_of_tiering(topic: str, own: Mapping[str, str], context: ControllerContext) -> Refusal | None:
     """Return an error if a topic's wanted overrides cannot be served, or would lose records by accident."""
     was_tiered = is_tiered(context.image.own_config(topic))
+    if is_diskless(own) or is_diskless(context.image.own_config(topic)):
+        from rafka.core.metadata.configs.diskless import refusal_of_diskless
+
+        if refusal := refusal_of_diskless(topic, own, context):
+            return refusal
     if is_tiered(own) and topic in BROKERS_TOPICS:
         why = f"{topic} cannot be tiered: the brokers read it from their disks."
     elif is_tiered(own) and not was_tiered and STORE_URL not in context.settings.given:

@@ -2,6 +2,7 @@
 
 from collections.abc import Mapping
 
+from rafka.core.config.remote.tiering import is_tiered
 from rafka.core.config.topic import MIRROR_NAME, MIRROR_STATE, MIRRORING, RECEIPTS
 from rafka.core.errors import ErrorCode
 from rafka.core.metadata.decision import Refusal
@@ -11,7 +12,7 @@ from rafka.core.metadata.mirrors.model import mirror_of
 
 def may_be_mirrored(own: Mapping[str, str]) -> bool:
     """Return whether a topic with these overrides keeps nothing outside its log that a rewind would break."""
-    return own.get(RECEIPTS) != "on" and own.get("remote.storage.enable") != "true"
+    return own.get(RECEIPTS) != "on" and not is_tiered(own)
 
 
 def refusal_of_settings(topic: str, after: Mapping[str, str], image: Image) -> Refusal | None:

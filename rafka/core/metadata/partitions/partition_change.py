@@ -26,6 +26,8 @@ that may lead. With the ELR it leaves, and becomes eligible unless it was unclea
 Logs are not compared if there is one replica, or a node that lacks the capability. The last known ELR is then the last
 leader, as in Kafka, which is elected once it is back if the ISR and the ELR are empty.
 
+A diskless partition skips these steps: its one replica moves to a broker that can lead (`diskless.py`).
+
 An empty change writes no record. Each record raises the partition epoch by one.
 
 Source: `PartitionChangeBuilder`, `PartitionReassignmentReplicas` of Kafka 4.4; KIP-455, KIP-704, KIP-858,
@@ -100,9 +102,12 @@ class PartitionChange:
 
     def decide(self) -> bool:
         """Add the record of the change to the draft; False if nothing changes."""
-        self._complete_reassignment()
-        self._choose_eligible()
-        self._elect()
+        if self.draft.is_diskless(self.topic):
+            self._place()
+        else:
+            self._complete_reassignment()
+            self._choose_eligible()
+            self._elect()
         if self._leader == UNCHANGED_LEADER and _without(self.partition.replicas, self.replicas):
             self._leader = self.partition.leader  # 4: the same leader, in a new epoch
         record = self._record()
@@ -127,6 +132,20 @@ class PartitionChange:
 
     # ---- the steps -------------------------------------------------------------------------------
 
+    def _place(self) -> None:
+        from rafka.core.metadata.partitions.diskless import placed
+
+        before = self.partition
+        leader, directory = placed(self.draft, self.topic, before, self.replicas[0], self.directories)
+        self.adding = self.removing = ()
+        if leader == NO_LEADER:  # it stays in the ISR: its return elects it, like that of any broker
+            self.replicas = self.isr = before.replicas
+        else:
+            self.replicas = self.isr = (leader,)
+            self.directories = {leader: directory}
+        if leader != before.leader or (leader != NO_LEADER and self._has_new_disk(leader)):
+            self._leader = leader
+
     def _complete_reassignment(self) -> None:
         if not self.adding and not self.removing:
             return
@@ -145,6 +164,8 @@ class PartitionChange:
     def _ends_reassignment(self) -> bool:
         """Whether this change completes or cancels a reassignment."""
         before = self.partition
+        if self.draft.is_diskless(self.topic):
+            return self.replicas != before.replicas
         was_moving = before.adding_replicas or before.removing_replicas
         return bool(was_moving) and not (self.adding or self.removing)
 
@@ -249,6 +270,8 @@ class PartitionChange:
     def _last_known(self) -> ReplicaIds:
         """Return last_known_elr. As the last leader, it is set when that is lost and cleared at an election."""
         known, before = self.partition.last_known_elr, self.partition.leader
+        if self.draft.is_diskless(self.topic):
+            return ()
         if self.draft.compares_logs(self.partition):
             return self._complete_elsewhere()
         if not self.draft.has_elr or self.is_confirmed:

@@ -39,7 +39,7 @@ from rafka.core.metadata.decision import ControllerContext, ControllerResult, Re
 from rafka.core.metadata.draft import Draft
 from rafka.core.metadata.image import NO_LEADER, PartitionImage, TopicImage
 from rafka.core.metadata.partitions.partition_change import ElectionType, PartitionChange
-from rafka.core.metadata.topics.creation import refusal_of_replicas
+from rafka.core.metadata.topics.creation import ONE_REPLICA, refusal_of_replicas
 from rafka.core.types import ReplicaIds
 
 
@@ -91,6 +91,11 @@ def _altered(
     target = tuple(wanted.replicas)
     refusal = refusal_of_replicas(target, None, draft.image, _kept(partition, draft))
     refusal = refusal or refusal_of_racks([target], draft.image.own_config(name), draft.image)
+    if refusal is None and len(target) > 1 and draft.is_diskless(topic):
+        refusal = ONE_REPLICA
+    if refusal is None and draft.is_diskless(topic) and not draft.is_active(target[0]):
+        why = f"Broker {target[0]} is not active, and a diskless partition moves at once."
+        refusal = Refusal(ErrorCode.INVALID_REPLICA_ASSIGNMENT, why)
     if refusal is None and not may_resize and len(target) != _size(partition):
         refusal = Refusal(
             ErrorCode.INVALID_REPLICATION_FACTOR,

@@ -10,11 +10,13 @@ from collections.abc import Mapping, Sequence
 
 from rafka.core.api.create_topics_request import CreatableReplicaAssignment, CreatableTopic
 from rafka.core.config.remote.racks import LEADER_RACK
+from rafka.core.config.remote.tiering import is_diskless
 from rafka.core.config.resolve import topic_value
 from rafka.core.config.security.topic_bounds import PARTITIONS, REPLICAS
 from rafka.core.config.topic import TOPIC_SETTINGS
 from rafka.core.errors import ErrorCode
 from rafka.core.message import Message
+from rafka.core.message.base import replaced
 from rafka.core.metadata.configs.racks import in_rack, refusal_of_racks
 from rafka.core.metadata.configs.topic_bounds import bounded_default, refusal_of_count
 from rafka.core.metadata.configs.topic_configs import checked
@@ -34,6 +36,10 @@ from rafka.core.types import ReplicaIds, Uuid
 PARTITIONS_MAX = 10_000
 """How many partitions one request may create."""
 USE_DEFAULT = -1
+ONE_REPLICA = Refusal(
+    ErrorCode.INVALID_REPLICATION_FACTOR,
+    "A diskless topic has one replica, since the object store keeps its records: ask for 1, or for the default.",
+)
 
 
 @value
@@ -72,6 +78,11 @@ def plan_topic(wanted: CreatableTopic, context: ControllerContext) -> TopicPlan 
     configs = checked(wanted.name, given, context)
     if isinstance(configs, Refusal):
         return configs
+    if is_diskless(configs):
+        if max([wanted.replication_factor, *(len(one.broker_ids) for one in wanted.assignments)]) > 1:
+            return ONE_REPLICA
+        if not wanted.assignments and wanted.replication_factor == USE_DEFAULT:
+            wanted = replaced(wanted, replication_factor=1)
     placed = _manual(wanted, context.image) if wanted.assignments else _automatic(wanted, context)
     if isinstance(placed, Refusal):
         return placed

@@ -118,6 +118,9 @@ def _wanted(
 def _refusal(topic: TopicImage, context: ControllerContext) -> Refusal | None:
     if topic.name in BROKERS_TOPICS:
         return Refusal(ErrorCode.INVALID_REQUEST, "The brokers need all records of this topic.")
+    if context.image.log_config(topic.name).is_diskless:
+        why = "Keys cannot be erased from a diskless topic, whose newest records share objects with other topics."
+        return Refusal(ErrorCode.POLICY_VIOLATION, why)
     if context.image.own_config(topic.name).get(LEGAL_HOLD) == "true":
         why = f"The topic is under a legal hold. Whoever may lift it sets {LEGAL_HOLD}=false."
         return Refusal(ErrorCode.POLICY_VIOLATION, why)

@@ -4,7 +4,14 @@ from collections.abc import Mapping
 from typing import Final
 
 from rafka.core.api.create_topics_request import CreatableTopic, CreatableTopicConfig
-from rafka.core.config.remote.tiering import COPY_DISABLE, FORK_OF, IS_TIERED, is_tiered
+from rafka.core.config.remote.tiering import (
+    COPY_DISABLE,
+    DISKLESS,
+    FORK_OF,
+    IS_TIERED,
+    is_diskless,
+    is_tiered,
+)
 from rafka.core.config.security.encryption import ENCRYPTION_KEY, KEY_IDS
 from rafka.core.config.setting import entries
 from rafka.core.config.throttled import FOLLOWER_REPLICAS, LEADER_REPLICAS
@@ -22,7 +29,7 @@ from rafka.core.tenant.names import prefix_of, visible_name
 
 ANCESTORS_MAX: Final = 100
 _NOT_INHERITED: Final = frozenset(
-    (KEY_IDS, READ_ONLY, LEGAL_HOLD, LEADER_REPLICAS, FOLLOWER_REPLICAS, *MIRROR_MARKS)
+    (KEY_IDS, READ_ONLY, LEGAL_HOLD, DISKLESS, LEADER_REPLICAS, FOLLOWER_REPLICAS, *MIRROR_MARKS)
 )
 
 
@@ -37,14 +44,18 @@ def plan_fork(wanted: CreatableTopic, context: ControllerContext) -> TopicPlan |
     configs = [
         CreatableTopicConfig(name=key, value=text) for key, text in own.items() if key not in _NOT_INHERITED
     ]
+    if is_diskless(own):
+        configs.append(CreatableTopicConfig(name=IS_TIERED, value="true"))
     topic = replaced(wanted, configs=[*configs, *(one for one in wanted.configs if one.name != FORK_OF)])
     if not wanted.assignments:
         topic.num_partitions = count
-        if wanted.replication_factor == USE_DEFAULT:
+        if wanted.replication_factor == USE_DEFAULT and not is_diskless(own):
             topic.replication_factor = len(first.replicas) - len(first.removing_replicas)
     plan = plan_topic(topic, context)
     if isinstance(plan, Refusal):
         return plan
+    if is_diskless(plan.configs):
+        return _invalid(f"A fork is tiered, and cannot have {DISKLESS}=true.")
     if not is_tiered(plan.configs):
         return _invalid(f"A fork needs {IS_TIERED}=true.")
     keyed = _with_keys(plan.configs, own)

@@ -197,7 +197,31 @@ class ReplicaManager:
             for offset in fact(self.image, topic.name, index, MirrorFact.REWIND):
                 if offset < partition.log.log_end_offset:
                     return self._rewind(partition, offset, now)
+        if partition.log.config.is_diskless:
+            return self._apply_diskless_role(partition, image, now)
         return self._apply_role(partition, image, now)
+
+    def apply_role(self, partition: Partition, now: Now) -> None:
+        """Follow the image again for one partition."""
+        self.on_leadership(self._apply_deferred(partition, now), now)
+
+    def _apply_diskless_role(
+        self, partition: Partition, image: PartitionImage, now: Now
+    ) -> list[LeadershipChange]:
+        """Lead only with a log that was rebuilt in this epoch (`tiering/diskless`). A failed log is deleted."""
+        if _has_failed(partition) and self._may_renew(partition, now):
+            return self._renew(partition, now, is_copied=True)
+        stored, was_leader = partition.stored, partition.following is None
+        self.out.moved.append(partition.log)
+        if stored is None or (image.leader, image.leader_epoch) != (self.image.node_id, stored.leader_epoch):
+            waiters = partition.become_follower(NO_NODE, max(image.leader_epoch, partition.leader_epoch))
+            return [LeadershipChange(partition, is_leader=False, waiters=waiters)] if was_leader else []
+        if was_leader:
+            return []
+        isr = Isr(image.replicas, image.partition_epoch)
+        partition.become_leader(stored.leader_epoch, isr, image.replicas, self.brokers, now)
+        self._leads.append({"log": partition.log.directory, "epoch": stored.leader_epoch})
+        return [LeadershipChange(partition, is_leader=True, waiters=[])]
 
     def _rewind(self, partition: Partition, offset: int, now: Now) -> list[LeadershipChange]:
         """Truncate a mirrored log as its operator has decided. It has no role until that is done."""

@@ -102,6 +102,8 @@ class DelayedFetch:
             if self.doubted_ns is None:
                 self.doubted_ns, self.until_ns = now.mono, max(self.until_ns, now.mono + SILENCE_NS)
             if leading.proven_ns <= self.doubted_ns:
+                if leading.stored is not None and leading.stored.doubted_ns <= self.doubted_ns:
+                    leading.stored.doubt(now)
                 taken.is_doubtful = taken.is_doubtful or not leading.may_have_successor(now)
                 return refused_partition(wanted.partition, ErrorCode.NOT_LEADER_OR_FOLLOWER)
         epoch = wanted.last_fetched_epoch

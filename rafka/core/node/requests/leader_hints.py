@@ -53,9 +53,9 @@ class LeaderHints:
         response.node_endpoints = list(places.values())
 
     def place(self, node_id: int) -> HintedEndpoint | None:
-        """Return the address of an unfenced broker."""
+        """Return the address of an unfenced broker. A client has this one's, which the image may lack."""
         broker = self.image.brokers.get(node_id)
-        if broker is None or broker.fenced or len(broker.endpoints) != 1:
+        if broker is None or node_id == self.image.node_id or broker.fenced or len(broker.endpoints) != 1:
             return None
         endpoint = broker.endpoints[0]
         return node_id, endpoint.host, endpoint.port, broker.rack

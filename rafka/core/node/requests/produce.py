@@ -348,7 +348,8 @@ class ProduceHandler:
             waiter = PendingRepeat(
                 self._checker, partition, partition.leader_epoch, batch, offset, on_verdict
             )
-        kept = partition.log.durable_offset if acks == 1 else partition.high_watermark
+        is_diskless = partition.log.config.is_diskless
+        kept = partition.log.durable_offset if acks == 1 and not is_diskless else partition.high_watermark
         if offset + batch[1].last_offset_delta >= kept:
             part.request.expect(part)
             partition.lines[acks].wait(partition.log.log_end_offset, waiter)
@@ -377,6 +378,8 @@ class ProduceHandler:
         part.verdict = verdict
         part.request.expect(part)
         partition.doubts.wait(now.mono + 1, part)
+        if leading.stored is not None:
+            leading.stored.doubt(now)
         partition.changed()
 
     def _answer_nothing(self, event: Requested, response: ProduceResponse) -> None:

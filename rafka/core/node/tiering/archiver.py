@@ -19,6 +19,7 @@ from rafka.core.coordinator.extents.shard import NOT_INHERITED, ExtentOperation
 from rafka.core.effects import PutObject, Unlink
 from rafka.core.errors import ErrorCode
 from rafka.core.events import Failed
+from rafka.core.log.formats.producer_snapshot import snapshot_of
 from rafka.core.log.tiered import policy
 from rafka.core.machine import Entropy, Outbox, bind
 from rafka.core.message.base import replaced
@@ -32,7 +33,7 @@ from rafka.core.record.crc32c import crc32c
 from rafka.core.replication.partition import Partition
 from rafka.core.script import Script, run, run_inline, until
 from rafka.core.shape import field, mutable, value
-from rafka.core.store.extents import Extent, Extents
+from rafka.core.store.extents import Extent, Extents, extents_in
 from rafka.core.store.failures import backoff_ns
 from rafka.core.types import MonoNs, Now
 
@@ -40,6 +41,8 @@ _OnTrimmed = Callable[[ErrorCode | None, Now], None]
 _FAILURES_REPORTED: Final = 4
 """The number of failed uploads in a row that is logged."""
 _TAIL_REPORTED_NS: Final = 10_000_000_000
+PRODUCERS_MAX: Final = 20_000
+"""The most that a diskless partition passes on to its next leader, besides those in its tail."""
 
 
 @value
@@ -242,6 +245,9 @@ class Archiver:
             last_epoch=partition.log.epochs.at(offset - 1),
             extents=extents,
         )
+        end = extents_in(extents)[0].end_offset if extents else offset * (operation is ExtentOperation.TRIM)
+        if partition.log.config.is_diskless and end > self.end_offset:
+            request.producers = _newest_producers(partition, end)
         self._call = self.tools.client.ask(ExtentCall(request, bind(self._answered, on_done)))
 
     def _answered(
@@ -438,3 +444,9 @@ class Archiver:
         elif result is not None and self._list is not None and result.version == self._list.list_version:
             self.failures, self._uploaded = 0, result
         self.advance(now)
+
+
+def _newest_producers(partition: Partition, offset: int) -> bytes:
+    """Return a snapshot of the producers at an offset."""
+    states = partition.log.producers.durable(offset)
+    return snapshot_of(dict(sorted(states.items(), key=lambda one: one[1][2])[-PRODUCERS_MAX:]))

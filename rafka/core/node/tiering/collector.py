@@ -14,6 +14,7 @@ from rafka.core.metadata.topics.names import REMOTE_EXTENTS
 from rafka.core.node.coordinators.table import Coordinators
 from rafka.core.script import Script, run
 from rafka.core.shape import field, mutable
+from rafka.core.store.bundles import BundleId, bundle_id_of
 from rafka.core.store.extents import ObjectId, folder_of, object_id_of
 from rafka.core.store.failures import backoff_ns
 from rafka.core.types import MonoNs, Now
@@ -53,7 +54,7 @@ class Collector:
         found: ExtentShard | None = None if runtime is None else runtime.shards.get(0)
         return found
 
-    def add(self, found: ObjectId) -> None:
+    def add(self, found: ObjectId | BundleId) -> None:
         """Delete an object soon."""
         if len(self.garbage) < GARBAGE_MAX:
             self.garbage[found.name] = None
@@ -107,8 +108,8 @@ class Collector:
             self._last_failure = answer.text
             return False
         for entry in answer.entries:
-            found = object_id_of(entry.name)
-            if found is not None and shard.is_garbage(found):
+            found, bundle = object_id_of(entry.name), bundle_id_of(entry.name)
+            if (found is not None and shard.is_garbage(found)) or (bundle and shard.is_spent(bundle)):
                 self.garbage[entry.name] = None
         self._after = answer.entries[-1].name if len(answer.entries) == OBJECTS_MAX else None
         return True

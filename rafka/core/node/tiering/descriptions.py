@@ -5,6 +5,7 @@ from typing import TYPE_CHECKING, Final, cast
 from rafka.core.api.describe_storage_request import DescribeStorageRequest
 from rafka.core.api.describe_storage_response import DescribedStorageTopic, DescribeStorageResponse
 from rafka.core.client_identity import ClientIdentity
+from rafka.core.config.remote.tiering import COMMIT_INTERVAL, TAIL_INTERVAL
 from rafka.core.effects import Reply
 from rafka.core.events import Requested
 from rafka.core.metadata.topics.fork_origins import fork_origin
@@ -15,6 +16,7 @@ from rafka.core.types import MonoNs, Now, Uuid
 
 if TYPE_CHECKING:
     from rafka.core.node.tiering.archiver import Archiver
+    from rafka.core.node.tiering.diskless.service import DisklessService
     from rafka.core.node.tiering.service import TieringService
 
 PARTITION_NS: Final = 3_000
@@ -35,6 +37,10 @@ class StorageDescriber:
     @property
     def _tiering(self) -> "TieringService | None":
         return cast("TieringService | None", self._node.services["tiering"])
+
+    @property
+    def _diskless(self) -> "DisklessService | None":
+        return cast("DisklessService | None", self._node.services["diskless"])
 
     def handle(self, event: Requested, _client: ClientIdentity, now: Now) -> None:
         """Take a request."""
@@ -67,6 +73,8 @@ class StorageDescriber:
         archiver = None if tiering is None else tiering.archivers.get(partition)
         if archiver is not None:
             _add_remote(row, archiver, now)
+        if self._diskless is not None and (problem := self._diskless.problem(partition, now)):
+            row.problem = f"partition {partition.index}: {problem}"
         return PARTITION_NS + SEGMENT_NS * log.segment_count + ARCHIVER_NS * (archiver is not None)
 
     def _answer(self, _now: Now) -> None:
@@ -76,6 +84,9 @@ class StorageDescriber:
             response = DescribeStorageResponse(
                 problem="" if tiering is None else tiering.collector.problem,
                 object_bytes=0 if shard is None else shard.object_bytes,
+                bundle_puts=0 if self._diskless is None else self._diskless.writer.puts,
+                commit_interval_ms=self._node.settings.number(COMMIT_INTERVAL),
+                upload_interval_ms=self._node.settings.number(TAIL_INTERVAL),
                 topics=[
                     one for one in self._topics.values() if one.is_tiered or not _wants_only_tiered(event)
                 ],

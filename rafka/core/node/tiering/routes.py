@@ -4,6 +4,7 @@ from collections.abc import Callable
 from typing import TYPE_CHECKING, Any
 
 from rafka.core.client_identity import ClientIdentity
+from rafka.core.config.remote.tiering import ORPHAN_INTERVAL
 from rafka.core.coordinator.shard import Coordinator
 from rafka.core.events import Requested
 from rafka.core.metadata.topics.names import REMOTE_EXTENTS
@@ -11,6 +12,7 @@ from rafka.core.node.context import NodeContext
 from rafka.core.types import Now
 
 if TYPE_CHECKING:
+    from rafka.core.store.bundles import BundleId
     from rafka.core.store.extents import ObjectId
 
 
@@ -19,7 +21,8 @@ class ExtentRoutes:
 
     def __init__(self, node: NodeContext) -> None:
         self.coordinators = node.coordinators
-        self.on_garbage: Callable[[ObjectId], None] | None = None
+        self._generation_ns = node.settings.number(ORPHAN_INTERVAL) * 1_000_000
+        self.on_garbage: Callable[[ObjectId | BundleId], None] | None = None
         """Set by the service that deletes objects."""
         self.take: Callable[[Requested, Now], bool] | None = None
         """Set likewise: answers a request if that is for the leader of a tiered partition."""
@@ -33,8 +36,8 @@ class ExtentRoutes:
     def _coordinator(self) -> Coordinator[Any]:
         from rafka.core.coordinator.extents.shard import ExtentCoordinator
 
-        return ExtentCoordinator(self.coordinators.image, self._collect)
+        return ExtentCoordinator(self.coordinators.image, self._collect, self._generation_ns)
 
-    def _collect(self, found: "ObjectId") -> None:
+    def _collect(self, found: "ObjectId | BundleId") -> None:
         if self.on_garbage is not None:
             self.on_garbage(found)

@@ -27,6 +27,7 @@ from rafka.core.node.tiering.pin import Pin
 from rafka.core.node.tiering.reader import RemoteReader
 from rafka.core.node.tiering.routes import ExtentRoutes
 from rafka.core.replication.partition import Partition
+from rafka.core.store.bundles import BundleId
 from rafka.core.store.extents import ObjectId
 from rafka.core.sweep import Sweep
 from rafka.core.types import MonoNs, Now
@@ -186,7 +187,7 @@ class TieringService:
         self._node.out.effects.append(Reply(event.conn, event.correlation, response))
         return True
 
-    def _collect(self, found: ObjectId) -> None:
+    def _collect(self, found: ObjectId | BundleId) -> None:
         if self._is_serving:
             self.collector.add(found)
 

@@ -18,6 +18,7 @@ from tests.net.native.world import NativeWorld
 KEYS = {"encryption_keys": "orders=" + "a" * 64}
 CHOSEN = {
     "compression.gzip.level": ["1"],
+    "diskless.enable": [],  # it needs a store, and tests/core/node/tiering has one
     "encryption.key": ["orders"],
     "encryption.key.ids": [],  # the controller sets it from encryption.key
     "follower.replication.throttled.replicas": ["*"],

@@ -1,0 +1,184 @@
+"""The shard's part for diskless partitions: their tails, the pieces of bundles that follow their extents.
+
+A piece is accepted if it has the leader epoch of its list's last open, and begins where the tail ends. Neither goes
+back, so a piece that was once refused or covered is never accepted later. A bundle whose last piece is covered can
+therefore be deleted at once, whatever requests are still under way.
+
+A bundle that was never committed is garbage once its generation is two behind, since the shard refuses it from the
+moment that it decides to leave it so far behind. The generation rises by the clock, but only the time of a deletion
+depends on that.
+"""
+
+from bisect import bisect_right
+from collections.abc import Callable, Sequence
+from itertools import islice
+from typing import Final
+
+from rafka.core.coordinator.extents import records
+from rafka.core.coordinator.extents.records import ListHead, ListKey
+from rafka.core.coordinator.shard import ShardRecord
+from rafka.core.shape import field, mutable
+from rafka.core.store.bundles import PIECE_BYTES, PIECES_MAX, BundleKey, BundlePiece, piece_at, pieces_in
+from rafka.core.types import MonoNs, Now
+
+GENERATION_NS_MIN: Final = 1_000_000_000
+REMOVALS_MAX: Final = 1_000
+RETRY_NS: Final = 500_000_000
+
+
+@mutable(repr=False)
+class Tails:
+    """interval_ns: between two generations."""
+
+    interval_ns: int
+    generation: int = 0
+    """The highest that is committed; 0: the cluster has never had a diskless partition."""
+    bundles: dict[BundleKey, int] = field(factory=dict)
+    """The committed bundles, each with the number of its pieces that are in a tail."""
+    producers: dict[ListKey, bytes] = field(factory=dict)
+    """A snapshot of each partition's producers at the end of its extents."""
+    _rows: dict[ListKey, bytearray] = field(factory=dict)
+    _spent: dict[BundleKey, None] = field(factory=dict)
+    _pending: dict[ListKey, None] = field(factory=dict)
+    _given_generation: int = 0
+    _raise_at: int = 0
+    _remove_at: int = 0
+
+    @property
+    def current_generation(self) -> int:
+        """The generation for new bundles."""
+        return max(self.generation, self._given_generation)
+
+    def is_garbage(self, bundle: BundleKey) -> bool:
+        """Return whether a bundle is not committed, and never will be with a piece in a tail."""
+        return bundle[0] < self.generation - 1 and bundle not in self.bundles
+
+    def is_too_old(self, bundle: BundleKey) -> bool:
+        """Return whether a bundle may be garbage by the time that its commit would be applied."""
+        return bundle[0] < self.current_generation - 1
+
+    def end_offset(self, key: ListKey, head: ListHead) -> int:
+        """Return the offset after a partition's last committed record."""
+        rows = self._rows.get(key)
+        return head.end_offset if rows is None else piece_at(rows, len(rows) // PIECE_BYTES - 1).end_offset
+
+    def page(self, key: ListKey, offset: int) -> tuple[bytes, bool]:
+        """Return the first pieces that end after an offset, and whether more follow."""
+        rows = self._rows.get(key, bytearray())
+        start = _count_up_to(rows, offset) * PIECE_BYTES
+        stop = start + PIECES_MAX * PIECE_BYTES
+        return bytes(rows[start:stop]), stop < len(rows)
+
+    # ---- commits -------------------------------------------------------------------------------------
+
+    def is_pending(self, key: ListKey) -> bool:
+        """Return whether a partition's piece waits for its commit."""
+        return key in self._pending
+
+    def continues(self, piece: BundlePiece, head: ListHead | None) -> bool:
+        """Return whether a piece is the next of its partition, and from its leader."""
+        if head is None or head.is_closed or head.leader_epoch != piece.leader_epoch:
+            return False
+        return piece.start_offset == self.end_offset(piece.key, head)
+
+    def ends_with(self, piece: BundlePiece) -> bool:
+        """Return whether a piece is the last of its partition's tail."""
+        return self._rows.get(piece.key, bytearray()).endswith(piece.row)
+
+    def commit(self, bundle: BundleKey, accepted: list[BundlePiece]) -> ShardRecord:
+        """Return the record of a bundle."""
+        kept = [one for one in accepted if one.size_bytes]
+        self._pending |= dict.fromkeys(one.key for one in kept)
+        return records.bundle_record(bundle, b"".join(one.row for one in kept))
+
+    def first_generation(self) -> list[ShardRecord]:
+        """Return the record that starts the generations, unless they have started."""
+        return [] if self.generation else [records.generation_record(max(self._given_generation, 1))]
+
+    # ---- records -------------------------------------------------------------------------------------
+
+    def add(
+        self, bundle: BundleKey, pieces: list[BundlePiece], head_of: Callable[[ListKey], ListHead | None]
+    ) -> None:
+        """Apply a bundle's record. Compaction may have left it before the heads of its lists."""
+        self.bundles.setdefault(bundle, 0)
+        for piece in pieces:
+            self._pending.pop(piece.key, None)
+            head = head_of(piece.key)
+            if head is None or (not head.is_closed and piece.end_offset > head.end_offset):
+                assert piece.start_offset >= self.end_offset(piece.key, ListHead()), "pieces do not overlap"
+                self._rows.setdefault(piece.key, bytearray()).extend(piece.row)
+                self.bundles[bundle] += 1
+        if not self.bundles[bundle]:
+            self._spent[bundle] = None
+
+    def remove(self, bundle: BundleKey) -> None:
+        """Apply a bundle's tombstone."""
+        self.bundles.pop(bundle, None)
+        self._spent.pop(bundle, None)
+
+    def cover(self, key: ListKey, head: ListHead | None) -> None:
+        """Drop the pieces that a list's new head has no use for."""
+        rows = self._rows.get(key)
+        if rows is None:
+            return
+        count = (
+            len(rows) // PIECE_BYTES
+            if head is None or head.is_closed
+            else _count_up_to(rows, head.end_offset)
+        )
+        for index in range(count):
+            bundle = piece_at(rows, index).bundle
+            if bundle in self.bundles:  # during a load, its tombstone may come before this head
+                self.bundles[bundle] -= 1
+                if not self.bundles[bundle]:
+                    self._spent[bundle] = None
+        del rows[: count * PIECE_BYTES]
+        if not rows:
+            del self._rows[key]
+
+    def started(self, head_of: Callable[[ListKey], ListHead | None]) -> None:
+        """Drop the pieces of the lists whose every record is compacted away."""
+        for key in [one for one in self._rows if head_of(one) is None]:
+            self.cover(key, None)
+
+    def keep_producers(self, key: ListKey, snapshot: bytes | None) -> None:
+        """Apply the record of a partition's producers."""
+        if snapshot is None:
+            self.producers.pop(key, None)
+        else:
+            self.producers[key] = snapshot
+
+    def write_failed(self, failed: Sequence[ShardRecord], now: Now) -> None:
+        """Take the next pieces of a bundle's partitions, or repeat tombstones later."""
+        for key, rows in failed:
+            if key[0] == records.BUNDLE and rows is None:
+                self._spent[records.BUNDLE_KEY.unpack(key)[1:]] = None
+                self._remove_at = now.mono + RETRY_NS
+            elif key[0] == records.BUNDLE:
+                for piece in pieces_in(rows or b""):
+                    self._pending.pop(piece.key, None)
+
+    # ---- upkeep --------------------------------------------------------------------------------------
+
+    def deadline(self) -> MonoNs | None:
+        """Return when `due_records` has some."""
+        if self._spent:
+            return MonoNs(min(self._remove_at, self._raise_at))
+        return MonoNs(self._raise_at) if self.generation else None
+
+    def due_records(self, now: Now) -> list[ShardRecord]:
+        """Return the next generation, or tombstones for bundles without a piece in any tail."""
+        if (self.generation or self._spent) and now.mono >= self._raise_at:
+            self._raise_at = now.mono + max(self.interval_ns, GENERATION_NS_MIN)
+            self._given_generation = self.current_generation + 1
+            return [records.generation_record(self._given_generation)]
+        gone = list(islice(self._spent, REMOVALS_MAX if now.mono >= self._remove_at else 0))
+        for bundle in gone:
+            del self._spent[bundle]
+        return [records.bundle_record(one, None) for one in gone]
+
+
+def _count_up_to(rows: bytearray, offset: int) -> int:
+    """Return how many of the first pieces end at or before an offset."""
+    return bisect_right(range(len(rows) // PIECE_BYTES), offset, key=lambda at: piece_at(rows, at).end_offset)

@@ -1,0 +1,28 @@
+"""The controller's rules for the settings of a diskless topic."""
+
+from collections.abc import Mapping
+
+from rafka.core.config.remote.store import STORE_URL
+from rafka.core.config.remote.tiering import COPY_DISABLE, DISKLESS, IS_TIERED, is_diskless
+from rafka.core.config.topic import RECEIPTS
+from rafka.core.errors import ErrorCode
+from rafka.core.metadata.capabilities import has_backup
+from rafka.core.metadata.decision import ControllerContext, Refusal
+
+
+def refusal_of_diskless(topic: str, own: Mapping[str, str], context: ControllerContext) -> Refusal | None:
+    """Return an error for the wanted overrides of a topic that is or would be diskless."""
+    image = context.image
+    if topic in image.topics and is_diskless(own) != is_diskless(image.own_config(topic)):
+        why = f"{DISKLESS} cannot change once a topic exists: create another topic, and copy the records."
+    elif STORE_URL not in context.settings.given:
+        why = f"{DISKLESS}=true needs an object store: start every node with {STORE_URL}."
+    elif own.get(IS_TIERED) == "false" or own.get(COPY_DISABLE) == "true":
+        why = f"A diskless topic is always tiered: remove {IS_TIERED}=false and {COPY_DISABLE}=true."
+    elif own.get(RECEIPTS) == "on":
+        why = "A diskless topic cannot have receipts, whose hash trees are kept on the replicas' disks."
+    elif topic not in image.topics and has_backup(image):
+        why = "A backup cannot restore diskless topics: run `rafka backup disable` first."
+    else:
+        return None
+    return Refusal(ErrorCode.INVALID_CONFIG, why)

@@ -1,0 +1,330 @@
+"""Rebuilds the logs of the diskless partitions that a broker is to lead, from the bundles in their tails.
+
+    open the list ──> ask for the tail ──> empty the log ──> append the pieces ──> raise the start ──> lead
+
+The open fences the former leader, so the tail that is read afterwards has all that was acknowledged. Whatever the local
+files had is dropped, since it may never have been committed. The partition follows no leader meanwhile.
+
+Pieces are read in rounds for all partitions together, so that a bundle costs one request however many of them it has.
+"""
+
+from collections import deque
+from collections.abc import Callable
+from typing import Final
+
+from rafka.core.api.update_extents_request import UpdateExtentsRequest
+from rafka.core.api.update_extents_response import UpdateExtentsResponse
+from rafka.core.config.log import TIER_HOLD
+from rafka.core.config.setting import INT64_MAX
+from rafka.core.coordinator.extents.shard import ExtentOperation
+from rafka.core.effects import GetObject
+from rafka.core.errors import ErrorCode
+from rafka.core.events import DiskEvent, Failed, Loaded
+from rafka.core.log.formats.producer_snapshot import snapshot_of, states_in
+from rafka.core.log.log import ON_LOOP_BYTES
+from rafka.core.log.producers import Producers
+from rafka.core.machine import bind
+from rafka.core.node.context import NodeContext
+from rafka.core.node.tiering.client import ExtentCall, ExtentClient
+from rafka.core.record.batch import Batch, Header
+from rafka.core.record.crc32c import crc32c
+from rafka.core.replication.partition import Partition
+from rafka.core.script import Script, run, run_inline
+from rafka.core.shape import field, mutable
+from rafka.core.store.bundles import BundleId, BundleKey, BundlePiece, pieces_in
+from rafka.core.store.failures import StoreFailure, backoff_ns
+from rafka.core.sweep import Sweep
+from rafka.core.types import MonoNs, Now
+
+GETS_MAX: Final = 32
+ROUND_BYTES: Final = 64 << 20
+SETTLE_NS: Final = 20_000_000
+"""How often a log that is about to be emptied is asked whether its writes have ended."""
+BATCH_NS: Final = 10_000
+FAILURES_REPORTED: Final = 4
+"""The pause after a failure grows no further."""
+
+
+@mutable(repr=False)
+class TailReplay:
+    """The rebuilding of one log, for one leader epoch. on_changed: has `advance` called soon."""
+
+    node: NodeContext
+    client: ExtentClient
+    partition: Partition
+    leader_epoch: int
+    began_at: int
+    on_changed: Callable[[Partition], None]
+    tail: UpdateExtentsResponse | None = None
+    """The last page, without its pieces."""
+    pieces: deque[BundlePiece] = field(factory=deque)
+    is_busy: bool = False
+    problem: str = ""
+    _version: int = -1
+    _is_emptied: bool = False
+    _call: ExtentCall | None = None
+    _failures: int = 0
+    _retry_at: int = 0
+    _is_closed: bool = False
+
+    @property
+    def is_current(self) -> bool:
+        """Whether the partition still waits for this replay."""
+        partition, log = self.partition, self.partition.log
+        is_sound = not (log.is_offline or log.is_damaged) and self.node.partitions.of_log(log) is partition
+        return is_sound and partition.leader_epoch == self.leader_epoch and not self._is_closed
+
+    def close(self) -> None:
+        """Stop all work."""
+        self._is_closed = True
+        if self._call is not None:
+            self._call.on_done = None
+
+    def wants_pieces(self, now: Now) -> bool:
+        """Return whether the log waits for the next round."""
+        log = self.partition.log
+        is_ready = self._is_emptied and log.durable_offset == log.log_end_offset and log.refuses(now) is None
+        return bool(self.pieces) and is_ready and self.is_current and now.mono >= self._retry_at
+
+    def advance(self, now: Now) -> bool:
+        """Begin the next step, unless that is a round. Return whether the log is complete."""
+        log, tail = self.partition.log, self.tail
+        if self.is_busy:
+            return False
+        if now.mono < self._retry_at:
+            self._wake_at(self._retry_at)
+        elif self._version < 0:
+            self._ask(ExtentOperation.OPEN, INT64_MAX, self._opened)
+        elif tail is None:
+            self._ask(ExtentOperation.TAIL, 0, self._listed)
+        elif log.refuses(now) is not None or log.durable_offset < log.log_end_offset:
+            self._wake_at(now.mono + SETTLE_NS * (1 if log.failed is None else 10))
+        elif not self._is_emptied:
+            self._empty(tail, now)
+        elif self.pieces:
+            return False
+        elif tail.has_more:
+            self._ask(ExtentOperation.TAIL, log.log_end_offset, self._listed)
+        elif log.log_end_offset != tail.wanted_offset:
+            self.begin_anew("the disk has not taken the records", now)
+        elif log.log_start_offset < tail.start_offset:
+            self.is_busy = True
+            log.move_hold(TIER_HOLD, keep_from=tail.start_offset, compact_to=0)
+            run(log.delete_before(tail.start_offset, now), self.node.out, self._start_raised)
+        else:
+            return True
+        return False
+
+    def failed(self, reason: str, now: Now) -> None:
+        """Pause, and then repeat the step."""
+        self._failures += 1
+        if self._failures == FAILURES_REPORTED:
+            self.node.out.note("warning", "log not rebuilt", log=self.partition.log.directory, reason=reason)
+        self.problem = reason
+        self._retry_at = now.mono + backoff_ns(min(self._failures, FAILURES_REPORTED))
+        self._wake_at(self._retry_at)
+
+    def begin_anew(self, reason: str, now: Now) -> None:
+        """Pause, and then repeat all steps."""
+        self._version, self.tail, self._is_emptied = -1, None, False
+        self.pieces.clear()
+        self.failed(reason, now)
+
+    def _wake_at(self, at: int) -> None:
+        self.node.out.alarms.set(self._wake, MonoNs(at))
+
+    def _wake(self, _now: Now) -> None:
+        self.on_changed(self.partition)
+
+    # ---- the shard -----------------------------------------------------------------------------------
+
+    def _ask(
+        self, operation: ExtentOperation, offset: int, take: Callable[[UpdateExtentsResponse], None]
+    ) -> None:
+        request = UpdateExtentsRequest(
+            operation=operation,
+            topic_id=self.partition.topic_id,
+            partition_index=self.partition.index,
+            leader_epoch=self.leader_epoch,
+            list_version=self._version,
+            offset=offset,
+        )
+        self.is_busy = True
+        self._call = self.client.ask(ExtentCall(request, bind(self._answered, take)))
+
+    def _answered(
+        self, take: Callable[[UpdateExtentsResponse], None], response: UpdateExtentsResponse, now: Now
+    ) -> None:
+        self.is_busy, self._call = False, None
+        if response.error_code:
+            self.begin_anew("another broker has taken the partition over", now)
+        else:
+            take(response)
+            self.on_changed(self.partition)
+
+    def _opened(self, response: UpdateExtentsResponse) -> None:
+        self._version = response.list_version
+
+    def _listed(self, response: UpdateExtentsResponse) -> None:
+        self.tail, self.pieces = response, deque(pieces_in(response.extents))
+        response.extents = b""
+
+    # ---- the log -------------------------------------------------------------------------------------
+
+    def _empty(self, tail: UpdateExtentsResponse, now: Now) -> None:
+        """The first piece may begin below the end of the extents, which is where the snapshot was taken."""
+        log, start = self.partition.log, self.pieces[0].start_offset if self.pieces else tail.end_offset
+        if log.queue or log.in_flight or log.is_truncating or not log.leave_journal():
+            self._wake_at(now.mono + SETTLE_NS)
+            return
+        self.is_busy = True
+        if start or log.log_end_offset:
+            known = Producers()
+            known.load(states_in(tail.producers) or {})
+            script = log.restart_at(start, producers=snapshot_of(known.durable(start)))
+            run_inline(script, self.node.out, self._emptied, now)
+        else:
+            self._emptied(None, now)
+
+    def _emptied(self, refusal: ErrorCode | None, now: Now) -> None:
+        self.is_busy, self._is_emptied = False, refusal is None
+        if self.partition.following is not None:
+            self.partition.following.restarted()
+        self.node.out.alarms.set(self._resume, now.mono)
+
+    def _resume(self, now: Now) -> None:
+        """A change of role waits for a truncation."""
+        self.node.apply_role(self.partition, now)
+        self.on_changed(self.partition)
+
+    def append(self, data: memoryview, now: Now) -> tuple[int, int]:
+        """Append the first batches of a checked piece; return their size and number, or zeros after a failure."""
+        log, batches, size_bytes = self.partition.log, list[Batch](), 0
+        while size_bytes < min(len(data), ON_LOOP_BYTES):
+            header = Header(data, size_bytes)
+            batches.append((data[size_bytes : size_bytes + header.size_bytes], header))
+            size_bytes += header.size_bytes
+        if log.refuses(now) is not None or batches[0][1].base_offset != log.log_end_offset:
+            self.begin_anew("the disk has not taken the records", now)
+            return 0, 0
+        log.append_as_follower(batches, now)
+        self.node.partitions.copied(self.partition)
+        self._failures, self.problem = 0, ""
+        return size_bytes, len(batches)
+
+    def _start_raised(self, refusal: ErrorCode | None, now: Now) -> None:
+        self.is_busy = False
+        if self.partition.log.remote is None:
+            self.partition.log.move_hold(TIER_HOLD, keep_from=0, compact_to=0)
+        if refusal is not None:
+            self.failed("the disk has not taken the log's start", now)
+        self.on_changed(self.partition)
+
+
+@mutable(repr=False)
+class _Span:
+    """The part of a bundle that a round reads."""
+
+    name: str
+    start: int
+    end: int
+    answer: DiskEvent | None = None
+
+
+@mutable(repr=False)
+class BundleReader:
+    """Runs one round at a time. on_idle: is called after each."""
+
+    node: NodeContext
+    on_idle: Callable[[Now], None]
+    _spans: dict[BundleKey, _Span] = field(factory=dict)
+    _wanted: dict[TailReplay, int] = field(factory=dict)
+    """How many of each replay's first pieces the round has."""
+    _done_bytes: int = 0
+    """Of the piece that is being appended."""
+    _unanswered: int = 0
+    _appends: Sweep[TailReplay] = field(init=False)
+
+    def __attrs_post_init__(self) -> None:
+        self._appends = Sweep(self.node.out.alarms, self._append, self._appended)
+
+    @property
+    def is_idle(self) -> bool:
+        """Whether no round is under way."""
+        return not self._spans
+
+    def begin(self, replays: list[TailReplay]) -> None:
+        """Read the next pieces. The longest tail chooses the bundles, so that those that began later catch up."""
+        size_bytes = 0
+        for replay in sorted(replays, key=lambda one: -len(one.pieces)):
+            assert replay.tail is not None
+            for piece in replay.pieces:
+                end, span = piece.position + piece.size_bytes, self._spans.get(piece.bundle)
+                if (span is None and len(self._spans) >= GETS_MAX) or size_bytes >= ROUND_BYTES:
+                    break
+                if span is None:
+                    name = BundleId(replay.tail.home, *piece.bundle).name
+                    span = self._spans[piece.bundle] = _Span(name, piece.position, piece.position)
+                size_bytes -= span.end - span.start
+                span.start, span.end = min(span.start, piece.position), max(span.end, end)
+                size_bytes += span.end - span.start
+                self._wanted[replay] = self._wanted.get(replay, 0) + 1
+                replay.is_busy = True
+        self._unanswered = len(self._spans)
+        for span in self._spans.values():
+            run(_get(span), self.node.out, self._got)
+
+    def _got(self, _result: None, now: Now) -> None:
+        self._unanswered -= 1
+        if not self._unanswered:
+            self._appended(now)
+
+    def _appended(self, now: Now) -> None:
+        if self._wanted:
+            self.node.out.alarms.set(self._continue, MonoNs(0))
+        else:
+            self._spans = {}
+            self.on_idle(now)
+
+    def _continue(self, now: Now) -> None:
+        """Each sweep gives the first replay a turn's worth of steps."""
+        replay, count = next(iter(self._wanted.items()))
+        self._appends.begin([replay] * count, now)
+
+    def _append(self, replay: TailReplay, now: Now) -> int:
+        if replay not in self._wanted:
+            return 0
+        data = self._checked(replay, now) if replay.is_current else None
+        size_bytes, count = (0, 0) if data is None else replay.append(data[self._done_bytes :], now)
+        self._done_bytes += size_bytes
+        if data is not None and self._done_bytes == len(data):
+            replay.pieces.popleft()
+            self._wanted[replay] -= 1
+            self._done_bytes = 0
+        if not size_bytes or not self._wanted[replay]:
+            del self._wanted[replay]
+            self._done_bytes, replay.is_busy = 0, False
+            replay.on_changed(replay.partition)
+        return size_bytes + BATCH_NS * count
+
+    def _checked(self, replay: TailReplay, now: Now) -> memoryview | None:
+        """Return the bytes of a replay's first piece, or fail the replay."""
+        piece = replay.pieces[0]
+        span = self._spans[piece.bundle]
+        if isinstance(span.answer, Loaded):
+            data = memoryview(span.answer.data)[piece.position - span.start :][: piece.size_bytes]
+            if self._done_bytes or (len(data) == piece.size_bytes and crc32c(data) == piece.crc):
+                return data
+            offsets = f"{piece.start_offset} to {piece.end_offset - 1}"
+            replay.failed(f"object damaged: {span.name}: the offsets {offsets} fail their CRC", now)
+            return None
+        assert isinstance(span.answer, Failed)
+        if span.answer.errno == StoreFailure.NOT_FOUND:  # an extent may have covered it since
+            replay.begin_anew(f"object missing: {span.name}", now)
+        else:
+            replay.failed(span.answer.text, now)
+        return None
+
+
+def _get(span: _Span) -> Script[None]:
+    span.answer = yield GetObject(span.name, span.start, span.end - span.start)

@@ -1,0 +1,182 @@
+"""Diskless topics on one node. Each is a tiered topic with one replica, whose local log is only a cache.
+
+A broker that the metadata names rebuilds the log (`replay.py`), and then leads. Its high watermark waits for bundles
+(`writer.py`). From time to time the partition's archiver uploads the same records as an extent, which frees them.
+
+Source: KIP-1150 for the idea and the names of the settings.
+"""
+
+from rafka.core.config.remote.store import STORE_URL
+from rafka.core.config.remote.tiering import BUNDLE_BYTES, COMMIT_INTERVAL, TAIL_BYTES, TAIL_INTERVAL
+from rafka.core.machine import bind
+from rafka.core.node.context import NodeContext
+from rafka.core.node.tiering.client import ExtentClient
+from rafka.core.node.tiering.diskless.replay import BundleReader, TailReplay
+from rafka.core.node.tiering.diskless.writer import BundleWriter
+from rafka.core.node.tiering.service import MS, VISIT_NS, TieringService
+from rafka.core.replication.leader import STALLED_NS, StoreCommits
+from rafka.core.replication.partition import Partition
+from rafka.core.sweep import Sweep
+from rafka.core.types import MonoNs, Now
+
+
+class DisklessService:
+    """It is built with the first diskless topic."""
+
+    def __init__(self, node: NodeContext, tiering: TieringService) -> None:
+        settings, out = node.settings, node.out
+        self._node = node
+        self._tiering = tiering
+        self._interval_ns = settings.number(TAIL_INTERVAL) * MS
+        self._client = ExtentClient(node.brokers)
+        self.writer = BundleWriter(
+            out,
+            ExtentClient(node.brokers),  # its commits wait behind no other request
+            node.entropy,
+            settings.number(COMMIT_INTERVAL) * MS,
+            settings.number(BUNDLE_BYTES),
+            self._stored,
+            self._refused,
+        )
+        self._reader = BundleReader(node, self._read_next)
+        self.replays: dict[Partition, TailReplay] = {}
+        self._tail_bytes: dict[Partition, int] = {}
+        """For each partition that this broker leads: the size of its pieces since it last asked for an extent."""
+        self._changed: dict[Partition, None] = {}
+        self._changes = Sweep(out.alarms, self._visit, self._changes_visited)
+        self._uploads = Sweep(out.alarms, self._upload, self._schedule_uploads)
+        self._is_serving = False
+
+    def wait_ns(self, now: Now) -> int:
+        """Return the longest time that a partition has been waiting for its log, or for a bundle."""
+        replays = (one.began_at for one in self.replays.values())
+        bundles = (one.stored.waiting_ns for one in self._tail_bytes if one.stored is not None)
+        return now.mono - min([now.mono, *replays, *bundles])
+
+    def problem(self, partition: Partition, now: Now) -> str:
+        """Return why a partition has been taking no records for some time; "" if it does."""
+        replay, stored = self.replays.get(partition), partition.stored
+        if replay is not None and now.mono > replay.began_at + STALLED_NS:
+            return f"it is offline until its log is rebuilt: {replay.problem or 'that is still under way'}"
+        if stored is not None and stored.is_stalled(now):
+            reason = self.writer.problem or "the store or __remote_extents does not answer"
+            return f"writes are refused, since no bundle is stored: {reason}"
+        return ""
+
+    # ---- hooks ---------------------------------------------------------------------------------------
+
+    def on_begin(self, now: Now) -> None:
+        """Take over the partitions that the metadata gives to this broker."""
+        self._is_serving = STORE_URL in self._node.settings.given
+        for partition in self._node.partitions:
+            self.on_leadership(partition)
+        self._schedule_uploads(now)
+
+    def on_end(self, _now: Now) -> None:
+        """Stop all work."""
+        self._is_serving = False
+        self.writer.stop()
+        self._uploads.cancel()
+        while self.replays:
+            self.replays.popitem()[1].close()
+
+    def on_metadata(self, _topics: list[str], _now: Now) -> None:
+        """Send the requests that have waited for `__remote_extents`."""
+        self._client.send()
+
+    def on_leadership(self, partition: Partition) -> None:
+        """Look at a partition soon."""
+        if partition.log.config.is_diskless:
+            self._changed[partition] = None
+            self._node.out.alarms.set(self._changes_visited, MonoNs(0))
+
+    def on_log_moved(self, partition: Partition) -> None:
+        """Put new records into the next bundle."""
+        stored, log = partition.stored, partition.log
+        if stored is None or log.is_offline or log.is_damaged:
+            self.on_leadership(partition)
+        elif stored.end_offset < log.durable_offset:
+            self.writer.add(partition, self._node.router.stages.now)
+
+    # ---- taking over ---------------------------------------------------------------------------------
+
+    def _changes_visited(self, now: Now) -> None:
+        if self._changed and self._changes.is_idle:
+            changed, self._changed = self._changed, {}
+            self._changes.begin(changed, now)
+        else:
+            self._read_next(now)
+
+    def _visit(self, partition: Partition, now: Now) -> int:
+        node, log, replay = self._node, partition.log, self.replays.get(partition)
+        is_here = node.partitions.of_log(log) is partition
+        if not is_here or log.is_offline or log.is_damaged:
+            partition.stored = None
+        if partition.stored is None:
+            self._tail_bytes.pop(partition, None)
+            if is_here and partition.following is None:
+                node.apply_role(partition, now)
+        is_due = partition.stored is None and self._is_serving and self._is_named(partition)
+        if replay is not None and not (is_due and replay.is_current):
+            self.replays.pop(partition).close()
+            replay = None
+        if is_due and replay is None:
+            replay = TailReplay(
+                node, self._client, partition, partition.leader_epoch, now.mono, self.on_leadership
+            )
+        if replay is not None and replay.is_current:
+            self.replays[partition] = replay
+            if replay.advance(now):
+                self._lead(self.replays.pop(partition), now)
+        return VISIT_NS
+
+    def _is_named(self, partition: Partition) -> bool:
+        """Return whether the metadata makes this broker the leader, in the epoch that the partition has."""
+        image = self._node.image
+        topic = image.topic_by_id(partition.topic_id)
+        if topic is None or self._node.is_opening(partition):
+            return False
+        state = topic.partitions[partition.index]
+        return (state.leader, state.leader_epoch) == (image.node_id, partition.leader_epoch)
+
+    def _read_next(self, now: Now) -> None:
+        if self._reader.is_idle:
+            self._reader.begin([one for one in self.replays.values() if one.wants_pieces(now)])
+
+    def _lead(self, replay: TailReplay, now: Now) -> None:
+        partition = replay.partition
+        assert replay.tail is not None
+        self.writer.learn(replay.tail)
+        on_doubt = bind(self.writer.add, partition)
+        partition.stored = StoreCommits(replay.leader_epoch, partition.log.log_end_offset, on_doubt)
+        self._tail_bytes[partition] = partition.log.size_bytes
+        self._node.apply_role(partition, now)
+
+    def _refused(self, partition: Partition) -> None:
+        """Another leader has opened the list, or a bundle of an earlier replay has been committed after all."""
+        partition.stored = None
+        self.on_leadership(partition)
+
+    # ---- extents -------------------------------------------------------------------------------------
+
+    def _stored(self, partition: Partition, size_bytes: int, now: Now) -> None:
+        self._tail_bytes[partition] += size_bytes
+        if self._tail_bytes[partition] >= TAIL_BYTES:
+            self._node.out.alarms.set(bind(self._upload_now, partition), now.mono)
+
+    def _schedule_uploads(self, now: Now) -> None:
+        if self._is_serving:
+            self._node.out.alarms.set(self._upload_all, MonoNs(now.mono + self._interval_ns))
+
+    def _upload_all(self, now: Now) -> None:
+        self._uploads.begin(self._tail_bytes, now)
+
+    def _upload_now(self, partition: Partition, now: Now) -> None:
+        self._upload(partition, now)
+
+    def _upload(self, partition: Partition, now: Now) -> int:
+        archiver = self._tiering.archivers.get(partition)
+        if archiver is not None and partition in self._tail_bytes:
+            self._tail_bytes[partition] = 0
+            archiver.upload(partition.high_watermark, now)
+        return VISIT_NS

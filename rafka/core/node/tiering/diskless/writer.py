@@ -1,0 +1,207 @@
+"""Puts the new batches of all diskless partitions that a broker leads into bundles, one bundle at a time.
+
+    read the logs ──> put the object ──> commit its pieces ──> raise the high watermarks
+
+Nothing is kept of a bundle that fails: the next one reads the same batches again, and has another name.
+"""
+
+from collections.abc import Callable
+from itertools import islice
+from typing import Final
+
+from rafka.core.api.update_extents_request import UpdateExtentsRequest
+from rafka.core.api.update_extents_response import UpdateExtentsResponse
+from rafka.core.coordinator.extents.shard import ExtentOperation
+from rafka.core.effects import PutObject
+from rafka.core.errors import ErrorCode
+from rafka.core.events import Failed
+from rafka.core.log.log import ON_LOOP_BYTES
+from rafka.core.machine import Entropy, Outbox, bind
+from rafka.core.node.script_pool import ScriptPool
+from rafka.core.node.tiering.client import ExtentCall, ExtentClient
+from rafka.core.record.crc32c import crc32c_from
+from rafka.core.replication.leader import FOREVER, StoreCommits
+from rafka.core.replication.partition import Partition
+from rafka.core.script import Script, run, until
+from rafka.core.shape import field, mutable
+from rafka.core.store.bundles import PIECES_MAX, BundleId, BundlePiece
+from rafka.core.store.failures import backoff_ns
+from rafka.core.types import MonoNs, Now
+
+READS_MAX: Final = 128
+FAILURES_REPORTED: Final = 4
+"""The number of failed bundles in a row that is logged. The pause after a failure grows no further."""
+
+
+@mutable(repr=False)
+class _Bundle:
+    """unread: the partitions whose reads have not ended. read_bytes includes what those have read so far."""
+
+    identity: BundleId
+    unread: int
+    read_bytes: int = 0
+    size_bytes: int = 0
+    parts: list[bytes] = field(factory=list)
+    pieces: list[tuple[Partition, StoreCommits, BundlePiece]] = field(factory=list)
+    sent_ns: int = 0
+
+
+@mutable(repr=False)
+class BundleWriter:
+    """on_stored: takes a partition and the size of its committed piece. on_refused: takes one that cannot go on."""
+
+    out: Outbox
+    client: ExtentClient
+    entropy: Entropy
+    interval_ns: int
+    bytes_max: int
+    on_stored: Callable[[Partition, int, Now], None]
+    on_refused: Callable[[Partition], None]
+    puts: int = 0
+    _home: bytes = b""
+    _generation: int = 0
+    _due: dict[Partition, None] = field(factory=dict)
+    _next_at: int = 0
+    _failures: int = 0
+    _last_failure: str = ""
+    _is_busy: bool = False
+    _has_stopped: bool = False
+
+    @property
+    def problem(self) -> str:
+        """Why its bundles keep failing; "" if they do not."""
+        return self._last_failure if self._failures >= FAILURES_REPORTED else ""
+
+    def learn(self, response: UpdateExtentsResponse) -> None:
+        """Take what the names of bundles need from a response of the shard."""
+        self._home, self._generation = response.home, response.generation
+
+    def add(self, partition: Partition, now: Now) -> None:
+        """Give a partition a piece in the next bundle, with or without batches."""
+        stored = partition.stored
+        if stored is not None:
+            stored.waiting_ns = min(stored.waiting_ns, now.mono)
+            self._due[partition] = None
+            self._next_at = max(self._next_at, stored.doubted_ns)
+            self._schedule()
+
+    def stop(self) -> None:
+        """Begin no more bundles."""
+        self._has_stopped = True
+
+    def _schedule(self) -> None:
+        if self._due and not self._is_busy:
+            self.out.alarms.set(self._begin, MonoNs(self._next_at))
+
+    def _begin(self, now: Now) -> None:
+        if self._has_stopped:
+            return
+        taken = list(islice(self._due, PIECES_MAX))
+        for partition in taken:
+            del self._due[partition]
+        self._is_busy, self._next_at = True, now.mono + (0 if self._due else self.interval_ns)
+        identity = BundleId(self._home, self._generation, int.from_bytes(self.entropy.bytes(8)))
+        bundle = _Bundle(identity, len(taken))
+        ScriptPool(self.out, READS_MAX).add_each(
+            (self._read(bundle, one) for one in taken), bind(self._was_read, bundle)
+        )
+
+    def _read(self, bundle: _Bundle, partition: Partition) -> Script[None]:
+        """Add a partition's piece to a bundle. One that the bundle has no room for stays due."""
+        stored, log = partition.stored, partition.log
+        if stored is None or partition.leading is None:
+            return
+        end, wanted, parts, crc = stored.end_offset, log.durable_offset, list[bytes](), 0
+        while end < wanted and bundle.read_bytes < self.bytes_max:
+            read = log.read_stored(end, min(ON_LOOP_BYTES, self.bytes_max))
+            batches = yield from until(lambda: partition.stored is not stored, read)
+            if batches is None:
+                return
+            if isinstance(batches, ErrorCode):
+                break
+            views = []
+            for view, header in (one for one in batches if one[1].last_offset < wanted):
+                if (header.base_offset, header.leader_epoch) != (end, stored.leader_epoch):
+                    log.mark_damaged()  # no CRC covers these
+                    return
+                end = header.last_offset + 1
+                views.append(view)
+            if not views:
+                log.mark_damaged()
+                return
+            parts.append(b"".join(views))
+            crc = crc32c_from(crc, parts[-1])
+            bundle.read_bytes += len(parts[-1])
+        if end < wanted:
+            self._due[partition] = None
+        if parts or end == wanted:
+            size_bytes, identity = sum(map(len, parts)), bundle.identity
+            offsets = stored.leader_epoch, stored.end_offset, end
+            place = bundle.size_bytes, size_bytes, crc
+            piece = BundlePiece(identity.generation, identity.nonce, *log.identity, *offsets, *place)
+            bundle.pieces.append((partition, stored, piece))
+            bundle.parts += parts
+            bundle.size_bytes += size_bytes
+
+    def _was_read(self, bundle: _Bundle, _result: None, now: Now) -> None:
+        bundle.unread -= 1
+        if bundle.unread:
+            return
+        if bundle.read_bytes >= self.bytes_max:
+            self._next_at = 0
+        if bundle.pieces:
+            run(self._put(bundle), self.out, bind(self._was_put, bundle))
+        else:
+            self._next_at = max(self._next_at, now.mono + backoff_ns(bool(self._due)))
+            self._end()
+
+    def _put(self, bundle: _Bundle) -> Script[str]:
+        if not bundle.parts:
+            return ""
+        self.puts += 1
+        answer = yield PutObject(bundle.identity.name, bundle.parts, is_awaited=True)
+        return answer.text if isinstance(answer, Failed) else ""
+
+    def _was_put(self, bundle: _Bundle, failure: str, now: Now) -> None:
+        bundle.parts, bundle.sent_ns = [], now.mono
+        if failure:
+            self._failed(bundle, failure, now)
+        elif not self._has_stopped:
+            rows = b"".join(piece.row for _, _, piece in bundle.pieces)
+            request = UpdateExtentsRequest(operation=ExtentOperation.COMMIT, extents=rows)
+            self.client.ask(ExtentCall(request, bind(self._answered, bundle)))
+
+    def _answered(self, bundle: _Bundle, response: UpdateExtentsResponse, now: Now) -> None:
+        if response.generation:
+            self.learn(response)
+        if response.error_code:
+            self._failed(bundle, "a put has outlasted remote.log.orphan.check.interval.ms", now)
+            return
+        self._failures = 0
+        for (partition, stored, piece), is_accepted in zip(bundle.pieces, response.extents, strict=True):
+            if partition.stored is not stored:
+                continue
+            if not is_accepted:
+                self.on_refused(partition)
+                continue
+            stored.end_offset, stored.proven_ns = piece.end_offset, bundle.sent_ns
+            if partition.log.durable_offset == stored.end_offset and not stored.is_doubted:
+                self._due.pop(partition, None)
+            else:
+                self._due[partition] = None
+            stored.waiting_ns = now.mono if partition in self._due else FOREVER
+            self.out.moved.append(partition.log)
+            self.on_stored(partition, piece.size_bytes, now)
+        self._end()
+
+    def _failed(self, bundle: _Bundle, reason: str, now: Now) -> None:
+        self._failures, self._last_failure = self._failures + 1, reason
+        if self._failures == FAILURES_REPORTED:
+            self.out.note("warning", "bundle not stored", reason=reason)
+        self._due = dict.fromkeys(partition for partition, _, _ in bundle.pieces) | self._due
+        self._next_at = now.mono + backoff_ns(min(self._failures - 1, FAILURES_REPORTED))
+        self._end()
+
+    def _end(self) -> None:
+        self._is_busy = False
+        self._schedule()

@@ -1,0 +1,140 @@
+"""Judges what the clients of diskless topics are told, and what is left in the store.
+
+DL1  A batch is in the object store when it is acknowledged, with acks=1 too.
+DL2  A record that was acknowledged or read stays at its offset, until it is deleted.
+DL3  A producer's retry is stored once, whichever broker takes it.
+DL4  A reader of committed records gets none of an aborted transaction, and all of a committed one.
+DL5  Records whose deletion was confirmed do not come back.
+DL6  A search by time passes no record that is late enough.
+DL7  In the end no bundle is left, and the store has exactly the objects that the leaders' lists name.
+DL8  In the end every partition takes writes and can be read, also on another broker.
+"""
+
+from collections.abc import Iterator
+from typing import Final, cast
+
+from rafka.core.api.fetch_response import PartitionData
+from rafka.core.node.services import services_of
+from rafka.core.record.batch import CRC_STARTS
+from rafka.core.record.builder import Record, records_of
+from rafka.core.record.compression import Codecs
+from rafka.sim.authentication.client import node_on
+from rafka.sim.oracles.ledger import Ledger, Violation
+from rafka.sim.tiering.oracle import ABORTED, whole_batches
+from rafka.sim.world.world import World
+
+FIRST, SECOND, TRIMMED, BRIEF = "dl-first", "dl-second", "dl-trimmed", "dl-brief"
+KEPT: Final = (FIRST, SECOND)
+
+
+class DisklessOracle:
+    """records: those that were acknowledged or read, by topic and offset."""
+
+    def __init__(self, world: World, ledger: Ledger, codecs: Codecs) -> None:
+        self.records: dict[str, dict[int, Record]] = {FIRST: {}, SECOND: {}, TRIMMED: {}}
+        self.deleted_below = 0
+        """The largest start that a DeleteRecords of TRIMMED has confirmed."""
+        self.committed: set[bytes | None] = set()
+        """The values of the transactions whose commit was confirmed."""
+        self._offsets: dict[bytes | None, int] = {}
+        self._shown: set[bytes | None] = set()
+        """The values that a reader of committed records has got."""
+        self._world = world
+        self._ledger = ledger
+        self._codecs = codecs
+
+    def acknowledged(self, topic: str, batch: bytes, base_offset: int) -> None:
+        """Take a batch that was acknowledged."""
+        if topic in KEPT:
+            if not any(batch[CRC_STARTS:] in one for one in reversed(self._world.store.objects.values())):
+                raise Violation("DL1", f"{topic}: offset {base_offset} is acknowledged, and in no object")
+            self._ledger.count("DL1")
+        for one in records_of(memoryview(batch), self._codecs) if topic in self.records else ():
+            self._place(
+                topic, Record(one.key, one.value, one.headers, one.timestamp, base_offset + one.offset)
+            )
+
+    def _place(self, topic: str, record: Record) -> None:
+        known = self.records[topic].setdefault(record.offset, record)
+        if known != record:
+            raise Violation("DL2", f"{topic}: offset {record.offset} has {record}, and had {known}")
+        first = self._offsets.setdefault(record.value, record.offset)
+        if first != record.offset:
+            raise Violation("DL3", f"{topic}: the record at offset {first} is also at {record.offset}")
+        self._ledger.count("DL3")
+
+    def fetched(self, topic: str, offset: int, data: PartitionData, *, is_committed: bool) -> int:
+        """Check the response to a fetch, and return the offset of the next."""
+        aborts = sorted((one.first_offset, one.producer_id) for one in data.aborted_transactions or ())
+        found, end, aborting = set(), offset, set()
+        for batch, header in whole_batches(topic, memoryview(cast("bytes", data.records or b"")), "DL2"):
+            end = max(end, header.last_offset + 1)
+            while aborts and aborts[0][0] <= header.last_offset:
+                aborting.add(aborts.pop(0)[1])
+            if header.is_control:
+                aborting.discard(header.producer_id)
+            for record in () if header.is_control or topic == BRIEF else records_of(batch, self._codecs):
+                self._place(topic, record)
+                found.add(record.offset)
+                if is_committed and header.producer_id not in aborting:
+                    self._show(topic, record)
+        for at in (one for one in range(offset, end) if one in self.records.get(topic, ())):
+            self._ledger.count("DL2")
+            if at not in found:
+                raise Violation("DL2", f"{topic}: a fetch at {offset} lacks the record at {at}")
+        return end
+
+    def _show(self, topic: str, record: Record) -> None:
+        if (record.value or b"").startswith(ABORTED):
+            raise Violation("DL4", f"{topic}: the aborted offset {record.offset} looks committed")
+        self._shown.add(record.value)
+
+    def searched(self, topic: str, timestamp: int, offset: int) -> None:
+        """Check the offset that a search by time has found."""
+        passed = (one for one in self.records[topic].values() if one.offset < offset)
+        if missed := next((one for one in passed if (one.timestamp or 0) >= timestamp), None):
+            raise Violation("DL6", f"{topic}: time {timestamp} gives offset {offset}, not {missed.offset}")
+        self._ledger.count("DL6")
+
+    def started(self, topic: str, start: int) -> None:
+        """Check the offset at which a topic is said to start."""
+        if topic in KEPT and start > 0:
+            raise Violation("DL2", f"{topic} deletes nothing, and is said to start at offset {start}")
+
+    def ended(self, topic: str, start: int, end: int) -> None:
+        """Check the offsets between which a topic could be read at last."""
+        if topic == TRIMMED and start < self.deleted_below:
+            raise Violation("DL5", f"{topic} starts at {start}, and was cut at {self.deleted_below}")
+        if (last := max(self.records[topic], default=-1)) >= end:
+            raise Violation("DL2", f"{topic} ends at {end}, and had offset {last}")
+        self._ledger.count("DL5")
+
+    def all_read(self) -> None:
+        """Check the committed transactions, now that every topic has been read to its end."""
+        if missing := self.committed - self._shown:
+            raise Violation("DL4", f"the committed {sorted(map(str, missing))[:3]} cannot be read")
+        self._ledger.count("DL4", len(self.committed))
+
+    def unsettled(self) -> Iterator[Violation]:
+        """Yield what the brokers have yet to do."""
+        named: set[str] = set()
+        for host in self._world.hosts:
+            node = node_on(host)
+            service = None if node is None else services_of(node.context)["tiering"]
+            if service is None:
+                continue
+            for archiver in service.archivers.values():
+                extents = archiver.extents
+                named.update(extents.at(index).object_id.name for index in range(len(extents)))
+            shard = service.collector.shard
+            if shard is not None and (
+                shard.tails.bundles or shard.tails.producers.keys() - shard.lists.keys()
+            ):
+                yield Violation(
+                    "DL7", f"{host.name} still lists bundles, or the producers of a deleted topic"
+                )
+        store = self._world.store
+        for name in sorted(named.symmetric_difference(store.names)):
+            yield Violation("DL7", f"{name} is missing" if name in named else f"no list names {name}")
+        if store.in_flight:
+            yield Violation("DL7", "the store's requests do not end")

@@ -1,0 +1,320 @@
+"""Writers and readers of diskless topics, and an operator who trims, moves and deletes them."""
+
+from collections.abc import Callable
+from functools import partial
+from typing import Any, Final
+
+from rafka.core.api.end_txn_request import EndTxnRequest
+from rafka.core.api.fetch_request import FetchPartition, FetchRequest, FetchTopic
+from rafka.core.api.init_producer_id_request import InitProducerIdRequest
+from rafka.core.config.remote import tiering
+from rafka.core.config.setting import INT64_MAX
+from rafka.core.errors import ErrorCode
+from rafka.core.metadata.topics.names import REMOTE_EXTENTS
+from rafka.core.node.requests.partition_queries import EARLIEST, LATEST
+from rafka.core.record.builder import Record, build_batch
+from rafka.sim.clients.broker_route import RETRY_MS, BrokerRoute, RoutedClients, RoutedScript
+from rafka.sim.clients.scripted_client import SimClient, Wait, WorkloadScript, WorkloadSubscript
+from rafka.sim.clients.shared_state import SharedState
+from rafka.sim.diskless.oracle import BRIEF, FIRST, KEPT, SECOND, TRIMMED, DisklessOracle
+from rafka.sim.fault_profiles import SURVIVABLE, SWARM, Profile
+from rafka.sim.knobs import Knob
+from rafka.sim.oracles.ledger import Violation
+from rafka.sim.random_streams import RandomStream
+from rafka.sim.receipts.workload import moves
+from rafka.sim.tiering.oracle import ABORTED
+from rafka.sim.tiering.requests import creation, deletion, listed, send, trimmed
+from rafka.sim.tiering.workload import BROKER_SETTINGS as TIERING_SETTINGS
+from rafka.sim.workloads.interface import Workload, WorkloadClients
+from rafka.sim.world.process import MS
+from rafka.sim.world.store import STORE_FAULTS
+from rafka.sim.world.world import World
+
+DISKLESS_WRITERS: Final = Knob(
+    "diskless_writers", "The producers of diskless topics, with readers and an operator."
+)
+BROKER_SETTINGS: Final = TIERING_SETTINGS | {
+    tiering.COMMIT_INTERVAL: "30",
+    tiering.BUNDLE_BYTES: "500",
+    tiering.TAIL_INTERVAL: "1500",
+}
+_DISKLESS: Final = {
+    tiering.DISKLESS: "true",
+    "retention.ms": "-1",
+    "retention.bytes": "-1",
+    "local.retention.ms": "-1",
+    "message.timestamp.after.max.ms": str(INT64_MAX),
+}
+_TOPICS: Final = {
+    FIRST: _DISKLESS | {"local.retention.bytes": "1", "segment.ms": "500"},
+    SECOND: _DISKLESS | {"segment.bytes": str(1 << 20)},
+    TRIMMED: _DISKLESS | {"retention.bytes": "3000", "segment.bytes": str(1 << 20)},
+    BRIEF: _DISKLESS,
+}
+_FUTURE_MS: Final = 1 << 42
+"""No record grows old, so only closed segments and the interval cause extents."""
+_TICK_MS: Final = 70
+"""How far a batch moves its topic's clock."""
+_PATIENCE_NS: Final = 50_000 * MS
+_SAMPLES: Final = 5
+_EMPTY_FETCHES_MAX: Final = 5
+
+
+class DisklessClients(WorkloadClients):
+    """The clients of four topics with one partition each."""
+
+    def __init__(self, world: World, shared: SharedState, chance: RandomStream) -> None:
+        world.book.add_kinds(STORE_FAULTS)
+        self._world = world
+        self._shared = shared
+        self._oracle = DisklessOracle(world, shared.ledger, shared.codecs)
+        self._clients = RoutedClients(world, chance)
+        self._batches = dict.fromkeys(_TOPICS, 0)
+        """How many were built for each topic, which is its clock."""
+        self._repeats: list[tuple[str, bytes]] = []
+        """The only batch of each of some idempotent producers, with its topic."""
+
+    def set_up(self) -> None:
+        """Start the client that creates the topics."""
+        self._clients.start("dl-set-up", self._set_up, timeout_ms=0)
+
+    def factories(self) -> dict[str, Callable[[], SimClient]]:
+        """Return the function that starts the next incarnation of each client."""
+        knobs = self._shared.knobs
+        scripts: dict[str, RoutedScript] = {"dl-operator": self._operate}
+        scripts |= {f"dl-reader-{number}": self._read for number in range(2)}
+        scripts |= {f"dl-producer-{number}": self._produce for number in range(knobs[DISKLESS_WRITERS])}
+        if knobs.nodes > 1:
+            scripts["dl-mover"] = self._move
+        if not knobs.flush_os:  # otherwise a producer id or an epoch may be granted twice
+            scripts |= {"dl-transactor": self._transact, "dl-repeater": self._repeat}
+        return {name: partial(self._clients.start, name, script, 900) for name, script in scripts.items()}
+
+    def drain(self) -> None:
+        """Start the client that moves and reads everything, and waits for the store to be tidy."""
+        self._clients.start("dl-final", self._check_all, timeout_ms=5_000)
+
+    def _set_up(self, name: str, route: BrokerRoute, chance: RandomStream) -> WorkloadScript:
+        while not (yield from route.to_leader(BRIEF, 0)):
+            yield from route.ask(creation(_TOPICS, *_TOPICS))
+        while not (yield from route.to_coordinator(FIRST, 1)):
+            yield Wait(RETRY_MS)
+        while (yield from self._append(route, FIRST, self._batch(name, FIRST, chance))) is None:
+            yield Wait(RETRY_MS)
+
+    # ---- producers -----------------------------------------------------------------------------------
+
+    def _produce(self, name: str, route: BrokerRoute, chance: RandomStream) -> WorkloadScript:
+        """Write without a producer id, and never twice. It stays with a leader for as long as that accepts."""
+        while not self._shared.is_over:
+            topic = chance.one_of(*_TOPICS)
+            for _ in range(chance.one_of(1, 3, 12) if (yield from route.to_leader(topic, 0)) else 0):
+                batch = self._batch(name, topic, chance)
+                offset = yield from send(route, topic, batch, None, chance.one_of(-1, 1))
+                if offset is None:
+                    break
+                self._oracle.acknowledged(topic, batch, offset)
+            yield Wait(chance.below(100) + self._shared.rest_ms)
+
+    def _repeat(self, name: str, route: BrokerRoute, chance: RandomStream) -> WorkloadScript:
+        """Send a batch as a new idempotent producer, or send one again, whether or not it was acknowledged."""
+        while not self._shared.is_over:
+            yield Wait(chance.below(200) + self._shared.rest_ms)
+            if self._repeats and chance.happens(0.6):
+                yield from self._append(route, *chance.one_of(self._repeats[-1], *self._repeats))
+                continue
+            begun = yield from route.ask(InitProducerIdRequest(transactional_id=None), 4)
+            if begun and not begun.error_code:
+                topic = chance.one_of(*KEPT, TRIMMED)
+                fields = {"producer_id": begun.producer_id, "producer_epoch": 0, "base_sequence": 0}
+                self._repeats.append((topic, self._batch(name, topic, chance, b"", fields)))
+                yield from self._append(route, *self._repeats[-1])
+
+    def _transact(self, name: str, route: BrokerRoute, chance: RandomStream) -> WorkloadScript:
+        while not self._shared.is_over:
+            request = InitProducerIdRequest(transactional_id=FIRST, transaction_timeout_ms=2500)
+            begun = (yield from route.to_coordinator(FIRST, 1)) and (yield from route.ask(request, 5))
+            if begun and not begun.error_code:
+                producer = {"producer_id": begun.producer_id, "producer_epoch": begun.producer_epoch}
+                yield from self._run_transaction(name, route, chance, producer)
+            yield Wait(50 + chance.below(200) + self._shared.rest_ms)
+
+    def _run_transaction(
+        self, name: str, route: BrokerRoute, chance: RandomStream, producer: dict[str, Any]
+    ) -> WorkloadSubscript:
+        commits, values = chance.happens(0.5), []
+        for topic in (chance.one_of(FIRST, TRIMMED), SECOND):
+            fields = producer | {"transactional": True, "base_sequence": 0}
+            batch = self._batch(name, topic, chance, b"" if commits else ABORTED, fields)
+            offset = yield from self._append(route, topic, batch, FIRST)
+            if offset is None:
+                return
+            values += [self._oracle.records[topic][offset].value] if topic in KEPT else []
+        yield Wait(chance.one_of(0, 100, 700))
+        request = EndTxnRequest(transactional_id=FIRST, committed=commits, **producer)
+        ended = (yield from route.to_coordinator(FIRST, 1)) and (yield from route.ask(request, 5))
+        if commits and ended and not ended.error_code:
+            self._oracle.committed.update(values)
+
+    def _batch(
+        self, name: str, topic: str, chance: RandomStream, mark: bytes = b"", fields: Any = None
+    ) -> bytes:
+        shared = self._shared
+        self._batches[topic] += 1
+        time_ms = _FUTURE_MS + _TICK_MS * self._batches[topic]
+        records = [
+            Record(None, mark + shared.value(name).encode(), (), time_ms - chance.below(100))
+            for _ in range(chance.one_of(1, 2, 5))
+        ]
+        codec = shared.knobs.codec
+        return bytes(build_batch(records, timestamp=1, codec=codec, codecs=shared.codecs, **fields or {}))
+
+    def _append(
+        self, route: BrokerRoute, topic: str, batch: bytes, owner: str | None = None
+    ) -> WorkloadSubscript:
+        """Produce one batch at its leader, and return its offset; None after a failure."""
+        offset = (yield from route.to_leader(topic, 0)) and (yield from send(route, topic, batch, owner))
+        if offset is not None:
+            self._oracle.acknowledged(topic, batch, offset)
+        return offset
+
+    # ---- readers -------------------------------------------------------------------------------------
+
+    def _read(self, _name: str, route: BrokerRoute, chance: RandomStream) -> WorkloadScript:
+        while not self._shared.is_over:
+            yield Wait(chance.below(100) + self._shared.rest_ms)
+            topic = chance.one_of(*KEPT, TRIMMED)
+            if not (yield from route.to_leader(topic, 0)):
+                continue
+            known, isolation = self._oracle.records[topic], chance.below(2)
+            offset = max(known, default=0) if chance.happens(0.6) else chance.one_of(0, *known)
+            for _ in range(4):
+                if (offset := (yield from self._fetch(route, topic, offset, chance, isolation))) is None:
+                    break
+            if topic in KEPT:
+                time_ms = _FUTURE_MS + chance.below(1 + _TICK_MS * self._batches[topic])
+                if (found := (yield from listed(route, topic, time_ms))) is not None:
+                    self._oracle.searched(topic, time_ms, found)
+                self._oracle.started(topic, (yield from listed(route, topic, EARLIEST)) or 0)
+
+    def _fetch(
+        self, route: BrokerRoute, topic: str, offset: int, chance: RandomStream, isolation: int
+    ) -> WorkloadSubscript:
+        """Return the offset after the records of one fetch; None after a failure."""
+        wanted = FetchPartition(fetch_offset=offset, partition_max_bytes=chance.one_of(1, 300, 1 << 20))
+        topics = [FetchTopic(topic=topic, partitions=[wanted])]
+        is_kept = topic in KEPT and offset in self._oracle.records[topic]  # before the fetch is sent
+        response = yield from route.ask(
+            FetchRequest(topics=topics, max_wait_ms=300, min_bytes=1, isolation_level=isolation), 12
+        )
+        if not response:
+            return None
+        data = response.responses[0].partitions[0]
+        if is_kept and data.error_code == ErrorCode.OFFSET_OUT_OF_RANGE:
+            raise Violation("DL2", f"{topic}: the offset {offset} of a known record is out of range")
+        if data.error_code:
+            return None
+        return self._oracle.fetched(topic, offset, data, is_committed=bool(isolation))
+
+    # ---- the operator --------------------------------------------------------------------------------
+
+    def _operate(self, _name: str, route: BrokerRoute, chance: RandomStream) -> WorkloadScript:
+        knobs, oracle = self._shared.knobs, self._oracle
+        while not self._shared.is_over:
+            yield Wait(100 + chance.below(600))
+            nodes = sorted(range(1, knobs.nodes + 1), key=lambda _: chance.draw())
+            if chance.happens(0.15):
+                yield from route.ask(deletion(BRIEF))
+                yield from route.ask(creation(_TOPICS, BRIEF))
+            elif chance.happens(0.3) and oracle.records[TRIMMED] and (yield from route.to_leader(TRIMMED, 0)):
+                offset = chance.one_of(LATEST, chance.one_of(*list(oracle.records[TRIMMED])[-8:]))
+                oracle.deleted_below = max((yield from trimmed(route, TRIMMED, offset)), oracle.deleted_below)
+            elif knobs.nodes > 1 and not self._shared.rest_ms:
+                topic = chance.one_of(REMOTE_EXTENTS, *KEPT, *_TOPICS)
+                for request in moves(topic, nodes[: knobs.replicas if topic == REMOTE_EXTENTS else 1]):
+                    yield from route.ask(request)
+
+    def _move(self, name: str, route: BrokerRoute, chance: RandomStream) -> WorkloadScript:
+        """Move a partition while a bundle with its piece is under way."""
+        while not self._shared.is_over:
+            yield Wait(50 + chance.below(250) + self._shared.rest_ms)
+            topic = chance.one_of(*KEPT)
+            if not self._shared.rest_ms and (found := (yield from route.to_leader(topic, 0))):
+                yield from send(route, topic, self._batch(name, topic, chance), None, timeout_ms=1)
+                yield Wait(chance.below(40))
+                successor = found.partitions[0].leader_id % self._shared.knobs.nodes + 1
+                yield from route.ask(moves(topic, [successor])[0])
+
+    # ---- the end -------------------------------------------------------------------------------------
+
+    def _check_all(self, name: str, route: BrokerRoute, chance: RandomStream) -> WorkloadScript:
+        until = self._world.time_ns + _PATIENCE_NS
+        for topic in (*KEPT, TRIMMED):
+            while (yield from self._append(route, topic, self._batch(name, topic, chance))) is None:
+                yield from self._bear(Violation("DL8", f"{topic} takes no write"), until)
+            found = yield from route.to_leader(topic, 0)
+            leader = found.partitions[0].leader_id if found else 0
+            yield from route.ask(moves(topic, [leader % self._shared.knobs.nodes + 1])[0])
+            while wrong := (yield from self._unread(route, topic, chance)):
+                yield from self._bear(wrong, until)
+        self._oracle.all_read()
+        for topic, batch in self._repeats[:: 1 + len(self._repeats) // _SAMPLES]:
+            yield from self._append(route, topic, batch)
+        while wrong := next(self._oracle.unsettled(), None):
+            yield from self._bear(wrong, until)
+        self._shared.ledger.count("DL7", len(self._world.store.names))
+        self._shared.ledger.count("DL8")
+
+    def _bear(self, wrong: Violation, until: int) -> WorkloadSubscript:
+        if self._world.time_ns > until:
+            raise wrong
+        yield Wait(300)
+
+    def _unread(self, route: BrokerRoute, topic: str, chance: RandomStream) -> WorkloadSubscript:
+        """Read a whole topic, once no transaction is open in it; return what has prevented that."""
+        offset = start = (yield from route.to_leader(topic, 0)) and (
+            yield from listed(route, topic, EARLIEST)
+        )
+        end = None if start is None else (yield from listed(route, topic, LATEST))
+        if end is None or (yield from listed(route, topic, LATEST, 1)) != end:
+            return Violation("DL8", f"{topic} does not list its offsets, or has an open transaction")
+        self._oracle.started(topic, start)
+        self._oracle.ended(topic, start, end)
+        empty = 0
+        while offset < end:
+            after = yield from self._fetch(route, topic, offset, chance, 1)
+            empty = empty + 1 if after == offset else 0  # the store may take longer than a fetch waits
+            if after is None or empty > _EMPTY_FETCHES_MAX:
+                return Violation("DL8", f"{topic} cannot be read at offset {offset} of {start} to {end}")
+            offset = after
+        return None
+
+
+WORKLOAD: Final = Workload(
+    profile=Profile(
+        "diskless",
+        {**SURVIVABLE, **dict.fromkeys(STORE_FAULTS, SWARM)},
+        knobs={
+            DISKLESS_WRITERS.name: 2,
+            "producers": 1,
+            "readers": 0,
+            "groups": 0,
+            "topics": 1,
+            "has_admin": False,
+            "compacts": False,
+        },
+    ),
+    knobs=[DISKLESS_WRITERS],
+    promises={
+        "DL1": "A diskless batch is in the object store when it is acknowledged",
+        "DL2": "A diskless record that was acknowledged or read stays at its offset",
+        "DL3": "A retry is stored once, whichever broker leads its diskless partition",
+        "DL4": "Transactions on diskless topics are read as they were decided",
+        "DL5": "Deleted records of a diskless topic do not come back",
+        "DL6": "A search by time in a diskless topic passes no record",
+        "DL7": "No bundle is left in the end, and the store has no orphan and lacks no object",
+        "DL8": "A diskless partition takes writes and can be read, on any broker",
+    },
+    clients=DisklessClients,
+    settings=BROKER_SETTINGS,
+)

@@ -1,0 +1,348 @@
+"""Diskless topics on one broker: when a write is acknowledged, what a lost cache costs, and what is refused."""
+
+from random import Random
+
+import pytest
+
+from rafka.core.api.create_topics_request import CreatableTopic, CreatableTopicConfig, CreateTopicsRequest
+from rafka.core.api.update_extents_request import UpdateExtentsRequest
+from rafka.core.config.settings import Settings
+from rafka.core.coordinator.extents import shard
+from rafka.core.coordinator.extents.shard import ExtentOperation
+from rafka.core.effects import Pause
+from rafka.core.errors import ErrorCode
+from rafka.core.metadata.image import BROKER
+from rafka.core.node.requests.partition_queries import EARLIEST, LATEST
+from rafka.core.node.services import services_of
+from rafka.core.node.tiering.diskless import service
+from rafka.core.record.builder import Record, build_batch
+from rafka.core.recording.frozen import freeze, thaw
+from rafka.core.store.bundles import BundlePiece, bundle_id_of
+from rafka.core.store.failures import StoreFailure
+from rafka.net.assembly import limits_of
+from rafka.net.kafka.session import request_bytes
+from tests.core.node.encryption.test_encrypted_topics import A, alter
+from tests.core.node.erasure.test_erasure import erase
+from tests.core.node.requests.test_fetch import values
+from tests.core.node.requests.test_produce import only, producing
+from tests.core.node.tiering.test_archiving import delete
+from tests.core.node.tiering.test_descriptions import report
+from tests.core.node.tiering.test_forks import create, fork, read
+from tests.core.node.tiering.test_remote_reads import shared
+from tests.core.node.tiering.tiered import VALUES, Tiered, time_of
+from tests.core.node.world import World
+
+COMMIT_MS, UPLOAD_MS = 250, 60_000
+
+
+def batch(offset, **fields):
+    return build_batch([Record(None, b"%d" % offset)], timestamp=time_of(offset), **fields)
+
+
+class Diskless(Tiered):
+    """Its one segment stays open, so only the interval causes an extent."""
+
+    def __init__(self, topic=None, partitions=1, **settings):
+        topic = {"diskless_enable": "true", "local_retention_ms": "-1", "segment_ms": str(1 << 40)} | (
+            topic or {}
+        )
+        slow = {
+            "diskless_upload_interval_ms": str(UPLOAD_MS),
+            "log_retention_check_interval_ms": "600000",
+            "remote_log_manager_task_interval_ms": "5000",
+            "remote_log_orphan_check_interval_ms": "600000",
+        }
+        super().__init__(topic, partitions, **slow | settings)
+
+    def send(self, records, index=0, **more):
+        client = self.connect()
+        client.send(producing(self.id, records, index=index, **more))
+        self.run()
+        return client
+
+    def produce(self, records, **more):
+        return only(self.connect().ask(producing(self.id, records, **more), wait_ms=COMMIT_MS))
+
+    def write(self, offset, index=0, **fields):
+        assert self.produce(batch(offset, **fields), index=index).base_offset == offset
+
+    def lose_caches(self):
+        """Crash, and start again without any file of the topic."""
+        self.disk.crash(Random(1))
+        for name in [name for name in self.disk.files if name.startswith("jobs-")]:
+            del self.disk.files[name]
+        self.boot()
+        self.wait(100)
+
+    @property
+    def bundles(self):
+        return [name for name in self.store.names if bundle_id_of(name)]
+
+    def ask_shard(self, operation, **fields):
+        return self.connect().ask(UpdateExtentsRequest(operation=operation, topic_id=self.id, **fields))
+
+
+@pytest.mark.parametrize("acks", [1, -1])
+def test_a_write_is_neither_acknowledged_nor_shown_before_it_is_in_the_store(acks):
+    world = Diskless()
+    world.stalled = []
+    clients = [
+        world.send(batch(0, producer_id=7, producer_epoch=0, base_sequence=0), acks=acks) for _ in "ab"
+    ]
+    world.wait(500)
+    assert ([one.answers() for one in clients], world.read(), world.listed(LATEST)) == ([{}, {}], [], 0)
+    world.unstall()
+    assert [only(*one.answers().values()).base_offset for one in clients] == [0, 0]
+    assert (world.read(), len(world.bundles)) == (VALUES[:1], 1)
+
+
+def test_all_partitions_share_one_put_for_each_interval_and_one_get_for_each_bundle():
+    world = Diskless(partitions=20)
+    world.write(0)
+    for offset in range(3):
+        clients = [world.send(batch(offset), index) for index in range(1, 20)]
+        world.wait(COMMIT_MS)
+        assert {only(*one.answers().values()).base_offset for one in clients} == {offset}
+    world.wait(5000)
+    assert world.store.requests["put"] == 1 + 3
+    world.lose_caches()
+    assert [one.high_watermark for one in world.node.partitions.by_name("jobs").values()] == [1] + [3] * 19
+    assert world.store.requests["get"] < 19
+
+
+def test_a_connection_may_have_many_more_produces_open_than_other_requests():
+    world = Diskless()
+    world.server.limits = limits_of(Settings.from_pairs(world.pairs), unanswered_max=4)
+    client, request = world.connect(), producing(world.id, batch(0))
+    one = request_bytes(request, api_key=0, version=13, correlation_id=1, client_id=None)
+    client.raw(one * 50)
+    pause, unread = world.server.drain()
+    assert (pause, len(unread.data), world.log.log_end_offset) == (Pause(client.conn), 14 * len(one), 4 + 32)
+
+
+def test_a_refusal_during_a_takeover_names_no_address():
+    world = Diskless().fill()
+    world.stalled = []
+    world.restart()
+    response = world.connect().ask(producing(world.id, batch(0)))
+    assert (only(response).error_code, response.node_endpoints) == (ErrorCode.NOT_LEADER_OR_FOLLOWER, [])
+
+
+def test_a_full_bundle_does_not_wait_for_the_interval():
+    world = Diskless(partitions=3, produce_buffer_max_bytes="1")
+    clients = [world.send(batch(offset), offset % 3) for offset in range(9)]
+    assert [only(*one.answers().values()).base_offset for one in clients] == [0, 0, 0, 1, 1, 1, 2, 2, 2]
+
+
+@pytest.mark.parametrize("extent_after", [0, 5, 12])
+def test_a_lost_cache_loses_no_record_no_time_and_no_producer(extent_after):
+    world = Diskless()
+    for offset in range(len(VALUES)):
+        world.write(offset, producer_id=offset, producer_epoch=0, base_sequence=0)
+        world.wait(UPLOAD_MS if offset + 1 == extent_after else 0)
+    assert len(world.bundles) == len(VALUES) - extent_after
+    world.lose_caches()
+    assert (world.log.log_start_offset, world.listed(EARLIEST), world.read()) == (extent_after, 0, VALUES)
+    assert [world.listed(time_of(offset)) for offset in range(len(VALUES))] == list(range(len(VALUES)))
+    world.write(2, producer_id=2, producer_epoch=0, base_sequence=0)
+    world.write(12)
+
+
+def test_a_record_that_only_the_cache_had_is_dropped():
+    world = Diskless(remote_log_orphan_check_interval_ms="10000").fill()
+    world.stalled = []
+    world.send(batch(11))
+    world.wait(COMMIT_MS)
+    late, world.stalled = world.stalled, None
+    world.restart()
+    world.wait(100)
+    world.write(12)
+    assert world.read() == [*VALUES, b"12"]
+    for effect in late:
+        world.store.submit(effect, "host", world.disk, lambda: True, lambda _: None)
+    assert len(world.bundles) == 14
+    world.wait(40_000)
+    assert len(world.bundles) == 13, "the put that landed late is collected, and no other"
+
+
+def test_a_share_group_reads_extents_and_bundles():
+    world = Diskless()
+    for offset in range(len(VALUES)):
+        world.write(offset)
+        world.wait(UPLOAD_MS if offset == 5 else 0)
+    world.lose_caches()
+    assert shared(world) == (dict.fromkeys(range(len(VALUES)), 1), VALUES)
+
+
+def test_a_deletion_inside_a_batch_outlasts_the_cache():
+    world = Diskless()
+    world.produce(build_batch([Record(None, one) for one in VALUES], timestamp=time_of(0)))
+    assert world.delete_before(5) == 5
+    world.lose_caches()
+    assert (world.listed(EARLIEST), world.listed(LATEST)) == (5, 12)
+    assert (world.fetch(4).error_code, values(world.fetch(5))) == (ErrorCode.OFFSET_OUT_OF_RANGE, VALUES)
+
+
+def test_retention_and_deletion_leave_nothing_in_the_store():
+    world = Diskless().fill()
+    assert world.alter(retention_ms="1", local_retention_ms="-2") is None
+    world.wait(6000)
+    assert (world.listed(EARLIEST), world.store.names) == (12, [])
+    world.write(12)
+    assert not delete(world, "jobs")
+    tails = world.service.collector.shard.tails
+    assert (world.store.names, tails.bundles, tails.producers) == ([], {}, {})
+
+
+@pytest.mark.pure
+def test_a_large_tail_gets_its_extent_early_and_a_long_one_is_read_in_pages(monkeypatch):
+    monkeypatch.setattr(service, "TAIL_BYTES", 7 * len(batch(0)))
+    monkeypatch.setattr("rafka.core.coordinator.extents.tails.PIECES_MAX", 2)
+    world = Diskless().fill()
+    world.lose_caches()
+    assert (world.log.log_start_offset, len(world.bundles), world.read()) == (7, 5, VALUES)
+
+
+def test_an_outage_refuses_writes_after_a_while_and_is_reported():
+    world = Diskless()
+    world.store.failing = StoreFailure.DENIED
+    client = world.send(batch(0))
+    world.wait(11_000)
+    assert only(*client.answers().values()).error_code == ErrorCode.REQUEST_TIMED_OUT
+    assert world.produce(batch(1), acks=1).error_code == ErrorCode.NOT_ENOUGH_REPLICAS
+    assert report(world).problems()[-1].endswith("writes are refused, since no bundle is stored: denied")
+    world.store.failing = None
+    world.wait(12_000)
+    world.write(1)
+    assert (world.read(), report(world).problems()) == (VALUES[:2], [])
+
+
+@pytest.mark.parametrize("harm", ["damaged", "missing"])
+def test_a_harmed_bundle_stops_only_its_partitions_until_it_is_back(harm):
+    world = Diskless(partitions=2)
+    world.write(0, index=0)
+    (name,) = world.bundles
+    world.write(0, index=1)
+    intact = world.store.objects[name]
+    world.store.lose(name) if harm == "missing" else world.store.plant(name, intact[:-1] + b"?")
+    world.lose_caches()
+    world.wait(11_000)
+    world.write(1, index=1)
+    assert world.produce(batch(1)).error_code == world.fetch(0).error_code == ErrorCode.NOT_LEADER_OR_FOLLOWER
+    assert f"partition 0: it is offline until its log is rebuilt: object {harm}: {name}" in "".join(
+        report(world).problems()
+    )
+    world.store.plant(name, intact)
+    world.wait(1000)
+    assert world.read() == VALUES[:1]
+
+
+def test_a_damaged_cache_is_rebuilt():
+    world = Diskless().fill()
+    world.log.mark_damaged()
+    world.wait(1000)
+    assert ("warning", "replica begun anew") in world.notes
+    world.write(12)
+    assert world.read() == [*VALUES, b"12"]
+
+
+@pytest.mark.parametrize("asks", ["write", "gap", "fetch"])
+def test_a_deposed_leader_confirms_nothing(asks):
+    world = Diskless()
+    world.write(0, producer_id=7, producer_epoch=0, base_sequence=0)
+    world.wait(1000)
+
+    def answer(sequence):
+        if asks == "fetch":
+            return world.connect().ask(world.want((0, 5)), wait_ms=2000).responses[0].partitions[0].error_code
+        return world.produce(batch(1, producer_id=7, producer_epoch=0, base_sequence=sequence)).error_code
+
+    if asks != "write":
+        assert answer(3) in (ErrorCode.OUT_OF_ORDER_SEQUENCE_NUMBER, ErrorCode.OFFSET_OUT_OF_RANGE)
+    assert not world.ask_shard(ExtentOperation.OPEN, leader_epoch=9).error_code
+    assert answer(1 if asks == "write" else 3) == ErrorCode.NOT_LEADER_OR_FOLLOWER
+    assert world.ask_shard(ExtentOperation.TAIL, leader_epoch=9).wanted_offset == 1
+
+
+def test_the_shard_takes_only_the_next_piece_and_each_once():
+    world = Diskless().fill()
+    generation = world.ask_shard(ExtentOperation.TAIL).generation
+
+    def commit(nonce, start, age=0, copies=1):
+        piece = BundlePiece(generation - age, nonce, world.id, 0, 0, start, start + 1, 0, 70, 0)
+        answer = world.ask_shard(ExtentOperation.COMMIT, extents=piece.row * copies)
+        return answer.error_code or list(answer.extents)
+
+    assert [commit(1, 11), commit(2, 13), commit(3, 12), commit(3, 12), commit(4, 12)] == [
+        [0],
+        [0],
+        [1],
+        [1],
+        [0],
+    ]
+    assert commit(5, 13, age=2) == shard.STALE
+    assert commit(6, 13, copies=0) == commit(6, 13, copies=2) == ErrorCode.INVALID_REQUEST
+    assert world.ask_shard(ExtentOperation.TAIL).wanted_offset == 13
+
+
+def test_the_store_gets_only_ciphertext():
+    world = Diskless(topic={"encryption_key": "a"}, encryption_keys=A)
+    assert not world.produce(build_batch([Record(None, b"secret")], timestamp=time_of(0))).error_code
+    world.lose_caches()
+    assert [b"secret" in data for data in world.store.objects.values()] == [False]
+    assert world.read() == [b"secret"]
+
+
+def test_a_fork_is_a_tiered_topic_with_all_that_was_acknowledged():
+    world = Diskless().fill()
+    assert fork(world) is None
+    assert (read(world, "copy"), world.node.image.log_config("copy").is_diskless) == (VALUES, False)
+    assert "A fork is tiered" in fork(world, "other", diskless_enable="true")
+
+
+@pytest.mark.parametrize(
+    ("settings", "complaint"),
+    [
+        ({"cleanup_policy": "compact"}, "a compacted topic cannot be diskless"),
+        ({"receipts": "on"}, "cannot have receipts"),
+        ({"remote_storage_enable": "false"}, "always tiered"),
+        ({"remote_log_copy_disable": "true", "local_retention_bytes": "-2"}, "always tiered"),
+        ({"diskless_enable": "false"}, "cannot change once a topic exists"),
+    ],
+)
+def test_settings_that_do_not_go_with_it_are_refused(settings, complaint):
+    assert complaint in Diskless().alter(**settings)
+
+
+def test_other_combinations_are_refused_by_name():
+    world = Diskless()
+    world.create("plain")
+    assert "cannot change" in alter(world.connect(), "plain", diskless_enable="true")
+    assert "needs an object store" in create(World().connect(), "t", diskless_enable="true")
+    assert "diskless topic" in erase(world, b"key", topic="jobs").error_message
+    assert "diskless topics, such as jobs" in alter(world.connect(), "", BROKER, backup_enable="true")
+    configs = [CreatableTopicConfig(name="diskless.enable", value="true")]
+    copied = CreatableTopic(name="t", num_partitions=1, replication_factor=3, configs=configs)
+    assert (
+        "has one replica" in world.connect().ask(CreateTopicsRequest(topics=[copied])).topics[0].error_message
+    )
+    assert not delete(world, "jobs")
+    assert alter(world.connect(), "", BROKER, backup_enable="true") is None
+    assert "rafka backup disable" in create(world.connect(), "t", diskless_enable="true")
+
+
+def test_a_cluster_without_diskless_topics_has_no_service_and_no_generation():
+    world = Tiered().fill()
+    assert (services_of(world.node.context)["diskless"], world.service.collector.shard.tails.generation) == (
+        None,
+        0,
+    )
+
+
+@pytest.mark.pure
+def test_a_node_with_diskless_topics_can_be_frozen():
+    world = Diskless().fill()
+    world.server = thaw(freeze(world.server, world.chance), world.chance)
+    world.node = world.server.node
+    world.write(12)
+    assert world.read() == [*VALUES, b"12"]
