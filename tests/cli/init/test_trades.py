@@ -100,6 +100,8 @@ def test_a_fill_is_booked_once_however_it_was_logged(project, tmp_path, form):
         ),
         (FILL.replace("54=1", "54=8"), None, "neither a buy nor a sale"),
         (FILL + "442=3|", None, "multileg"),
+        (FILL + "423=9|", None, "PriceType (423) is '9'"),
+        (FILL + "202=high|", None, "StrikePrice (202) is 'high'"),
         (FILL.replace("150=F", "150=H"), None, "lacks ExecRefID"),
     ],
 )
@@ -170,11 +172,29 @@ def test_nothing_is_rounded_and_each_contract_is_a_position(project):
     assert positions(driver) == BOUGHT | {"DESK|FAKE 203003|EUR": (1, Decimal(f"-{large}"), cash)}
 
 
-def test_futures_of_one_symbol_and_two_maturities_are_not_netted(project):
+@pytest.mark.parametrize(
+    ("bought", "sold", "names"),
+    [
+        ("167=FUT|48=81|", "167=FUT|48=82|", ["81", "82"]),
+        ("461=FXXXXX|48=81|", "461=FXXXXX|48=82|", ["81", "82"]),
+        ("167=TBOND|48=81|", "167=TBOND|48=82|", ["81", "82"]),
+        ("541=20400215|223=2.50|", "541=20400215|223=4|", ["20400215 2.5", "20400215 4"]),
+        ("461=OCASPS|200=203003|202=9|", "461=OPASPS|200=203003|202=9|", ["203003 1 9", "203003 0 9"]),
+        ("461=OCASPS|200=203003|202=9|", "201=1|200=203003|202=9.00|", []),
+        ("167=CS|48=81|", "461=ESXXXX|48=82|", []),
+    ],
+)
+def test_only_trades_of_one_instrument_are_netted(project, bought, sold, names):
     report, sale = project.generate.report, FILL.replace("54=1", "54=2")
-    driver = fed(project, report(1, "A", FILL + "167=FUT|48=81|"), report(2, "B", sale + "167=FUT|48=82|"))
-    quantities = {name: one[1] for name, one in positions(driver).items()}
-    assert quantities == {"DESK|FAKE 81|EUR": 3, "DESK|FAKE 82|EUR": -3}
+    driver = fed(project, report(1, "A", FILL + bought), report(2, "B", sale + sold))
+    quantities = {name: one[1] for name, one in positions(driver).items() if one[1]}
+    assert quantities == {f"DESK|FAKE {name}|EUR": one for name, one in zip(names, (3, -3), strict=False)}
+    assert driver.read("trades.dlq", "text") == []
+
+
+def test_a_price_in_percent_counts_a_hundredth(project):
+    driver = fed(project, project.generate.report(1, "A", FILL + "423=1|"))
+    assert positions(driver) == {"DESK|FAKE|EUR": (1, 3, Decimal("-0.303"))}
 
 
 def test_a_trade_in_another_kind_of_report_is_not_passed_over(project):

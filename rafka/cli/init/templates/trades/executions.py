@@ -13,7 +13,12 @@ EXACT = Context(prec=120)
 NUMBER = re.compile(r"-?(\d{1,20}(\.\d{0,20})?|\.\d{1,20})")
 SIGNS = {"1": "", "3": "", "2": "-", "4": "-", "5": "-", "6": "-"}
 """By Side: buy and buy minus; sell, sell plus, sell short and sell short exempt."""
-DERIVATIVES = ("FUT", "OPT", "OOF")
+ONE_FOR_A_SYMBOL = ("", "NONE", "CS", "ETF", "MF", "FOR", "FXSPOT")
+"""The SecurityTypes in which a symbol is one instrument: shares, funds and currencies."""
+PUT_OR_CALL = {"OP": "0", "OC": "1"}
+"""PutOrCall, by the beginning of the CFICode."""
+PRICE_SCALES = {"1": -2, "2": 0}
+"""Powers of ten, by PriceType: a percentage of the face value, as for bonds, and a price per unit."""
 KINDS = {"1": "fill", "2": "fill", "F": "fill", "G": "correction", "H": "bust"}
 KINDS_OF_4_2 = {"1": "bust", "2": "correction", "3": None}
 """By ExecTransType, which comes before ExecType. 3 is an answer to a request for the status."""
@@ -46,6 +51,28 @@ def _number(fields: FixFields, tag: str, name: str) -> str:
     return f"{Decimal(value).normalize(EXACT):f}"
 
 
+def _price(fields: FixFields) -> str:
+    """Return the price of one unit of the quantity."""
+    if (kind := fields.get("423", "2")) not in PRICE_SCALES:
+        raise BadReport(f"its PriceType (423) is {kind!r:.10}, which is neither per unit nor a percentage")
+    return f"{Decimal(_number(fields, '31', 'LastPx')).scaleb(PRICE_SCALES[kind], EXACT):f}"
+
+
+def _instrument(fields: FixFields) -> str:
+    """Return the symbol, with what tells this instrument from others of that symbol."""
+    if (symbol := fields.get("55")) in (None, "", "[N/A]"):
+        symbol = _required(fields, "48", "Symbol (55) and SecurityID")
+    code = fields.get("461", "")  # some venues send the CFICode in place of SecurityType and PutOrCall
+    side = fields.get("201") or PUT_OR_CALL.get(code[:2], "")
+    strike = _number(fields, "202", "StrikePrice") if fields.get("202") else ""
+    coupon = _number(fields, "223", "CouponRate") if fields.get("223") else ""
+    terms = [*(fields.get(tag, "") for tag in ("65", "200", "205", "541")), side, strike, coupon]
+    is_one_of_many = fields.get("167", "") not in ONE_FOR_A_SYMBOL or code.startswith(("F", "O", "D"))
+    if is_one_of_many and not fields.keys() & {"200", "541"} and fields.get("48", symbol) != symbol:
+        terms.append(fields["48"])  # some venues have one symbol for all maturities
+    return " ".join(filter(None, [symbol, *terms]))
+
+
 def _fill(fields: FixFields) -> tuple[str, str, str]:
     if fields.get("442") == "3":
         raise BadReport("it is a multileg trade as a whole, and only legs are booked")
@@ -53,17 +80,8 @@ def _fill(fields: FixFields) -> tuple[str, str, str]:
         raise BadReport(f"its Side (54) is {side!r:.10}, which is neither a buy nor a sale")
     if (quantity := _number(fields, "32", "LastQty")) == "0" or quantity.startswith("-"):
         raise BadReport(f"its LastQty (32) is {quantity}")
-    if (symbol := fields.get("55")) in (None, "", "[N/A]"):
-        symbol = _required(fields, "48", "Symbol (55) and SecurityID")
-    contract = [fields[tag] for tag in ("65", "200", "205", "541", "201", "202") if tag in fields]
-    if (
-        fields.get("167") in DERIVATIVES
-        and not fields.keys() & {"200", "541"}
-        and fields.get("48", symbol) != symbol
-    ):
-        contract.append(fields["48"])  # some venues have one symbol for all maturities
-    position = SEPARATOR.join((fields.get("1", ""), " ".join([symbol, *contract]), fields.get("15", "")))
-    return position, SIGNS[side] + quantity, _number(fields, "31", "LastPx")
+    position = SEPARATOR.join((fields.get("1", ""), _instrument(fields), fields.get("15", "")))
+    return position, SIGNS[side] + quantity, _price(fields)
 
 
 def _report(fields: FixFields, kind: str) -> TradeReport:
