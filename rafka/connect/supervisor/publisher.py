@@ -23,7 +23,10 @@ CONFIGS = {
 
 
 class StatusPublisher:
-    """Publishes each status when it has changed, or is due to be repeated, and once more at `close`."""
+    """Publishes each status when it has changed, or is due to be repeated, and once more at `close`.
+
+    One that leaves `statuses` gets a tombstone.
+    """
 
     def __init__(
         self, cluster: ConnectCluster, statuses: Sequence[ConnectorStatus], log: Callable[[str], None]
@@ -56,10 +59,13 @@ class StatusPublisher:
                 return
 
     def _publish(self, producer: Producer) -> None:
-        now_ms = time.time_ns() // 1_000_000
+        now_ms, statuses = time.time_ns() // 1_000_000, list(self._statuses)
+        for key in self._sent.keys() - {one.key for one in statuses}:
+            producer.confirmed(producer.enqueue(STATUS_TOPIC, None, key=key, partition=0))
+            del self._sent[key]
         due = [
             attrs.evolve(one, reported_ms=now_ms)
-            for one in self._statuses
+            for one in statuses
             if (last := self._sent.get(one.key)) is None
             or last != one
             or abs(now_ms - last.reported_ms) > REPEAT_MS

@@ -175,8 +175,10 @@ class TransformCatalog:
         self._write(dict.fromkeys(self._keys(f"{name}/")))
 
     def statuses(self) -> list[ConnectorStatus]:
-        """Return what the workers of all pipelines have last reported."""
-        return self._admin.perform(lambda net: connector_statuses(net.topology, Compression()), STATUS_TOPIC)
+        """Return the last reports of the transforms' workers, but none from before a transform's last deployment."""
+        since = {one.pipeline: one.deployed_ms for one in self.definitions.values()}
+        found = self._admin.perform(lambda net: connector_statuses(net.topology, Compression()), STATUS_TOPIC)
+        return [one for one in found if one.pipeline in since and one.reported_ms >= since[one.pipeline]]
 
     def lag(self, definition: TransformDefinition) -> int | None:
         """Return the offsets that a transform has yet to commit; None if its topic is missing or hidden."""

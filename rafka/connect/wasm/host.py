@@ -162,6 +162,8 @@ class TransformHost(Supervisor):
                 worker.finish(at_once=self.stop_requests > 1)
                 if worker.has_ended and not self.stop_requests:
                     del self._workers[name]
+                    if name not in wanted or wanted[name].pipeline != definition.pipeline:
+                        self.statuses[:] = [one for one in self.statuses if one is not worker.status]
                     if name not in wanted or wanted[name].version != definition.version:
                         self._follower.file_of(definition).unlink(missing_ok=True)
             elif self._once:
