@@ -39,24 +39,34 @@ class Hl7Segment:
     def __init__(self, line: str, marks: str, encoding: str) -> None:
         self.name, self._marks, self._encoding = line[:3], marks, encoding
         self.fields = line.split(marks[0])
+        self._split: dict[int, list[str]] = {}
         if self.name == "MSH":
             self.fields.insert(1, marks[0])
 
     def repeats(self, field: int) -> int:
         """Return the number of a field's repetitions; 0 if it is empty."""
-        content = self.fields[field] if field < len(self.fields) else ""
-        return content.count(self._marks[2]) + 1 if content else 0
+        return len(self._repetitions(field))
 
-    def get(self, field: int, component: int = 1, subcomponent: int = 1, *, repeat: int = 1) -> str:
-        """Return a value with its escapes resolved; "" if it is absent, or HL7's null."""
-        text = self.fields[field] if field < len(self.fields) else ""
+    def _repetitions(self, field: int) -> list[str]:
+        if field not in self._split:
+            content = self.fields[field] if field < len(self.fields) else ""
+            self._split[field] = content.split(self._marks[2]) if content else []
+        return self._split[field]
+
+    def get(
+        self, field: int, component: int | None = 1, subcomponent: int | None = 1, *, repeat: int = 1
+    ) -> str:
+        """Return a value with its escapes resolved; "" if it is absent, or HL7's null.
+
+        None takes all components or subcomponents with their marks, for text whose sender has not escaped those.
+        """
         if self.name == "MSH" and field <= 2:
-            return text
-        for mark, number in zip(
-            self._marks[2:0:-1] + self._marks[4], (repeat, component, subcomponent), strict=True
-        ):
-            parts = text.split(mark)
-            text = parts[number - 1] if number <= len(parts) else ""
+            return self.fields[field]
+        text = "".join(self._repetitions(field)[repeat - 1 : repeat])
+        for mark, number in ((self._marks[1], component), (self._marks[4], subcomponent)):
+            if number is None:
+                break
+            text = "".join(text.split(mark, number)[number - 1 : number])
         if (escape := self._marks[3]) in text:
             return re.sub("{0}([^{0}]*){0}".format(re.escape(escape)), self._unescaped, text)
         return "" if text == '""' else text

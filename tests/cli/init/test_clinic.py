@@ -42,8 +42,8 @@ def observed(project, kind, value, *before):
 
 def test_a_stay_is_one_encounter_that_later_messages_replace(project):
     message, visit = project.generate.message, project.generate.visit
-    admitted, discharged = visit("V", "203001020830"), visit("V", "203001020830", "20300103101500.12-0500")
-    sent = [message(f"ADT^{event}", "1", 7, one) for event, one in [("A01", admitted), ("A08", discharged)]]
+    admitted, ended = visit("V", "203001020830"), visit("V", "203001020830", "20300103101500.12-0500")
+    sent = [message(f"ADT^{event}", "1", 7, one) for event, one in [("A01", admitted), ("A08", ended)]]
     patient, first, _, last = resources(fed(project, sent[0], sent[1].replace(b"\r", b"\n")))
     assert patient == {
         "resourceType": "Patient",
@@ -55,6 +55,40 @@ def test_a_stay_is_one_encounter_that_later_messages_replace(project):
     }
     period = {"start": "2030-01-02T08:30:00+01:00", "end": "2030-01-03T10:15:00-05:00"}
     assert (first["status"], last) == ("in-progress", first | {"status": "finished", "period": period})
+
+
+PERIODS = [
+    ("20300102", "203001021030", {"start": "2030-01-02", "end": "2030-01-02"}),
+    ("203001020830", "20300102", {"start": "2030-01-02", "end": "2030-01-02"}),
+    ("20300102", "203001041030", {"start": "2030-01-02", "end": "2030-01-04T10:30:00+01:00"}),
+]
+
+
+def discharged(project, start, end):
+    return project.generate.message("ADT^A03", "1", 7, project.generate.visit("V", start, end))
+
+
+@pytest.mark.parametrize(("start", "end", "period"), PERIODS)
+def test_a_stay_within_a_day_has_the_precision_of_its_coarser_end(project, start, end, period):
+    assert resources(fed(project, discharged(project, start, end)))[1]["period"] == period
+
+
+@pytest.mark.parametrize(
+    ("start", "end", "reason"),
+    [
+        ("203001020830", "203001020900+0300", "before the admission"),
+        ("20300103", "203001020830", "before the admission"),
+        ("203001020830+1500", "", "PV1-44 is no time"),
+    ],
+)
+def test_a_stay_that_a_fhir_server_would_refuse_is_a_dead_letter(project, start, end, reason):
+    (letter,) = fed(project, discharged(project, start, end)).records("clinic.dlq", "bytes")
+    assert reason in reason_of(letter)
+
+
+def test_a_report_of_very_many_lines_is_read(project):
+    (observation,) = resources(fed(project, observed(project, "TX", "~".join("a" * 100_000))))
+    assert observation["valueString"] == "\n".join("a" * 100_000)
 
 
 def test_a_time_without_any_zone_is_not_given_one(project):
@@ -110,6 +144,30 @@ VALUES = [
         {"coding": [{"system": "http://snomed.info/sct", "code": "1"}], "text": "One"},
     ),
     ("NM", '""', "valueQuantity", None),
+    ("TX", "Seen in A&E~10^5 cfu \\T\\ more", "valueString", "Seen in A&E\n10^5 cfu & more"),
+    ("CE", "^Rods & cocci", "valueCodeableConcept", {"text": "Rods & cocci"}),
+    (
+        "CWE",
+        "^^^NOT  SEEN^None^L",
+        "valueCodeableConcept",
+        {"coding": [{"code": "NOT SEEN"}], "text": "None"},
+    ),
+    ("CNE", "^^^^^^^^Cloudy", "valueCodeableConcept", {"text": "Cloudy"}),
+    (
+        "CE",
+        "P^^L^1^^SCT",
+        "valueCodeableConcept",
+        {"coding": [{"code": "P"}, {"system": "http://snomed.info/sct", "code": "1"}]},
+    ),
+    (
+        "SN",
+        "<^1^:^64",
+        "valueRatio",
+        {"numerator": {"value": 1, "comparator": "<", "unit": "mg"}, "denominator": {"value": 64}},
+    ),
+    ("SN", "^2^-^5", "valueRange", {"low": {"value": 2, "unit": "mg"}, "high": {"value": 5, "unit": "mg"}}),
+    ("SN", "^2^+", "valueString", "2+"),
+    ("DT", "20300102", "valueDateTime", "2030-01-02"),
 ]
 
 
@@ -120,11 +178,45 @@ def test_a_result_keeps_its_value_and_its_digits(project, kind, value, element, 
 
 
 @pytest.mark.parametrize(
+    ("sent", "unit"),
+    [("10^9/L", "10^9/L"), ("x10\\S\\9/L", "x10^9/L"), ("^mg/dL", "mg/dL"), ("g^gram^L", "g")],
+)
+def test_a_number_keeps_its_unit(project, sent, unit):
+    content = observed(project, "NM", "5").replace(b"|mg|", f"|{sent}|".encode())
+    assert resources(fed(project, content))[0]["valueQuantity"] == {"value": 5, "unit": unit}
+
+
+def test_a_result_replaces_only_that_of_the_same_order_and_test(project):
+    first = observed(project, "NM", "5")
+    sent = [
+        first.replace(b"|O|", b"|O^^|").replace(b"|||F", b"|||A"),
+        first.replace(b"|O|", b"|O^OTHER-LAB|"),
+    ]
+    sent += [first.replace(b"T^Test", test) for test in (b"^^^K", b"^^^NA", b"^Sodium")]
+    original, amended, *others = resources(fed(project, first, *sent))
+    assert amended == original | {"status": "amended"}
+    assert len({one["id"] for one in [original, *others]}) == 5
+
+
+def test_an_update_before_the_admission_leaves_a_stay_planned(project):
+    stay = project.generate.visit("V", "").replace("|I|", "|P|")
+    assert (
+        resources(fed(project, project.generate.message("ADT^A08", "1", 7, stay)))[1]["status"] == "planned"
+    )
+
+
+@pytest.mark.parametrize(
     ("old", "new", "reason"),
     [
         (b"||5|", b"||5,5|", "not one number"),
         (b"||5|", b"||5~6|", "several values"),
-        (b"NM|T^Test||5", b"SN|T^Test||^1^:^64", "not one number"),
+        (b"||5|", b"||5^^6|", "not one number"),
+        (b"||5|", b"||5&6|", "not one number"),
+        (b"NM|T^Test||5", b"SN|T^Test||^1^:", "not one number"),
+        (b"NM|T^Test||5", b"SN|T^Test||^5^-^2", "no number, ratio or range"),
+        (b"NM|T^Test||5", b"XAD|T^Test||^^^^12345", "OBX-2 is not mapped"),
+        (b"5|mg|||||F", b"|mg|||||U", "without the value"),
+        (b"OBX", b"NTE", "no result"),
         (b"|NM|", b"|XAD|", "OBX-2 is not mapped"),
         (b"|||F", b"|||Q", "known status"),
         (b"OBR|1||O|T", b"OBR|1|||T", "no order"),
@@ -172,7 +264,8 @@ def test_research_gets_no_names_or_free_text_and_hears_of_a_withdrawal(project):
     granted = generate.message(
         "ADT^A01", "1", 7, generate.visit("V-1", "2030"), generate.consent("A", "2030")
     )
-    texts = [observed(project, kind, "1^Zoe") for kind in ("ST", "CE")]
+    values = [("ST", "1^Zoe"), ("CE", "1^Zoe^SCT"), ("CE", "Called Zoe"), ("DT", "19570214")]
+    texts = [observed(project, *one) for one in values]
     driver = fed(project, granted, *texts, generate.message("ZZZ", "1", 7, generate.consent("X", "")))
     *shared, withdrawal = driver.read("clinic.research")
     assert shared[0][1]["entry"][0]["resource"] == {
@@ -181,7 +274,9 @@ def test_research_gets_no_names_or_free_text_and_hears_of_a_withdrawal(project):
         "gender": "male",
         "birthDate": "1957",
     }
-    assert [word for word in ("Zo", "V-1", "valueString", "masked") if word in str(shared)] == ["masked"]
+    assert [
+        word for word in ("Zo", "V-1", "02-14", "valueString", "masked", "sct") if word in str(shared)
+    ] == ["masked", "sct"]
     assert withdrawal == ("p", None)
 
 
@@ -196,6 +291,15 @@ def test_a_patient_is_forgotten_by_the_key_that_the_script_prints(project):
     driver = fed(project, harness.records[0].value, None, key=key)
     assert (harness.records[0].key, driver.query("patients")) == (key, [])
     assert [driver.read(topic)[-1][1] for topic in ("clinic.fhir", "clinic.research")] == [None, None]
+
+
+def test_the_page_counts_no_consent_that_has_run_out(project):
+    periods = [None, [None, None], [None, 1000]]
+    patients = {
+        str(one): {"consent": {"period": one}, "clinic.fhir": 0, "clinic.research": 0} for one in periods
+    }
+    page = project.dashboard.draw(lambda name: patients if name == "patients" else {})
+    assert "with consent to research<td>1\n" in page
 
 
 @pytest.mark.long

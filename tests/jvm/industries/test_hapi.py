@@ -8,7 +8,7 @@ import pytest
 
 from rafka.connect.hl7 import Hl7Message
 from tests.cli.init.projects import imported, written
-from tests.cli.init.test_clinic import VALUES, fed, observed
+from tests.cli.init.test_clinic import PERIODS, VALUES, discharged, fed, observed
 from tests.connect.bridges.test_mllp import listening
 from tests.jvm.support import FLAGS, MARKS, compiled, jars, run
 
@@ -53,6 +53,7 @@ def test_hapis_validator_finds_no_error_in_the_bundles(project):
     sent += [
         generate.message(f"ADT^{event}", "1", 7, f"PV1||R{'|' * 17}V") for event in ("A05", "A11", "A28")
     ]
+    sent += [discharged(project, start, end) for start, end, _ in PERIODS]
     driver = fed(project, *sent)
     bundles = [
         one.decode() for topic in ("fhir", "research") for _, one in driver.read(f"clinic.{topic}", "bytes")

@@ -1,16 +1,18 @@
 """A page with totals, with who has read the clinic's topics, and with what was set aside. It shows no patient."""
 
+import time
 from datetime import UTC, datetime
 
+from consent import allows
 from page import StoreReader, notices_table, serve, table
 
 
 def draw(store: StoreReader) -> str:
     """Return the page's content."""
-    patients = store("patients").values()
+    patients, now_ms = store("patients").values(), time.time_ns() // 1_000_000
     totals = [
         ("patients", len(patients)),
-        ("with consent to research", sum(one["consent"]["period"] is not None for one in patients)),
+        ("with consent to research", sum(allows(one["consent"], now_ms) for one in patients)),
         ("messages for care", sum(one["clinic.fhir"] for one in patients)),
         ("messages for research", sum(one["clinic.research"] for one in patients)),
     ]
