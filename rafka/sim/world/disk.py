@@ -98,6 +98,8 @@ class SimDisk:
         """Names by directory: all current ones, and some removed ones."""
         self._changed: dict[str, dict[str, None]] = {}
         """Names by directory whose last change SyncDir has not made durable."""
+        self._orphans: dict[str, Inode | None] = {}
+        """The durable entries of directories that are gone for good, and whose names new directories have taken."""
         self.failures: dict[tuple[str, int], int] = {}
         self.wall_ms: Callable[[], int] | None = None
         """Gives a written file its time. Without a clock, all files are of 1970."""
@@ -162,6 +164,10 @@ class SimDisk:
                 not names or rng.random() < 0.5
             ):
                 self._copy_name(name)
+        for name, orphan in self._orphans.items():
+            if self._durable.get(name, self) is orphan and self.files.get(name, self) is not orphan:
+                del self._durable[name]
+        self._orphans = {}
         self._keep_renamed(former)
         self.files = {n: i for n, i in self._durable.items() if _parent(n) in self._durable}
         self._durable = dict(self.files)
@@ -179,7 +185,7 @@ class SimDisk:
         """Remove all files and directories."""
         self.files = {"": None}
         self._durable = {"": None}
-        self._children, self._changed = {}, {}
+        self._children, self._changed, self._orphans = {}, {}, {}
 
     def _keep_renamed(self, former: set[int]) -> None:
         """Keep at least one of a renamed file's two names, as a journaling file system does."""
@@ -328,6 +334,9 @@ class SimDisk:
     def _make_dir(self, effect: MakeDir) -> DiskEvent:
         self._need_dir(_parent(effect.file))
         if effect.file not in self.files:
+            if effect.file not in self._durable:
+                former = self._changed.get(effect.file, ())
+                self._orphans |= {name: self._durable[name] for name in former if name in self._durable}
             self._put(effect.file, None)
         return Done(effect.file, effect.token)
 

@@ -51,6 +51,20 @@ def test_operations_answer_as_the_laws_say() -> None:
     assert missing.errno == errno.ENOENT
 
 
+def test_a_new_directory_never_gets_the_files_of_one_whose_name_was_given_up_for_good() -> None:
+    def build(*sync):
+        disk, root = made(), File("")
+        stored = Write(A, 0, [b"old"], T), Sync(A, T), SyncDir(DIR, T)
+        for effect in (*stored, Rename(DIR, File("e"), T), *sync, MakeDir(DIR, T)):
+            disk.perform(effect)
+        if sync:
+            disk.perform(SyncDir(root, T))
+        return disk
+
+    assert after_crashes(lambda: build(SyncDir(File(""), T))) == {None}
+    assert after_crashes(build) == {None, b"old"}
+
+
 def test_synced_bytes_under_a_synced_name_survive_every_crash() -> None:
     def build():
         disk = made()
