@@ -48,6 +48,20 @@ def test_a_failover_back_is_the_later_one_even_if_the_reversed_mirror_has_never_
     assert (west.values("t"), west.values("t.unmirrored")[-1]) == ([b"live"], b"two")
 
 
+def test_a_power_loss_after_a_reversal_does_not_make_its_cut_pass_for_lost_records():
+    east, west = mirrored(3)
+    cut(east, west)
+    west.drive(fail_over("m"))
+    east.write("t", b"never copied")
+    east.world.pass_time(5500)
+    follow_back(east, west)
+    for host in east.hosts:
+        host.crash(power=True)
+    east.serve()
+    assert [note for host in east.hosts for note in host.process.notes if note.name == "log shortened"] == []
+    assert east.values("t") == [b"one", b"two"]
+
+
 def test_a_second_mirror_that_failed_over_is_not_merged_with_the_first():
     east, west, north = sites(1, 1, 1)
     east.admin("create_topic", "t")

@@ -45,6 +45,7 @@ from rafka.core.node.replicas.directory_assignments import DirectoryAssignments
 from rafka.core.node.replicas.log_ends import ReportedLogs
 from rafka.core.node.replicas.offline_replicas import OfflineReplicas
 from rafka.core.node.restart.high_watermarks import HighWatermarks
+from rafka.core.replication.partition import Partition
 from rafka.core.shape import field, mutable
 from rafka.core.types import ConnId, MonoNs, Now, Uuid
 
@@ -94,7 +95,9 @@ class ClusterMembership:
             self.out, self.quorum.image, self.partitions, self.quorum, self.controller.directory
         )
         self.log_ends = ReportedLogs(self.quorum.image, self.partitions)
-        self.high_watermarks = HighWatermarks(self.out, self.partitions, shortened=self.log_ends.shortened)
+        self.high_watermarks = HighWatermarks(
+            self.out, self.partitions, self._rewind_of, shortened=self.log_ends.shortened
+        )
         self.clock = ClusterClock(self.out)
 
     @property
@@ -230,8 +233,17 @@ class ClusterMembership:
     def partition_changed(self, topic_id: Uuid, index: int, now: Now) -> None:
         """Report what a change of a partition's leader or replicas calls for."""
         self.offline_replicas.learned(topic_id, index)
+        self.high_watermarks.partition_changed(topic_id, index)
         if self.log_ends.learned(topic_id, index) and self.lifecycle is not None:
             self.lifecycle.heartbeat_now(now)
+
+    def _rewind_of(self, partition: Partition) -> tuple[int, ...]:
+        image = self.quorum.image
+        if not image.mirror_configs:
+            return ()
+        from rafka.core.metadata.mirrors.model import MirrorFact, fact
+
+        return fact(image, partition.topic, partition.index, MirrorFact.REWIND)
 
     def report_cordon(self, now: Now) -> None:
         """Make the broker's heartbeats say whether its data directory is cordoned."""

@@ -3,9 +3,10 @@
 It is a checksum, and then the topic id, index and high watermark of each partition. It lags by up to INTERVAL_NS, and
 a torn one is ignored. It never decides what consumers see. It tells that a truncation removes committed records, and
 that a log has lost some, as when its files were removed: such a log does not pass for complete in an election.
+So it must follow at once when an operator rewinds a mirrored log.
 """
 
-from collections.abc import Iterable
+from collections.abc import Callable, Iterable
 from contextlib import suppress
 from struct import Struct
 from typing import Final
@@ -41,6 +42,9 @@ class HighWatermarks:
 
     out: Outbox
     partitions: Partitions
+    rewind_of: Callable[[Partition], tuple[int, ...]] | None = None
+    """Returns the offset to which a log is being rewound, if it is."""
+    _is_urgent: bool = False
     _saved: bytes = b""
     """The entries in the file."""
     shortened: dict[TopicIdPartition, int] = field(factory=dict)
@@ -64,11 +68,11 @@ class HighWatermarks:
 
     def begin(self, now: Now) -> None:
         """Tell the open partitions what was committed, and start saving."""
-        for topic_id, index, offset in _ENTRY.iter_unpack(self._saved):
+        for topic_id, index, saved in _ENTRY.iter_unpack(self._saved):
             partition = (self.partitions.by_id(Uuid(topic_id)) or {}).get(index)
             if partition is None:
                 continue
-            log = partition.log
+            log, offset = partition.log, self._limited(partition, saved)
             end = log.log_end_offset
             partition.once_committed = min(offset, end)
             if end < offset and not (log.is_offline or log.is_damaged):
@@ -79,14 +83,28 @@ class HighWatermarks:
                 partition.lost = LostRecords(end, offset, partition.leader_epoch)
         self._rest(None, now)
 
+    def partition_changed(self, topic_id: Uuid, index: int) -> None:
+        """Save the file as soon as possible if the partition is being rewound."""
+        partition = (self.partitions.by_id(topic_id) or {}).get(index)
+        if partition is not None and self.rewind_of is not None and self.rewind_of(partition):
+            self._is_urgent = True
+            if self._save in self.out.alarms:
+                self.out.alarms.set(self._save, MonoNs(0))
+
+    def _limited(self, partition: Partition, offset: int) -> int:
+        return offset if self.rewind_of is None else min((offset, *self.rewind_of(partition)))
+
     def _committed(self, partition: Partition) -> int:
         known = min(max(partition.high_watermark, partition.once_committed), partition.log.durable_offset)
-        return max(known, self.shortened.get((partition.topic_id, partition.index), 0))
+        return self._limited(
+            partition, max(known, self.shortened.get((partition.topic_id, partition.index), 0))
+        )
 
     def _rest(self, _result: None, now: Now) -> None:
-        self.out.alarms.set(self._save, MonoNs(now.mono + INTERVAL_NS))
+        self.out.alarms.set(self._save, MonoNs(0 if self._is_urgent else now.mono + INTERVAL_NS))
 
     def _save(self, now: Now) -> None:
+        self._is_urgent = False
         self._sweep.begin(self.partitions, now)
 
     def _visit(self, partition: Partition, _now: Now) -> int:
