@@ -12,6 +12,7 @@ import attrs
 from rafka.core.log.log import Log
 from rafka.core.record.batch import HEADER_BYTES, Header
 from rafka.core.record.builder import records_of
+from rafka.core.types import File
 from rafka.sim.world.disk import SimDisk
 
 _ABORT = bytes(4)
@@ -60,7 +61,11 @@ def stored_batches(log: Log, disk: SimDisk, start: int, end: int) -> Iterator[St
     """Read the batches of a replica that end after `start`, and not after `end`."""
     skipped = sum(one.base_offset <= start for one in log.segments[1:])
     for segment in log.segments[skipped:]:
-        inode, at = disk.files.get(segment.file), 0
+        # The disk has renamed a compacted segment before the log hears of it.
+        inode, at = (
+            disk.files.get(segment.file) or disk.files.get(File(segment.file.removesuffix(".swap"))),
+            0,
+        )
         data = b"" if inode is None else bytes(inode.data)
         while at + HEADER_BYTES <= len(data) and start < end:
             header = Header(data, at)

@@ -16,6 +16,9 @@ from rafka.sim.oracles.node_probe import OPENED
 from rafka.sim.world.disk import SimDisk
 
 COMPACTED_AWAY: Final = "compacted at the source in favour of a record that a failover or restore has lost"
+PARTED_UNSEEN: Final = (
+    "another history that ends exactly where the source now starts, and is deleted like the source's"
+)
 SeenReplicas = dict[Partition, tuple[int, ...]]
 
 
@@ -123,7 +126,9 @@ class MirrorOracle:
         if batch.is_gap:
             self._check_gap(batch, history)
         elif not is_same_place(shared, history.newest) and not is_after_gap:
-            raise Violation("MR2", f"the batch at {where} continues another history")
+            if not (self.has_forked and source and history.end == batch.header.base_offset <= source.start):
+                raise Violation("MR2", f"the batch at {where} continues another history")
+            self.ledger.excuse(PARTED_UNSEEN, 1)
         elif batch.header.base_offset > history.end and not history.is_compacted:
             raise Violation("MR1", f"the batches from offset {history.end} to {where} are missing")
         return batch
@@ -193,7 +198,8 @@ class MirrorOracle:
                 raise Violation(
                     "MR1", f"a replica of {history} has another batch at {one.header.base_offset}"
                 )
-        for record in set(history.needed()).difference(record for one in stored for record in one.records):
+        held = {record for one in stored for record in one.records}
+        for record in (one for one in history.needed() if one not in held):
             if record.offset in history.offsets or not self.has_forked:
                 raise Violation("MR1", f"a replica of {history} lacks {record}")
             self.ledger.excuse(COMPACTED_AWAY, 1)

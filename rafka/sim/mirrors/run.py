@@ -111,6 +111,7 @@ class MirrorRun:
             self._clusters, self._oracle, chance.fork("operator"), self._connect()
         )
         self._operator.begin_writes, self._operator.end_writes = self._begin_writes, self._end_writes
+        self._operator.has_writes = lambda: bool(self._writing)
         self._phase = "boot"
 
     def _boots(self, name: str, size: int, wrap: Wrap | None) -> list[Boot]:
@@ -294,7 +295,8 @@ class MirrorRun:
             )
 
     def _end_writes(self, at: OperatedCluster) -> None:
-        self._writing.pop(at.name).shared.is_over = True
+        if (own := self._writing.pop(at.name, None)) is not None:
+            own.shared.is_over = True
         for client in self._nemeses[at.name].clients.values():
             client.kill()
 

@@ -6,9 +6,10 @@ one, so it is the end of a chain or a second mirror. A command that fails is rep
 
 from collections.abc import Callable
 from functools import partial
+from math import inf
 from typing import Final, TypeVar
 
-from rafka.client.errors import BrokerError, ClientError, check
+from rafka.client.errors import BrokerError, ClientError, TimedOut, check
 from rafka.client.mirrors.failover import fail_over, promote
 from rafka.client.mirrors.rewind import reverse, truncate
 from rafka.client.mirrors.status import alter_mirror
@@ -35,7 +36,10 @@ from rafka.sim.world.process import MS
 
 T = TypeVar("T")
 LIMIT_MS: Final = 30_000
-"""The time in which a command must succeed, or a condition hold. The faults of a step end long before."""
+"""The time in which a command must succeed, or a condition hold. The faults of a step end long before.
+
+A link may be slower than the producers. So once they have stopped, the time begins anew while the backlog shrinks.
+"""
 PAUSE_MS: Final = 250
 PATIENCE_MS: Final = 6_000
 
@@ -57,6 +61,7 @@ class MirrorOperator:
         self._deleted: set[Uuid] = set()
         self.begin_writes: Callable[[OperatedCluster], None] = lambda _: None
         self.end_writes: Callable[[OperatedCluster], None] = lambda _: None
+        self.has_writes: Callable[[], bool] = lambda: True
 
     @property
     def sources(self) -> dict[OperatedCluster, OperatedCluster]:
@@ -70,18 +75,27 @@ class MirrorOperator:
 
     def insist(self, what: str, attempt: Callable[[], T], done_if: ErrorCode | None = None) -> T | None:
         """Repeat a command until it succeeds, or fails with the error of a repetition."""
-        until_ns = self._world.time_ns + LIMIT_MS * MS
+        until_ns, least = self._world.time_ns + LIMIT_MS * MS, inf
         while True:
             try:
                 return attempt()
             except ClientError as error:
                 if isinstance(error, BrokerError) and error.code == done_if:
                     return None
+                if not self.has_writes() and (backlog := self._backlog()) < least:
+                    until_ns, least = self._world.time_ns + LIMIT_MS * MS, backlog
                 if self._world.time_ns > until_ns:
                     name, _, why = str(error).partition(": ")
                     named = (name, why) if name.startswith("MR") else ("LV", f"{what}: {error}")
                     raise Violation(*named) from error
             self._world.pass_time(PAUSE_MS)
+
+    def _backlog(self) -> int:
+        return sum(
+            max(self.history(self.writer, place).end - self.history(one, place).end, 0)
+            for one in self.sources
+            for place in PLACES
+        )
 
     def wait(self, unmet: Callable[[], str]) -> None:
         """Wait until nothing is missing. unmet: returns what is, after the name of a promise if it breaks one."""
@@ -132,11 +146,17 @@ class MirrorOperator:
     # ---- steps ---------------------------------------------------------------------------------------
 
     def promote(self) -> None:
-        """Move the writes without a loss, and turn the mirror round."""
+        """Move the writes without a loss, and turn the mirror round. Producers that outrun the link are stopped."""
 
         def attempt() -> None:
             self.repair()
-            self.standby.drive(promote(MIRROR), self.writer, PATIENCE_MS)
+            try:
+                self.standby.drive(promote(MIRROR), self.writer, PATIENCE_MS)
+            except TimedOut as error:
+                if str(error).endswith("records lag"):
+                    self.end_writes(self.writer)
+                    self._oracle.ledger.count("promotions that timed out on lag")
+                raise
 
         self.insist("promote", attempt)
         for place in PLACES:
