@@ -40,6 +40,7 @@ from rafka.contents.state import (
 )
 from rafka.core.config.remote.mirror import LOGIN_SETTINGS, SERVERS, SOURCE_CLUSTER, TOPIC_PREFIX
 from rafka.core.config.remote.racks import RACK_LIMIT
+from rafka.core.config.remote.tiering import FORK_OF, IS_TIERED
 from rafka.core.config.security.encryption import ENCRYPTION_KEY, KEY_IDS
 from rafka.core.config.security.secret import HIDDEN
 from rafka.core.config.setting import entries
@@ -55,8 +56,8 @@ V = TypeVar("V", str, float)
 Differences: TypeAlias = Iterator[ContentsAction | ContentsProblem]
 RECORDED_STATE: Final = frozenset((*LISTS, *RATES, RACK_LIMIT, KEY_IDS))
 """The settings in which a reassignment, the loss of a rack and the controller keep state. No export has them."""
-_SAFEGUARDS: Final = frozenset((READ_ONLY, LEGAL_HOLD, ENCRYPTION_KEY))
-"""A promotion, a lawyer or the controller sets these on a topic, whoever keeps its file."""
+_SAFEGUARDS: Final = frozenset((READ_ONLY, LEGAL_HOLD, ENCRYPTION_KEY, IS_TIERED))
+"""A promotion, a lawyer, a fork or the controller sets these on a topic, whoever keeps its file."""
 _SOURCE: Final = frozenset((SERVERS, *LOGIN_SETTINGS))
 _ORDER: Final = (
     SettingsEdit,
@@ -220,13 +221,14 @@ def _min_in_sync(topic: WantedTopic, found: ObservedTopic) -> int:
 
 
 def _topic_settings(name: str, topic: WantedTopic, found: ObservedTopic) -> Differences:
-    settings: OwnSettings = topic.settings
+    settings = {key: text for key, text in topic.settings.items() if key != FORK_OF}  # only a creation has it
     least, factor = _min_in_sync(topic, found), topic.replication_factor or min(found.replica_counts)
     if found.min_in_sync < least and found.in_sync < least <= factor:
         settings = {key: text for key, text in settings.items() if key != MIN_IN_SYNC}
         why = f"{MIN_IN_SYNC}={least} waits until each partition has {least} replicas in sync"
         yield ContentsProblem("topic", name, why, is_temporary=True)
-    spared = found.settings if found.is_mirrored else {*RECORDED_STATE, *_SAFEGUARDS, *topic.settings}
+    inherits = found.is_mirrored or FORK_OF in topic.settings
+    spared = found.settings if inherits else {*RECORDED_STATE, *_SAFEGUARDS, *topic.settings}
     yield from _edits("topic", name, settings, found.settings, SettingsEdit, spared)
 
 

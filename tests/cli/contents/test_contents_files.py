@@ -9,7 +9,7 @@ from hypothesis import strategies as st
 from rafka.cli.contents.export import toml_of
 from rafka.cli.contents.files import read_files
 from rafka.contents.planner import plan_contents
-from rafka.contents.state import ObservedContents, SubjectSchema, WantedContents
+from rafka.contents.state import ObservedContents, ObservedTopic, SubjectSchema, WantedContents, WantedTopic
 from rafka.contents.strimzi import topic_of
 from rafka.core.config.security.secret import HIDDEN
 from rafka.core.errors import RafkaError
@@ -138,6 +138,16 @@ def test_a_secret_of_the_cluster_is_not_pruned():
     found = ObservedContents(cluster={"ssl.key.password": HIDDEN, "log.retention.ms": "5"})
     (action,) = plan_contents(WantedContents(prefixes={"cluster": ("",)}), found, prune=True).actions
     assert action.edit.changes == {"log.retention.ms": None}
+
+
+@pytest.mark.parametrize(
+    ("declared", "pruned"), [({"fork.of": "orders"}, []), ({}, [{"retention.ms": None}])]
+)
+def test_a_fork_keeps_what_it_has_inherited(declared, pruned):
+    own = {"remote.storage.enable": "true", "retention.ms": "-1"}
+    found = ObservedContents(topics={"t": ObservedTopic(bytes(16), 1, frozenset([1]), 1, settings=own)})
+    plan = plan_contents(WantedContents(topics={"t": WantedTopic(settings=declared)}), found, prune=True)
+    assert ([one.edit.changes for one in plan.actions], plan.problems) == (pruned, [])
 
 
 def test_a_prefix_covers_only_the_kinds_that_the_files_are_about(tmp_path):
