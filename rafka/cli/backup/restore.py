@@ -85,6 +85,12 @@ def _read_brokers(_ctx: click.Context, _param: click.Parameter, text: str | None
     help="The first voters, as for `rafka format`; the same on each of them.",
 )
 @click.option(
+    "--no-initial-controllers",
+    "joins",
+    is_flag=True,
+    help="This node is a controller, and none of the first voters.",
+)
+@click.option(
     "--topic",
     "topics",
     multiple=True,
@@ -111,6 +117,7 @@ def restore(  # noqa: PLR0913 – one parameter for each option
     node_id: int | None,
     brokers: list[int] | None,
     initial_controllers: str | None,
+    joins: bool,
     topics: tuple[str, ...],
     download: bool,
     saved: list[SavedErasures],
@@ -126,14 +133,13 @@ def restore(  # noqa: PLR0913 – one parameter for each option
     """
     given, own_store = settings_and_store(url, sources, pairs)
     if topics:
-        refuse_idle(
-            ctx, ("data_dir", "node_id", "brokers", "initial_controllers"), "a restore without --topic"
-        )
+        of_nodes = "data_dir", "node_id", "brokers", "initial_controllers", "joins"
+        refuse_idle(ctx, of_nodes, "a restore without --topic")
         _restore_topics(BackupReader(given), source, at_ms, topics, bootstrap, saved=saved, as_json=as_json)
         return
     refuse_idle(ctx, ("bootstrap",), "--topic")
     cluster_id = add_options(given, data_dir, node_id, None)
-    node = _new_node(given, brokers, initial_controllers)
+    node = _new_node(given, brokers, initial_controllers, joins=joins)
     path = Path(node.settings.log_dirs or DEFAULT_DATA_DIR)
     _need_empty(path)
     reader = BackupReader(given, str(path / UNFINISHED))
@@ -203,25 +209,31 @@ def _restore_topics(
     click.echo(f"the restore point is of {iso(point.time_ms)}", err=True)
 
 
-def _new_node(given: dict[str, str], brokers: list[int] | None, controllers: str | None) -> _NewNode:
+def _new_node(
+    given: dict[str, str], brokers: list[int] | None, controllers: str | None, *, joins: bool
+) -> _NewNode:
+    if joins and controllers is not None:
+        raise click.UsageError("give one of --initial-controllers and --no-initial-controllers")
     if not given.get("process.roles"):
         settings = Settings.from_pairs(given)
-        if controllers is not None or brokers not in (None, [settings.node_id]):
+        if joins or controllers is not None or brokers not in (None, [settings.node_id]):
             raise click.UsageError(
                 "a node of a cluster needs its settings: give its --config, with process.roles"
             )
         return _NewNode(settings, NO_VOTERS, random_uuid(), [settings.node_id])
     settings, named, directory_id = first_voters(given, controllers, is_alone=False)
     directory_id, roles = directory_id or random_uuid(), settings.membership.roles
-    if brokers is None and (controllers is not None or len(roles) == 1):
+    if brokers is None and (joins or controllers is not None or len(roles) == 1):
         raise click.UsageError("give the ids of all brokers of the new cluster with --brokers")
     brokers = brokers or [settings.node_id]
     if (settings.node_id in brokers) != (BROKER in roles):
         raise click.UsageError(f"--brokers contradicts the process.roles of this node, {settings.node_id}")
-    voters = named if CONTROLLER in roles else None
+    voters = named if CONTROLLER in roles and not joins else None
     if voters is not None and controllers is None:
         if brokers != [settings.node_id]:
-            raise click.UsageError("this node is a controller: give --initial-controllers")
+            raise click.UsageError(
+                "this node is a controller: give --initial-controllers, or --no-initial-controllers"
+            )
         voters = only_voter(settings, directory_id)
     return _NewNode(settings, voters, directory_id, brokers)
 
