@@ -3,7 +3,8 @@ FROM python:3.14-slim AS build
 COPY pyproject.toml README.md LICENSE /source/
 COPY tools/hatch_build.py /source/tools/
 COPY rafka /source/rafka/
-RUN python -m venv /opt/rafka && /opt/rafka/bin/pip install /source"[web]"
+ARG EXTRAS=web
+RUN python -m venv /opt/rafka && /opt/rafka/bin/pip install /source"[$EXTRAS]"
 # The image's user cannot write the caches of bytecode, which shorten the broker's start.
 RUN /opt/rafka/bin/python -c "from rafka.cli.imports import load; load('rafka.cli.node.run'); load('rafka.io.broker')"
 

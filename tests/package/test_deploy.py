@@ -50,7 +50,7 @@ def image(tmp_path_factory):
                 shutil.copy(ROOT / name, directory)
     for script in instructions(BUILD_STAGE, "RUN"):
         local = f" {script}".replace(" /", f" {root}/").replace(" python ", f" {sys.executable} ")
-        run("sh", "-c", local, cwd=root)
+        run("sh", "-c", ";".join([*instructions(BUILD_STAGE, "ARG"), local]), cwd=root)
     assert list(root.glob("opt/rafka/lib/*/site-packages/__pycache__/rafka.io.broker-*"))
     return root
 
