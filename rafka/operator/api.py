@@ -113,11 +113,16 @@ class NamespaceApi:
                 return found
 
     def write(self, wanted: ApiObject) -> OperatorSteps[ApiObject]:
-        """Replace the version of an object that its metadata names, or create it if that names none."""
+        """Replace the version of an object that its metadata names, or create it if that names none.
+
+        The server is asked to refuse a field that it does not know, which it would otherwise drop.
+        """
         kind, metadata = wanted["kind"], wanted["metadata"]
         if "resourceVersion" in metadata:
-            return send(ApiRequest("PUT", self.path(kind, metadata["name"]), wanted))
-        return send(ApiRequest("POST", self.path(kind), wanted))
+            return send(
+                ApiRequest("PUT", self.path(kind, metadata["name"], fieldValidation="Strict"), wanted)
+            )
+        return send(ApiRequest("POST", self.path(kind, fieldValidation="Strict"), wanted))
 
     def write_status(self, resource: ApiObject, status: ApiObject) -> OperatorSteps[bool]:
         """Replace a status that differs, and return whether it was written: the resource may have changed."""
@@ -145,8 +150,8 @@ class NamespaceApi:
         }
         return send(ApiRequest("POST", f"{self.path('Pod', name)}/eviction", body))
 
-    def delete(self, pod: ApiObject) -> OperatorSteps[ApiObject]:
-        """End a pod whatever the budget, unless anything about it has changed, such as its readiness."""
-        seen = {key: pod["metadata"][key] for key in ("uid", "resourceVersion")}
+    def delete(self, found: ApiObject) -> OperatorSteps[ApiObject]:
+        """Delete an object unless anything about it has changed, such as a pod's readiness. No budget applies."""
+        seen = {key: found["metadata"][key] for key in ("uid", "resourceVersion")}
         body = {"apiVersion": "v1", "kind": "DeleteOptions", "preconditions": seen}
-        return send(ApiRequest("DELETE", self.path("Pod", pod["metadata"]["name"]), body))
+        return send(ApiRequest("DELETE", self.path(found["kind"], found["metadata"]["name"]), body))

@@ -9,16 +9,21 @@ from typing import Final
 from rafka.client.security.settings import ClientSecurity
 from rafka.client.settings import ClientSettings
 from rafka.contents.checks import setting_text
+from rafka.contents.state import MIN_IN_SYNC
 from rafka.contents.strimzi import spec_of
+from rafka.core.config.remote.racks import CLUSTER_WIDE
+from rafka.core.config.remote.store import BACKUP_SETTINGS, STORE_URL
 from rafka.core.config.settings import ALIASES, Settings, setting_of
 from rafka.core.errors import ConfigError
 from rafka.core.shape import value
 from rafka.formats.settings.errors import SettingError
+from rafka.formats.timestamps import iso, ms_of
 from rafka.operator.api import NamespaceApi, secret_text
 from rafka.operator.resources import ClusterResourceSpec, Obstacle
 from rafka.operator.steps import ApiObject, OperatorSteps
 
 PORTS: Final = {"CLIENT": 9092, "INTERNAL": 9094, "CONTROLLER": 9093}
+EXTERNAL_PORT: Final = 9095
 METRICS_PORT: Final = 9644
 DATA, CERTIFICATES = "/var/lib/rafka", "/etc/rafka/tls"
 NODE_USER: Final = "rafka-node"
@@ -38,6 +43,8 @@ _ELSEWHERE: Final = (
     "metrics.security.protocol",
 )
 """The pod's variables set these, or its probes rely on their defaults."""
+_SHARED: Final = (MIN_IN_SYNC, *CLUSTER_WIDE, *BACKUP_SETTINGS)
+"""Only the metadata log can set these, or it does so from the first start on."""
 
 
 @value
@@ -60,6 +67,17 @@ class ManagedCluster:
         return f"{self.domain}:{PORTS['CLIENT']}"
 
     @property
+    def external_bootstrap(self) -> str:
+        """The addresses for clients outside Kubernetes; empty if there are none."""
+        pods = [f"{self.name}-{node}" for node in range(min(3, self.spec.nodes) if self.spec.external else 0)]
+        return ",".join(f"{self.external_host(pod)}:{EXTERNAL_PORT}" for pod in pods)
+
+    @property
+    def ports(self) -> dict[str, int]:
+        """The ports of the listeners, by name."""
+        return PORTS | ({"EXTERNAL": EXTERNAL_PORT} if self.spec.external else {})
+
+    @property
     def login_secret(self) -> str:
         """The Secret with the password of NODE_USER."""
         return f"{self.name}-nodes"
@@ -73,18 +91,35 @@ class ManagedCluster:
         """Return a node's host name."""
         return f"{self.name}-{node}.{self.domain}"
 
+    def external_host(self, pod: str) -> str:
+        """Return the name of a pod's load balancer."""
+        assert self.spec.external is not None
+        return f"{pod}.{self.spec.external.domain}"
+
     def addresses(self, listener: str) -> str:
         """Return the addresses of a listener on the nodes that are to vote."""
         return ",".join(f"{self.host(node)}:{PORTS[listener]}" for node in range(self.spec.voter_count))
 
+    def _given(self) -> dict[str, str]:
+        return {key: setting_text(("spec", "config", key), one) for key, one in self.spec.config.items()}
+
+    def shared_settings(self) -> dict[str, str]:
+        """Return the settings that belong into the metadata log. Raises SettingError."""
+        given = {key: text for key, text in self._given().items() if key in _SHARED}
+        return {MIN_IN_SYNC: str(min(2, self.spec.nodes))} | given
+
     def settings(self) -> dict[str, str]:
-        """Return the settings that all nodes share. Raises SettingError for one with which no node would start."""
+        """Return the settings of the pods. Raises SettingError for one with which no node would start."""
         own, copies = self._own_settings(), min(3, self.spec.nodes)
-        given = {key: setting_text(("spec", "config", key), one) for key, one in self.spec.config.items()}
+        given = {key: text for key, text in self._given().items() if key not in _SHARED}
         for key, text in given.items():
             path, setting = ("spec", "config", key), setting_of(key)
             if ALIASES.get(key, key) in (*own, *_PROVIDERS, *_ELSEWHERE):
                 raise SettingError(path, "the operator sets this; leave it out")
+            if key.endswith("replication.factor") and text.isdecimal() and int(text) > self.spec.nodes:
+                raise SettingError(path, f"there are only {self.spec.nodes} node(s)")
+            if key == "broker.rack" and self.spec.rackLabel:
+                raise SettingError(path, "spec.rackLabel sets this; leave it out")
             if setting is not None and setting.is_secret and "${env:" not in text:
                 raise SettingError(
                     path, "a secret: write ${env:NAME}, and name its Secret in pod.envFromSecrets"
@@ -92,7 +127,7 @@ class ManagedCluster:
         defaults = {
             "default.replication.factor": str(copies),
             "offsets.topic.replication.factor": str(copies),
-            "min.insync.replicas": str(min(2, copies)),
+            MIN_IN_SYNC: str(min(2, copies)),
         }
         one_node = {
             "node.id": "0",
@@ -108,13 +143,37 @@ class ManagedCluster:
 
     def advertised(self, pod: str) -> str:
         """Return a pod's `advertised.listeners`."""
-        return ",".join(f"{name}://{pod}.{self.domain}:{port}" for name, port in PORTS.items())
+        listeners = [f"{name}://{pod}.{self.domain}:{port}" for name, port in PORTS.items()]
+        if self.spec.external:
+            listeners.append(f"EXTERNAL://{self.external_host(pod)}:{EXTERNAL_PORT}")
+        return ",".join(listeners)
+
+    def restore_options(self) -> list[str]:
+        """Return the options with which each node finds the same restore point. Raises SettingError."""
+        restore, created = self.spec.restore, self.resource["metadata"]["creationTimestamp"]
+        assert restore is not None
+        if not (restore.store or self.spec.config.get(STORE_URL)):
+            raise SettingError(
+                ("spec", "restore"), f"name the object store: give store, or {STORE_URL} in config"
+            )
+        try:
+            at_ms = ms_of((restore.at or created).upper())
+        except ValueError:
+            raise SettingError(
+                ("spec", "restore", "at"), "expected a time such as 2026-03-01T12:00:00Z"
+            ) from None
+        if at_ms > ms_of(created):  # a running cluster adds points, of which each node would take another
+            raise SettingError(
+                ("spec", "restore", "at"), f"it is after the creation of this resource, {created}"
+            )
+        store = [f"--store={restore.store}"] if restore.store else []
+        return [f"--source={restore.source}", f"--at={iso(at_ms)}", *store]
 
     def _own_settings(self) -> dict[str, str]:
         own = {
             "process.roles": "broker,controller",
-            "listeners": ",".join(f"{name}://:{port}" for name, port in PORTS.items()),
-            "listener.security.protocol.map": ",".join(f"{name}:{self.protocol}" for name in PORTS),
+            "listeners": ",".join(f"{name}://:{port}" for name, port in self.ports.items()),
+            "listener.security.protocol.map": ",".join(f"{name}:{self.protocol}" for name in self.ports),
             "inter.broker.listener.name": "INTERNAL",
             "controller.listener.names": "CONTROLLER",
             "log.dirs": f"{DATA}/data",

@@ -12,6 +12,7 @@ from typing import TypeAlias
 import attrs
 
 from rafka.client.errors import ClientError, is_retriable
+from rafka.client.mirrors.status import MirrorStatus, describe_mirrors
 from rafka.client.network.network_client import NetworkClient
 from rafka.client.script import Steps
 from rafka.contents.actions import ContentsAction
@@ -19,6 +20,7 @@ from rafka.contents.observer import observe_contents
 from rafka.contents.performer import perform_actions
 from rafka.contents.planner import plan_contents
 from rafka.contents.state import ContentKind, WantedContents
+from rafka.core.config.topic import MIRRORING
 from rafka.core.machine import Entropy
 from rafka.core.shape import evolve, value
 from rafka.formats.settings.errors import SettingError
@@ -39,16 +41,21 @@ from rafka.operator.resources import (
 from rafka.operator.steps import ApiObject, ClusterScript, OperatorSteps, TaskNote
 
 _Subject: TypeAlias = tuple[ContentKind, str]
+_UNREACHED = "the mirror has not caught up with its settings yet"
 BATCH = 200
 """The resources of one plan, which bounds the memory that it needs."""
 
 
 @value
 class ContentsOutcome:
-    """troubles: by the kind and name of a declaration; without one it is in line."""
+    """troubles: by the kind and name of a declaration; without one it is in line.
+
+    halts: why a mirror that is in line does not copy.
+    """
 
     done: Sequence[ContentsAction]
     troubles: Mapping[_Subject, tuple[StatusReason, str]]
+    halts: Mapping[_Subject, str]
 
 
 @attrs.define
@@ -120,7 +127,9 @@ class ContentsPass:
                 )
             else:
                 versions = {"secretVersions": one.secret_versions} if one.kind != "topic" else {}
-                yield from self._report(one.resource, "Ready", f"the {one.kind} is as declared", **versions)
+                halt = outcome.halts.get((one.kind, one.name))
+                message = halt or f"the {one.kind} is as declared"
+                yield from self._report(one.resource, "Waiting" if halt else "Ready", message, **versions)
 
     def _report(
         self, resource: ApiObject, reason: StatusReason, message: str, **fields: str
@@ -172,7 +181,16 @@ def converge(declared: Sequence[Declaration], client: NetworkClient) -> Steps[Co
             troubles[owner] = "Waiting" if is_passing else "Refused", str(failure.error)
         failed = [one.action for one in failures]
         done += [one for one in due if one not in failed]
-    return ContentsOutcome(done, troubles)
+    mirrors = (yield from describe_mirrors(client.topology)) if wanted.mirrors else []
+    halts: dict[_Subject, str] = {("mirror", one.name): halt for one in mirrors if (halt := _halt(one))}
+    halts |= {("mirror", one.name): _UNREACHED for one in done if one.kind == "mirror"}  # not tried yet
+    return ContentsOutcome(done, troubles, halts)
+
+
+def _halt(mirror: MirrorStatus) -> str | None:
+    if mirror.state != MIRRORING:
+        return None
+    return next(iter(mirror.problems), _UNREACHED if mirror.synced_revision < mirror.revision else None)
 
 
 def _sum(parts: Sequence[WantedContents]) -> WantedContents:

@@ -1,5 +1,6 @@
 """What one RafkaTopic, RafkaUser or RafkaMirror wants of its cluster, with the Secrets that it needs."""
 
+import json
 from base64 import b64encode
 from collections.abc import Iterable
 from typing import Final
@@ -79,7 +80,7 @@ def declare(
         return Declaration(resource, name, WantedContents(topics=dict([topic_of(resource)])))
     if kind == "user":
         return (yield from _user(api, cluster, resource, entropy))
-    return (yield from _mirror(api, resource, name))
+    return (yield from _mirror(api, cluster, resource, name))
 
 
 def _user(
@@ -88,30 +89,61 @@ def _user(
     user, password, secrets = user_of(resource), None, []
     if not cluster.spec.logins:
         raise SettingError((), f"the cluster {cluster.name} has no logins")
+    if user.name != resource["metadata"]["name"]:
+        path = "spec", "authentication", "type"
+        raise SettingError(path, "the nodes ask for no client certificates: use scram-sha-512")
     if user.uses_scram:
+        offered = str(cluster.spec.config.get("sasl.enabled.mechanisms", MECHANISM))
+        if MECHANISM not in offered.upper():
+            raise Obstacle(f"the cluster's sasl.enabled.mechanisms lacks {MECHANISM}")
         name, key = user.password_key or (user.name, "password")
         secret = yield from api.read("Secret", name)
-        if secret is None and user.password_key is None:
-            secret = yield from api.write(_generated(cluster, resource, new_password(entropy)))
-        if name == cluster.login_secret:
+        labels = at(secret, "metadata", "labels") or {}
+        if name == cluster.login_secret or labels.get("app.kubernetes.io/component") == "node":
             raise SettingError((), f"the Secret {name} is the nodes' own")
-        password, secrets = _entry(secret, name, key), [(secret, key)]
-        if not password.reveal().isprintable():
-            raise Obstacle(f"the key {key} of the Secret {name} has a line end, or another control character")
+        if user.password_key is None:
+            secret = yield from _own_secret(api, cluster, resource, secret, entropy)
+        password, secrets = _password(secret, name, key), [(secret, key)]
     wanted = WantedContents(
         users={user.name: user.wanted(password)}, acls=frozenset(user.acls), quotas=user.quotas
     )
-    return Declaration(resource, user.name, wanted, _versions(secrets))
+    return Declaration(resource, user.name, wanted, _versions(cluster, secrets))
+
+
+def _password(secret: ApiObject | None, name: str, key: str) -> Secret:
+    password = _entry(secret, name, key)
+    if not password.reveal().isprintable():
+        raise Obstacle(f"the key {key} of the Secret {name} has a line end, or another control character")
+    return password
+
+
+def _own_secret(
+    api: NamespaceApi, cluster: ManagedCluster, resource: ApiObject, found: ApiObject | None, entropy: Entropy
+) -> OperatorSteps[ApiObject]:
+    """Return the Secret that a user gets. Its password stays, and its settings follow the cluster."""
+    name = resource["metadata"]["name"]
+    if found is None:
+        return (yield from api.write(_generated(cluster, resource, new_password(entropy))))
+    if not (at(found, "metadata", "labels") or {}).items() >= MANAGED_BY.items():
+        raise Obstacle(
+            f"the Secret {name} is not the operator's: rename the user, or name that Secret in "
+            "authentication.password.valueFrom.secretKeyRef"
+        )
+    wanted = _generated(cluster, resource, _password(found, name, "password").reveal())
+    data = found["data"] | wanted["data"]
+    return found if data == found["data"] else (yield from api.write(found | {"data": data}))
 
 
 def _generated(cluster: ManagedCluster, resource: ApiObject, password: str) -> ApiObject:
     name = resource["metadata"]["name"]
-    login = f'org.apache.kafka.common.security.scram.ScramLoginModule required username="{name}" password="{password}";'
+    quoted = json.dumps(password, ensure_ascii=False)
+    login = f'org.apache.kafka.common.security.scram.ScramLoginModule required username="{name}" password={quoted};'
+    escaped = login.replace("\\", "\\\\")
     texts = {
         "password": password,
         "sasl.jaas.config": login,
         "client.properties": f"bootstrap.servers={cluster.bootstrap}\nsecurity.protocol={cluster.protocol}\n"
-        f"sasl.mechanism={MECHANISM}\nsasl.jaas.config={login}\n",
+        f"sasl.mechanism={MECHANISM}\nsasl.jaas.config={escaped}\n",
     }
     return {
         "apiVersion": "v1",
@@ -121,7 +153,9 @@ def _generated(cluster: ManagedCluster, resource: ApiObject, password: str) -> A
     }
 
 
-def _mirror(api: NamespaceApi, resource: ApiObject, name: str) -> OperatorSteps[Declaration]:
+def _mirror(
+    api: NamespaceApi, cluster: ManagedCluster, resource: ApiObject, name: str
+) -> OperatorSteps[Declaration]:
     spec = spec_of(resource, MirrorResourceSpec)
     settings = {key: setting_text(("spec", "config", key), one) for key, one in spec.config.items()}
     texts, secrets = {}, []
@@ -135,7 +169,7 @@ def _mirror(api: NamespaceApi, resource: ApiObject, name: str) -> OperatorSteps[
         keys = error.path[1:]
         table = ("secrets" if keys[0] in texts else "config",) if keys else ()
         raise SettingError(("spec", *table, *keys), error.problem) from None
-    return Declaration(resource, name, WantedContents(mirrors={name: mirror}), _versions(secrets))
+    return Declaration(resource, name, WantedContents(mirrors={name: mirror}), _versions(cluster, secrets))
 
 
 def _entry(secret: ApiObject | None, name: str, key: str) -> Secret:
@@ -146,7 +180,10 @@ def _entry(secret: ApiObject | None, name: str, key: str) -> Secret:
     return Secret(text)
 
 
-def _versions(secrets: Iterable[tuple[ApiObject | None, str]]) -> str:
-    """Return a digest of versions, not of contents: those who may read a status may not guess at a password."""
+def _versions(cluster: ManagedCluster, secrets: Iterable[tuple[ApiObject | None, str]]) -> str:
+    """Return a digest of versions, not of contents: those who may read a status may not guess at a password.
+
+    Another cluster, also a restored one, may have other secrets.
+    """
     seen = [(at(one, "metadata", "uid"), at(one, "metadata", "resourceVersion"), key) for one, key in secrets]
-    return digest(seen) if seen else ""
+    return digest([cluster.resource["metadata"]["uid"], seen]) if seen else ""

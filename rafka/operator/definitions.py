@@ -22,7 +22,8 @@ NAME_MAX: Final = 40
 NODES_MAX: Final = 200
 _TYPES: Final[Mapping[object, str]] = {str: "string", int: "integer", float: "number", bool: "boolean"}
 _ANYTHING: Final = {"x-kubernetes-preserve-unknown-fields": True}
-_SECRET_NAME: Final = {"pattern": "^[a-z0-9]([-a-z0-9.]*[a-z0-9])?$", "maxLength": 253}
+_DOMAIN: Final = r"[a-z0-9]([-a-z0-9]*[a-z0-9])?(\.[a-z0-9]([-a-z0-9]*[a-z0-9])?)*"
+_SECRET_NAME: Final = {"pattern": f"^{_DOMAIN}$", "maxLength": 253}
 
 
 def _rules(*rules: tuple[str, str]) -> ApiObject:
@@ -46,6 +47,7 @@ _LIMITS: Final[Mapping[str, ApiObject]] = {
         ),
         ("self.nodes != 2", "two nodes can spare none: give 1, or 3 and more"),
         ("self.nodes == 1 || self.voters <= self.nodes", "there are more voters than nodes"),
+        ("!has(self.external) || self.logins && has(self.tlsSecret)", "external needs logins and tlsSecret"),
     ),
     "RafkaCluster.image": {"pattern": r"^\S+$"},
     "RafkaCluster.nodes": {"default": 3, "minimum": 1, "maximum": NODES_MAX},
@@ -53,6 +55,11 @@ _LIMITS: Final[Mapping[str, ApiObject]] = {
     "RafkaCluster.logins": {"default": True},
     "RafkaCluster.superUsers[]": {"pattern": r"^[^;$\s]([^;$]*[^;$\s])?$"},
     "RafkaCluster.tlsSecret": _SECRET_NAME,
+    "RafkaCluster.rackLabel": {"pattern": rf"^({_DOMAIN}/)?[a-zA-Z0-9]([-\w.]{{0,61}}[a-zA-Z0-9])?$"},
+    "RafkaCluster.external.domain": {"pattern": f"^{_DOMAIN}$", "maxLength": 200},
+    "RafkaCluster.external.sourceRanges[]": {"format": "cidr"},
+    "RafkaCluster.restore.source": {"pattern": r"^\S+$"},
+    "RafkaCluster.restore.at": {"format": "date-time"},
     "RafkaCluster.storage": {"default": {}, **_rules(_fixed("className"))},
     "RafkaCluster.storage.size": {"default": "20Gi", "pattern": r"^[1-9][0-9]{0,8}(\.[0-9]{1,3})?[MGT]i?$"},
     "RafkaTopic": {"default": {}, **_rules(_fixed("topicName"))},
@@ -83,7 +90,12 @@ class _Status:
 
 
 _STATUS_FIELDS: Final[Mapping[str, Mapping[str, type]]] = {
-    "RafkaCluster": {"clusterId": str, "bootstrapServers": str, "spreadOverNodes": int},
+    "RafkaCluster": {
+        "clusterId": str,
+        "bootstrapServers": str,
+        "externalBootstrapServers": str,
+        "spreadOverNodes": int,
+    },
     "RafkaUser": {"secretVersions": str},
     "RafkaMirror": {"secretVersions": str},
 }

@@ -9,28 +9,86 @@ from base64 import b64encode
 from hashlib import sha256
 from typing import Final
 
+from rafka.core.shape import value
 from rafka.core.types import Uuid, uuid_text
 from rafka.operator.api import API_VERSIONS, GROUP
-from rafka.operator.cluster import CERTIFICATES, DATA, METRICS_PORT, PASSWORD_VARIABLE, PORTS, ManagedCluster
+from rafka.operator.cluster import (
+    CERTIFICATES,
+    DATA,
+    EXTERNAL_PORT,
+    METRICS_PORT,
+    PASSWORD_VARIABLE,
+    PORTS,
+    ManagedCluster,
+)
 from rafka.operator.resources import CLUSTER_LABEL, owner_reference
 from rafka.operator.steps import ApiObject
 
 REVISION: Final = f"{GROUP}/revision"
 """An annotation: the digest of what an object or a pod's template was made from."""
+OWN_ANNOTATIONS: Final = f"{GROUP}/annotations"
+"""An annotation: the keys of those that the operator has set, and removes when they are no longer wanted."""
 SETTINGS: Final = f"{GROUP}/settings"
 CLUSTER_ID: Final = f"{GROUP}/cluster-id"
 GENERATION: Final = f"{GROUP}/generation"
+EXTERNAL_LABEL: Final = f"{GROUP}/external"
+"""It marks the Services of a cluster's load balancers."""
 MANAGED_BY: Final = {"app.kubernetes.io/managed-by": "rafka-operator"}
 OPERATOR_LABELS: Final = {"app.kubernetes.io/name": "rafka", "app.kubernetes.io/component": "operator"}
 _SETTINGS_FOLDER: Final = "/etc/rafka/settings"
-_START: Final = f"""\
+_PRELUDE: Final = f"""\
 export KAFKA_NODE_ID="${{POD##*-}}"
 voters=--no-initial-controllers
 case ",$FIRST_VOTERS" in *",$KAFKA_NODE_ID@"*) voters="--initial-controllers=$FIRST_VOTERS" ;; esac
 config="--config {_SETTINGS_FOLDER}/node.toml --config env:"
-rafka format $config --ignore-formatted "$voters"
+"""
+_NEED_RACK: Final = """\
+: "${KAFKA_BROKER_RACK:?the pod lacks the label that spec.rackLabel names}"
+"""
+_START: Final = """\
+[ -z "$CLUSTER_ID" ] || rafka format $config --ignore-formatted "$voters"
 exec rafka run $config
 """
+_RESTORE: Final = f"""\
+case ",$RESTORED_NODES," in *",$KAFKA_NODE_ID,"*) ;; *) exit 0 ;; esac
+if [ -e {DATA}/data/unfinished-restore ]; then rm -r {DATA}/data; fi
+unset CLUSTER_ID
+[ -e {DATA}/data/meta.properties ] || exec rafka restore $config "$voters" --brokers "$RESTORED_NODES" "$@"
+"""
+"""No node has ever run on an unfinished restore. The id follows from the point, so no node with another can join."""
+_SERVING: Final[ApiObject] = {
+    "ports": [
+        {"name": "clients", "containerPort": PORTS["CLIENT"]},
+        {"name": "metrics", "containerPort": METRICS_PORT},
+    ],
+    # A pod that is still catching up is not ready, so the disruption budget lets no second one go.
+    "readinessProbe": {
+        "httpGet": {"path": "/readyz/in-sync", "port": METRICS_PORT},
+        "periodSeconds": 2,
+        "timeoutSeconds": 2,
+        "failureThreshold": 2,
+    },
+    "livenessProbe": {
+        "httpGet": {"path": "/healthz", "port": METRICS_PORT},
+        "timeoutSeconds": 5,
+        "failureThreshold": 6,
+    },
+}
+
+
+@value
+class ClusterIdentity:
+    """What the ConfigMap tells a starting node.
+
+    volumes_id: that on the claims. It is the cluster's, unless that is restored: then only the nodes can tell
+    `cluster_id`, which is empty until they have. first_voters: empty once they have elected a leader.
+    restored_nodes: the ids of the nodes that get their replicas from the backup; empty once all have joined.
+    """
+
+    volumes_id: str
+    cluster_id: str
+    first_voters: str = ""
+    restored_nodes: str = ""
 
 
 def digest(content: object) -> str:
@@ -79,11 +137,13 @@ def first_voters(cluster: ManagedCluster, cluster_id: str) -> str:
     )
 
 
-def identity(cluster: ManagedCluster, cluster_id: str, voters: str) -> ApiObject:
-    """Return the ConfigMap. voters: the first ones, until they have elected a leader."""
+def identity(cluster: ManagedCluster, known: ClusterIdentity) -> ApiObject:
+    """Return the ConfigMap."""
     data = {
-        "CLUSTER_ID": cluster_id,
-        "FIRST_VOTERS": voters,
+        "VOLUMES_ID": known.volumes_id,
+        "CLUSTER_ID": known.cluster_id,
+        "FIRST_VOTERS": known.first_voters,
+        "RESTORED_NODES": known.restored_nodes,
         "RESOURCE_UID": cluster.resource["metadata"]["uid"],
         "KAFKA_CONTROLLER_QUORUM_BOOTSTRAP_SERVERS": cluster.addresses("CONTROLLER"),
     }
@@ -109,6 +169,30 @@ def service(cluster: ManagedCluster) -> ApiObject:
     return _owned(cluster, "Service", spec)
 
 
+def external_service(cluster: ManagedCluster, node: int) -> ApiObject:
+    """Return a node's load balancer. A node that is not ready may still lead partitions."""
+    external, pod = cluster.spec.external, f"{cluster.name}-{node}"
+    assert external is not None
+    spec = {
+        "type": "LoadBalancer",
+        "publishNotReadyAddresses": True,
+        "selector": node_labels(cluster) | {"statefulset.kubernetes.io/pod-name": pod},
+        "ports": [{"name": "external", "port": EXTERNAL_PORT}],
+        "loadBalancerSourceRanges": list(external.sourceRanges),
+    }
+    annotations = {
+        "external-dns.alpha.kubernetes.io/hostname": cluster.external_host(pod)
+    } | external.annotations
+    made = _owned(cluster, "Service", spec)
+    metadata = made["metadata"]
+    metadata["name"] = f"{pod}-external"
+    metadata["labels"][EXTERNAL_LABEL] = cluster.name
+    metadata["annotations"] = (
+        annotations | metadata["annotations"] | {OWN_ANNOTATIONS: ",".join(sorted(annotations))}
+    )
+    return made
+
+
 def network_policy(cluster: ManagedCluster) -> ApiObject:
     """Return the policy that keeps other namespaces out, and all but the operator off the ports between nodes."""
     nodes = {"matchLabels": node_labels(cluster)}
@@ -120,6 +204,8 @@ def network_policy(cluster: ManagedCluster) -> ApiObject:
         ),
     ]
     ingress = [{"from": peers, "ports": [{"port": port} for port in ports]} for peers, ports in rules]
+    if cluster.spec.external:  # a load balancer may hide the clients' addresses, so it filters them itself
+        ingress.append({"ports": [{"port": EXTERNAL_PORT}]})
     return _owned(cluster, "NetworkPolicy", {"podSelector": nodes, "ingress": ingress})
 
 
@@ -129,12 +215,12 @@ def disruption_budget(cluster: ManagedCluster, *, is_open: bool) -> ApiObject:
     return _owned(cluster, "PodDisruptionBudget", spec)
 
 
-def claim_template(cluster: ManagedCluster, cluster_id: str) -> ApiObject:
+def claim_template(cluster: ManagedCluster, volumes_id: str) -> ApiObject:
     """Return the template of the claims."""
     storage = cluster.spec.storage
     spec = {"accessModes": ["ReadWriteOnce"], "resources": {"requests": {"storage": storage.size}}}
     spec |= {} if storage.className is None else {"storageClassName": storage.className}
-    return {"metadata": {"name": "data", "annotations": {CLUSTER_ID: cluster_id}}, "spec": spec}
+    return {"metadata": {"name": "data", "annotations": {CLUSTER_ID: volumes_id}}, "spec": spec}
 
 
 def stateful_set(cluster: ManagedCluster, template: ApiObject, replicas: int, claims: ApiObject) -> ApiObject:
@@ -168,6 +254,7 @@ def pod_template(cluster: ManagedCluster) -> ApiObject:
     if cluster.spec.tlsSecret:
         volumes.append({"name": "tls", "secret": {"secretName": cluster.spec.tlsSecret}})
     spread = {"maxSkew": 1, "whenUnsatisfiable": "ScheduleAnyway", "labelSelector": {"matchLabels": labels}}
+    keys = dict.fromkeys(filter(None, (cluster.spec.rackLabel, *pod.spreadOver)))
     spec = {
         "enableServiceLinks": False,  # a Service named kafka would add KAFKA_PORT and the like to the environment
         "automountServiceAccountToken": False,
@@ -181,8 +268,9 @@ def pod_template(cluster: ManagedCluster) -> ApiObject:
         },
         "nodeSelector": pod.nodeSelector,
         "tolerations": list(pod.tolerations),
-        "topologySpreadConstraints": [{"topologyKey": key, **spread} for key in pod.spreadOver],
-        "containers": [_container(cluster)],
+        "topologySpreadConstraints": [{"topologyKey": key, **spread} for key in keys],
+        "initContainers": [_restorer(cluster)] if cluster.spec.restore else [],
+        "containers": [_container(cluster, "rafka", _START) | _SERVING],
         "volumes": volumes,
     }
     annotations = {**pod.annotations, SETTINGS: toml}
@@ -190,7 +278,13 @@ def pod_template(cluster: ManagedCluster) -> ApiObject:
     return {"metadata": {"labels": labels, "annotations": annotations}, "spec": spec}
 
 
-def _container(cluster: ManagedCluster) -> ApiObject:
+def _restorer(cluster: ManagedCluster) -> ApiObject:
+    """Return the container that runs before the node. No probe limits its time."""
+    options = [one.replace("$", "$$") for one in cluster.restore_options()]  # the kubelet expands $(NAME)
+    return _container(cluster, "restore", _RESTORE) | {"args": ["restore", *options]}
+
+
+def _container(cluster: ManagedCluster, name: str, script: str) -> ApiObject:
     variables: list[ApiObject] = [
         {"name": "POD", "valueFrom": {"fieldRef": {"fieldPath": "metadata.name"}}},
         {"name": "KAFKA_ADVERTISED_LISTENERS", "value": cluster.advertised("$(POD)")},
@@ -201,36 +295,24 @@ def _container(cluster: ManagedCluster) -> ApiObject:
         variables.append({"name": PASSWORD_VARIABLE, "valueFrom": source})
     if cluster.spec.tlsSecret:
         mounts["tls"] = CERTIFICATES
+    if label := cluster.spec.rackLabel:
+        source = {"fieldRef": {"fieldPath": f"metadata.labels['{label}']"}}
+        variables.append({"name": "KAFKA_BROKER_RACK", "valueFrom": source})
     return {
-        "name": "rafka",
+        "name": name,
         "image": cluster.spec.image,
-        "command": ["sh", "-ec", _START],
+        "command": ["sh", "-ec", _PRELUDE + (_NEED_RACK if label else "") + script],
+        "terminationMessagePolicy": "FallbackToLogsOnError",  # so the status can say why it has failed
         "envFrom": [
-            *({"secretRef": {"name": name}} for name in cluster.spec.pod.envFromSecrets),
+            *({"secretRef": {"name": secret}} for secret in cluster.spec.pod.envFromSecrets),
             {"configMapRef": {"name": identity_name(cluster)}},
         ],
         "env": variables,
-        "ports": [
-            {"name": "clients", "containerPort": PORTS["CLIENT"]},
-            {"name": "metrics", "containerPort": METRICS_PORT},
-        ],
-        # A pod that is still catching up is not ready, so the disruption budget lets no second one go.
-        "readinessProbe": {
-            "httpGet": {"path": "/readyz/in-sync", "port": METRICS_PORT},
-            "periodSeconds": 2,
-            "timeoutSeconds": 2,
-            "failureThreshold": 2,
-        },
-        "livenessProbe": {
-            "httpGet": {"path": "/healthz", "port": METRICS_PORT},
-            "timeoutSeconds": 5,
-            "failureThreshold": 6,
-        },
         "resources": cluster.spec.pod.resources,
         "securityContext": {
             "allowPrivilegeEscalation": False,
             "readOnlyRootFilesystem": True,
             "capabilities": {"drop": ["ALL"]},
         },
-        "volumeMounts": [{"name": name, "mountPath": path} for name, path in mounts.items()],
+        "volumeMounts": [{"name": volume, "mountPath": path} for volume, path in mounts.items()],
     }

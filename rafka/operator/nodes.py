@@ -5,9 +5,11 @@ A running pod goes by an eviction, which the disruption budget refuses while ano
 request names the pod's UID, so no pod restarts twice.
 """
 
-from collections.abc import Iterable, Mapping
+import re
+from collections.abc import Collection, Iterable, Mapping
 from functools import partial
-from typing import TypeVar
+from itertools import count
+from typing import Final, TypeVar
 
 import attrs
 
@@ -30,11 +32,15 @@ from rafka.core.machine import Entropy
 from rafka.operator import manifests, objects
 from rafka.operator.api import ApiFailure, NamespaceApi, at
 from rafka.operator.cluster import PORTS, ManagedCluster, client_settings
+from rafka.operator.identity import advanced, identity_of
 from rafka.operator.manifests import GENERATION, REVISION
 from rafka.operator.resources import StatusReason
+from rafka.operator.shared_settings import converge_settings
 from rafka.operator.steps import ApiObject, ClusterScript, OperatorSteps, TaskNote
 
 T = TypeVar("T")
+RESTARTED: Final = "kubectl.kubernetes.io/restartedAt"
+"""The annotation that `kubectl rollout restart` gives to the pods' template."""
 
 
 @attrs.define
@@ -53,16 +59,20 @@ class NodesPass:
         found = yield from objects.read_own(api, cluster, "StatefulSet")
         if self._is_overtaken(found):
             return None
+        if restarted := at(found, "spec", "template", "metadata", "annotations", RESTARTED):
+            template["metadata"]["annotations"][RESTARTED] = restarted
         claims = yield from objects.read_claims(api, cluster)
-        identity = yield from objects.ensure_identity(api, cluster, claims, has_nodes=found is not None)
-        cluster_id = identity["data"]["CLUSTER_ID"]
+        stored = yield from api.read("ConfigMap", manifests.identity_name(cluster))
+        known = identity_of(cluster, stored, claims, has_nodes=found is not None)
+        stored = yield from objects.ensure(api, manifests.identity(cluster, known), stored)
         # Replicas are spread after the cluster has grown, and are otherwise left where the user has put them.
         spread = min(
             at(cluster.resource, "status", "spreadOverNodes") or cluster.spec.nodes, cluster.spec.nodes
         )
         self.fields |= {
-            "clusterId": cluster_id,
+            "clusterId": known.cluster_id,
             "bootstrapServers": cluster.bootstrap,
+            "externalBootstrapServers": cluster.external_bootstrap,
             "spreadOverNodes": spread,
         }
         if found is None:
@@ -72,12 +82,13 @@ class NodesPass:
             yield from objects.ensure(
                 api, wanted, (yield from objects.read_own(api, cluster, wanted["kind"]))
             )
-        nodes = yield from self._ensure_nodes(template, found, cluster_id)
-        growing = yield from objects.grow_claims(api, cluster, claims)
-        facts, pods = yield from self._observe(settings, cluster_id)
-        if identity["data"]["FIRST_VOTERS"] and isinstance(facts, ClusterFacts) and facts.quorum is not None:
-            # From here on, a node that has lost its volume must not return with the vote that it has forgotten.
-            yield from objects.ensure(api, manifests.identity(cluster, cluster_id, ""), identity)
+        nodes = yield from self._ensure_nodes(template, found, known.volumes_id, claims)
+        pending = yield from objects.grow_claims(api, cluster, claims)
+        pending += yield from objects.ensure_balancers(api, cluster, nodes["spec"]["replicas"])
+        facts, pods = yield from self._observe(settings, known.cluster_id)
+        known = advanced(known, facts)
+        yield from objects.ensure(api, manifests.identity(cluster, known), stored)
+        self.fields["clusterId"] = known.cluster_id
         goal = goal_of(cluster, nodes, pods, claims, spreads=spread < cluster.spec.nodes)
         is_open = disruption_refusal(goal, facts) is None
         budget = yield from objects.read_own(api, cluster, "PodDisruptionBudget")
@@ -85,9 +96,15 @@ class NodesPass:
         step = next_step(goal, facts)
         if step is None:
             self.fields["spreadOverNodes"] = cluster.spec.nodes
-            return ("Waiting", growing[0]) if growing else ("Ready", _summary(goal, facts))
+            state = yield from self._share_settings(settings)
+            return state or (("Waiting", pending[0]) if pending else ("Ready", _summary(goal, facts)))
         if step.action is NodeAction.WAIT:
-            return "Waiting", "; ".join([_advised(step.reason), *_troubles(cluster, nodes, pods)])
+            troubles = _troubles(cluster, nodes, pods)
+            if isinstance(facts, ClusterFacts) and (troubles or "can spare no" in step.reason):
+                # This wait may last, and a setting may be its remedy.
+                state = yield from self._share_settings(settings)
+                troubles += [state[1]] if state else []
+            return "Waiting", "; ".join([_advised(step.reason), *troubles])
         if step.action is NodeAction.RESTART:
             return (yield from self._restart(step, nodes, pods[step.node], is_open=is_open))
         return (yield from self._take(step, template, nodes, settings))
@@ -99,15 +116,19 @@ class NodesPass:
         return is_newer and bool(at(nodes, "metadata", "ownerReferences"))
 
     def _ensure_nodes(
-        self, template: ApiObject, found: ApiObject | None, cluster_id: str
+        self, template: ApiObject, found: ApiObject | None, volumes_id: str, kept: Collection[int]
     ) -> OperatorSteps[ApiObject]:
-        """Write the StatefulSet. The number of its pods falls only by a step."""
+        """Write the StatefulSet. The number of its pods falls only by a step.
+
+        kept: the nodes that have claims. A new StatefulSet starts them all, since any may have a vote or replicas.
+        """
         cluster = self.cluster
-        replicas = max(cluster.spec.nodes, at(found, "spec", "replicas") or 0)
+        former = found["spec"]["replicas"] if found else next(node for node in count() if node not in kept)
+        replicas = max(cluster.spec.nodes, former)
         claims = (
             found["spec"]["volumeClaimTemplates"][0]
             if found
-            else manifests.claim_template(cluster, cluster_id)
+            else manifests.claim_template(cluster, volumes_id)
         )
         return objects.ensure(self.api, manifests.stateful_set(cluster, template, replicas, claims), found)
 
@@ -126,10 +147,22 @@ class NodesPass:
             return "no node runs", pods
         facts = yield ClusterScript(settings, _observed, "observing the cluster")
         if isinstance(facts, ClientError):
-            facts = f"the cluster does not answer: {facts}"
-        elif facts.cluster_id != cluster_id:
+            facts = "the cluster does not answer: " + re.sub(
+                r"^node -\d+: ", "", str(facts)
+            )  # a bootstrap address
+        elif cluster_id not in ("", facts.cluster_id):
             facts = f"the nodes answer for the cluster {facts.cluster_id}, not for {cluster_id}"
         return facts, (yield from self._pods())
+
+    def _share_settings(self, settings: ClientSettings) -> OperatorSteps[tuple[StatusReason, str] | None]:
+        script = partial(_shared, self.cluster.shared_settings(), list(self.cluster.spec.config))
+        step = ClusterScript(settings, script, "applying the settings")
+        state: tuple[StatusReason, str] | ClientError | None = yield step
+        if isinstance(state, ClientError):
+            return "Waiting", f"the cluster does not answer: {state}"
+        if state is not None and state[0] == "Working":
+            yield TaskNote(f"{self.cluster.name}: change the settings: {state[1]}")
+        return state
 
     def _restart(
         self, step: NodeStep, nodes: ApiObject, pod: ApiObject, *, is_open: bool
@@ -179,6 +212,12 @@ def _observed(client: NetworkClient) -> Steps[ClusterFacts | ClientError]:
     return once(observe_cluster(client.topology))
 
 
+def _shared(
+    shared: Mapping[str, str], of_pods: list[str], client: NetworkClient
+) -> Steps[tuple[StatusReason, str] | ClientError | None]:
+    return once(converge_settings(shared, of_pods, client))
+
+
 def _performed(step: NodeStep, listener: tuple[str, str, int], _: NetworkClient) -> Steps[ClientError | None]:
     return once(perform_step(step, listener))
 
@@ -207,7 +246,8 @@ def goal_of(
 ) -> NodeGoal:
     """Return the goal. nodes: the StatefulSet. A node that has left is known by its claim, which stays."""
     spec, replicas = cluster.spec, nodes["spec"]["replicas"]
-    revision = at(nodes, "spec", "template", "metadata", "annotations", REVISION)
+    annotations = at(nodes, "spec", "template", "metadata", "annotations") or {}
+    current = {key: text for key, text in annotations.items() if key in (REVISION, RESTARTED)}
     planned = []
     for node in sorted({*range(replicas), *pods, *claims}):
         pod = pods.get(node)
@@ -221,7 +261,8 @@ def goal_of(
                 state,
                 is_controller=node < spec.voter_count,
                 is_demoted=node >= spec.voter_count,
-                is_outdated=pod is not None and at(pod, "metadata", "annotations", REVISION) != revision,
+                is_outdated=pod is not None
+                and not pod["metadata"].get("annotations", {}).items() >= current.items(),
                 is_leaving=node >= spec.nodes,
             )
         )
@@ -229,6 +270,8 @@ def goal_of(
 
 
 def _advised(reason: str) -> str:
+    if "--replicas-max" in reason:
+        return f"{reason.partition('add a broker first')[0]}lower the topic's replicas"
     return f"{reason}: add replicas, or set spec.allowInterruption" if "can spare no" in reason else reason
 
 
@@ -242,9 +285,17 @@ def _troubles(cluster: ManagedCluster, nodes: ApiObject, pods: Mapping[int, ApiO
     for node in range(nodes["spec"]["replicas"]):
         name, status = f"{cluster.name}-{node}", at(pods.get(node), "status")
         if node not in pods:
-            return [f"the pod {name} does not exist"]
-        told = [at(one, "state", "waiting") for one in at(status, "containerStatuses") or ()]
-        told += [one for one in at(status, "conditions") or () if one.get("reason") == "Unschedulable"]
+            return [
+                f"the pod {name} does not exist; if that lasts, see `kubectl describe statefulset {cluster.name}`"
+            ]
+        told = [one for one in at(status, "conditions") or () if one.get("reason") == "Unschedulable"]
+        for one in (*(at(status, "initContainerStatuses") or ()), *(at(status, "containerStatuses") or ())):
+            if one["name"] == "restore" and "running" in one.get("state", {}):
+                told.append({"reason": "restoring the backup"})
+            elif (waiting := at(one, "state", "waiting")) is not None:
+                log = (at(one, "lastState", "terminated", "message") or "").strip()
+                is_crash = log and waiting.get("reason") == "CrashLoopBackOff"
+                told.append(waiting | ({"message": log.splitlines()[-1]} if is_crash else {}))
         for one in filter(None, told):
             return [": ".join(filter(None, (f"pod {name}", one.get("reason"), one.get("message"))))]
     return []

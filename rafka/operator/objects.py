@@ -9,7 +9,7 @@ from rafka.core.machine import Entropy
 from rafka.operator import manifests
 from rafka.operator.api import ApiFailure, NamespaceApi, at
 from rafka.operator.cluster import ManagedCluster
-from rafka.operator.manifests import CLUSTER_ID, MANAGED_BY
+from rafka.operator.manifests import EXTERNAL_LABEL, MANAGED_BY, OWN_ANNOTATIONS
 from rafka.operator.resources import Obstacle
 from rafka.operator.steps import ApiObject, OperatorSteps, TaskNote
 
@@ -25,15 +25,20 @@ def read_own(api: NamespaceApi, cluster: ManagedCluster, kind: str) -> OperatorS
     """Return the object of a cluster's name. Raises Obstacle if it is not this resource's."""
     found = yield from api.read(kind, cluster.name)
     if found is not None:
-        _check_managed(found)
-        owners = [one["uid"] for one in at(found, "metadata", "ownerReferences") or ()]
-        is_former = owners and cluster.resource["metadata"]["uid"] not in owners
-        if is_former or at(found, "metadata", "deletionTimestamp"):
+        check_managed(found)
+        if _is_former(cluster, found):
             raise Obstacle(f"the former {kind} {cluster.name} has not gone yet")
     return found
 
 
-def _check_managed(found: ApiObject) -> None:
+def _is_former(cluster: ManagedCluster, found: ApiObject) -> bool:
+    owners = [one["uid"] for one in at(found, "metadata", "ownerReferences") or ()]
+    is_anothers = owners and cluster.resource["metadata"]["uid"] not in owners
+    return bool(is_anothers or at(found, "metadata", "deletionTimestamp"))
+
+
+def check_managed(found: ApiObject) -> None:
+    """Raise Obstacle if somebody else has made an object."""
     if not _includes(at(found, "metadata", "labels"), MANAGED_BY):
         what = f"{found['kind']} {found['metadata']['name']}"
         raise Obstacle(f"the {what} is not the operator's: delete it, or give the cluster another name")
@@ -48,6 +53,9 @@ def ensure(api: NamespaceApi, wanted: ApiObject, found: ApiObject | None) -> Ope
     metadata = found["metadata"] | wanted["metadata"]
     for key in ("labels", "annotations"):
         metadata[key] = found["metadata"].get(key, {}) | wanted["metadata"].get(key, {})
+    for key in (at(found, "metadata", "annotations", OWN_ANNOTATIONS) or "").split(","):
+        if key not in wanted["metadata"].get("annotations", {}):
+            metadata["annotations"].pop(key, None)
     return (yield from api.write(wanted | {"metadata": metadata}))
 
 
@@ -68,37 +76,45 @@ def read_claims(api: NamespaceApi, cluster: ManagedCluster) -> OperatorSteps[dic
     return {int(found[1]): one for one in claims if (found := pattern.fullmatch(one["metadata"]["name"]))}
 
 
-def ensure_identity(
-    api: NamespaceApi, cluster: ManagedCluster, claims: Mapping[int, ApiObject], *, has_nodes: bool
-) -> OperatorSteps[ApiObject]:
-    """Return the ConfigMap. A cluster is new only if nothing of it exists; otherwise it has its volumes' id."""
-    found = yield from api.read("ConfigMap", manifests.identity_name(cluster))
-    if found is not None:
-        _check_managed(found)
-    data, uid = at(found, "data") or {}, cluster.resource["metadata"]["uid"]
-    ids = {one["metadata"]["name"]: at(one, "metadata", "annotations", CLUSTER_ID) for one in claims.values()}
-    cluster_id = data.get("CLUSTER_ID") if has_nodes or data.get("RESOURCE_UID") == uid else None
-    cluster_id = cluster_id or next(filter(None, ids.values()), None)
-    for name, own in ids.items():
-        if not own:
-            raise Obstacle(
-                f"the claim {name} has no annotation {CLUSTER_ID}: add its cluster's id, or delete it"
-            )
-        if own != cluster_id:
-            raise Obstacle(f"the claim {name} belongs to the cluster {own}, not to {cluster_id}")
-    voters = data.get("FIRST_VOTERS", "") if data.get("CLUSTER_ID") == cluster_id else ""
-    if cluster_id is None and has_nodes:
-        raise Obstacle("the cluster's id is lost with its claims: delete the resource, and create it again")
-    if cluster_id is None:
-        cluster_id = manifests.derived_id(uid)
-        voters = manifests.first_voters(cluster, cluster_id)
-    return (yield from ensure(api, manifests.identity(cluster, cluster_id, voters), found))
-
-
 def ensure_login(api: NamespaceApi, cluster: ManagedCluster, entropy: Entropy) -> OperatorSteps[None]:
-    """Give the nodes a password, if they have none. No node may be running."""
-    if cluster.spec.logins and (yield from api.read("Secret", cluster.login_secret)) is None:
+    """Give the nodes a password, if they have none. No node may be running. Raises Obstacle."""
+    if not cluster.spec.logins:
+        return
+    found = yield from api.read("Secret", cluster.login_secret)
+    if found is None:
         yield from api.write(manifests.login_secret(cluster, new_password(entropy)))
+    elif not _includes(at(found, "metadata", "labels"), manifests.node_labels(cluster)):
+        raise Obstacle(
+            f"the Secret {cluster.login_secret} has another purpose: give the cluster another name"
+        )
+
+
+def ensure_balancers(api: NamespaceApi, cluster: ManagedCluster, nodes: int) -> OperatorSteps[list[str]]:
+    """Give so many nodes a load balancer if `spec` asks for that, remove the others, and return what is not done.
+
+    Nothing that goes wrong here holds up the nodes.
+    """
+    listed = yield from api.read_all("Service", f"{EXTERNAL_LABEL}={cluster.name}")
+    services, pending = {one["metadata"]["name"]: one for one in listed}, []
+    for node in range(nodes if cluster.spec.external else 0):
+        wanted = manifests.external_service(cluster, node)
+        name = wanted["metadata"]["name"]
+        found = services.pop(name, None)
+        if found is not None and _is_former(cluster, found):
+            pending.append(f"the former Service {name} has not gone yet")
+            continue
+        if found is not None:  # a cloud may have added a class, which cannot change
+            wanted["spec"] |= {key: one for key, one in found["spec"].items() if key == "loadBalancerClass"}
+        try:
+            if not at((yield from ensure(api, wanted, found)), "status", "loadBalancer", "ingress"):
+                pending.append(f"the Service {name} has no load balancer yet")
+        except ApiFailure as error:
+            pending.append(f"the Service {name} cannot be written: {error}")
+    for name, found in services.items():
+        if _includes(at(found, "metadata", "labels"), MANAGED_BY) and not _is_former(cluster, found):
+            yield from api.delete(found)
+            yield TaskNote(f"{cluster.name}: delete the Service {name}")
+    return pending
 
 
 def grow_claims(

@@ -42,6 +42,20 @@ class ClusterPodSpec:
 
 
 @attrs.frozen(kw_only=True)
+class ClusterRestoreSpec:
+    source: str
+    at: str | None = None
+    store: str | None = None
+
+
+@attrs.frozen(kw_only=True)
+class ClusterExternalSpec:
+    domain: str
+    annotations: dict[str, str] = attrs.field(factory=dict)
+    sourceRanges: tuple[str, ...] = ()  # noqa: N815
+
+
+@attrs.frozen(kw_only=True)
 class ClusterResourceSpec:
     """The `spec` of a RafkaCluster, as docs/operator.md describes it."""
 
@@ -55,6 +69,9 @@ class ClusterResourceSpec:
     tlsSecret: str | None = None  # noqa: N815
     allowFrom: tuple[dict[str, Any], ...] = ()  # noqa: N815
     allowInterruption: bool = False  # noqa: N815
+    rackLabel: str | None = None  # noqa: N815
+    external: ClusterExternalSpec | None = None
+    restore: ClusterRestoreSpec | None = None
     pod: ClusterPodSpec = ClusterPodSpec()
 
     @property
@@ -99,7 +116,8 @@ def status_of(resource: ApiObject, reason: StatusReason, message: str, **fields:
         "message": message[:MESSAGE_MAX],
         "observedGeneration": generation,
     }
-    return {**resource.get("status", {}), **fields, "observedGeneration": generation, "conditions": [ready]}
+    status = {**resource.get("status", {}), **fields, "observedGeneration": generation, "conditions": [ready]}
+    return {key: one for key, one in status.items() if one != ""}
 
 
 def owner_reference(resource: ApiObject) -> ApiObject:

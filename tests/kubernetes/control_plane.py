@@ -55,6 +55,7 @@ class ControlPlane:
             "--token-auth-file=tokens.csv",
             "--authorization-mode=RBAC",
             "--enable-admission-plugins=OwnerReferencesPermissionEnforcement",
+            "--feature-gates=PodTopologyLabelsAdmission=true",  # the default from 1.35 on
             "--audit-policy-file=audit.json",
             "--audit-log-path=writes.log",
             "--enable-priority-and-fairness=false",

@@ -1,5 +1,6 @@
-"""Stands in for the scheduler, the kubelet and the volumes of one namespace: each pod's command runs as a process.
+"""Stands in for the scheduler, the kubelet, the volumes and the load balancers of one namespace.
 
+The commands of a pod's containers run as processes.
 A mount is a folder, whose path replaces the mount's in the command and the settings. Every image is this checkout.
 """
 
@@ -14,8 +15,9 @@ from contextlib import closing, suppress
 from pathlib import Path
 
 from rafka.operator.api import at
+from rafka.operator.manifests import EXTERNAL_LABEL
 from tests.kubernetes.network.sitecustomize import address_of
-from tests.operator.pods import pod_status, texts_of, variables_of
+from tests.operator.pods import pod_status, texts_of, variables_of, zone_of
 
 NETWORK = Path(__file__).with_name("network")
 TICK_S = 0.25
@@ -35,6 +37,11 @@ class Container:
         self.process = None
         self.starts_s = self.probed_s = self.failed_probes = 0
         self.is_ready = self.is_terminating = False
+        self.turn, self.log = 0, ""
+
+    def spec(self, pod):
+        """Return the container whose turn it is."""
+        return [*pod["spec"].get("initContainers", ()), *pod["spec"]["containers"]][self.turn]
 
 
 class Kubelet(threading.Thread):
@@ -52,6 +59,8 @@ class Kubelet(threading.Thread):
                 with self.lock:
                     for claim in self.site.items("PersistentVolumeClaim"):
                         self._provide(claim)
+                    for service in self.site.items("Service", selector=EXTERNAL_LABEL):
+                        self._balance(service)
                     for pod in self.site.items("Pod", selector=""):
                         self._keep(pod, self.containers.setdefault(pod["metadata"]["uid"], Container()))
         except Exception as error:
@@ -74,16 +83,29 @@ class Kubelet(threading.Thread):
         if claim["status"] != status:
             self._send("PUT", claim, "PersistentVolumeClaim", "/status", claim | {"status": status})
 
+    def _balance(self, service):
+        status = {"loadBalancer": {"ingress": [{"hostname": "balancer.example"}]}}
+        if not at(service, "status", "loadBalancer"):
+            self._send("PUT", service, "Service", "/status", service | {"status": status})
+
     def _keep(self, pod, container):
         metadata = pod["metadata"]
         if container.process is not None and container.process.poll() is not None:
+            is_prepared = container.process.returncode == 0 and container.spec(pod)["name"] == "restore"
             container.process, container.is_ready = None, False
-            container.starts_s = time.monotonic() + RESTART_S * (container is not self.operator)
+            container.turn += is_prepared
+            container.log = "" if is_prepared else self._log(pod).read_text()[-2048:]
+            container.starts_s = time.monotonic() + RESTART_S * (
+                container is not self.operator and not is_prepared
+            )
         if "nodeName" not in pod["spec"]:
             if self._volume(pod) is not None:
                 binding = {
                     "metadata": {"name": metadata["name"]},
-                    "target": {"kind": "Node", "name": "stand-in"},
+                    "target": {
+                        "kind": "Node",
+                        "name": "in-" + (zone_of(pod) if "hostname" in pod["spec"] else "a"),
+                    },
                 }
                 self._send("POST", pod, "Pod", "/binding", binding)
         elif "deletionTimestamp" not in metadata:
@@ -107,9 +129,12 @@ class Kubelet(threading.Thread):
                 return self.folder / claim["metadata"]["uid"] if is_there else None
         return self.folder
 
+    def _log(self, pod):
+        return self.folder / f"{pod['metadata']['name']}.log"
+
     def _start(self, pod, container):
-        (spec,) = pod["spec"]["containers"]
-        home, variables = self.folder / pod["metadata"]["uid"], variables_of(pod, self.site.get)
+        spec = container.spec(pod)
+        home, variables = self.folder / pod["metadata"]["uid"], variables_of(pod, self.site.get, spec)
         home.mkdir(exist_ok=True)
         if spec["name"] == "operator":
             if self.holds_operator:
@@ -118,9 +143,9 @@ class Kubelet(threading.Thread):
             host, port = self.site.plane.url.removeprefix("https://").split(":")
             variables |= {"KUBERNETES_SERVICE_HOST": host, "KUBERNETES_SERVICE_PORT": port}
         else:
-            command = [self._mount(pod, home)(word) for word in spec["command"]]
+            command = [*map(self._mount(pod, home), [*spec["command"], *spec.get("args", ())])]
             variables["POD_ADDRESS"] = self._address(pod)
-        with (self.folder / f"{pod['metadata']['name']}.log").open("ab") as log:
+        with self._log(pod).open("ab") as log:
             environment = local_environment() | variables | {"HOME": str(home)}
             container.process = subprocess.Popen(
                 command, cwd=home, env=environment, stdin=subprocess.DEVNULL, stdout=log, stderr=log
@@ -164,10 +189,10 @@ class Kubelet(threading.Thread):
         return address_of(f"{pod['spec']['hostname']}.{pod['spec']['subdomain']}.{self.site.namespace}.svc")
 
     def _probe(self, pod, container):
-        (spec,) = pod["spec"]["containers"]
+        spec = container.spec(pod)
         probe, is_running = spec.get("readinessProbe"), container.process is not None
         if probe is None:
-            container.is_ready = is_running
+            container.is_ready = is_running and container is self.operator
         elif is_running and time.monotonic() >= container.probed_s + probe["periodSeconds"]:
             container.probed_s, is_good = time.monotonic(), False
             wire = http.client.HTTPConnection(
@@ -180,8 +205,15 @@ class Kubelet(threading.Thread):
             container.is_ready = is_good or (
                 container.is_ready and container.failed_probes < probe["failureThreshold"]
             )
-        status = pod_status(is_running=is_running, is_ready=container.is_ready)
-        status["containerStatuses"][0]["name"] = spec["name"]
-        told = [(one["ready"], one["state"].keys()) for one in at(pod, "status", "containerStatuses") or ()]
-        if told != [(container.is_ready, status["containerStatuses"][0]["state"].keys())]:
+        status = pod_status(
+            spec["name"], is_running=is_running, is_ready=container.is_ready, log=container.log
+        )
+        if _gist(pod["status"]) != _gist(status):
             self._send("PUT", pod, "Pod", "/status", pod | {"status": pod["status"] | status})
+
+
+def _gist(status):
+    containers = [*status.get("initContainerStatuses", ()), *status.get("containerStatuses", ())]
+    return [
+        (one["name"], one["ready"], one["state"].keys(), at(one, "state", "waiting")) for one in containers
+    ]

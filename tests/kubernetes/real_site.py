@@ -23,13 +23,14 @@ from tests.cli.process import ROOT
 from tests.connect.services import wait_until
 from tests.kubernetes.kubelet import Kubelet
 from tests.kubernetes.network.sitecustomize import getaddrinfo
+from tests.operator.pods import ZONE
 from tests.operator.site import Site
 
 CHART = ROOT / "deploy/chart"
 
 
 def prepare(plane):
-    """Add the resource definitions, and a default class of volumes that can grow."""
+    """Add the resource definitions, a default class of volumes that can grow, and a machine in each zone."""
     for one in definitions():
         plane.call(
             "POST", "/apis/apiextensions.k8s.io/v1/customresourcedefinitions?fieldValidation=Strict", one
@@ -37,6 +38,8 @@ def prepare(plane):
     default = {"storageclass.kubernetes.io/is-default-class": "true"}
     volumes = {"metadata": {"name": "local", "annotations": default}, "provisioner": "stand-in"}
     plane.call("POST", "/apis/storage.k8s.io/v1/storageclasses", volumes | {"allowVolumeExpansion": True})
+    for zone in "abc":
+        plane.call("POST", "/api/v1/nodes", {"metadata": {"name": f"in-{zone}", "labels": {ZONE: zone}}})
     wait_until(
         lambda: plane.exchange("GET", "/apis/rafka.io/v1alpha1/rafkamirrors")[0] == 200, "the definitions"
     )
@@ -100,6 +103,15 @@ class RealSite(Site):
         with Admin(settings.bootstrap_servers, security=settings.security) as admin:
             return admin.perform(attempt, "a test")
 
+    @property
+    def store(self):
+        (self.folder / "store").mkdir(exist_ok=True)
+        return str(self.folder / "store")
+
+    def let_clocks_pass(self):
+        """The API server's times are in whole seconds."""
+        time.sleep(1)
+
     def idle(self):
         time.sleep(RESYNC_MS / 1000 + 3)
 
@@ -123,9 +135,9 @@ class RealSite(Site):
     def certificates(self, authority, *trusted):
         """Return the data of a Secret as cert-manager makes it."""
         domain = f"shop.{self.namespace}.svc"
-        key, mark, chain = as_pem(issue(authority, "CN=shop", [domain, f"*.{domain}"])).partition(
-            b"-----BEGIN CERT"
-        )
+        key, mark, chain = as_pem(
+            issue(authority, "CN=shop", [domain, f"*.{domain}", f"*.{domain}.example"])
+        ).partition(b"-----BEGIN CERT")
         roots = b"".join(one.chain[0].public_bytes(Encoding.PEM) for one in (authority, *trusted))
         files = {"tls.key": key, "tls.crt": mark + chain, "ca.crt": roots}
         return {name: b64encode(content).decode() for name, content in files.items()}

@@ -48,6 +48,11 @@ def test_the_schemas_refuse_mistakes(site):
         ({"storage": {"className": "fast"}}, "className cannot change"),
         ({"storage": {"size": "20 GB"}}, "spec.storage.size"),
         ({"superUsers": ["ann;User:bob"]}, "spec.superUsers"),
+        ({"external": {"domain": "shop.example"}}, "external needs logins and tlsSecret"),
+        ({"external": {"domain": "a,b"}}, "spec.external.domain"),
+        ({"external": {"domain": "a", "sourceRanges": ["10.0.0.1"]}}, "sourceRanges"),
+        ({"restore": {"source": "a", "at": "15m"}}, "spec.restore.at"),
+        ({"rackLabel": "a']"}, "spec.rackLabel"),
         ({"image": None}, "spec.image: Required"),
         ({"node": 5}, 'unknown field "spec.node"'),
     ]:
@@ -69,12 +74,37 @@ def test_scenario(site, scenario):
     scenarios.end(site)
 
 
+@pytest.mark.long
+def test_a_cluster_returns_from_its_backup(site):
+    site.install_operator()
+    scenarios.a_cluster_returns_from_its_backup(site)
+
+
+@pytest.mark.long
+def test_each_node_has_a_load_balancer_while_it_exists(site):
+    site.install_operator()
+    site.create("Secret", "certificates", None, data=site.certificates(new_authority()))
+    scenarios.begin(site, tlsSecret="certificates")
+    scenarios.each_node_has_a_load_balancer_while_it_exists(site)
+    scenarios.end(site)
+
+
+@pytest.mark.long
+def test_a_field_that_kubernetes_does_not_know_is_refused(site):
+    site.install_operator()
+    site.create_cluster(allowFrom=[{"namespaceSelector": {"matchLabel": {"customer": "true"}}}])
+    site.settles("Refused", "namespaceSelector.matchLabel")
+    site.edit_cluster(allowFrom=None, pod={"resources": {"request": {"memory": "4Gi"}}})
+    site.settles("Refused", "resources.request")
+    assert not site.pods()
+
+
 def test_the_pages_examples_are_accepted(site):
     examples = [block.code for block in blocks(ROOT / "docs/operator.md") if block.kind == "yaml"]
     resources = [one for text in examples for one in yaml.safe_load_all(text)]
     for one in resources:
         site.plane.call("POST", f"{site.path(one['kind'])}?fieldValidation=Strict", one)
-    assert sorted(one["kind"] for one in resources) == sorted(OWN_KINDS)
+    assert {one["kind"] for one in resources} == set(OWN_KINDS)
 
 
 @pytest.mark.long

@@ -14,12 +14,13 @@ from tests.test_docs import PROVIDER, ROOT, blocks, reader  # noqa: F401
 pytestmark = [*MARKS, pytest.mark.long]
 
 
-def test_from_an_empty_namespace_to_a_bill(with_definitions, control_plane, reader, tmp_path):  # noqa: F811
+def test_from_an_empty_namespace_to_a_bill(with_definitions, control_plane, s3, reader, tmp_path):  # noqa: F811
     (reader.work / "deploy").symlink_to(ROOT / "deploy")
     reader.environment |= {
         "PYTHONPATH": f"{ROOT}:{NETWORK}",
         "KUBECONFIG": str(shutil.copy(control_plane.kubeconfig, tmp_path)),
         "HOME": str(tmp_path),
+        **{name.upper(): text for name, text in s3.settings.items()},
     }
     for name in ("kubectl", "helm"):  # before any that the machine has
         (tmp_path / "bin" / name).symlink_to(control_plane.programs / name)

@@ -6,10 +6,12 @@ tests/kubernetes/test_operator.py runs the same scenarios on the real ones, whic
 import json
 from urllib.parse import parse_qsl, unquote
 
+from rafka.formats.timestamps import iso
 from rafka.operator.api import API_VERSIONS, at, plural_of
 from rafka.operator.definitions import definitions
 from rafka.operator.nodes import NodeProcessState, state_of
 from rafka.operator.steps import ApiResponse
+from rafka.sim.world.process import WALL_MS
 
 KINDS = {plural_of(kind): kind for kind in API_VERSIONS}
 SCHEMAS = {
@@ -137,7 +139,7 @@ class ApiModel:
             "namespace": self.namespace,
             "uid": f"uid-{len(self.events)}",
             "generation": 1,
-            "creationTimestamp": f"{self.clock.time_ns // 10**9:09}",
+            "creationTimestamp": iso(WALL_MS + self.clock.time_ns // 10**9 * 1000),
         }
         return self.store(self._admitted(body), "ADDED")
 
@@ -187,6 +189,8 @@ class ApiModel:
                 self._keep_pods(one)
             elif one["kind"] == "PersistentVolumeClaim":
                 self.update(one, status={"capacity": one["spec"]["resources"]["requests"]})
+            elif at(one, "spec", "type") == "LoadBalancer":
+                self.update(one, status={"loadBalancer": {"ingress": [{"ip": "192.0.2.1"}]}})
 
     def _keep_pods(self, nodes):
         name, spec = nodes["metadata"]["name"], json.dumps(nodes["spec"])

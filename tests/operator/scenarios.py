@@ -2,13 +2,16 @@
 
 from base64 import b64encode
 
+from rafka.client.reports.storage.backup import describe_backup
 from rafka.contents.actions import ContentsAction, SettingsEdit
+from rafka.contents.observer import observe_contents
 from rafka.contents.performer import perform_actions
+from rafka.contents.state import WantedContents
 from rafka.operator.api import at
 from rafka.operator.manifests import REVISION
 from rafka.operator.nodes import NodeProcessState, state_of
 from rafka.operator.resources import DELETE, PAUSE
-from tests.operator.pods import BROKEN_SETTING, texts_of
+from tests.operator.pods import BROKEN_SETTING, ZONE, texts_of
 
 
 def begin(site, **spec):
@@ -19,6 +22,59 @@ def begin(site, **spec):
     site.reaches("RafkaTopic", "orders")
     site.start_load("orders")
     site.until(lambda: len(site.sent) > 3, "the first writes")
+
+
+def back_up_and_lose(site):
+    """Return the `spec` that restores a cluster, of which only the backup is left."""
+
+    def point_ms():
+        return site.perform(lambda client: describe_backup(client.topology)).point_ms
+
+    config = {"remote.storage.url": site.store, "backup.enable": True, "backup.interval.ms": 500}
+    begin(site, config=config)
+    site.stop_load()
+    for _ in range(2):  # the first may have been cut already
+        site.until(lambda last=point_ms(): point_ms() > last, "a restore point")  # noqa: B008
+    source = site.get("RafkaCluster", "shop")["status"]["clusterId"]
+    site.delete("RafkaCluster", "shop")
+    site.until(lambda: not site.pods(), "the pods to go")
+    site.let_clocks_pass()
+    return {"config": config, "restore": {"source": source}}
+
+
+def delete_claims(site):
+    for claim in site.items("PersistentVolumeClaim"):
+        site.delete("PersistentVolumeClaim", claim["metadata"]["name"])
+    site.until(lambda: not site.items("PersistentVolumeClaim"), "the claims to go")
+
+
+def a_cluster_returns_from_its_backup(site):
+    """With more nodes than voters, and after a mistake."""
+    spec = back_up_and_lose(site)
+    site.create_cluster(**spec | {"nodes": 4, "restore": {"source": "mistaken"}})
+    site.settles("Waiting", "the claims data-shop-* hold a cluster already")
+    site.kill_operator()
+    delete_claims(site)
+    site.start_operator()
+    site.settles("Waiting", "the store has no restore point of mistaken")
+    site.edit_cluster(restore=None)
+    site.settles("Waiting", "put spec.restore back")
+    site.edit_cluster(restore=spec["restore"])
+    site.settles()
+    site.check_records("orders")
+    cluster_id = site.get("RafkaCluster", "shop")["status"]["clusterId"]
+    assert site.facts().cluster_id == cluster_id != spec["restore"]["source"]
+    site.until(
+        lambda: site.perform(lambda client: describe_backup(client.topology)).point_ms > 0, "a new backup"
+    )
+    site.delete("RafkaCluster", "shop")
+    site.until(lambda: not site.pods(), "the pods to go")
+    site.delete("ConfigMap", "shop-identity")
+    site.create_cluster(config=spec["config"], nodes=5)
+    site.settles()
+    assert site.get("RafkaCluster", "shop")["status"]["clusterId"] == cluster_id
+    site.start_load("orders")
+    end(site)
 
 
 def is_as_declared(site):
@@ -181,6 +237,92 @@ def volumes_grow_without_a_restart(site):
     assert site.pods() == before
 
 
+def zones_become_racks(site):
+    site.edit_cluster(rackLabel=ZONE, nodes=4)
+    site.settles()
+    assert site.facts().racks == {0: "a", 1: "b", 2: "c", 3: "a"}
+    site.create("RafkaTopic", "zoned", spec={"partitions": 4})
+    site.reaches("RafkaTopic", "zoned")
+    assert all({1, 2} < set(one.replicas) for one in site.facts().partitions if one.place.topic == "zoned")
+
+
+def each_node_has_a_load_balancer_while_it_exists(site):
+    """It needs a cluster with TLS on a real API server."""
+
+    def balancers():
+        return {
+            one["metadata"]["name"]: one for one in site.items("Service") if one["metadata"]["name"] != "shop"
+        }
+
+    domain = f"shop.{site.namespace}.svc.example"
+    external = {"domain": domain, "annotations": {"scheme": "internal"}, "sourceRanges": ["10.0.0.0/8"]}
+    site.edit_cluster(external=external, nodes=4)
+    site.settles()
+    assert list(balancers()) == [f"shop-{node}-external" for node in range(4)]
+    servers = site.get("RafkaCluster", "shop")["status"]["externalBootstrapServers"]
+    assert servers == ",".join(f"shop-{node}.{domain}:9095" for node in range(3))
+    site.create("RafkaUser", "far", spec={"authentication": {"type": "scram-sha-512"}})
+    site.reaches("RafkaUser", "far")
+    password = texts_of(site.get("Secret", "far"))["password"]
+    brokers = site.until(lambda: site.can_log_in("far", password, servers), "a login from outside").brokers
+    assert {(one.host, one.port) for one in brokers} == {(f"shop-{node}.{domain}", 9095) for node in range(4)}
+    before = site.pods()
+    site.annotate("Service", "shop-0-external", "cloud", "its own")
+    site.edit_cluster(external={"annotations": None, "sourceRanges": None}, nodes=3)
+    site.settles()
+    first, *others = balancers().values()
+    assert (len(others), restarted(site, before), first["spec"].get("loadBalancerSourceRanges") or None) == (
+        2,
+        [],
+        None,
+    )
+    assert {"cloud", "scheme"} & first["metadata"]["annotations"].keys() == {"cloud"}
+    site.edit_cluster(external=None)
+    site.settles()
+    assert not balancers()
+    assert "externalBootstrapServers" not in site.get("RafkaCluster", "shop")["status"]
+
+
+def settings_in_the_metadata_follow_the_resource(site):
+    def shared():
+        return site.perform(
+            lambda client: observe_contents(client, WantedContents(prefixes={"cluster": ("",)}))
+        ).cluster
+
+    site.edit_cluster(config={"log.retention.ms": 10**9})
+    site.settles()
+    before = site.pods()
+    by_hand = {"log.retention.ms": "99999999", "log.segment.bytes": "99999999"}
+    edit = ContentsAction("change", "cluster", "", "", SettingsEdit(by_hand))
+    assert site.perform(lambda client: perform_actions(client, [edit], client.entropy)) == []
+    site.edit_cluster(config={"min.insync.replicas": 1})
+    site.settles()
+    site.until(
+        lambda: shared() == {"min.insync.replicas": "1", "log.segment.bytes": "99999999"}, "the settings"
+    )
+    site.edit_cluster(config={"min.insync.replicas": None, "backup.enable": True})
+    site.settles("Refused", "remote.storage.url")
+    site.edit_cluster(config={"backup.enable": None})
+    site.settles()
+    site.until(lambda: shared()["min.insync.replicas"] == "2", "the default")
+    assert site.pods() == before
+
+
+def a_secret_of_another_purpose_is_no_password(site):
+    login = {"authentication": {"type": "scram-sha-512"}}
+    site.create("Secret", "database", None, data={"password": b64encode(b"its own").decode()})
+    for name in ("database", "east-nodes", "shop-nodes"):
+        site.create("RafkaUser", name, spec=login)
+    site.create("RafkaUser", "certified", spec={"authentication": {"type": "tls"}})
+    site.reaches("RafkaUser", "database", "Waiting", "the Secret database is not the operator's")
+    site.reaches("RafkaUser", "shop-nodes", "Invalid", "the nodes' own")
+    site.reaches("RafkaUser", "certified", "Invalid", "no client certificates")
+    site.reaches("RafkaUser", "east-nodes")
+    assert site.contents().users.keys() <= {"east-nodes"}
+    site.create("RafkaCluster", "east", None, spec={"image": "rafka:1"})
+    site.reaches("RafkaCluster", "east", "Waiting", "the Secret east-nodes has another purpose")
+
+
 def a_topic_changes_in_place_and_goes_only_when_asked(site):
     """redpanda #7717; terraform-provider-kafka #35, #166."""
     site.create(
@@ -297,4 +439,7 @@ ALL = [
     a_mistake_stops_no_other_resource,
     a_user_gets_its_login_and_loses_it_when_asked,
     a_missing_resource_deletes_nothing,
+    zones_become_racks,
+    settings_in_the_metadata_follow_the_resource,
+    a_secret_of_another_purpose_is_no_password,
 ]

@@ -5,21 +5,28 @@ import tomllib
 import attrs
 
 from rafka.cli.settings.environment import read_environment
+from rafka.core.backup.catalogue import read_catalogue, read_sources
+from rafka.core.backup.points import read_state
 from rafka.core.config.settings import Settings
+from rafka.core.effects import StoreEffect
+from rafka.core.node.backup.restore import plan_restoration
 from rafka.core.node.node import Node, NodeIdentity
 from rafka.core.node.quorum.bootstrap import quorum_config_of, voters_in
+from rafka.core.node.quorum.config import DIRECTORY
 from rafka.core.node.startup import Stage
 from rafka.core.raft.voters import NO_VOTERS
 from rafka.core.types import Uuid
+from rafka.formats.timestamps import ms_of
 from rafka.net.assembly import peers_of, protocol_of
 from rafka.net.compression import Compression
 from rafka.net.server import Limits
 from rafka.observe.readiness import out_of_sync, unready
-from rafka.operator.manifests import SETTINGS
+from rafka.operator.manifests import SETTINGS, derived_id
 from rafka.sim.oracles.ledger import Violation
 from rafka.sim.world.broker import CheckedBroker
+from rafka.sim.world.disk import SimDisk
 from rafka.sim.world.process import MS
-from tests.operator.pods import BROKEN_IMAGE, BROKEN_SETTING, pod_status, variables_of
+from tests.operator.pods import BROKEN_IMAGE, BROKEN_SETTING, ZONE, pod_status, variables_of, zone_of
 
 NODES_MAX = 5
 PROBE_NS = 500 * MS
@@ -44,16 +51,23 @@ class Container:
     failed_probes: int = 0
     probed_ns: int = 0
     serves_since_ns: int | None = None
+    turn: str = "rafka"
+    log: str = ""
 
 
 class SimKubelet:
     def __init__(self, world, model, chance, domain):
         self.world, self.model, self.chance = world, model, chance
         self.hosts = world.add_cluster("node", [None] * NODES_MAX, starts=False)
-        world._places |= {f"{domain.partition('.')[0]}-{n}.{domain}": one for n, one in enumerate(self.hosts)}
+        for end in (domain, f"{domain}.example"):
+            world._places |= {
+                f"{domain.partition('.')[0]}-{n}.{end}": one for n, one in enumerate(self.hosts)
+            }
         self.containers, self.volumes = {}, {}
         self.crashed_ns = -1
         self.judged = 0
+        self.held = set()
+        """The nodes whose restore does not end yet."""
 
     def node(self, number):
         process = self.hosts[number].process
@@ -79,6 +93,7 @@ class SimKubelet:
         for pod in self.model.items("Pod"):
             number, uid = int(pod["metadata"]["name"].rpartition("-")[2]), pod["metadata"]["uid"]
             if number not in self.containers:
+                pod["metadata"]["labels"][ZONE] = zone_of(pod)
                 self.containers[number] = self._container(uid)
             container, host = self.containers[number], self.hosts[number]
             if host.process is not None and host.process.exit_code is not None:
@@ -94,11 +109,13 @@ class SimKubelet:
                     host.process.terminate()
                 continue
             if host.process is None and self.world.time_ns >= container.starts_ns:
-                self._start(number, pod)
+                self._start(number, pod, container)
             self._probe(number, container)
-            self.model.update(
-                pod, status=pod_status(is_running=host.process is not None, is_ready=container.is_ready)
+            is_running = host.process is not None or (container.turn == "restore" and not container.log)
+            status = pod_status(
+                container.turn, is_running=is_running, is_ready=container.is_ready, log=container.log
             )
+            self.model.update(pod, status=status)
 
     def _probe(self, number, container):
         node, now_ns = self.node(number), self.world.time_ns
@@ -113,8 +130,8 @@ class SimKubelet:
     def is_ready(self, node, now):
         return not unready(node, now) and not out_of_sync(node)
 
-    def _start(self, number, pod):
-        """Do as the pod's command does."""
+    def _start(self, number, pod, container):
+        """Do as the commands of the pod's containers do."""
         variables, host = variables_of(pod, self.model.get), self.hosts[number]
         pairs = tomllib.loads(pod["metadata"]["annotations"][SETTINGS])
         if pod["spec"]["containers"][0]["image"] == BROKEN_IMAGE or BROKEN_SETTING.keys() & pairs.keys():
@@ -133,9 +150,15 @@ class SimKubelet:
             before = self.volumes.get(number)
             if before is not None and before.directory == directory:
                 raise Violation("OP3", f"node {number} returns on an empty volume with its former vote")
-            self.volumes[number] = Volume(claim, variables["CLUSTER_ID"], directory, voters)
+            cluster_id = variables["CLUSTER_ID"]
+            if pod["spec"].get("initContainers") and str(number) in variables["RESTORED_NODES"].split(","):
+                cluster_id = self._restore(number, pod, container, voters)
+            if not cluster_id:
+                container.starts_ns = self.world.time_ns + 1000 * MS
+                return
+            self.volumes[number] = Volume(claim, cluster_id, directory, voters)
         volume = self.volumes[number]
-        if volume.cluster_id != variables["CLUSTER_ID"]:
+        if variables["CLUSTER_ID"] not in ("", volume.cluster_id):
             raise Violation("OP4", f"node {number} is started with another cluster id than its volume's")
 
         def boot(entropy, _):
@@ -151,6 +174,39 @@ class SimKubelet:
 
         host.boot = boot
         host.start()
+
+    def _restore(self, number, pod, container, voters):
+        """Fill a disk as `rafka restore` does, and return the cluster's id. None: it has failed, or takes longer."""
+        options = dict(one.split("=", 1) for one in pod["spec"]["initContainers"][0]["args"][1:])
+        brokers = [int(one) for one in variables_of(pod, self.model.get)["RESTORED_NODES"].split(",")]
+        backups = [self._perform(read_catalogue(one)) for one in self._perform(read_sources())]
+        points = [(one, one.at(ms_of(options["--at"]))) for one in backups]
+        container.turn, container.log = (
+            "restore",
+            f"Error: the store has no restore point of {options['--source']}",
+        )
+        for catalogue, point in points:
+            if point and self._perform(read_state(point)).cluster_id == options["--source"]:
+                container.log = ""
+                if number in self.held or self.chance.happens(0.5):
+                    return None
+                restoration, disk = self._perform(plan_restoration(catalogue, point, brokers)), SimDisk()
+                self._perform(restoration.write_logs(number, lambda *_: None), disk)
+                metadata = {DIRECTORY: None, **restoration.metadata_files(voters)} if len(voters) else {}
+                self.hosts[number].disk.hold(disk.copy() | metadata)
+                container.turn = "rafka"
+                return derived_id(f"{point.name} {brokers}")
+        return None
+
+    def _perform(self, script, disk=None):
+        reply = None
+        try:
+            while True:
+                effect = script.send(reply)
+                is_stores = isinstance(effect, StoreEffect)
+                reply = self.world.store.answer_at_once(effect) if is_stores else disk.perform(effect)
+        except StopIteration as end:
+            return end.value
 
     def judge(self, pod, decided_ns):
         """Check that the cluster can spare a pod. decided_ns: nobody can have known what happened since then."""

@@ -40,6 +40,7 @@ LIMIT_MS = 200_000
 class SimSite(Site):
     namespace = "test"
     config = {"broker.session.timeout.ms": 4500, "replica.lag.time.max.ms": 6000}  # noqa: RUF012
+    store = "/store"
     kubelet_class = SimKubelet
 
     def __init__(self, seed):
@@ -105,6 +106,10 @@ class SimSite(Site):
     def idle(self):
         """Let every loop run, and for long."""
         self.world.pass_time(3 * RESYNC_MS)
+
+    def let_clocks_pass(self):
+        """Let the API server's clock reach the times that the nodes' clocks have shown."""
+        self.world.pass_time(5000)
 
     def start_operator(self):
         self.operators.append(SimOperator(self))
@@ -192,7 +197,18 @@ def run_seed(seed, site_class=SimSite):
     try:
         site.faults.rates = faults
         nodes = chance.one_of(3, 3, 5)
-        scenarios.begin(site, nodes=nodes, voters=chance.one_of(3, nodes), logins=chance.happens(0.3))
+        spec = {"nodes": nodes, "voters": chance.one_of(3, nodes), "logins": chance.happens(0.3)}
+        if chance.happens(0.1):
+            spec |= scenarios.back_up_and_lose(site)
+            site.kill_operator()
+            scenarios.delete_claims(site)
+            site.start_operator()
+            site.create_cluster(**spec)
+            site.settles()
+            site.start_load("orders")
+            site.faults.struck["restore"] += 1
+        else:
+            scenarios.begin(site, **spec)
         for number in range(1 + chance.below(3)):
             random_edit(site, chance, number)
             for _ in range(chance.one_of(3, 20, 60)):
@@ -210,6 +226,7 @@ def run_seed(seed, site_class=SimSite):
 
 if __name__ == "__main__":
     gc.freeze()
+    gc.disable()  # little of a run is garbage before it ends
     totals, failed = Counter(), []
     for seed in range(int(sys.argv[1]), int(sys.argv[2]) + 1):
         try:
@@ -220,5 +237,8 @@ if __name__ == "__main__":
         except Exception as error:
             failed.append(seed)
             print(f"seed {seed}: {error!r}", *error.__notes__[-1:], sep="\n", flush=True)
+        gc.collect()
+        if seed % 50 == 0:
+            print(f"up to seed {seed}: {len(failed)} failed", flush=True)
     print(dict(totals), f"failed: {failed}")
     sys.exit(bool(failed))

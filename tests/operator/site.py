@@ -24,7 +24,7 @@ def merged(found, patch):
 
 
 class Site:
-    """A subclass has `namespace`, `config`, `writes` and the methods that raise here."""
+    """A subclass has `namespace`, `config`, `store`, `writes` and the methods that raise here."""
 
     def request(self, method, path, body=None):
         """Return the status and the body, as an administrator."""
@@ -115,12 +115,13 @@ class Site:
     def contents(self):
         return self.perform(lambda client: observe_contents(client, EVERYTHING))
 
-    def can_log_in(self, user, password):
+    def can_log_in(self, user, password, servers=None):
+        """Return the metadata that a user gets; None if the login is refused."""
         own = self.client_settings()
         login = {"sasl.mechanism": "SCRAM-SHA-512", "sasl.username": user, "sasl.password": password}
-        servers = own.bootstrap_servers.replace(":9094", ":9092")
+        servers = servers or own.bootstrap_servers.replace(":9094", ":9092")
         settings = evolve(own, bootstrap_servers=servers, security=ClientSecurity(own.security, login))
         try:
-            return bool(self.perform(lambda _: fetch_metadata([]), settings))
+            return self.perform(lambda _: fetch_metadata([]), settings)
         except AuthenticationFailed:
-            return False
+            return None

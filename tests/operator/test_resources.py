@@ -15,6 +15,7 @@ from rafka.operator.objects import bytes_of
 
 def template(**spec):
     resource = {"metadata": {"name": "shop", "namespace": "test"}, "spec": {"image": "rafka:1", **spec}}
+    resource["metadata"]["creationTimestamp"] = "2026-03-01T12:00:00Z"
     return pod_template(cluster_of(resource))["metadata"]["annotations"]
 
 
@@ -27,6 +28,7 @@ def template(**spec):
         ({"metrics.password": "open sesame"}, r"write \$\{env:NAME\}"),
         ({"num.partitions": "many"}, "num.partitions"),
         ({"num.partitionz": "${env:COUNT}"}, "num.partitions"),
+        ({"default.replication.factor": 4}, "there are only 3 node"),
         ({"log": {"retention": 1}}, "expected text"),
     ],
 )
@@ -34,6 +36,20 @@ def test_a_setting_with_which_no_node_would_start_is_refused(config, words):
     with pytest.raises(SettingError, match=words) as refusal:
         template(config=config)
     assert "sesame" not in str(refusal.value)
+
+
+@pytest.mark.parametrize(
+    ("spec", "words"),
+    [
+        ({"restore": {"source": "a"}}, "name the object store"),
+        ({"restore": {"source": "a", "store": "/b", "at": "2026-03-01T12:00:01Z"}}, "after the creation"),
+        ({"restore": {"source": "a", "store": "/b", "at": "15m"}}, "expected a time"),
+        ({"rackLabel": "zone", "config": {"broker.rack": "a"}}, "spec.rackLabel sets this"),
+    ],
+)
+def test_fields_that_cannot_work_are_refused(spec, words):
+    with pytest.raises(SettingError, match=words):
+        template(**spec)
 
 
 def test_settings_reach_the_nodes_as_they_were_written():

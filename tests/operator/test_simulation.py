@@ -1,23 +1,63 @@
 """The operator in the simulator."""
 
+import re
+from base64 import b64encode
+
 import pytest
 
 from rafka.balance.nodes import planner
+from rafka.contents.actions import ContentsAction, CredentialEdit
+from rafka.contents.performer import perform_actions
+from rafka.core.config.security.secret import Secret
 from rafka.observe.readiness import out_of_sync, unready
+from rafka.operator.nodes import RESTARTED
 from rafka.operator.tasks import WATCH_S
 from rafka.sim.oracles.ledger import Violation
 from tests.operator import scenarios
+from tests.operator.pods import texts_of
 from tests.operator.sim_kubelet import SimKubelet
 from tests.operator.simulation import SimSite, run_seed
 
 pytestmark = pytest.mark.simulator
+LONG = (scenarios.zones_become_racks, scenarios.settings_in_the_metadata_follow_the_resource)
 
 
-@pytest.mark.parametrize("scenario", scenarios.ALL, ids=lambda one: one.__name__)
+@pytest.mark.parametrize(
+    "scenario",
+    [pytest.param(one, marks=[pytest.mark.long] * (one in LONG), id=one.__name__) for one in scenarios.ALL],
+)
 def test_scenario(scenario):
     site = SimSite(scenarios.ALL.index(scenario))
     scenarios.begin(site)
     scenario(site)
+    scenarios.end(site)
+
+
+@pytest.mark.long
+def test_a_cluster_returns_from_its_backup():
+    scenarios.a_cluster_returns_from_its_backup(SimSite(1))
+
+
+@pytest.mark.parametrize("late", [2, pytest.param(3, marks=pytest.mark.long)], ids=["voter", "other"])
+def test_a_node_that_is_late_for_the_first_election_is_restored_too(late):
+    site = SimSite(1)
+    spec = scenarios.back_up_and_lose(site)
+    scenarios.delete_claims(site)
+    site.kubelet.held = {late}
+    site.create_cluster(**spec, nodes=4)
+    site.until(lambda: site.get("RafkaCluster", "shop").get("status", {}).get("clusterId"), "the others")
+    site.settles("Waiting", f"pod shop-{late}: restoring the backup")
+    assert site.get("ConfigMap", "shop-identity")["data"]["RESTORED_NODES"] == "0,1,2,3"
+    site.kubelet.held = set()
+    scenarios.end(site)
+    assert site.get("ConfigMap", "shop-identity")["data"]["RESTORED_NODES"] == ""
+
+
+@pytest.mark.long
+def test_each_node_has_a_load_balancer_while_it_exists():
+    site = SimSite(1)
+    scenarios.begin(site)
+    scenarios.each_node_has_a_load_balancer_while_it_exists(site)
     scenarios.end(site)
 
 
@@ -110,6 +150,83 @@ def test_what_is_in_the_way_is_named_and_left_alone():
     site.delete("StatefulSet", "shop")
     site.edit_cluster(storage={"size": "20Gi"})
     site.settles()
+
+
+def test_a_mirror_that_cannot_reach_its_source_is_not_ready():
+    site = SimSite(1)
+    site.create_cluster(nodes=1)
+    site.create("Secret", "login", None, data={"word": "c2VjcmV0"})
+    config = {"bootstrap.servers": "shop-4.shop.test.svc:9092", "security.protocol": "SASL_PLAINTEXT"}
+    config |= {"sasl.mechanism": "PLAIN", "sasl.username": "copier"}
+    secrets = {"sasl.password": {"name": "login", "key": "word"}}
+    site.create("RafkaMirror", "east", spec={"config": config, "secrets": secrets})
+    site.reaches("RafkaMirror", "east", "Waiting", "shop-4")
+    site.idle()
+    assert sum("mirror east" in line for line in site.log) == 1
+    site.edit("RafkaMirror", "east", spec={"paused": True})
+    site.reaches("RafkaMirror", "east")
+
+
+@pytest.mark.long
+def test_a_smaller_resource_first_starts_the_voters_of_its_claims():
+    site = SimSite(1)
+    scenarios.begin(site, nodes=5, voters=5)
+    site.stop_load()
+    for nodes in (1, 3):
+        site.delete("RafkaCluster", "shop")
+        site.until(lambda: not site.pods(), "the pods to go")
+        site.create_cluster(nodes=nodes)
+        site.settles(*(("Waiting", "those of several nodes") if nodes == 1 else ()))
+    scenarios.end(site)
+
+
+@pytest.mark.long
+def test_a_topic_that_needs_a_leaving_node_is_named():
+    site = SimSite(1)
+    site.create_cluster(nodes=4)
+    site.create("RafkaTopic", "wide", spec={"replicas": 4})
+    site.reaches("RafkaTopic", "wide")
+    site.edit_cluster(nodes=3)
+    site.settles("Waiting", "lower the topic's replicas")
+    assert re.fullmatch(r"[^-]*wide[^`]*", site.state("RafkaCluster", "shop")[1])
+    site.edit("RafkaTopic", "wide", spec={"replicas": 3})
+    site.settles()
+
+
+@pytest.mark.long
+def test_kubectls_restart_is_a_roll():
+    site = SimSite(1)
+    scenarios.begin(site)
+    before = site.pods()
+    site.edit("StatefulSet", "shop", spec={"template": {"metadata": {"annotations": {RESTARTED: "now"}}}})
+    site.edit_cluster(nodes=4)
+    scenarios.end(site)
+    assert not site.pods().items() & before.items()
+
+
+@pytest.mark.long
+def test_a_user_follows_its_secret_and_a_new_cluster():
+    site, password = SimSite(1), 'a "b" \\c'
+    site.create_cluster(nodes=1)
+    site.create("RafkaUser", "app", spec={"authentication": {"type": "scram-sha-512"}})
+    site.reaches("RafkaUser", "app")
+    site.edit("Secret", "app", data={"password": b64encode(password.encode()).decode(), "own": "YQ=="})
+    site.until(lambda: site.can_log_in("app", password), "the new password")
+    texts = texts_of(site.get("Secret", "app"))
+    assert texts["sasl.jaas.config"].endswith(r'password="a \"b\" \\c";')
+    assert texts["client.properties"].endswith(r'password="a \\"b\\" \\\\c";' + "\n")
+    assert texts["own"] == "a"
+    change = ContentsAction(
+        "change", "user", "app", "", CredentialEdit("SCRAM-SHA-512", Secret("as in a backup"))
+    )
+    assert site.perform(lambda client: perform_actions(client, [change], client.entropy)) == []
+    site.delete("RafkaCluster", "shop")
+    site.until(lambda: not site.pods(), "the pods to go")
+    site.create_cluster(nodes=1)
+    site.settles()
+    site.until(lambda: site.can_log_in("app", password), "the Secret's password")
+    site.edit_cluster(config={"sasl.enabled.mechanisms": "SCRAM-SHA-256"})
+    site.reaches("RafkaUser", "app", "Waiting", "lacks SCRAM-SHA-512")
 
 
 def test_voters_change_without_a_restart():

@@ -12,7 +12,7 @@ kind: Role
 metadata:
   name: {{ $name }}
   labels: {{ $labels }}
-rules:  # it deletes nothing but pods
+rules:  # it deletes nothing but pods and Services
   - apiGroups: [rafka.io]
     resources: [rafkaclusters, rafkatopics, rafkausers, rafkamirrors]
     verbs: [get, list, watch]
@@ -22,8 +22,8 @@ rules:  # it deletes nothing but pods
   - {apiGroups: [""], resources: [pods], verbs: [list, watch, delete]}
   - {apiGroups: [""], resources: [pods/eviction], verbs: [create]}
   - {apiGroups: [""], resources: [persistentvolumeclaims], verbs: [list, update]}
-  - {apiGroups: [""], resources: [secrets], verbs: [get, create]}
-  - {apiGroups: [""], resources: [configmaps, services], verbs: [get, create, update]}
+  - {apiGroups: [""], resources: [configmaps, secrets], verbs: [get, create, update]}
+  - {apiGroups: [""], resources: [services], verbs: [get, list, create, update, delete]}
   - {apiGroups: [apps], resources: [statefulsets], verbs: [get, create, update]}
   - {apiGroups: [policy], resources: [poddisruptionbudgets], verbs: [get, create, update]}
   - {apiGroups: [networking.k8s.io], resources: [networkpolicies], verbs: [get, create, update]}

@@ -1,6 +1,7 @@
 """Stands in for a cluster's DNS and for a pod's own address, in each Python that has this folder on its path.
 
 A pod's name resolves to an address in 127.0.0.0/8, and a Service's to that of its first pod. No other name is looked up.
+With `.example` at its end, a pod's name is that of its load balancer.
 """
 
 import os
@@ -8,7 +9,7 @@ import re
 import socket
 from zlib import crc32
 
-NAME = re.compile(r"(?:[-\w]+-(\d+)\.)?([-\w]+\.[-\w]+\.svc)")
+NAME = re.compile(r"(?:[-\w]+-(\d+)\.)?([-\w]+\.[-\w]+\.svc)(?:\.example)?")
 real_getaddrinfo = socket.getaddrinfo
 
 

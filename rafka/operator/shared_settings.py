@@ -1,0 +1,46 @@
+"""The settings of all brokers in the metadata log. They win over those of the pods, and change without a restart."""
+
+from collections.abc import Collection, Mapping
+
+from rafka.client.errors import ClientError, is_retriable
+from rafka.client.network.network_client import NetworkClient
+from rafka.client.reports.storage.backup import describe_backup, is_late
+from rafka.client.script import Steps
+from rafka.contents.actions import ContentsAction, SettingsEdit
+from rafka.contents.observer import observe_contents
+from rafka.contents.performer import perform_actions
+from rafka.contents.planner import plan_contents
+from rafka.contents.state import WantedContents
+from rafka.core.config.remote.store import BACKUP_ENABLE
+from rafka.operator.resources import StatusReason
+
+
+def converge_settings(
+    shared: Mapping[str, str], of_pods: Collection[str], client: NetworkClient
+) -> Steps[tuple[StatusReason, str] | None]:
+    """Set the shared settings, and remove those that hide one of the pods. Others stay.
+
+    Return the cluster's state; None if all was in line, and a backup that is wanted is up to date. Raises ClientError.
+    """
+    wanted = WantedContents(cluster=shared)
+    observed = yield from observe_contents(client, wanted)
+    plan = plan_contents(wanted, observed, prune=False)
+    actions = list(plan.actions)
+    if hiding := sorted(observed.cluster.keys() & {*of_pods} - shared.keys()):
+        reason = f"{', '.join(hiding)} hides spec.config"
+        actions.append(ContentsAction("remove", "cluster", "", reason, SettingsEdit(dict.fromkeys(hiding))))
+    if plan.problems:
+        return "Refused", f"spec.config: {plan.problems[0].reason}"
+    if actions:
+        failures = yield from perform_actions(client, actions[:1], client.entropy)
+        if not failures:
+            return "Working", actions[0].reason
+        error = failures[0].error
+        is_passing = isinstance(error, ClientError) and is_retriable(error)
+        return "Waiting" if is_passing else "Refused", f"spec.config: {error}"
+    if shared.get(BACKUP_ENABLE, "").lower() == "true":
+        backup = yield from describe_backup(client.topology)
+        if backup.point_ms < 0 or is_late(backup):
+            what = "has no restore point yet" if backup.point_ms < 0 else "is late"
+            return "Waiting", ": ".join(filter(None, (f"the backup {what}", backup.problem)))
+    return None
