@@ -51,11 +51,14 @@ exec rafka run $config
 """
 _RESTORE: Final = f"""\
 case ",$RESTORED_NODES," in *",$KAFKA_NODE_ID,"*) ;; *) exit 0 ;; esac
-if [ -e {DATA}/data/unfinished-restore ]; then rm -r {DATA}/data; fi
+[ ! -e {DATA}/data/unfinished-restore ] || python -c 'import shutil; shutil.rmtree("{DATA}/data")'
 unset CLUSTER_ID
 [ -e {DATA}/data/meta.properties ] || exec rafka restore $config "$voters" --brokers "$RESTORED_NODES" "$@"
 """
-"""No node has ever run on an unfinished restore. The id follows from the point, so no node with another can join."""
+"""No node has ever run on an unfinished restore, and the smallest image has no `rm`.
+
+The cluster's id follows from the restore point, so a node that has found another point cannot join.
+"""
 _SERVING: Final[ApiObject] = {
     "ports": [
         {"name": "clients", "containerPort": PORTS["CLIENT"]},
@@ -197,7 +200,8 @@ def network_policy(cluster: ManagedCluster) -> ApiObject:
     """Return the policy that keeps other namespaces out, and all but the operator off the ports between nodes."""
     nodes = {"matchLabels": node_labels(cluster)}
     rules = [
-        ([{"podSelector": {}}, *cluster.spec.allowFrom], (PORTS["CLIENT"], METRICS_PORT)),
+        ([{"podSelector": {}}, *cluster.spec.allowFrom], (PORTS["CLIENT"],)),
+        ([{"podSelector": {}}, *cluster.spec.allowMetricsFrom], (METRICS_PORT,)),
         (
             [{"podSelector": nodes}, {"podSelector": {"matchLabels": OPERATOR_LABELS}}],
             (PORTS["INTERNAL"], PORTS["CONTROLLER"]),

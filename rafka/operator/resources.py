@@ -68,6 +68,7 @@ class ClusterResourceSpec:
     superUsers: tuple[str, ...] = ()  # noqa: N815
     tlsSecret: str | None = None  # noqa: N815
     allowFrom: tuple[dict[str, Any], ...] = ()  # noqa: N815
+    allowMetricsFrom: tuple[dict[str, Any], ...] = ()  # noqa: N815
     allowInterruption: bool = False  # noqa: N815
     rackLabel: str | None = None  # noqa: N815
     external: ClusterExternalSpec | None = None

@@ -99,6 +99,21 @@ def test_a_field_that_kubernetes_does_not_know_is_refused(site):
     assert not site.pods()
 
 
+@pytest.mark.long
+def test_a_namespace_goes_without_the_operator(site):
+    """Strimzi #11901."""
+    site.install_operator()
+    site.create_cluster(nodes=1)
+    site.create("RafkaTopic", "orders")
+    site.create("RafkaUser", "app", spec={"authentication": {"type": "scram-sha-512"}})
+    site.reaches("RafkaTopic", "orders")
+    site.reaches("RafkaUser", "app")
+    site.kill_operator()
+    path = f"/api/v1/namespaces/{site.namespace}"
+    site.plane.call("DELETE", path)
+    site.until(lambda: site.request("GET", path)[0] == 404, "the namespace to go")
+
+
 def test_the_pages_examples_are_accepted(site):
     examples = [block.code for block in blocks(ROOT / "docs/operator.md") if block.kind == "yaml"]
     resources = [one for text in examples for one in yaml.safe_load_all(text)]

@@ -49,8 +49,9 @@ def delete_claims(site):
 
 
 def a_cluster_returns_from_its_backup(site):
-    """With more nodes than voters, and after a mistake."""
+    """With more nodes than voters, and after a mistake. The topic's resource is lost too: Strimzi #2775."""
     spec = back_up_and_lose(site)
+    site.delete("RafkaTopic", "orders")
     site.create_cluster(**spec | {"nodes": 4, "restore": {"source": "mistaken"}})
     site.settles("Waiting", "the claims data-shop-* hold a cluster already")
     site.kill_operator()

@@ -1,6 +1,8 @@
 """The operator's readers of resources, and its command without an API server."""
 
 import json
+import subprocess
+import sys
 import tomllib
 
 import pytest
@@ -8,15 +10,73 @@ from click.testing import CliRunner
 
 from rafka.cli.operator.command import operator
 from rafka.formats.settings.errors import SettingError
-from rafka.operator.cluster import cluster_of
-from rafka.operator.manifests import REVISION, SETTINGS, pod_template
+from rafka.operator.cluster import DATA, cluster_of
+from rafka.operator.manifests import REVISION, SETTINGS, network_policy, pod_template
 from rafka.operator.objects import bytes_of
 
 
-def template(**spec):
+def cluster(**spec):
     resource = {"metadata": {"name": "shop", "namespace": "test"}, "spec": {"image": "rafka:1", **spec}}
-    resource["metadata"]["creationTimestamp"] = "2026-03-01T12:00:00Z"
-    return pod_template(cluster_of(resource))["metadata"]["annotations"]
+    resource |= {"apiVersion": "rafka.io/v1alpha1", "kind": "RafkaCluster"}
+    resource["metadata"] |= {"uid": "1", "creationTimestamp": "2026-03-01T12:00:00Z"}
+    return cluster_of(resource)
+
+
+def template(**spec):
+    return pod_template(cluster(**spec))["metadata"]["annotations"]
+
+
+def run_restorer(folder, *files, **variables):
+    """Run the init container with no program but Python, and a `rafka` that prints its arguments."""
+    spec = cluster(rackLabel="zone", restore={"source": "-a b", "store": "/store"})
+    (container,) = pod_template(spec)["spec"]["initContainers"]
+    (folder / "python").symlink_to(sys.executable)
+    (folder / "rafka").write_text('#!/bin/sh\nprintf \'%s|\' "$CLUSTER_ID" "$@"')
+    (folder / "rafka").chmod(0o755)
+    (folder / "data").mkdir()
+    for name in files:
+        (folder / "data" / name).touch()
+    _, *words = (one.replace(DATA, str(folder)) for one in (*container["command"], *container["args"]))
+    given = {"POD": "shop-1", "RESTORED_NODES": "0,1,2", "CLUSTER_ID": "known", "KAFKA_BROKER_RACK": "a"}
+    environment = given | variables | {"PATH": str(folder)}
+    return subprocess.run(["/bin/sh", *words], env=environment, capture_output=True, text=True, check=False)
+
+
+@pytest.mark.parametrize(
+    ("files", "nodes", "restores"),
+    [
+        ((), "0,1,2", True),
+        (("unfinished-restore", "meta.properties"), "0,1,2", True),
+        (("meta.properties",), "0,1,2", False),
+        ((), "", False),
+        ((), "0,10,11", False),
+    ],
+)
+def test_a_pod_restores_only_what_is_missing(tmp_path, files, nodes, restores):
+    done = run_restorer(tmp_path, *files, RESTORED_NODES=nodes)
+    ending = "|--no-initial-controllers|--brokers|0,1,2|--source=-a b|--at=2026-03-01T12:00:00.000Z|--store=/store|"
+    assert (done.returncode, done.stderr) == (0, "")
+    assert (
+        (done.stdout.startswith("|restore|") and done.stdout.endswith(ending))
+        if restores
+        else not done.stdout
+    )
+    assert (tmp_path / "data/meta.properties").exists() == (files == ("meta.properties",))
+
+
+def test_a_pod_without_its_rack_does_not_start(tmp_path):
+    done = run_restorer(tmp_path, KAFKA_BROKER_RACK="")
+    assert done.returncode != 0
+    assert "the pod lacks the label that spec.rackLabel names" in done.stderr
+
+
+def test_clients_do_not_reach_the_metrics():
+    policy = network_policy(
+        cluster(allowFrom=[{"ipBlock": "clients"}], allowMetricsFrom=[{"ipBlock": "monitor"}])
+    )
+    rules = policy["spec"]["ingress"]
+    opened = {peer["ipBlock"]: rule["ports"] for rule in rules for peer in rule["from"] if "ipBlock" in peer}
+    assert opened == {"clients": [{"port": 9092}], "monitor": [{"port": 9644}]}
 
 
 @pytest.mark.parametrize(
