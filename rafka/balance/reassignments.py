@@ -225,15 +225,22 @@ def targets(metadata: MetadataResponse) -> Steps[tuple[dict[Place, ReplicaIds], 
     return goals, moving
 
 
-def reassign(wanted: Mapping[Place, ReplicaIds | None], fine: Collection[int]) -> Steps[None]:
-    """Start reassignments; a target of None cancels one. fine: error codes that count as success."""
+def reassign(
+    wanted: Mapping[Place, ReplicaIds | None], fine: Collection[int], *, may_resize: bool = True
+) -> Steps[None]:
+    """Start reassignments; a target of None cancels one. fine: error codes that count as success.
+
+    may_resize: False has the controller refuse a target with another number of replicas.
+    """
     topics: dict[str, ReassignableTopic] = {}
     for (name, index), replicas in wanted.items():
         one = ReassignablePartition(
             partition_index=index, replicas=None if replicas is None else list(replicas)
         )
         topics.setdefault(name, ReassignableTopic(name=name)).partitions.append(one)
-    request = AlterPartitionReassignmentsRequest(topics=list(topics.values()), timeout_ms=TIMEOUT_MS)
+    request = AlterPartitionReassignmentsRequest(
+        topics=list(topics.values()), timeout_ms=TIMEOUT_MS, allow_replication_factor_change=may_resize
+    )
     answer = yield from call(request, AlterPartitionReassignmentsResponse)
     check(answer.error_code, "the moves", answer.error_message)
     for topic in answer.responses:

@@ -24,10 +24,12 @@ from rafka.balance.nodes.planner import (
     disruption_refusal,
     next_step,
 )
+from rafka.balance.reassignments import reassign
 from rafka.client.errors import ClientError
 from rafka.client.network.network_client import NetworkClient
 from rafka.client.script import Steps
 from rafka.client.settings import ClientSettings
+from rafka.core.errors import ErrorCode
 from rafka.core.machine import Entropy
 from rafka.operator import manifests, objects
 from rafka.operator.api import ApiFailure, NamespaceApi, at
@@ -219,6 +221,10 @@ def _shared(
 
 
 def _performed(step: NodeStep, listener: tuple[str, str, int], _: NetworkClient) -> Steps[ClientError | None]:
+    if step.action is NodeAction.MOVE:
+        # An old view can show the old and the new replicas of a move that has ended, and the plan then keeps as many.
+        wanted = {(one.topic, one.index): one.after for one in step.moves}
+        return once(reassign(wanted, [ErrorCode.UNKNOWN_TOPIC_OR_PARTITION], may_resize=False))
     return once(perform_step(step, listener))
 
 

@@ -9,7 +9,9 @@ from rafka.balance.nodes import planner
 from rafka.contents.actions import ContentsAction, CredentialEdit
 from rafka.contents.performer import perform_actions
 from rafka.core.config.security.secret import Secret
+from rafka.core.shape import evolve
 from rafka.observe.readiness import out_of_sync, unready
+from rafka.operator import nodes as operator_nodes
 from rafka.operator.nodes import RESTARTED
 from rafka.operator.tasks import WATCH_S
 from rafka.sim.oracles.ledger import Violation
@@ -227,6 +229,26 @@ def test_a_user_follows_its_secret_and_a_new_cluster():
     site.until(lambda: site.can_log_in("app", password), "the Secret's password")
     site.edit_cluster(config={"sasl.enabled.mechanisms": "SCRAM-SHA-256"})
     site.reaches("RafkaUser", "app", "Waiting", "lacks SCRAM-SHA-512")
+
+
+def test_a_move_from_an_old_view_adds_no_replica(monkeypatch):
+    """A broker still lists a replica that the last move has removed."""
+    observe = operator_nodes.observe_cluster
+
+    def old_view(topology):
+        facts = yield from observe(topology)
+        return evolve(facts, partitions=[evolve(one, replicas=(0, 1, 2, 4)) for one in facts.partitions])
+
+    site = SimSite(1)
+    site.create_cluster(nodes=5)
+    site.create("RafkaTopic", "orders", spec={"replicas": 3})
+    site.reaches("RafkaTopic", "orders")
+    site.settles()
+    before = site.facts().partitions[0].replicas
+    monkeypatch.setattr(operator_nodes, "observe_cluster", old_view)
+    site.edit_cluster(nodes=4)
+    site.settles("Waiting", "replication factor")
+    assert site.facts().partitions[0].replicas == before
 
 
 def test_voters_change_without_a_restart():
