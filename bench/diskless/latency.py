@@ -90,7 +90,7 @@ def write(producer: Producer, partitions: int, count: int, rate: float) -> list[
 
 def producer_of(bootstrap: str) -> Producer:
     """Return a producer that retries soon."""
-    return Producer({"bootstrap.servers": bootstrap, "retry.backoff.ms": 50, "retry.backoff.max.ms": 100})
+    return Producer({"bootstrap.servers": bootstrap, "retry.backoff.max.ms": 300})
 
 
 def main() -> None:

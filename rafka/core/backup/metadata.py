@@ -2,6 +2,7 @@
 
 Topics keep their ids, which encrypted batches depend on. The new cluster has no nodes yet, and nothing that would let
 it act in the name of its origin: no backup, no mirror, no receipts, and no list of the origin's objects.
+A diskless topic becomes a tiered one with replicas, since its newest records are restored to disks.
 """
 
 from collections.abc import Iterable, Iterator, Sequence
@@ -10,9 +11,11 @@ from typing import Final
 from rafka.core.backup.reads import BackupError
 from rafka.core.backup.rows import Cut, LogKey
 from rafka.core.config.remote.store import BACKUP_ENABLE
+from rafka.core.config.remote.tiering import DISKLESS, IS_TIERED, is_diskless
 from rafka.core.config.security.erasures import STORED
 from rafka.core.config.topic import MIRROR_MARKS, MIRROR_STATE, READ_ONLY, RECEIPTS
 from rafka.core.message import Message
+from rafka.core.message.base import replaced
 from rafka.core.metadata.image import BROKER, MIRROR, NO_BROKER, NO_LEADER, RECEIPT_FACTS, TOPIC, Image
 from rafka.core.metadata.opaque_records import ERASURE
 from rafka.core.metadata.records import decode, encode
@@ -28,6 +31,7 @@ from rafka.core.types import ZERO_UUID, NodeId
 
 NOT_COPIED: Final = (TRANSACTION_STATE, REMOTE_EXTENTS)
 """A restore point has no undecided transaction, and has copies of the tiered records."""
+DISKLESS_REPLICAS: Final = 3
 _TIES: Final = ("rafka.mirror.", "rafka.fork.", ERASURE + STORED)
 """How the names of the records begin that tie a topic to another one, or to its objects."""
 
@@ -73,6 +77,7 @@ def switched_off(old: Image) -> list[str]:
     told = (
         ("mirrors are removed, and their topics take writes", list(old.mirror_configs)),
         ("receipts are off", receipts),
+        ("diskless topics are tiered ones", [name for name, own in configs.items() if is_diskless(own)]),
         ("the settings of single brokers are left out", nodes),
     )
     return [f"{what}: {', '.join(names)}" for what, names in told if names]
@@ -94,10 +99,13 @@ def _restored_records(
     for record in records_of_image(old):
         if isinstance(record, PartitionRecord) and (cut := cuts.get((record.topic_id, record.partition_id))):
             replicas = [one for one in record.replicas if one not in record.removing_replicas]
-            if not keeps_places:
-                count = min(len(replicas), len(brokers))
+            was_diskless = is_diskless(old.own_config(old.topics_by_id[record.topic_id].name))
+            if was_diskless or not keeps_places:
+                count = min(DISKLESS_REPLICAS if was_diskless else len(replicas), len(brokers))
                 replicas, turn = [brokers[(turn + at) % len(brokers)] for at in range(count)], turn + 1
             yield first_state(cut.key, replicas, max(record.leader_epoch, cut.last_epoch))
+        elif isinstance(record, ConfigRecord) and (record.name, record.value) == (DISKLESS, "true"):
+            yield replaced(record, name=IS_TIERED)
         elif _is_restored(record, old):
             yield record
     yield ProducerIdsRecord(broker_id=NO_BROKER, next_producer_id=old.next_producer_id)

@@ -299,10 +299,6 @@ def backup_refusal(cluster: Mapping[str, str], context: ControllerContext) -> Re
     if STORE_URL not in context.settings.given:
         why = f"A backup needs an object store: start every node with {STORE_URL}."
         return Refusal(ErrorCode.INVALID_CONFIG, why)
-    if diskless := [name for name, own in context.image.topic_configs.items() if is_diskless(own)]:
-        return Refusal(
-            ErrorCode.INVALID_CONFIG, f"A backup cannot restore diskless topics, such as {diskless[0]}."
-        )
     return capability_refusal(BACKUPS, context) or capability_refusal(OBJECT_STORE, context)
 
 

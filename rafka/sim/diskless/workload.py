@@ -16,9 +16,9 @@ from rafka.core.record.builder import Record, build_batch
 from rafka.sim.clients.broker_route import RETRY_MS, BrokerRoute, RoutedClients, RoutedScript
 from rafka.sim.clients.scripted_client import SimClient, Wait, WorkloadScript, WorkloadSubscript
 from rafka.sim.clients.shared_state import SharedState
+from rafka.sim.diskless.knobs import DISKLESS_WRITERS
 from rafka.sim.diskless.oracle import BRIEF, FIRST, KEPT, SECOND, TRIMMED, DisklessOracle
 from rafka.sim.fault_profiles import SURVIVABLE, SWARM, Profile
-from rafka.sim.knobs import Knob
 from rafka.sim.oracles.ledger import Violation
 from rafka.sim.random_streams import RandomStream
 from rafka.sim.receipts.workload import moves
@@ -30,9 +30,6 @@ from rafka.sim.world.process import MS
 from rafka.sim.world.store import STORE_FAULTS
 from rafka.sim.world.world import World
 
-DISKLESS_WRITERS: Final = Knob(
-    "diskless_writers", "The producers of diskless topics, with readers and an operator."
-)
 BROKER_SETTINGS: Final = TIERING_SETTINGS | {
     tiering.COMMIT_INTERVAL: "30",
     tiering.BUNDLE_BYTES: "500",

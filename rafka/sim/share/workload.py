@@ -29,6 +29,7 @@ from rafka.core.record.builder import build_batch
 from rafka.sim.clients.broker_route import RETRY_MS, BrokerRoute, RoutedClients, RoutedScript
 from rafka.sim.clients.scripted_client import SimClient, Wait, WorkloadScript
 from rafka.sim.clients.shared_state import SharedState
+from rafka.sim.diskless.knobs import diskless_overrides
 from rafka.sim.fault_profiles import SURVIVABLE, Profile
 from rafka.sim.knobs import Knob
 from rafka.sim.random_streams import RandomStream
@@ -109,6 +110,7 @@ class ShareClients(WorkloadClients):
         ):
             yield Wait(RETRY_MS)
         own = {"retention.ms": "-1", "retention.bytes": "-1", TOPIC_ENABLED: "true"}
+        own |= diskless_overrides(self._queue.shared.knobs)
         kept = [CreatableTopicConfig(name=name, value=text) for name, text in own.items()]
         roomy = CreatableTopicConfig(name="segment.bytes", value=str(1 << 20))  # drawn sizes hold no letter
         topics = [

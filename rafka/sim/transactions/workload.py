@@ -17,6 +17,7 @@ from rafka.core.record.builder import Record, build_batch, records_of
 from rafka.sim.clients.broker_route import RETRY_MS, BrokerRoute, RoutedClients, RoutedScript
 from rafka.sim.clients.scripted_client import SimClient, Wait, WorkloadScript, WorkloadSubscript
 from rafka.sim.clients.shared_state import SharedState
+from rafka.sim.diskless.knobs import diskless_overrides
 from rafka.sim.fault_profiles import SURVIVABLE, Profile
 from rafka.sim.knobs import Knob
 from rafka.sim.oracles.ledger import Violation
@@ -78,7 +79,7 @@ class TransactionClients(WorkloadClients):
             "min.cleanable.dirty.ratio": "0",
             "delete.retention.ms": "300",
         }
-        kept = {"retention.ms": "-1", "retention.bytes": "-1"}
+        kept = {"retention.ms": "-1", "retention.bytes": "-1"} | diskless_overrides(self._shared.knobs)
         wanted = [(BALANCES, 1, compacted), (JOURNAL, len(self._partitions) - 1, kept)]
         if self._shared.knobs.nodes > 1:
             wanted.insert(0, (_SESSIONS, 1, compacted))

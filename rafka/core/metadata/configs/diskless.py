@@ -6,7 +6,6 @@ from rafka.core.config.remote.store import STORE_URL
 from rafka.core.config.remote.tiering import COPY_DISABLE, DISKLESS, IS_TIERED, is_diskless
 from rafka.core.config.topic import RECEIPTS
 from rafka.core.errors import ErrorCode
-from rafka.core.metadata.capabilities import has_backup
 from rafka.core.metadata.decision import ControllerContext, Refusal
 
 
@@ -21,8 +20,6 @@ def refusal_of_diskless(topic: str, own: Mapping[str, str], context: ControllerC
         why = f"A diskless topic is always tiered: remove {IS_TIERED}=false and {COPY_DISABLE}=true."
     elif own.get(RECEIPTS) == "on":
         why = "A diskless topic cannot have receipts, whose hash trees are kept on the replicas' disks."
-    elif topic not in image.topics and has_backup(image):
-        why = "A backup cannot restore diskless topics: run `rafka backup disable` first."
     else:
         return None
     return Refusal(ErrorCode.INVALID_CONFIG, why)

@@ -111,6 +111,8 @@ class Cutter:
                 if waited_ns < PROOF_NS:
                     for partition, _ in waiting.unproven:
                         partition.changed()  # a fetch session skips an idle partition
+                        if partition.stored is not None and partition.stored.doubted_ns <= waiting.since:
+                            partition.stored.doubt(now)
                     return False
                 response.reason = (
                     f"a replica of {waiting.unproven[0][0].log.directory} does not follow its leader"

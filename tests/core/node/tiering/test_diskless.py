@@ -6,12 +6,13 @@ import pytest
 
 from rafka.core.api.create_topics_request import CreatableTopic, CreatableTopicConfig, CreateTopicsRequest
 from rafka.core.api.update_extents_request import UpdateExtentsRequest
+from rafka.core.backup.metadata import restored_image, switched_off
 from rafka.core.config.settings import Settings
 from rafka.core.coordinator.extents import shard
 from rafka.core.coordinator.extents.shard import ExtentOperation
 from rafka.core.effects import Pause
 from rafka.core.errors import ErrorCode
-from rafka.core.metadata.image import BROKER
+from rafka.core.node.backup.cutter import cut_of
 from rafka.core.node.requests.partition_queries import EARLIEST, LATEST
 from rafka.core.node.services import services_of
 from rafka.core.node.tiering.diskless import service
@@ -21,6 +22,7 @@ from rafka.core.store.bundles import BundlePiece, bundle_id_of
 from rafka.core.store.failures import StoreFailure
 from rafka.net.assembly import limits_of
 from rafka.net.kafka.session import request_bytes
+from tests.core.node.backup.test_restore_points import catalogue_of, enable, restored
 from tests.core.node.encryption.test_encrypted_topics import A, alter
 from tests.core.node.erasure.test_erasure import erase
 from tests.core.node.requests.test_fetch import values
@@ -300,6 +302,26 @@ def test_a_fork_is_a_tiered_topic_with_all_that_was_acknowledged():
     assert "A fork is tiered" in fork(world, "other", diskless_enable="true")
 
 
+def test_a_backup_has_extents_and_bundles_and_restores_them_as_a_tiered_topic():
+    origin = Diskless()
+    assert enable(origin) is None
+    for offset in range(len(VALUES)):
+        origin.write(offset)
+        if offset == 5:
+            origin.restart()
+            origin.wait(100)
+            origin.service.archivers[origin.node.partitions.find("jobs", 0)].upload(4, origin.now)
+    origin.lose_caches()
+    origin.wait(1000)
+    world = restored(origin, catalogue_of(origin).points[-1])
+    config = world.node.image.log_config("jobs")
+    assert (read(world, "jobs"), config.is_diskless, config.tiering is not None) == (VALUES, False, True)
+    assert switched_off(origin.node.image) == ["diskless topics are tiered ones: jobs"]
+    assert restored_image(origin.node.image, [cut_of(*origin.service.archivers)], [1, 2]).topics[
+        "jobs"
+    ].partitions[0].replicas == (1, 2)
+
+
 @pytest.mark.parametrize(
     ("settings", "complaint"),
     [
@@ -320,15 +342,11 @@ def test_other_combinations_are_refused_by_name():
     assert "cannot change" in alter(world.connect(), "plain", diskless_enable="true")
     assert "needs an object store" in create(World().connect(), "t", diskless_enable="true")
     assert "diskless topic" in erase(world, b"key", topic="jobs").error_message
-    assert "diskless topics, such as jobs" in alter(world.connect(), "", BROKER, backup_enable="true")
     configs = [CreatableTopicConfig(name="diskless.enable", value="true")]
     copied = CreatableTopic(name="t", num_partitions=1, replication_factor=3, configs=configs)
     assert (
         "has one replica" in world.connect().ask(CreateTopicsRequest(topics=[copied])).topics[0].error_message
     )
-    assert not delete(world, "jobs")
-    assert alter(world.connect(), "", BROKER, backup_enable="true") is None
-    assert "rafka backup disable" in create(world.connect(), "t", diskless_enable="true")
 
 
 def test_a_cluster_without_diskless_topics_has_no_service_and_no_generation():
