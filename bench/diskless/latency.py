@@ -1,6 +1,6 @@
 """Measures a diskless topic on one real broker, whose store is a directory that delays each request.
 
-    python bench/diskless/latency.py [--partitions 1000] [--rate 1000] [--seconds 20] [--put-ms 100] [--get-ms 30]
+    python bench/diskless/latency.py [--partitions 1000] [--rate 200] [--seconds 10] [--put-ms 100] [--get-ms 30]
 
 It writes records of 1 kB to all partitions in turn, and prints the latency of their acknowledgements, the puts and the
 broker's CPU time. Then it kills the broker, deletes the caches, and prints how long after the restart every partition
@@ -98,8 +98,8 @@ def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__)
     for name, default in {
         "partitions": 1000,
-        "rate": 1000,
-        "seconds": 20,
+        "rate": 200,
+        "seconds": 10,
         "put-ms": 100,
         "get-ms": 30,
     }.items():

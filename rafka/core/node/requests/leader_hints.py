@@ -32,9 +32,13 @@ class LeaderHints:
         return ErrorCode.UNKNOWN_TOPIC_OR_PARTITION if known else ErrorCode.UNKNOWN_TOPIC_ID
 
     def leader(self, topic: str | bytes, index: int) -> Hint:
-        """Return a partition's leader and leader epoch."""
-        found = self._find(topic, index)
-        return (-1, -1) if found is None else (found.leader, found.leader_epoch)
+        """Return a partition's leader and leader epoch. A broker that rebuilds a diskless log does not name itself."""
+        found, image = self._find(topic, index), self.image
+        named = image.topic(topic) if isinstance(topic, str) else image.topic_by_id(Uuid(topic))
+        if found is None or named is None:
+            return -1, -1
+        is_own = found.leader == image.node_id and image.log_config(named.name).is_diskless
+        return (-1, -1) if is_own else (found.leader, found.leader_epoch)
 
     def add_to(self, response: ProduceResponse) -> None:
         """Name the leaders of the partitions that a Produce must go to instead."""
@@ -53,9 +57,9 @@ class LeaderHints:
         response.node_endpoints = list(places.values())
 
     def place(self, node_id: int) -> HintedEndpoint | None:
-        """Return the address of an unfenced broker. A client has this one's, which the image may lack."""
+        """Return the address of an unfenced broker."""
         broker = self.image.brokers.get(node_id)
-        if broker is None or node_id == self.image.node_id or broker.fenced or len(broker.endpoints) != 1:
+        if broker is None or broker.fenced or len(broker.endpoints) != 1:
             return None
         endpoint = broker.endpoints[0]
         return node_id, endpoint.host, endpoint.port, broker.rack

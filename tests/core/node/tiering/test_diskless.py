@@ -122,12 +122,13 @@ def test_a_connection_may_have_many_more_produces_open_than_other_requests():
     assert (pause, len(unread.data), world.log.log_end_offset) == (Pause(client.conn), 14 * len(one), 4 + 32)
 
 
-def test_a_refusal_during_a_takeover_names_no_address():
+def test_a_refusal_during_a_takeover_names_no_leader():
     world = Diskless().fill()
     world.stalled = []
     world.restart()
     response = world.connect().ask(producing(world.id, batch(0)))
     assert (only(response).error_code, response.node_endpoints) == (ErrorCode.NOT_LEADER_OR_FOLLOWER, [])
+    assert only(response).current_leader.leader_id == -1, "librdkafka warns of a leader without an address"
 
 
 def test_a_full_bundle_does_not_wait_for_the_interval():
