@@ -15,13 +15,18 @@ FETCH_BYTES: Final = 8 << 20
 def read_from(
     topology: Topology, place: TopicPartition, offset: int, isolation: int
 ) -> Steps[list[FetchedBatch]]:
-    """Return some batches from an offset below the partition's end on; none if the offset is outside its log."""
+    """Return some batches from an offset below the partition's end on; none if the offset is outside its log.
+
+    If compaction has left nothing before the first open transaction, they begin with that transaction.
+    """
     if topology.leader(*place) < 0:
         yield from partitions_of(topology, [place.topic])
     position = FetchPosition(place, topology.topic_id(place.topic), offset)
     try:
         data = yield from fetch_partition(topology, position, FETCH_BYTES, isolation)
         batches = [] if data is None else batches_in(data.records, offset, data.aborted_transactions)
+        if data is not None and not batches and isolation and offset < data.last_stable_offset:
+            return (yield from read_from(topology, place, offset, 0))
         if data is not None and not batches:
             raise Unanswered(f"{place}: the leader does not show the offset {offset} yet")
     except ClientError:
