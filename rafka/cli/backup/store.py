@@ -8,6 +8,7 @@ from typing import Any, Final, TypeVar
 
 import click
 
+from rafka.cli.backup.read_ahead import ReadAhead
 from rafka.cli.options import read_pairs, with_settings
 from rafka.cli.settings.sources import read_settings, with_config
 from rafka.cli.timestamps import read_moment
@@ -78,13 +79,17 @@ class BackupReader(ReadWriteRunner):
         super().__init__(root)
         own = {row.name: given[row.name] for row in STORE_ROWS if row.name in given}
         self._client = StoreClient(store_of(Settings.from_pairs(own)), root)
+        self._ahead = ReadAhead(self._client.perform)
 
     def perform(self, effect: DiskEffect | StoreEffect) -> DiskEvent:
         """Perform one effect and answer it."""
         if isinstance(effect, DiskEffect):
             return super().perform(effect)
         assert isinstance(effect, GetObject | ListObjects), "no command changes a backup"
-        answer, failures = self._client.perform(effect), 1
+        answer = (
+            self._ahead.perform(effect) if isinstance(effect, GetObject) else self._client.perform(effect)
+        )
+        failures = 1
         while failures < ATTEMPTS and failure_of(answer) in (
             StoreFailure.UNAVAILABLE,
             StoreFailure.THROTTLED,
@@ -117,6 +122,7 @@ class BackupReader(ReadWriteRunner):
             raise BackupError(
                 f"the store has {1 + len(others)} backups: choose one from `rafka backup list` with --source"
             )
+        self._ahead.follow(first.points)
         return first
 
 

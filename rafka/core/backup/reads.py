@@ -9,9 +9,12 @@ from rafka.core.events import DiskEvent, Entry, Failed, Listed, Loaded
 from rafka.core.record.crc32c import crc32c
 from rafka.core.script import Script
 from rafka.core.store.failures import StoreFailure
+from rafka.core.types import Token
 
 READS_MAX: Final = 4
 """How often the same bytes are read before they count as damaged."""
+READ_AHEAD: Final = Token(-1)
+"""Marks a get whose answer is not used: the same get follows later. Only scripts that run outside a node have it."""
 
 
 class BackupError(RafkaError):

@@ -4,21 +4,27 @@ A partition that was copied anew has older pieces in the chain too. They are pas
 reach back to its start. Memory grows with the partitions, the points and the segments, and not with the pieces.
 """
 
+from collections import deque
 from collections.abc import Callable, Sequence
 from functools import partial
 from itertools import groupby
+from typing import Final
 
 from rafka.core.backup.names import PointId
 from rafka.core.backup.points import read_pieces
-from rafka.core.backup.reads import DamagedBackup, read_until
+from rafka.core.backup.reads import READ_AHEAD, DamagedBackup, read_until
 from rafka.core.backup.rows import CopiedPiece, Cut, LogKey
 from rafka.core.backup.segments import ExtentsByLog, read_chunk, read_extents, read_index
+from rafka.core.effects import GetObject
 from rafka.core.record.batch import Batch, split
 from rafka.core.record.crc32c import crc32c
 from rafka.core.script import Script
 from rafka.core.shape import value
 
 TakeBatches = Callable[[LogKey, list[Batch]], Script[None]]
+AHEAD_MAX: Final = 32
+AHEAD_BYTES_MAX: Final = 64 << 20
+"""The limits of the bundles that are asked for before their turn."""
 
 
 @value
@@ -78,6 +84,7 @@ def replay(plan: ReplayPlan, take: TakeBatches) -> Script[None]:
             index, stored_ends[key] = (yield from read_index(extent)), extent.end_offset
             for number in range(len(index.chunks)):
                 yield from take(key, (yield from read_chunk(extent, index, number, key[0])))
+    ahead: deque[tuple[GetObject, list[CopiedPiece]]] = deque()
     for point in plan.points:
         pieces, _ = yield from read_pieces(point)
         needed = (
@@ -88,10 +95,21 @@ def replay(plan: ReplayPlan, take: TakeBatches) -> Script[None]:
         for bundle, together in groupby(needed, key=lambda one: one.bundle):
             group = list(together)
             start, end = group[0].position, group[-1].position + group[-1].size_bytes
-            data = yield from read_until(point.chain.bundle(bundle), start, end - start, partial(_fit, group))
-            for piece in group:
-                batches, stored_end = split(_part(data, piece, start)), stored_ends.get(piece.key, 0)
-                yield from take(piece.key, [one for one in batches if one[1].last_offset >= stored_end])
+            ahead.append((GetObject(point.chain.bundle(bundle), start, end - start, READ_AHEAD), group))
+            yield ahead[-1][0]
+            while len(ahead) > AHEAD_MAX or sum(one.length for one, _ in ahead) > AHEAD_BYTES_MAX:
+                yield from _take_bundle(*ahead.popleft(), stored_ends, take)
+    while ahead:
+        yield from _take_bundle(*ahead.popleft(), stored_ends, take)
+
+
+def _take_bundle(
+    get: GetObject, pieces: list[CopiedPiece], stored_ends: dict[LogKey, int], take: TakeBatches
+) -> Script[None]:
+    data = yield from read_until(get.name, get.position, get.length, partial(_fit, pieces))
+    for piece in pieces:
+        batches, stored_end = split(_part(data, piece, get.position)), stored_ends.get(piece.key, 0)
+        yield from take(piece.key, [one for one in batches if one[1].last_offset >= stored_end])
 
 
 def _part(data: bytes, piece: CopiedPiece, start: int) -> memoryview:

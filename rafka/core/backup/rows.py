@@ -16,6 +16,7 @@ _PIECE: Final = Struct(">16siqqiqqqqI")
 _SEGMENT: Final = Struct(f">16si8xq{EXTENT_BYTES - 16}x")
 """A partition and an extent, of which this reads only the end offset."""
 _WANTED: Final = Struct(f"{_CUT.size}s{_PROGRESS.size}s")
+SEGMENT_BYTES: Final = _SEGMENT.size
 WANTED_BYTES: Final = _WANTED.size
 OUTDATED: Final = -1
 """The end offset of a piece that says: the log does not continue what is copied."""

@@ -7,13 +7,14 @@ listing of the markers, and that no listed chain may name, is garbage for good, 
     marker   for each segment the number of its maker and its nonce, uint32 each; then the CRC. Empty if it lists none
 """
 
+import itertools
 import re
-from collections.abc import Iterable, Iterator
+from collections.abc import Callable, Iterable, Iterator
 from struct import Struct
-from typing import Final
+from typing import Final, TypeVar
 
 from rafka.core.backup.names import CHAINS, PINS, ROOT, SEGMENTS, ChainId, PointId, chain_of
-from rafka.core.backup.points import read_segments
+from rafka.core.backup.points import read_head
 from rafka.core.backup.reads import (
     DamagedBackup,
     delete,
@@ -24,16 +25,22 @@ from rafka.core.backup.reads import (
     read_until,
 )
 from rafka.core.backup.rows import Cut, LogKey, segments_from_last
-from rafka.core.effects import OBJECTS_MAX, PutObject
+from rafka.core.effects import OBJECTS_MAX, GetObject, PutObject
 from rafka.core.events import Entry
+from rafka.core.grouping import grouped
 from rafka.core.record.batch import Batch, patch, split
 from rafka.core.record.crc32c import crc32c
 from rafka.core.script import Script
 from rafka.core.store.extents import Extent, Extents
 from rafka.core.store.layout import ExtentIndex, index_in
 
+K = TypeVar("K")
 ExtentsByLog = dict[LogKey, Extents]
 
+TURN_BYTES: Final = 2 << 20
+TURN_ENTRIES_BYTES: Final = 400_000
+"""How much of extents' rows, and of a marker, one turn works on."""
+_ENTRY: Final = Struct(">Q")
 _NAME: Final = re.compile(rf"{ROOT}/\w+/{SEGMENTS}/([0-9a-f]{{16}})/.*-([0-9a-f]{{8}})")
 _LISTED: Final = Struct(">60x4s32x4s")
 """Of an extent's row: the number of its maker, and its nonce."""
@@ -47,22 +54,41 @@ def read_extents(point: PointId, cuts: Iterable[Cut]) -> Script[ExtentsByLog]:
     lacking = {
         one.key: (one.start_offset, one.stored_end) for one in cuts if one.start_offset < one.stored_end
     }
-    found = {key: bytearray() for key in lacking}
+    pages: dict[LogKey, list[bytes]] = {key: [] for key in lacking}
     step: PointId | None = point
     while lacking and step is not None:
-        rows, step = yield from read_segments(step)
-        for key, end_offset, row in segments_from_last(rows):
-            if key in lacking and lacking[key][1] == end_offset:
-                found[key] += row[::-1]
-                start, end = lacking[key] = lacking[key][0], int.from_bytes(row[:8])
-                if end <= start:
-                    del lacking[key]
+        head = yield from read_head(step)
+        for position in reversed(head.segment_pages):
+            for key, rows in grouped(_needed((yield from head.read_segments(position)), lacking)).items():
+                pages[key].append(b"".join(reversed(rows)))
+        step = head.parent
     if lacking:
         raise DamagedBackup(f"the chain of {point.name} lacks segments of {len(lacking)} partition(s)")
-    lists = {key: Extents() for key in found}
-    for key, extents in lists.items():
-        extents.extend(bytes(found.pop(key)[::-1]))
+    lists = {key: Extents() for key in pages}
+    backwards = ((key, own.pop()) for key, own in pages.items() for _ in range(len(own)))
+    yield from _paced(point.name, backwards, lambda key, rows: lists[key].extend(rows))
     return lists
+
+
+def _needed(rows: bytes, lacking: dict[LogKey, tuple[int, int]]) -> Iterator[tuple[LogKey, bytes]]:
+    """Yield, backwards, the extents that end where the lacking offsets do, and take them from those."""
+    for key, end_offset, row in segments_from_last(rows):
+        if key in lacking and lacking[key][1] == end_offset:
+            start, end = lacking[key] = lacking[key][0], int.from_bytes(row[:8])
+            if end <= start:
+                del lacking[key]
+            yield key, row
+
+
+def _paced(name: str, pages: Iterable[tuple[K, bytes]], take: Callable[[K, bytes], object]) -> Script[None]:
+    """Give `take` each page. Between long stretches, a small read of some object lets a broker serve others."""
+    size_bytes = 0
+    for key, page in pages:
+        take(key, page)
+        size_bytes += len(page)
+        if size_bytes >= TURN_BYTES:
+            size_bytes = 0
+            yield GetObject(name, 0, 1)
 
 
 def read_index(extent: Extent) -> Script[ExtentIndex]:
@@ -88,10 +114,15 @@ def read_chunk(extent: Extent, index: ExtentIndex, number: int, topic_id: bytes)
 
 def begin_chain(chain: ChainId, before: ChainId | None, spare: ExtentsByLog) -> Script[ExtentsByLog]:
     """Store a chain's marker. Return the segments of the chain before that it may name. Raises BackupError."""
-    listed = b"".join(
-        b"".join(maker + nonce for maker, nonce in _LISTED.iter_unpack(page)) for page in _pages(spare)
+    listed = bytearray()
+    yield from _paced(
+        (before or chain).folder(CHAINS),
+        _pages(spare),
+        lambda _, rows: listed.extend(b"".join(itertools.chain.from_iterable(_LISTED.iter_unpack(rows)))),
     )
-    ensure_stored((yield PutObject(chain.folder(CHAINS), [listed and listed + crc32c(listed).to_bytes(4)])))
+    ensure_stored(
+        (yield PutObject(chain.folder(CHAINS), [listed, crc32c(listed).to_bytes(4)] if listed else []))
+    )
     return spare if spare and before in (yield from _markers(chain.source)) else {}
 
 
@@ -111,7 +142,7 @@ def collect_segments(source: str) -> Script[None]:
         others = [parts for one in page if (parts := _NAME.fullmatch(one.name)) and parts[1] not in makers]
         for chain, marker in markers.items() if others else ():
             if chain not in read:
-                listed.update((yield from _listed_by(marker)))
+                yield from _add_listed(marker, listed)
                 read.add(chain)
         doomed = [parts[0] for parts in others if int(parts[1][:8] + parts[2], 16) not in listed]
         if doomed and (yield from read_pins(source)):
@@ -122,10 +153,10 @@ def collect_segments(source: str) -> Script[None]:
         after = page[-1].name
 
 
-def _pages(lists: ExtentsByLog) -> Iterator[bytes]:
-    for extents in lists.values():
+def _pages(lists: ExtentsByLog) -> Iterator[tuple[LogKey, bytes]]:
+    for key, extents in lists.items():
         for start in range(0, len(extents), OBJECTS_MAX):
-            yield extents.rows(start, start + OBJECTS_MAX)
+            yield key, extents.rows(start, start + OBJECTS_MAX)
 
 
 def _markers(source: str) -> Script[dict[ChainId, Entry]]:
@@ -134,11 +165,16 @@ def _markers(source: str) -> Script[dict[ChainId, Entry]]:
     return {chain: one for one in entries if (chain := chain_of(one.name)) is not None}
 
 
-def _listed_by(marker: Entry) -> Script[Iterator[int]]:
+def _add_listed(marker: Entry, listed: set[int]) -> Script[None]:
     """A marker that is deleted meanwhile fails the collection: a chain that the listing lacks may have its segments."""
-    data = b""
     if marker.size:
         data = yield from read_until(
             marker.name, 0, marker.size, lambda one: crc32c(one[:-4]).to_bytes(4) == one[-4:]
         )
-    return (int.from_bytes(data[at : at + 8]) for at in range(0, len(data) - 4, 8))
+        for start in range(0, len(data) - 4, TURN_ENTRIES_BYTES):
+            if start:
+                yield GetObject(marker.name, 0, 1)
+            listed.update(
+                one
+                for (one,) in _ENTRY.iter_unpack(data[start : min(start + TURN_ENTRIES_BYTES, len(data) - 4)])
+            )

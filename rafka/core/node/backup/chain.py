@@ -203,14 +203,14 @@ class ChainWriter:
             for copied in (self.progress[cut.key],)
         ]
         state = PointState(self.cluster_id, cuts, whole.metadata)
-        segments = bytes(self._segments.rows)
+        segments, taken = self._segments.rows, len(self._segments.rows)
         parts = encode_point(point, self.point, bytes(self._pieces), segments, state)
         try:
             ensure_stored((yield PutObject(point.name, parts)))
         except BackupError as error:
             return str(error)
         self.point, self._pieces = point, bytearray()
-        self._segments.rows, self._segments.spare = self._segments.rows[len(segments) :], {}
+        self._segments.rows, self._segments.spare = self._segments.rows[taken:], {}
         return ""
 
 

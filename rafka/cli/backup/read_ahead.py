@@ -1,0 +1,57 @@
+"""Begins gets before their turn. A day's chain has thousands of small objects, and each request takes a round trip."""
+
+from collections.abc import Callable, Sequence
+from concurrent.futures import Future, ThreadPoolExecutor
+from typing import Final
+
+from rafka.core.backup.names import PointId
+from rafka.core.backup.points import FIRST_BYTES
+from rafka.core.backup.reads import READ_AHEAD
+from rafka.core.effects import GetObject
+from rafka.core.events import DiskEvent, Loaded
+from rafka.core.types import File
+
+THREADS: Final = 32
+POINTS_AHEAD: Final = 32
+BEGUN_MAX: Final = 256
+"""Wrong guesses are forgotten beyond this number."""
+
+
+class ReadAhead:
+    """It takes a script's hints, and guesses that a walk along a chain goes on. perform: one attempt, in any thread."""
+
+    def __init__(self, perform: Callable[[GetObject], DiskEvent]) -> None:
+        self._perform = perform
+        self._pool = ThreadPoolExecutor(THREADS, "rafka-read-ahead")
+        self._begun: dict[tuple[str, int, int], Future[DiskEvent]] = {}
+        self._points: Sequence[PointId] = ()
+        self._places: dict[str, int] = {}
+        self._last_place = -POINTS_AHEAD - 1
+
+    def follow(self, points: Sequence[PointId]) -> None:
+        """Take the restore points of a backup, oldest first."""
+        self._points, self._places = points, {one.name: place for place, one in enumerate(points)}
+
+    def perform(self, get: GetObject) -> DiskEvent:
+        """Answer a get, with one attempt."""
+        if get.token == READ_AHEAD:
+            self._begin(get)
+            return Loaded(File(get.name), get.token, b"")
+        begun = self._begun.pop((get.name, get.position, get.length), None)
+        if (place := self._places.get(get.name)) is not None:
+            self._guess(place)
+        return self._perform(get) if begun is None else begun.result()
+
+    def _guess(self, place: int) -> None:
+        stride, self._last_place = place - self._last_place, place
+        if 0 < abs(stride) <= POINTS_AHEAD:
+            first = place + 1 if stride > 0 else max(place - POINTS_AHEAD, 0)
+            points = self._points[first : first + POINTS_AHEAD if stride > 0 else place]
+            for point in points if stride > 0 else reversed(points):
+                self._begin(GetObject(point.name, 0, FIRST_BYTES))
+
+    def _begin(self, get: GetObject) -> None:
+        if (key := (get.name, get.position, get.length)) not in self._begun:
+            self._begun[key] = self._pool.submit(self._perform, get)
+            if len(self._begun) > BEGUN_MAX:
+                self._begun.pop(next(iter(self._begun))).cancel()
