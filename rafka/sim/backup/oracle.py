@@ -69,8 +69,10 @@ class BackupOracle:
     counters: Counters
     source: str = ""
     """That of the first object: the origin's."""
-    lost: set[str] = attrs.field(factory=set)
-    """The origin's segments that are gone, as they may be once no pin keeps them."""
+    origin: dict[str, bytes] = attrs.field(factory=dict)
+    """The objects when the origin was lost."""
+    borrowed: list[str] = attrs.field(factory=list)
+    """For each segment of TIERED that the restored cluster borrows, what the name of its copy contains."""
     _told: dict[str, _Acknowledged] = attrs.field(factory=dict)
     """When each marker and point was stored."""
     _cut_after: dict[PointId, int] = attrs.field(factory=dict)
@@ -139,7 +141,6 @@ class BackupOracle:
     def lose_segments(self) -> None:
         """Remove the origin's segments."""
         for name in self.names_in(SEGMENTS):
-            self.lost.add(name)
             self.store.lose(name)
 
     def _put(self, name: str, data: bytes) -> None:
@@ -160,7 +161,11 @@ class BackupOracle:
 
     def _delete(self, name: str) -> None:
         if name in self.names_in(PINS):
-            self.lose_segments()
+            own = "\n".join(
+                one for one in self.store.names if one.startswith(SEGMENTS) and one not in self.origin
+            )
+            if lacking := [one for one in self.borrowed if one not in own]:
+                raise Violation("BK8", f"{name} is deleted before the copy of {lacking[0]}")
         chain = chain_of(name)
         if chain is None or chain.folder(CHAINS) not in self.store.objects:
             return

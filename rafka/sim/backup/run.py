@@ -23,6 +23,7 @@ from rafka.core.backup.catalogue import read_sources
 from rafka.core.backup.metadata import image_of
 from rafka.core.backup.names import PINS, PointId, chain_of
 from rafka.core.backup.points import read_state
+from rafka.core.backup.segments import read_extents
 from rafka.core.config.remote import store
 from rafka.core.config.remote.tiering import IS_TIERED
 from rafka.core.metadata.image import BROKER
@@ -104,7 +105,7 @@ class BackupRun(RestoreRun):
             self._compare_unclean()
         self._stop_all(is_clean=False)
         self._await("the store to be idle", lambda: not self.world.store.in_flight)
-        origin = dict(self.world.store.objects)
+        origin = self._backups.origin = dict(self.world.store.objects)
         read = partial(self._counters.read_restored, self._restore(first))
         self._clients.start("first-reader", read, 700)
         self._clients.start("backup-operator", self._enable)
@@ -113,10 +114,7 @@ class BackupRun(RestoreRun):
         self._await("a backup of the restored cluster", self._has_second_backup)
         self._await("the records of a tiered topic", lambda: self._counters.whole_reads, "BK8")
         self._await("the end of borrowing", self._borrows_nothing, "BK8")
-        objects, lost = self.world.store.objects, self._backups.lost
-        if changed := [
-            name for name, data in origin.items() if name not in lost and objects.get(name) != data
-        ]:
+        if changed := [name for name, data in origin.items() if self.world.store.objects.get(name) != data]:
             raise Violation("BK7", f"the restored cluster has changed {changed[0]}")
         self.ledger.count("BK7", len(origin))
         self._backups.lose_segments()
@@ -193,7 +191,11 @@ class BackupRun(RestoreRun):
         self.ledger.count("backups restored")
         state = self._backups.perform(read_state(point))
         topic_id = image_of(state.metadata).topics[counters.TIERED].topic_id
-        return next(one.end_offset for one in state.cuts if one.topic_id == topic_id)
+        cut = next(one for one in state.cuts if one.topic_id == topic_id)
+        for extents in self._backups.perform(read_extents(point, [cut] if borrower else [])).values():
+            ends = (extents.at(index).end_offset for index in range(len(extents)))
+            self._backups.borrowed = [f"{topic_id.hex()}/0/{end:020d}" for end in ends]
+        return cut.end_offset
 
     # ---- clients -------------------------------------------------------------------------------------
 

@@ -21,7 +21,7 @@ from rafka.sim.zoo.erasure import bugs as erasure
 from rafka.sim.zoo.geo import mirrors, sites
 from rafka.sim.zoo.journal import bugs as journal
 from rafka.sim.zoo.registry import Bug, Bugs
-from rafka.sim.zoo.remote import diskless, tiering
+from rafka.sim.zoo.remote import backup, diskless, tiering
 from rafka.sim.zoo.upgrade import bugs as upgrade
 
 FAMILIES: tuple[Bugs, ...] = (
@@ -37,6 +37,7 @@ FAMILIES: tuple[Bugs, ...] = (
     receipts.BUGS,
     tiering.BUGS,
     diskless.BUGS,
+    backup.BUGS,
     erasure.BUGS,
     protocol.BUGS,
     native.BUGS,

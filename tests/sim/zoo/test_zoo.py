@@ -31,6 +31,7 @@ from rafka.sim.zoo.hunt import (
     recorded,
 )
 from rafka.sim.zoo.registry import planted
+from rafka.sim.zoo.remote import backup
 from rafka.sim.zoo.table import as_dict, lines, markdown
 
 ROOT = Path(__file__).parents[3]
@@ -40,8 +41,8 @@ IN_CLUSTERS = {**replication.BUGS, **controllers.BUGS, **sites.BUGS, **mirrors.B
 """Bugs that need three brokers. A seed takes a second, so few but those that most seeds expose run here."""
 ALWAYS = (BUGS.keys() - IN_CLUSTERS.keys()) | {"I16", "I19", "I20"}
 AT_ONCE = [name for name, known in KNOWN.items() if name in ALWAYS or known.seed <= 2]
-SLOW = {"S20", "P07"}
-"""Their runs take twenty times as long as the average."""
+SLOW = {"S20", "P07", *backup.BUGS} - {"BU02", "BU06", "BU10"}
+"""Their runs take ten or twenty times as long as the average."""
 
 
 @pytest.fixture(scope="module")

@@ -1,0 +1,161 @@
+"""Bugs of the backup."""
+
+from typing import Any
+
+from rafka.core.backup import catalogue, segments
+from rafka.core.backup.log_files import LogFiles
+from rafka.core.backup.reads import BackupError
+from rafka.core.coordinator.extents import shard
+from rafka.core.machine import bind
+from rafka.core.metadata.topics.names import CONSUMER_OFFSETS
+from rafka.core.node.backup import chain_segments, coordinator, copier, cutter
+from rafka.core.node.backup import round as rounds
+from rafka.core.node.backup.copier import Copier
+from rafka.core.node.backup.restore import Restoration
+from rafka.core.node.backup.steps import BackupStep
+from rafka.core.node.quorum.restored_copy import RESTORED
+from rafka.core.node.tiering.pin import Pin
+from rafka.core.script import Script
+from rafka.core.types import MonoNs, Now
+from rafka.sim.zoo.registry import Plant, family
+
+BUGS, bug = family("backup", "backup")
+
+
+@bug("BU01", "here", "logs are cut while transactions commit", "BK1", "BK2", faults=("disk.slow",))
+def _cuts_freely(plant: Plant) -> None:
+    plant.replace_result(cutter.Cutter, "_is_committing", lambda *_: False)
+    plant.replace_result(cutter.Cutter, "_count", lambda *_: 0)
+    plant.patch(cutter.Cutter, "holds", lambda *_: False)
+
+
+@bug("BU02", "here", "a restore leaves the open transactions open", "BK1")
+def _leaves_open(plant: Plant) -> None:
+    def note(original: Any, files: LogFiles, header: Any) -> None:
+        if header.is_transactional:
+            plant.hit()
+        else:
+            original(files, header)
+
+    plant.patch(LogFiles, "_note", note)
+
+
+@bug("BU03", "here", "the offsets of groups are cut 100 ms after the records", "BK4")
+def _cuts_offsets_late(plant: Plant) -> None:
+    _delay(plant, BackupStep.SCHEMAS)
+    for module in (cutter, rounds):
+        plant.replace_result(
+            module, "step_of", lambda step, topic: BackupStep.SCHEMAS if topic == CONSUMER_OFFSETS else step
+        )
+
+
+@bug(
+    "BU04",
+    "here",
+    "a copy goes on after a tombstone ahead of it was removed",
+    "BK3",
+    faults=("store.outage",),
+)
+def _misses_tombstones(plant: Plant) -> None:
+    plant.replace_result(Copier, "_may_continue", lambda *_: True)
+
+
+@bug("BU05", "here", "the bundle's put is not checked", "BK5", faults=("store.cut",))
+def _trusts_the_put(plant: Plant) -> None:
+    def ensure(original: Any, answer: Any) -> None:
+        try:
+            original(answer)
+        except BackupError:
+            plant.hit()
+
+    plant.patch(copier, "ensure_stored", ensure)
+
+
+@bug("BU06", "here", "a chain is deleted before the next one has a restore point", "BK5")
+def _expires_early(plant: Plant) -> None:
+    def expire(original: Any, known: catalogue.Catalogue, oldest_ms: int) -> Script[None]:
+        if known.points and known.points[-1].chain < known.chains[-1]:
+            plant.hit()
+            begun = known.points[-1]._replace(time_ms=0, chain=known.chains[-1])
+            known = catalogue.Catalogue(known.source, known.chains, [begun])
+        yield from original(known, oldest_ms)
+
+    plant.patch(coordinator, "expire", expire)
+
+
+@bug(
+    "BU07",
+    "here",
+    "a restored cluster goes on with the producer ids and the backup of its origin",
+    "RS1",
+    "RS3",
+    "BK2",
+    "BK7",
+)
+def _skips_nothing(plant: Plant) -> None:
+    plant.replace_result(
+        Restoration,
+        "metadata_files",
+        lambda files, *_: {name: files[name] for name in files if name != RESTORED},
+    )
+
+
+@bug("BU08", "here", "a restored cluster takes its origin's folder for its own", "BK7")
+def _shares_the_home(plant: Plant) -> None:
+    homes: dict[None, bytes] = {}
+    plant.replace_result(shard, "home_of", lambda right, _: homes.setdefault(None, right))
+
+
+@bug("BU09", "here", "a segment is deleted with its chain, although a later one names it", "BK5")
+def _overlooks_heirs(plant: Plant) -> None:
+    def add_listed(_original: Any, marker: Any, _listed: Any) -> Script[None]:
+        if marker.size:
+            plant.hit()
+        yield from ()
+
+    plant.patch(segments, "_add_listed", add_listed)
+
+
+@bug("BU10", "here", "a restore point does not wait for the segments below its pieces", "BK2")
+def _skips_segments(plant: Plant) -> None:
+    def is_awaited(original: Any, known: Any) -> bool:
+        if original(known):
+            plant.hit()
+        return False
+
+    plant.patch_property(chain_segments._Tiered, "is_awaited", is_awaited)
+
+
+@bug(
+    "BU11",
+    "here",
+    "a restored cluster deletes its pin before it has copied the segments",
+    "BK8",
+    faults=("store.slow",),
+)
+def _unpins_early(plant: Plant) -> None:
+    def make(original: Any, pin: Pin, name: str, *, is_needed: bool) -> Any:
+        if is_needed and pin._is_set:
+            plant.hit()
+        return original(pin, name, is_needed=is_needed and not pin._is_set)
+
+    plant.patch(Pin, "_make", make)
+
+
+@bug("BU12", "here", "commits go on between two cuts that are 100 ms apart", "BK1")
+def _ignores_commits(plant: Plant) -> None:
+    _delay(plant, BackupStep.RECORDS)
+    plant.replace_result(cutter.Cutter, "_count", lambda *_: 0)
+    plant.patch(cutter.Cutter, "holds", lambda *_: False)
+
+
+def _delay(plant: Plant, step: BackupStep) -> None:
+    """A single node takes all steps of a round in one turn. This gives it the pauses of a slow network."""
+
+    def ask(original: Any, cutting: rounds.Round, now: Now) -> None:
+        if cutting._step is step:
+            cutting.brokers.out.alarms.set(bind(original, cutting), MonoNs(now.mono + 100_000_000))
+        else:
+            original(cutting, now)
+
+    plant.patch(rounds.Round, "_ask", ask)
