@@ -1,6 +1,6 @@
 """Measures what very many objects of tiered topics cost: a broker's memory, and that of the backup's coordinator.
 
-    python bench/extents.py [--objects 1000000] [--partitions 10]
+    python bench/tiering/extents.py [--objects 1000000] [--partitions 10]
 
 A stopped broker gets a `__remote_extents` that lists so many objects, which do not exist. It then leads that topic and
 the tiered one. Its memory is read from /proc, before and after. The coordinator's daily work on the same number of
