@@ -96,6 +96,15 @@ class GroupRounds(Rounds):
             self.finish(now, has_more=True)
             return
         brokers = source.brokers.values() if source.mirror.groups.include else ()
+        offsets = source.topics.get(CONSUMER_OFFSETS) if brokers else None
+        for part in offsets.partitions if offsets else ():
+            if (
+                part.leader_id not in source.brokers
+            ):  # no broker would list its groups, or say that some are missing
+                self.failed(
+                    "groups", f"{CONSUMER_OFFSETS}-{part.partition_index} has no leader at the source"
+                )
+                break
         self.ask([(one, ListGroupsRequest()) for one in brokers], self._fetch, now)
 
     def _fetch(self, outcomes: StageOutcomes, now: Now) -> None:

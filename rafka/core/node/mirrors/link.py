@@ -206,6 +206,8 @@ class MirrorLink:
         at = now.mono + BACKOFF_NS
         if self._is_lost:
             self.source.refresh(now)
+        if self.source.mirror.state == MIRRORING and (self.copiers or self.rounds):
+            self.source.take_turns(now)
         if self._bytes_per_second and now.mono < self._spent_until:
             at = min(at, self._spent_until)
         else:

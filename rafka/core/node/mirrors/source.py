@@ -1,4 +1,8 @@
-"""One broker's view of a mirror's source: its brokers and topics, and the channels to them."""
+"""One broker's view of a mirror's source: its brokers and topics, and the channels to them.
+
+A broker that has lost its controller may go on answering, as the leader of partitions that have moved. So the brokers
+take turns at being asked. Only such a broker lists itself, so the turn leaves it and does not come back.
+"""
 
 from collections.abc import Callable, Mapping
 from typing import Final
@@ -18,6 +22,7 @@ from rafka.core.types import ZERO_UUID, Now, Token, Uuid
 TIMEOUT_MS: Final = 10_000
 REFRESH_NS: Final = 200_000_000
 """The least time between two requests for the leaders."""
+TURN_NS: Final = 5_000_000_000
 
 
 def all_topics() -> MetadataRequest:
@@ -48,16 +53,23 @@ class SourceCluster:
     topics: dict[str, MetadataResponseTopic] = field(factory=dict)
     by_id: dict[Uuid, MetadataResponseTopic] = field(factory=dict)
     problem: str = ""
-    _failures: int = 0
+    _position: int = 0
     _is_asked: bool = False
     _ask_at: int = 0
+    _turn_at: int = 0
+    _turns: int = 0
+    _successor: tuple[Token, Address] | None = None
+    """The request to the broker whose turn it is, while in flight."""
+
+    def _known(self) -> list[Address]:
+        servers = [found for one in self.mirror.servers if (found := address_of(one))]
+        return list(dict.fromkeys([*servers, *self.brokers.values()]))
 
     @property
     def address(self) -> Address:
         """The broker to ask about the cluster. After a failure it is the next one."""
-        servers = [found for one in self.mirror.servers if (found := address_of(one))]
-        known = list(dict.fromkeys([*servers, *self.brokers.values()]))
-        return known[self._failures % len(known)]
+        known = self._known()
+        return known[self._position % len(known)]
 
     def send(
         self, sender: Asker, to: Address, lane: str, request: Message, timeout_ms: int = TIMEOUT_MS
@@ -72,17 +84,35 @@ class SourceCluster:
             self._is_asked = True
             self.send(self, self.address, "metadata", all_topics())
 
+    def take_turns(self, now: Now) -> None:
+        """Ask the next listed broker, if it is time. It takes over only if it answers."""
+        if self._successor is not None or now.mono < self._turn_at:
+            return
+        self._turn_at = now.mono + TURN_NS
+        if len(self.brokers) > 1:
+            self._turns += 1
+            to = sorted(self.brokers.values())[self._turns % len(self.brokers)]
+            self._successor = self.send(self, to, "metadata", all_topics()), to
+
     def answered(self, event: PeerEvent, now: Now) -> None:
-        """Take the outcome of `refresh`."""
-        self._is_asked = False
-        self.learn(event.body if isinstance(event, Answered) else event.reason, now)
+        """Take the outcome of `refresh` or `take_turns`."""
+        outcome = event.body if isinstance(event, Answered) else event.reason
+        if self._successor is None or self._successor[0] != event.token:
+            self._is_asked = False
+            self.learn(outcome, now)
+            return
+        to, self._successor = self._successor[1], None
+        if not self._wrong_with(outcome):
+            self.learn(outcome, now)
+            if to in (known := self._known()):
+                self._position = known.index(to)
 
     def learn(self, outcome: Message | str, now: Now) -> None:
         """Take a Metadata response, or the reason why there is none."""
         self._ask_at = now.mono + REFRESH_NS
         self.problem = self._wrong_with(outcome)
         if self.problem:
-            self._failures += 1
+            self._position += 1
         else:
             assert isinstance(outcome, MetadataResponse)
             self.cluster_id = outcome.cluster_id or ""
