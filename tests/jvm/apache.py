@@ -47,7 +47,8 @@ def kafka(
         jars("server") / ARCHIVE,
     )
     if not data.exists():
-        words = ["format", "-t", CLUSTER, "-c", str(properties), "--standalone"]
+        votes = "--no-initial-controllers" if "process.roles=broker\n" in settings else "--standalone"
+        words = ["format", "-t", CLUSTER, "-c", str(properties), votes]
         done = run([*java, f"-XX:SharedArchiveFile={archive}", "kafka.tools.StorageTool", *words])
         assert done.returncode == 0, done.stdout + done.stderr
     log_output = directory / "log_output"
