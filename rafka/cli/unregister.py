@@ -1,6 +1,7 @@
-"""`rafka unregister`: remove the registrations of brokers that will not return.
+"""`rafka unregister`: remove the registrations of nodes that will not return.
 
 A registered broker is expected back: it may get replicas of new topics, and no feature can rise above its level.
+A controller has a registration of its own, which outlasts its vote and holds features back too.
 """
 
 import click
@@ -9,30 +10,34 @@ from rafka.cli.command import Command
 from rafka.cli.network.connection import BrokerConnection
 from rafka.cli.network.errors import TRANSIENT, check
 from rafka.cli.network.retry import RetryTimer, at_most, until_ready
+from rafka.cli.network.scripts import run
 from rafka.cli.options import with_broker
 from rafka.cli.terminal.output import show_json
 from rafka.client.network.topology import metadata_request
+from rafka.client.reports.quorum import describe_quorum
 from rafka.core.api.metadata_response import MetadataResponse
 from rafka.core.api.unregister_broker_request import UnregisterBrokerRequest
 from rafka.core.api.unregister_broker_response import UnregisterBrokerResponse
-from rafka.core.errors import ErrorCode, RafkaError
+from rafka.core.api.unregister_controller_request import UnregisterControllerRequest
+from rafka.core.api.unregister_controller_response import UnregisterControllerResponse
+from rafka.core.errors import ErrorCode, LocalProtocolError, RafkaError
 
 FENCING_S = 10.0
 """The time that a stopped broker may still be listed: a little longer than its session timeout."""
 
 
 @click.command(
-    cls=Command, short_help="Unregister brokers that will not return.", examples=["rafka unregister 4"]
+    cls=Command, short_help="Unregister nodes that will not return.", examples=["rafka unregister 4"]
 )
 @click.argument("nodes", nargs=-1, required=True, type=click.IntRange(min=0), metavar="NODE...")
 @with_broker
 def unregister(*, nodes: tuple[int, ...], bootstrap: str, as_json: bool) -> None:
-    """Unregister brokers that are stopped, hold no replicas, and will not return."""
+    """Unregister brokers and controllers that are stopped, hold no replicas and no vote, and will not return."""
     with BrokerConnection(bootstrap) as wire:
         for node in nodes:
             check_empty(wire, node)
-            if not unregister_broker(wire, node):
-                raise RafkaError(f"there is no broker {node}")
+            if not unregister_node(wire, node):
+                raise RafkaError(f"there is no broker {node}, and no such controller")
     if as_json:
         show_json({"unregistered": list(nodes)})
 
@@ -51,7 +56,45 @@ def check_empty(wire: BrokerConnection, node: int) -> None:
         )
 
 
-def unregister_broker(wire: BrokerConnection, node: int) -> bool:
+def unregister_node(wire: BrokerConnection, node: int) -> bool:
+    """Unregister a stopped node as a broker and as a controller; return whether it was either. Raises RafkaError."""
+    was_broker = _unregister_broker(wire, node)
+    if (why := _controller_refusal(wire, node, may_run=not was_broker)) is None:
+        return _unregister_controller(wire, node) or was_broker
+    if not was_broker:
+        raise RafkaError(why)
+    click.echo(f"warning: {why}", err=True)
+    return True
+
+
+def _controller_refusal(wire: BrokerConnection, node: int, *, may_run: bool) -> str | None:
+    timer = RetryTimer(at_most(FENCING_S))
+    while (quorum := run(wire, lambda _: describe_quorum())).voter(node) is None:
+        if not may_run or (observer := quorum.observer(node)) is None or observer.is_silent:
+            return None
+        if not timer.wait(f"controller {node} is running, or has just been stopped"):
+            return f"controller {node} is running, and would register again: stop it first"
+    return f"controller {node} still votes: run `rafka quorum remove {node}`, and then unregister it"
+
+
+def _unregister_controller(wire: BrokerConnection, node: int) -> bool:
+    try:
+        answer = until_ready(
+            lambda: wire.call(UnregisterControllerRequest(controller_id=node), UnregisterControllerResponse),
+            lambda one: one.error_code,
+            TRANSIENT,
+        )
+    except LocalProtocolError:  # Apache Kafka before 4.4
+        return False
+    if answer.error_code == ErrorCode.UNSUPPORTED_VERSION:
+        why = f"the active controller cannot unregister controllers: repeat this for node {node} after its upgrade"
+        click.echo(f"warning: {why}", err=True)
+    elif answer.error_code != ErrorCode.CONTROLLER_ID_NOT_REGISTERED:
+        check(answer.error_code, f"controller {node}", answer.error_message)
+    return not answer.error_code
+
+
+def _unregister_broker(wire: BrokerConnection, node: int) -> bool:
     """Unregister a stopped broker; return whether it was registered.
 
     Raises RafkaError if it runs, or was assigned replicas before it stopped.

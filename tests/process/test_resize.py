@@ -79,6 +79,9 @@ def test_a_node_that_is_gone_is_replaced_by_another(cluster, tmp_path):
     assert not list((tmp_path / "c").glob("node-1*"))
     found = json.loads(in_process("quorum", "describe", "--json", *at).stdout)
     assert {row["node"] for row in found["replicas"] if row["part"] != "observer"} == {2, 3, 4}
+    assert [
+        one["node"] for one in json.loads(in_process("upgrade", "check", "--json", *at).stdout)["nodes"]
+    ] == [2, 3, 4]
     too_many = in_process("topic", "create", "t", "--replication-factor", 4, *at)
     assert "3" in too_many.stderr, "the cluster has forgotten the fourth"
     cluster("down")
@@ -90,6 +93,27 @@ def test_a_running_or_unknown_broker_is_not_unregistered(cluster):
     assert "no other node of the cluster" in cluster("remove", 1, code=1)
     assert "there is no broker 7" in in_process("unregister", 7, *at).stderr
     assert "broker 1 is running, and would register again" in in_process("unregister", 1, *at).stderr
+
+
+@pytest.mark.long
+def test_a_controller_is_unregistered_once_it_has_no_vote(cluster):
+    at = ["--bootstrap", cluster("up", "--nodes", 3, "--port", 0).strip().partition(",")[2]]
+
+    def registered():
+        return [
+            one["node"] for one in json.loads(in_process("upgrade", "check", "--json", *at).stdout)["nodes"]
+        ]
+
+    cluster("restart", 1)
+    cluster("kill", 1)
+    for code in (0, 1):  # at first it is a broker too
+        done = in_process("unregister", 1, *at)
+        assert (done.returncode, "`rafka quorum remove 1`" in done.stderr) == (code, True), done.stderr
+    assert in_process("quorum", "remove", 1, *at).returncode == 0
+    assert registered() == [1, 2, 3]
+    assert in_process("unregister", 1, *at).returncode == 0
+    until(lambda: registered() == [2, 3], "no registration is left")
+    assert "there is no broker 1" in in_process("unregister", 1, *at).stderr
 
 
 def test_a_broker_that_stays_offline_is_replaced_automatically(cluster, tmp_path):

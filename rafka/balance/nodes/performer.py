@@ -10,10 +10,13 @@ from rafka.core.api.remove_raft_voter_request import RemoveRaftVoterRequest
 from rafka.core.api.remove_raft_voter_response import RemoveRaftVoterResponse
 from rafka.core.api.unregister_broker_request import UnregisterBrokerRequest
 from rafka.core.api.unregister_broker_response import UnregisterBrokerResponse
+from rafka.core.api.unregister_controller_request import UnregisterControllerRequest
+from rafka.core.api.unregister_controller_response import UnregisterControllerResponse
 from rafka.core.errors import ErrorCode
 from rafka.core.types import Uuid
 
 _DONE_ALREADY = (ErrorCode.DUPLICATE_VOTER, ErrorCode.VOTER_NOT_FOUND, ErrorCode.BROKER_ID_NOT_REGISTERED)
+_NO_CONTROLLER = (ErrorCode.CONTROLLER_ID_NOT_REGISTERED, ErrorCode.UNSUPPORTED_VERSION)
 
 
 def perform_step(step: NodeStep, listener: tuple[str, str, int]) -> Steps[None]:
@@ -39,6 +42,12 @@ def perform_step(step: NodeStep, listener: tuple[str, str, int]) -> Steps[None]:
             answer = yield from call(removal, RemoveRaftVoterResponse)
         case _:
             assert step.action is NodeAction.UNREGISTER, "processes and feature levels are the caller's"
+            # The planner sees only the broker's registration, so that one goes last.
+            first = yield from call(
+                UnregisterControllerRequest(controller_id=node), UnregisterControllerResponse
+            )
+            if first.error_code not in _NO_CONTROLLER:
+                check(first.error_code, f"node {node}", first.error_message)
             answer = yield from call(UnregisterBrokerRequest(broker_id=node), UnregisterBrokerResponse)
     if answer.error_code not in _DONE_ALREADY:
         check(answer.error_code, f"node {node}", answer.error_message)

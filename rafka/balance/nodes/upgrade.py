@@ -46,9 +46,24 @@ class UpgradeFacts:
         return [node for node, release in self.releases.items() if 0 < release < RELEASE]
 
     @property
+    def departed(self) -> list[int]:
+        """The registered controllers that are no brokers, have no vote and do not follow the quorum."""
+        if (quorum := self.cluster.quorum) is None:
+            return []
+        present = [*quorum.voters, *(one for one in quorum.observers if not one.is_silent)]
+        return sorted(self.releases.keys() - self.cluster.racks.keys() - {one.node_id for one in present})
+
+    @property
     def upgraded(self) -> list[int]:
         """The nodes that run a newer Rafka than the previous one."""
-        return [node for node, release in self.releases.items() if release > self.previous > 0]
+        newer = [node for node, release in self.releases.items() if release > self.previous > 0]
+        return [node for node in newer if node not in self.departed]
+
+    @property
+    def dispensable(self) -> list[int]:
+        """The registered brokers that are down, and hold no replicas."""
+        holders = {node for one in self.cluster.partitions for node in one.replicas}
+        return sorted(self.cluster.racks.keys() - self.cluster.listed - holders)
 
     @property
     def next_back(self) -> list[int]:

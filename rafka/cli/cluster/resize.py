@@ -55,7 +55,7 @@ def remove(*, directory: Path, node_id: int, as_json: bool) -> None:
     from rafka.cli.cluster.processes import locked
     from rafka.cli.network.connection import BrokerConnection
     from rafka.cli.quorum import remove_voter
-    from rafka.cli.unregister import check_empty, unregister_broker
+    from rafka.cli.unregister import check_empty, unregister_node
 
     with locked(directory):
         found = existing(directory)
@@ -64,7 +64,7 @@ def remove(*, directory: Path, node_id: int, as_json: bool) -> None:
             check_empty(wire, node_id)
             remove_voter(wire, node_id)
             found.end([node])
-            unregister_broker(wire, node_id)
+            unregister_node(wire, node_id)
         found.drop(node)
     show_bootstrap(found, as_json=as_json)
 

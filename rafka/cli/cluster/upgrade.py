@@ -5,7 +5,7 @@ The commands restart nothing, since only the operator can install a version. Eac
 
 import sys
 import time
-from collections.abc import Sequence
+from collections.abc import Iterable, Sequence
 from typing import NoReturn
 
 import click
@@ -92,12 +92,13 @@ def finalize(*, yes: bool, wait_s: float, bootstrap: str, as_json: bool) -> None
     """
     facts, step = _awaited(bootstrap, wait_s, is_rollback=False)
     if facts.outdated:
-        _refuse("finalized", [f"{_nodes(facts.outdated)} must be upgraded first, or unregistered"])
+        why = f"{_nodes(facts.outdated)} must be upgraded first, or unregistered"
+        _refuse("finalized", [why, *_if_gone({*facts.dispensable, *facts.departed} & {*facts.outdated})])
     if not facts.previous:
         _done({"finalized": False}, "no upgrade is under way", as_json=as_json)
         return
     if step.reasons:
-        _refuse("finalized", step.reasons)
+        _refuse("finalized", [*step.reasons, *_if_gone(facts.dispensable)])
     closing = f"only a backup leads back to {_version(facts.previous)} afterwards"
     if not yes and not sys.stdin.isatty():
         raise RafkaError(f"{closing}: pass --yes to finalize")
@@ -154,7 +155,16 @@ def _awaited(bootstrap: str, wait_s: float, *, is_rollback: bool) -> tuple[Upgra
 def _forwards(facts: UpgradeFacts) -> _NextStep:
     if not facts.previous and not facts.outdated:
         return _NextStep("none", "none, as no upgrade is under way")
-    return _restart(facts, facts.outdated, RELEASE) or _NextStep("finalize", "run `rafka upgrade finalize`")
+    departed = [node for node in facts.outdated if node in facts.departed]
+    if step := _restart(facts, [node for node in facts.outdated if node not in departed], RELEASE):
+        return step
+    if not departed:
+        return _NextStep("finalize", "run `rafka upgrade finalize`")
+    why = f"controller {departed[0]} is registered with an older version, but neither votes nor runs"
+    text = f"start node {departed[0]} with {_version(RELEASE)}, or run `rafka unregister {departed[0]}`"
+    return _NextStep(
+        "refused", f"{text}: it is registered as a controller, but neither votes nor runs", reasons=[why]
+    )
 
 
 def _backwards(facts: UpgradeFacts) -> _NextStep:
@@ -199,11 +209,20 @@ def _report(facts: UpgradeFacts, step: _NextStep, *, as_json: bool) -> None:
     else:
         show_rows([{"node": node, "version": _version(own)} for node, own in sorted(facts.releases.items())])
         click.echo("\n".join(["", *_way_back(facts), f"next step: {step.text}"]))
+        for hint in _if_gone(facts.dispensable):
+            click.echo(f"warning: {hint}", err=True)
         if scarce:
             why = f"{len(scarce)} partition(s) can spare no replica, such as {scarce[0]}"
             click.echo(f"warning: {why}: clients wait while node {step.node} restarts", err=True)
     if step.reasons:
         sys.exit(1)
+
+
+def _if_gone(nodes: Iterable[int]) -> list[str]:
+    return [
+        f"node {node} is down: if it is gone for good, run `rafka unregister {node}`"
+        for node in sorted(nodes)
+    ]
 
 
 def _way_back(facts: UpgradeFacts) -> list[str]:

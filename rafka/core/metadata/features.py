@@ -53,6 +53,8 @@ LEVEL_MAX: Final = 33
 """4.4-IV2."""
 CORDONED_LEVEL: Final = 30
 CONTROLLERS_LEAVE_LEVEL: Final = 33
+UNREGISTERED: Final = b"not a controller"
+"""The incarnation id that ends a controller's registration below that level."""
 _WITH_NEW_RECORDS: Final = (30, 32, 33)
 """Levels that cannot be downgraded."""
 

@@ -25,7 +25,7 @@ from rafka.core.config.topic import TOPIC_SETTINGS
 from rafka.core.message import Message
 from rafka.core.metadata import opaque_records
 from rafka.core.metadata.configs.records import fold_config
-from rafka.core.metadata.features import ELR_FEATURE
+from rafka.core.metadata.features import ELR_FEATURE, UNREGISTERED
 from rafka.core.metadata.opaque_records import CONFIG, QUOTA, OpaqueRecords, apply_opaque, config_key
 from rafka.core.metadata.topics.names import unified
 from rafka.core.security.acl.index import AclIndex
@@ -472,6 +472,8 @@ class Image:
             endpoints=tuple(Endpoint(e.name, e.host, e.port, e.security_protocol) for e in record.end_points),
             features={f.name: (f.min_supported_version, f.max_supported_version) for f in record.features},
         )
+        if record.incarnation_id == UNREGISTERED:
+            del self.controllers[record.controller_id]
 
     def _unregister_controller(self, record: UnregisterControllerRecord) -> None:
         self.controllers.pop(record.controller_id, None)

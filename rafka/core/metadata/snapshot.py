@@ -59,7 +59,7 @@ def records_of_image(image: Image) -> Iterator[Message]:
     for broker in image.brokers.values():
         yield _broker(broker)
     for controller in image.controllers.values():
-        yield _controller(controller)
+        yield controller_record(controller)
     for topic in image.topics.values():
         yield TopicRecord(name=topic.name, topic_id=topic.topic_id)
         for partition in topic.partitions:
@@ -136,7 +136,8 @@ def _broker(broker: BrokerImage) -> RegisterBrokerRecord:
     )
 
 
-def _controller(controller: ControllerImage) -> RegisterControllerRecord:
+def controller_record(controller: ControllerImage) -> RegisterControllerRecord:
+    """Return the record that registers a controller."""
     return RegisterControllerRecord(
         controller_id=controller.node_id,
         incarnation_id=controller.incarnation_id,

@@ -14,7 +14,7 @@ from rafka.core.api.describe_quorum_response import (
     TopicData,
 )
 from rafka.core.metadata.features import RELEASE
-from tests.balance.nodes.test_planner import facts, partition
+from tests.balance.nodes.test_planner import facts, partition, replica
 from tests.cli.command import in_process
 
 OLD = RELEASE - 1
@@ -79,3 +79,22 @@ def test_a_controller_that_has_yet_to_register_is_not_named_again(monkeypatch):
     cluster, old = facts(voters=(1, 2, 3, 4)), {1: OLD, 2: RELEASE, 3: OLD, 4: OLD}
     observations = (UpgradeFacts(cluster, one, OLD) for one in (old, old | {4: RELEASE}))
     assert named(monkeypatch, "check", 0.1, *observations) == 3
+
+
+def test_a_controller_that_has_left_holds_up_only_the_last_step_and_the_remedy_is_named(monkeypatch):
+    old, new = dict.fromkeys(range(1, 5), OLD), dict.fromkeys(range(1, 5), RELEASE)
+    assert named(monkeypatch, "check", 0, UpgradeFacts(facts(), old, OLD)) == 2
+    assert named(monkeypatch, "rollback", 0, UpgradeFacts(facts(), old | {4: RELEASE}, OLD)) is None
+    assert named(monkeypatch, "check", 0, UpgradeFacts(facts(observers=[replica(4)]), old, OLD)) == 4
+    monkeypatch.setattr(upgrade, "persist", lambda *_: UpgradeFacts(facts(), new | {4: OLD}, OLD))
+    for words in (["check"], ["finalize", "--yes"]):
+        done = in_process("upgrade", *words)
+        assert (done.returncode, "`rafka unregister 4`" in done.stdout + done.stderr) == (1, True)
+
+
+@pytest.mark.parametrize("release", [OLD, RELEASE])
+@pytest.mark.parametrize("words", [["check"], ["finalize", "--yes"]])
+def test_a_drained_broker_that_is_down_is_named_with_its_remedy(monkeypatch, words, release):
+    cluster, releases = facts(racks=dict.fromkeys(range(1, 5))), dict.fromkeys(range(1, 4), RELEASE)
+    monkeypatch.setattr(upgrade, "persist", lambda *_: UpgradeFacts(cluster, releases | {4: release}, OLD))
+    assert "`rafka unregister 4`" in in_process("upgrade", *words).stderr

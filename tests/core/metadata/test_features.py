@@ -271,15 +271,20 @@ def test_a_controller_listener_lists_controllers():  # KIP-919
     assert reply.body.error_code == ErrorCode.MISMATCHED_ENDPOINT_TYPE
 
 
-def test_a_controller_is_forgotten_from_the_level_on_that_can_say_so():
-    cluster = Cluster(level=32)
+@pytest.mark.parametrize(
+    ("level", "kind"), [(25, "RegisterControllerRecord"), (33, "UnregisterControllerRecord")]
+)
+def test_a_controller_is_forgotten_by_a_record_that_the_level_has(level, kind):
+    cluster = Cluster(level=level)
     register(cluster, 10)
     gone = UnregisterControllerRequest(controller_id=10)
-    assert cluster.ask(gone).error_code == ErrorCode.UNSUPPORTED_VERSION
-    update(cluster, (METADATA_FEATURE, 33, UPGRADE))
-    assert cluster.ask(gone).error_code == 0
-    assert cluster.image.controllers == {}
+    decision = cluster.decide(gone)
+    assert [type(one).__name__ for one in decision.records] == [kind]
+    cluster.commit(decision)
+    assert cluster.image.controllers == cluster.replayed().controllers == {}
     assert cluster.ask(gone).error_code == ErrorCode.CONTROLLER_ID_NOT_REGISTERED
+    register(cluster, 10)
+    assert list(cluster.image.controllers) == [10]
 
 
 def test_a_lone_node_raises_the_coordinator_features_unless_it_is_held_back():

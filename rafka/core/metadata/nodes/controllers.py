@@ -8,14 +8,18 @@ from rafka.core.api.controller_registration_response import ControllerRegistrati
 from rafka.core.api.unregister_controller_request import UnregisterControllerRequest
 from rafka.core.api.unregister_controller_response import UnregisterControllerResponse
 from rafka.core.errors import ErrorCode
-from rafka.core.metadata.decision import ControllerContext, ControllerResult, Refusal
-from rafka.core.metadata.features import CONTROLLERS_LEAVE_LEVEL, METADATA_FEATURE
+from rafka.core.message import Message
+from rafka.core.metadata.decision import ControllerContext, ControllerResult
+from rafka.core.metadata.features import CONTROLLERS_LEAVE_LEVEL, METADATA_FEATURE, UNREGISTERED
+from rafka.core.metadata.snapshot import controller_record
+from rafka.core.shape import evolve
 from rafka.core.stored.register_controller_record import (
     ControllerEndpoint,
     ControllerFeature,
     RegisterControllerRecord,
 )
 from rafka.core.stored.unregister_controller_record import UnregisterControllerRecord
+from rafka.core.types import Uuid
 
 
 def register_controller(
@@ -45,20 +49,19 @@ def register_controller(
 def unregister_controller(
     request: UnregisterControllerRequest, context: ControllerContext
 ) -> ControllerResult:
-    """Answer an UnregisterController."""
-    refusal: Refusal | None = None
-    if context.image.features.get(METADATA_FEATURE, 0) < CONTROLLERS_LEAVE_LEVEL:
-        refusal = Refusal(
-            ErrorCode.UNSUPPORTED_VERSION,
-            "The current MetadataVersion is too old to support controller unregistration.",
+    """Answer an UnregisterController.
+
+    Kafka refuses it below the level that has its record, but then a controller that is gone holds up every upgrade.
+    So the registration is written again as `UNREGISTERED`, which other versions take for a restart.
+    """
+    node_id, image = request.controller_id, context.image
+    if (known := image.controllers.get(node_id)) is None:
+        why = f"Controller ID {node_id} is not currently registered."
+        body = UnregisterControllerResponse(
+            error_code=ErrorCode.CONTROLLER_ID_NOT_REGISTERED, error_message=why
         )
-    elif request.controller_id not in context.image.controllers:
-        refusal = Refusal(
-            ErrorCode.CONTROLLER_ID_NOT_REGISTERED,
-            f"Controller ID {request.controller_id} is not currently registered.",
-        )
-    if refusal is not None:
-        body = UnregisterControllerResponse(error_code=refusal.code, error_message=refusal.message)
         return ControllerResult(body, [])
-    record = UnregisterControllerRecord(controller_id=request.controller_id)
+    record: Message = UnregisterControllerRecord(controller_id=node_id)
+    if image.features.get(METADATA_FEATURE, 0) < CONTROLLERS_LEAVE_LEVEL:
+        record = controller_record(evolve(known, incarnation_id=Uuid(UNREGISTERED)))
     return ControllerResult(UnregisterControllerResponse(error_message=None), [record])
