@@ -116,8 +116,8 @@ ADDED: AddedFields = {
         "deletions": FileDeletions(),
     },
     PendingWrite: lambda: {"is_journalled": False},
-    LeaderState: lambda: {"candidates": ()},
-    Partition: lambda: {"once_committed": 0, "lost": None},
+    LeaderState: lambda: {"candidates": (), "stored": None},
+    Partition: lambda: {"once_committed": 0, "lost": None, "stored": None},
     RemoteReplica: lambda: {"verified": None},
     StartedScript: lambda: {"on_done": None},  # it was delivered or cancelled
     SaslLogin: lambda: {"_guard": None},
