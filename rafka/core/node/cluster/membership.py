@@ -233,7 +233,6 @@ class ClusterMembership:
     def partition_changed(self, topic_id: Uuid, index: int, now: Now) -> None:
         """Report what a change of a partition's leader or replicas calls for."""
         self.offline_replicas.learned(topic_id, index)
-        self.high_watermarks.partition_changed(topic_id, index)
         if self.log_ends.learned(topic_id, index) and self.lifecycle is not None:
             self.lifecycle.heartbeat_now(now)
 
