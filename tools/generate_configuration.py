@@ -69,7 +69,8 @@ Kafka's internals is accepted with a warning.
 
 `PLAINTEXT://:9092` listens on all IPv4 and IPv6 addresses. Without `advertised.listeners`, a lone broker tells each
 client the address that it connected to. A node with `process.roles` advertises the machine's host name, as Kafka does,
-and its controller the node's entry in `controller.quorum.voters`, if it has one.
+and its controller the node's entry in `controller.quorum.voters`, if it has one. In a cluster of several
+brokers, a listener that has a host is advertised under it.
 """
 
 TOPICS = """

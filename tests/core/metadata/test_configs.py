@@ -25,6 +25,7 @@ from tests.core.metadata.world import World
 TOPIC, BROKER, LOGGER, METRICS, GROUP = 2, 4, 8, 16, 32
 SET, DELETE, APPEND, SUBTRACT = range(4)
 BY_TOPIC, BY_BROKER, BY_ALL_BROKERS, BY_FILE, BY_DEFAULT = range(1, 6)
+SHOWN_ONLY_IF_SET = dict.fromkeys(("read_only", "legal_hold", "diskless_enable"), "false")
 
 
 def with_topic(**configs):
@@ -65,7 +66,7 @@ def alter(world, *steps, kind=TOPIC, name="t", validate_only=False):
 @pytest.mark.parametrize("version", range(1, 5))
 def test_a_topic_shows_every_setting_with_its_source(version):
     result = described(
-        with_topic(retention_ms="60000", receipts="off", read_only="false", legal_hold="false"),
+        with_topic(retention_ms="60000", receipts="off", **SHOWN_ONLY_IF_SET),
         version=version,
     )
     configs = {c.name: c for c in result.configs}
@@ -128,7 +129,7 @@ def test_synonyms_and_documentation_come_when_asked_for():  # KIP-226, KIP-569
 
 @pytest.mark.parametrize("keys", [None, []])
 def test_no_keys_are_all_keys(keys):
-    found = described(with_topic(receipts="on", read_only="false", legal_hold="false"), keys=keys).configs
+    found = described(with_topic(receipts="on", **SHOWN_ONLY_IF_SET), keys=keys).configs
     assert len(found) == len(TOPIC_SETTINGS) - len(MIRROR_MARKS)
 
 
