@@ -3,7 +3,9 @@
 import pytest
 
 from rafka.client import make_consumer
+from rafka.client.errors import ClientError
 from rafka.client.group.requests import commit_request, offset_fetch_request, read_offsets
+from rafka.client.mirrors.failover import promote
 from rafka.client.mirrors.status import alter_mirror
 from rafka.client.network.discovery import fetch_metadata
 from rafka.client.offsets import Position, TopicPartition
@@ -11,6 +13,7 @@ from rafka.client.script import call
 from rafka.core.api.alter_mirror_request import AlteredMirrorTopic
 from rafka.core.api.offset_commit_response import OffsetCommitResponse
 from rafka.core.api.offset_fetch_response import OffsetFetchResponse
+from rafka.core.errors import ErrorCode
 from rafka.core.metadata.mirrors.model import MirrorAction
 from rafka.core.node.mirrors.group_rounds import GroupRounds
 from rafka.core.security.acl.model import Acl, AclOperation, ResourceType
@@ -37,6 +40,26 @@ def test_a_reset_at_the_source_follows_also_after_the_mirror_was_altered():
     commit(east, 0)
     act(west, MirrorAction.RESUME)
     assert (west.admin("group_offsets", "g"), west.status().notices) == ({FIRST: 0}, [])
+
+
+def test_a_reset_to_the_last_copied_offset_follows_after_one_that_the_mirror_had_not_reached():
+    east, west = mirrored()
+    commit(east, 1)
+    commit(east, 50)
+    assert west.admin("group_offsets", "g") == {FIRST: 2}
+    commit(east, 1)
+    assert (west.admin("group_offsets", "g"), west.status().notices) == ({FIRST: 1}, [])
+
+
+def test_an_offset_that_stands_still_at_the_source_is_compared_again():
+    east, west = mirrored()
+    commit(east, 1)
+    commit(west, 0)
+    west.until(lambda: west.admin("group_offsets", "g") == {FIRST: 1}, 3000)
+    west.admin("delete_group", "g")
+    west.until(lambda: west.admin("group_offsets", "g") == {FIRST: 1}, 3000)
+    commit(west, 2)
+    west.until(lambda: "keeps its own offset 2" in "".join(west.status().notices), 3000)
 
 
 def test_a_reset_that_may_undo_progress_here_is_reported_until_it_is_repeated():
@@ -151,3 +174,28 @@ def test_acls_that_two_mirrors_copy_from_each_other_do_not_multiply():
     act(east, MirrorAction.ALTER, acls_enable="false")
     east.admin("delete_acls", [reading("west.east.t")])
     assert (acls(west), west.status().problems) == ({reading("east.t")}, [])
+
+
+@pytest.mark.parametrize("way_out", ["right", "no groups", "listed groups"])
+def test_a_promotion_is_refused_while_the_mirror_cannot_see_whether_groups_are_missing(way_out):
+    east, west = sites(1, 1, **AUTHORIZED | {"super.users": "", "allow.everyone.if.no.acl.found": "true"})
+    east.admin("create_topic", "t")
+    commit(east, 0)
+    east.admin("create_acls", [hiding := reading("__consumer_offsets")])
+    west.follow(east)
+    west.until(lambda: "describe the topic __consumer_offsets" in "".join(west.status().notices))
+    for is_known_beforehand in (True, False):
+        if not is_known_beforehand:
+            act(west, MirrorAction.PAUSE)
+            east.world.sites.connect("east", "west", round_trip_ms=300)
+            west.script(alter_mirror, "m", MirrorAction.RESUME)
+        with pytest.raises(ClientError, match="describe the topic __consumer_offsets"):
+            west.drive(promote("m"), east)
+        east.until(lambda: not isinstance(east.write("t", b"still writable"), ErrorCode))
+    if way_out == "right":
+        east.admin("delete_acls", [hiding])
+        west.until(lambda: not west.status().notices)
+    elif way_out == "no groups":
+        act(west, MirrorAction.ALTER, groups_include="")
+    assert west.drive(promote("m", needs_all_groups=way_out != "listed groups"), east).is_fenced
+    assert west.admin("group_offsets", "g") == {FIRST: 0}

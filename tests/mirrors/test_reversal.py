@@ -3,10 +3,13 @@
 import pytest
 
 from rafka.client.errors import ClientError
+from rafka.client.mirrors import rewind
 from rafka.client.mirrors.failover import fail_over, promote
+from rafka.client.mirrors.procedure import MirrorSide, drive
 from rafka.client.mirrors.rewind import reverse
 from rafka.client.mirrors.status import alter_mirror
 from rafka.client.mirrors.verify import verify
+from rafka.core.log.epochs import Epochs
 from rafka.core.metadata.mirrors.model import MirrorAction
 from rafka.core.node.quorum.restored_copy import RESTORED
 from tests.mirrors.pair import CODECS, cut, sites
@@ -181,3 +184,15 @@ def test_a_reversal_saves_what_replaced_the_records_that_the_source_lost_before_
     assert follow_back(east, west).cuts == {FIRST: 2}
     east.has("t", 4)
     assert (east.values("t"), east.values("t.unmirrored")) == ([b"one", b"two", b"lost"], [b"instead"])
+
+
+@pytest.mark.parametrize(
+    ("theirs", "own", "shared"),
+    [([(0, 0), (2, 5)], [(0, 0), (1, 7), (3, 9)], 5), ([(0, 0), (2, 5)], [(0, 0), (2, 5), (3, 8)], 8)],
+)
+def test_the_cut_is_in_the_last_epoch_that_both_logs_have(monkeypatch, theirs, own, shared):
+    """The logs are their epochs' first offsets. The other cluster failed over at offset 10."""
+    logs = {MirrorSide.SOURCE: Epochs(), MirrorSide.TARGET: Epochs()}
+    logs[MirrorSide.SOURCE].entries, logs[MirrorSide.TARGET].entries = [*theirs, (1000, 10)], own
+    monkeypatch.setattr(rewind, "_epoch_end", lambda log, _place, epoch: log.end(epoch, 12))
+    assert drive(rewind._shared_end(FIRST, 1000), lambda step: step.script(logs[step.side]), None) == shared

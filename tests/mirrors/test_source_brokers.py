@@ -2,8 +2,8 @@
 
 import pytest
 
-from rafka.client.errors import TimedOut
-from rafka.client.mirrors.failover import promote
+from rafka.client.errors import ClientError, TimedOut
+from rafka.client.mirrors.failover import fail_over, promote
 from rafka.core.metadata.mirrors.model import MirrorAction
 from rafka.core.node.services import services_of
 from tests.mirrors.pair import sites
@@ -65,3 +65,19 @@ def test_a_promotion_waits_for_groups_that_have_no_coordinator():
     east.serve()
     west.drive(promote("m"), east)
     assert west.admin("group_offsets", "g") == {FIRST: 1}
+
+
+@pytest.mark.long
+def test_a_reversal_waits_for_groups_that_have_no_coordinator():
+    east, west = spread(offsets_topic_replication_factor="1")
+    west.drive(fail_over("m"))
+    east.write("t", b"never copied")
+    east.admin("alter_group_offsets", "g", {FIRST: 2})
+    (coordinator := east.leader("__consumer_offsets")).crash(power=False)
+    east.world.pass_time(12_000)
+    servers, east.servers = east.servers, [one for one in east.servers if coordinator.address not in one]
+    with pytest.raises(ClientError, match="__consumer_offsets"):
+        follow_back(east, west)
+    east.servers = servers
+    east.serve()
+    assert follow_back(east, west).groups == ["g"]

@@ -279,15 +279,21 @@ def delete(*, name: str, has_topics: bool, bootstrap: str, as_json: bool) -> Non
     help="How long the topics of Apache Kafka must take no writes.",
 )
 @click.option("--force", is_flag=True, help="Promote even if the source's topics are read-only already.")
+@click.option(
+    "--listed-groups",
+    is_flag=True,
+    help="Promote even if the mirror cannot tell whether the source lists all its groups.",
+)
 @with_timeout
 @with_broker
-def promote(
+def promote(  # noqa: PLR0913 – the options of a command
     *,
     name: str,
     topics: tuple[str, ...],
     source: OtherCluster,
     still_for: float,
     force: bool,
+    listed_groups: bool,
     timeout: float,
     bootstrap: str,
     as_json: bool,
@@ -300,7 +306,8 @@ def promote(
         find_source(clusters, name)
         if not force:
             clusters.run(moves.need_unfrozen(name, topics))
-        done = clusters.run(moves.promote(name, topics, int(still_for * 1000)), timeout + still_for)
+        procedure = moves.promote(name, topics, int(still_for * 1000), needs_all_groups=not listed_groups)
+        done = clusters.run(procedure, timeout + still_for)
     show_stopped(name, done.topics, {"source_is_read_only": done.is_fenced}, as_json=as_json)
     if done.is_fenced and not as_json:
         click.echo(

@@ -23,7 +23,7 @@ from rafka.core.api.alter_mirror_request import AlteredMirrorTopic
 from rafka.core.config.remote.mirror import SOURCE_CLUSTER, TOPIC_PREFIX
 from rafka.core.config.topic import MIRROR_STATE, MIRRORING, READ_ONLY, STOPPING
 from rafka.core.errors import RafkaError
-from rafka.core.metadata.mirrors.model import MirrorAction, MirrorFact
+from rafka.core.metadata.mirrors.model import GROUPS_UNSURE, MirrorAction, MirrorFact
 from rafka.core.shape import value
 
 TARGET, SOURCE = MirrorSide.TARGET, MirrorSide.SOURCE
@@ -97,16 +97,20 @@ def orphans(status: MirrorStatus, topics: Sequence[MirrorTopicStatus]) -> Mirror
     }
 
 
-def promote(name: str, topics: Sequence[str] = (), still_ms: int = 5_000) -> MirrorProcedure[Promotion]:
+def promote(
+    name: str, topics: Sequence[str] = (), still_ms: int = 5_000, *, needs_all_groups: bool = True
+) -> MirrorProcedure[Promotion]:
     """Stop the writes at the source, wait until all has been copied, and fail over.
 
     Apache Kafka cannot stop writes, so its ends must stand still for `still_ms`. If the procedure ends before the
-    failover, the source takes writes again.
+    failover, the source takes writes again. needs_all_groups: refuse if the mirror cannot tell that it has them all.
     """
     status = yield from status_of(name)
     if not chosen(status, topics, MIRRORING):
         return Promotion((yield from fail_over(name, topics)), is_fenced=False, missed={})
     _need_health(status, topics)
+    if needs_all_groups and status.synced_revision == status.revision:
+        _need_all_groups(status)  # before the source's writes are stopped in vain
     yield from need_source(status)
     if gone := (yield from orphans(status, chosen(status, topics, MIRRORING))):
         raise ClientError(
@@ -123,6 +127,8 @@ def promote(name: str, topics: Sequence[str] = (), still_ms: int = 5_000) -> Mir
             if is_fenced:
                 yield from freeze(SOURCE, _source_names(status, topics), frozen)
             status, ends = yield from _drain(status, topics, 0 if is_fenced else still_ms)
+        if needs_all_groups:
+            _need_all_groups(status)
     except RafkaError:
         if frozen:
             yield from at(SOURCE, set_read_only, dict.fromkeys(frozen, False))
@@ -147,6 +153,11 @@ def _need_health(status: MirrorStatus, topics: Sequence[str]) -> None:
         for one in topic.partitions:
             if MirrorFact.DIVERGED in one.facts:
                 raise ClientError(f"{topic.name}-{one.index}: {one.problem}")
+
+
+def _need_all_groups(status: MirrorStatus) -> None:
+    if GROUPS_UNSURE in status.own_notices:
+        raise ClientError(f"{GROUPS_UNSURE}, or pass --listed-groups if all of its brokers are running")
 
 
 def _need_writable(names: list[str]) -> MirrorProcedure[None]:

@@ -57,6 +57,7 @@ from rafka.core.config.setting import INT32_MAX, INT64_MAX
 from rafka.core.config.topic import MIRRORING, STOPPED, STOPPING
 from rafka.core.errors import ErrorCode
 from rafka.core.metadata.mirrors.model import SAVED_SUFFIX, MirrorAction, MirrorFact
+from rafka.core.metadata.topics.names import CONSUMER_OFFSETS
 from rafka.core.record.builder import Record, build_batch
 from rafka.core.record.compression import Codecs
 from rafka.core.shape import field, value
@@ -147,7 +148,7 @@ def reverse(
         )
         for one in stopped
     ]
-    return (yield from _rewind(name, rewound, cuts, codecs))
+    return (yield from _rewind(name, rewound, cuts, codecs, are_confirmed=True))
 
 
 def _failover_epoch(topic: MirrorTopicStatus) -> int:
@@ -166,12 +167,21 @@ def _lower_cuts(
 
 
 def _shared_end(place: TopicPartition, failover_epoch: int) -> MirrorProcedure[int]:
-    """Return where the last copied epoch ends here; -1 if that is unknown.
+    """Return where the last copied epoch that both logs have ends; -1 if that is unknown.
 
     It is below the failover's cut if this cluster had lost records before, and has others in their place.
     """
-    copied_epoch, _ = yield from at(SOURCE, _epoch_end, place, failover_epoch - 1)
-    return -1 if copied_epoch < 0 else (yield from at(TARGET, _epoch_end, place, copied_epoch))[1]
+    epoch, shared = failover_epoch - 1, -1
+    while True:
+        their_epoch, their_end = yield from at(SOURCE, _epoch_end, place, epoch)
+        if their_epoch < 0:
+            return shared
+        epoch, end = yield from at(TARGET, _epoch_end, place, their_epoch)
+        if epoch < 0:
+            return shared
+        shared = min(end, their_end)
+        if epoch >= their_epoch:
+            return shared
 
 
 def _epoch_end(topology: Topology, place: TopicPartition, epoch: int) -> Steps[tuple[int, int]]:
@@ -247,14 +257,18 @@ def _create(topology: Topology, wanted: CreatableTopic) -> Steps[None]:
 
 
 def truncate(name: str, codecs: Codecs) -> MirrorProcedure[Rewinding]:
-    """Cut the partitions whose source has lost records, so that they follow it again."""
+    """Cut the partitions whose source has lost records, so that they follow it again.
+
+    The histories may part before the reported offset, which the next fetch shows. A log that is copied anew has
+    nothing left to show it by, so all of it is saved.
+    """
     cuts = {}
     for topic, one in (yield from status_of(name)).followed:
         if MirrorFact.DIVERGED in one.facts:
             place, offset = TopicPartition(topic.name, one.index), one.facts[MirrorFact.DIVERGED][0]
             cuts[place] = PartitionCut(offset, (yield from _open_at(place, offset)))
     topics = [AlteredMirrorTopic(name=one) for one in dict.fromkeys(place.topic for place in cuts)]
-    return (yield from _rewind(name, topics, cuts, codecs))
+    return (yield from _rewind(name, topics, cuts, codecs, are_confirmed=False))
 
 
 def _open_at(place: TopicPartition, cut: int) -> MirrorProcedure[dict[int, int]]:
@@ -275,8 +289,14 @@ def _open_at(place: TopicPartition, cut: int) -> MirrorProcedure[dict[int, int]]
 
 
 def _rewind(
-    name: str, topics: list[AlteredMirrorTopic], cuts: Mapping[TopicPartition, PartitionCut], codecs: Codecs
+    name: str,
+    topics: list[AlteredMirrorTopic],
+    cuts: Mapping[TopicPartition, PartitionCut],
+    codecs: Codecs,
+    *,
+    are_confirmed: bool,
 ) -> MirrorProcedure[Rewinding]:
+    """are_confirmed: the source is known to have all that lies before the cuts."""
     if not topics:
         return Rewinding({}, {}, [])
     names = [one.name for one in topics]
@@ -287,7 +307,6 @@ def _rewind(
             break
         yield Patience("the last records are not replicated yet")
     groups = yield from at(TARGET, _move_groups_back, cuts)
-    saved = yield from _save(cuts, ends, codecs)
     policies = yield from at(TARGET, settings_of, names, ["cleanup.policy"])
     # Compaction may have removed older values in favour of those that are cut off, so such a log is copied anew.
     offsets = {
@@ -296,6 +315,8 @@ def _rewind(
         else cut.offset
         for place, cut in cuts.items()
     }
+    unproven = {place: PartitionCut(0) for place in cuts if not (offsets[place] or are_confirmed)}
+    saved = yield from _save({**cuts, **unproven}, ends, codecs)
     for topic in topics:
         places = sorted(place for place in ends if place.topic == topic.name)
         topic.offsets = [offsets.get(place, -1) for place in places]
@@ -310,8 +331,20 @@ def _rewind(
         )
 
 
+def _need_coordinators() -> Steps[None]:
+    """Raise BrokerError unless all groups have a coordinator: no broker would list the others."""
+    answer = yield from fetch_metadata([CONSUMER_OFFSETS])
+    (topic,), brokers = answer.topics, {one.node_id for one in answer.brokers}
+    if topic.error_code != ErrorCode.UNKNOWN_TOPIC_OR_PARTITION:
+        check(topic.error_code, CONSUMER_OFFSETS)
+    for one in topic.partitions:
+        if one.leader_id not in brokers:
+            raise BrokerError(ErrorCode.LEADER_NOT_AVAILABLE, f"{CONSUMER_OFFSETS}-{one.partition_index}")
+
+
 def _move_groups_back(topology: Topology, cuts: Mapping[TopicPartition, PartitionCut]) -> Steps[list[str]]:
     """Commit the cuts for the groups that are beyond them: those offsets will hold other records."""
+    yield from _need_coordinators()
     yield from fetch_metadata({place.topic for place in cuts}, topology)
     moved = []
     for node in sorted(topology.addresses):

@@ -77,6 +77,11 @@ class MirrorPartitionStatus:
                 f"the source has compacted the offsets {found[0]} to {found[1] - 1} away, and cannot confirm that they "
                 "were the same there: `rafka mirror verify` tells"
             )
+        if found := self.facts.get(MirrorFact.REVIVED):
+            yield (
+                f"the source has the offsets {found[0]} to {found[1] - 1}, which are deleted here; after a restore or "
+                "failover they are other records: delete the topic here to copy it anew"
+            )
 
 
 @value

@@ -98,6 +98,10 @@ class PartitionHistory:
     """Whether committed batches were ever cut off."""
     skipped: set[tuple[int, ...]] = attrs.field(factory=set)
     """The ranges of offsets that the metadata has reported as missed."""
+    revived: set[int] = attrs.field(factory=set)
+    """The offsets before which, as the metadata has reported, the source has records that are not here."""
+    deleted: set[StoredBatch] = attrs.field(factory=set)
+    """The batches that a leader's log start offset has passed."""
 
     def __str__(self) -> str:
         return f"{self.key} in the {self.cluster}"

@@ -82,6 +82,7 @@ class MirrorOracle:
                 raise Violation("MR3", f"{history} starts at {log.log_start_offset}, after its source")
         history.start = max(history.start, log.log_start_offset)
         history.skipped.add(fact(image, topic, index, MirrorFact.SKIPPED))
+        history.revived.update(fact(image, topic, index, MirrorFact.REVIVED)[1:])
         if partition.following is not None or partition.leader_epoch < history.cut_epoch:
             return
         is_newest = partition.leader_epoch >= history.leader_epoch
@@ -99,6 +100,7 @@ class MirrorOracle:
                 history.add(_again(stored, history), stored)
             else:
                 history.add(self._original(stored, history, source), stored)
+        history.deleted.update(one for one in history.batches() if one.end <= log.log_start_offset)
 
     def _rewound(self, history: PartitionHistory, offset: int, leader_epoch: int) -> None:
         before = [one for one in history.needed() if one.offset in history.offsets]
@@ -126,9 +128,14 @@ class MirrorOracle:
         if batch.is_gap:
             self._check_gap(batch, history)
         elif not is_same_place(shared, history.newest) and not is_after_gap:
-            if not (self.has_forked and source and history.end == batch.header.base_offset <= source.start):
+            if not (self.has_forked and source and history.end == batch.header.base_offset):
                 raise Violation("MR2", f"the batch at {where} continues another history")
-            self.ledger.excuse(PARTED_UNSEEN, 1)
+            if shared in source.deleted:
+                self.ledger.excuse(PARTED_UNSEEN, 1)
+            elif history.end not in history.revived or history.start < history.end:
+                raise Violation(
+                    "MR2", f"the batch at {where} continues another history, which the source still has"
+                )
         elif batch.header.base_offset > history.end and not history.is_compacted:
             raise Violation("MR1", f"the batches from offset {history.end} to {where} are missing")
         return batch
@@ -192,14 +199,23 @@ class MirrorOracle:
             raise Violation("MR2", f"{history} does not end with the last batch of {writer}")
         batches = {one.end: one for one in (*history.batches(), *writer.batches())}
         stored = list(stored_batches(log, disk, log.log_start_offset, history.end))
+        gap_end = 0
         for one in stored:
-            known = [batches[one.end]] if one.end in batches else history.ever.get(one.end, [])
+            own = history.ever.get(one.end, [])
+            if any(each.is_gap and each.data == one.data for each in own):
+                gap_end = one.end  # the marker stays if a failover comes before the log start has passed it
+                continue
+            known = [batches[one.end]] if one.end in batches else own
             if not any(one.is_copy_of(each, is_compacted=history.is_compacted) for each in known):
                 raise Violation(
                     "MR1", f"a replica of {history} has another batch at {one.header.base_offset}"
                 )
         held = {record for one in stored for record in one.records}
         for record in (one for one in history.needed() if one not in held):
+            if record.offset == gap_end - 1 or (
+                record.offset < gap_end and record.offset not in history.offsets
+            ):
+                continue  # the marker or its gap, which MR4 has checked
             if record.offset in history.offsets or not self.has_forked:
                 raise Violation("MR1", f"a replica of {history} lacks {record}")
             self.ledger.excuse(COMPACTED_AWAY, 1)

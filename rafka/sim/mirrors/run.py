@@ -24,9 +24,18 @@ from rafka.sim.chaos.nemesis import NEMESIS_MS, Nemesis
 from rafka.sim.chaos.sites import SITE_FAULTS, SiteFaults
 from rafka.sim.clients.broker_route import RoutedClients
 from rafka.sim.clients.shared_state import SharedState
-from rafka.sim.mirrors.clients import BUSY, IDLE, MOVED, PLACES, POLL_MS, READERS, ClusterApplications
+from rafka.sim.mirrors.clients import (
+    BUSY,
+    COMPACTED,
+    IDLE,
+    MOVED,
+    PLACES,
+    POLL_MS,
+    READERS,
+    ClusterApplications,
+)
 from rafka.sim.mirrors.knobs import STEP, STEPS
-from rafka.sim.mirrors.oracle import MirrorOracle, SeenReplicas, is_same_place
+from rafka.sim.mirrors.oracle import COMPACTED_AWAY, MirrorOracle, SeenReplicas, is_same_place
 from rafka.sim.mirrors.site import MIRROR, OperatedCluster
 from rafka.sim.mirrors.steps import MirrorOperator
 from rafka.sim.oracles.ledger import Ledger, Violation
@@ -46,6 +55,8 @@ NAMES: Final = ("east", "west", "north")
 STEP_MS: Final = 1000
 CLIENT_TIMEOUT_MS: Final = 700
 SEGMENT_BYTES_MAX: Final = 4000
+THIN_BYTES_PER_S: Final = 10_000
+"""A faster way carries far more than the producers write, and cannot keep a promotion waiting."""
 SETTINGS: Final = {
     "auto.create.topics.enable": "false",
     "group.initial.rebalance.delay.ms": "0",
@@ -108,7 +119,7 @@ class MirrorRun:
         }
         self._writing: dict[str, ClusterApplications] = {}
         self._operator = MirrorOperator(
-            self._clusters, self._oracle, chance.fork("operator"), self._connect()
+            self._clusters, self._oracle, chance.fork("operator"), *self._connect()
         )
         self._operator.begin_writes, self._operator.end_writes = self._begin_writes, self._end_writes
         self._operator.has_writes = lambda: bool(self._writing)
@@ -134,20 +145,29 @@ class MirrorRun:
         )
         return broker
 
-    def _connect(self) -> dict[str, str]:
-        """Draw the ways between the sites, and return the settings of the mirrors."""
+    def _connect(self) -> tuple[dict[str, str], bool]:
+        """Draw the ways between the sites. Return the mirrors' settings, and whether the writes' way is thin."""
         sites, one_of = self.world.sites, self._chance.fork("ways").one_of
         for one in self._clusters:
             sites.place(one.name, [host.name for host in one.hosts])
-        for pair in combinations(NAMES, 2):
-            sites.connect(
-                *pair, round_trip_ms=one_of(2, 30, 80, 300), bytes_per_s=one_of(0, 0, 1 << 20, 30_000)
-            )
-        return {
-            "refresh.interval.ms": one_of("500", "1000"),
-            "fetch.max.bytes": one_of("600", "1048576", "1048576"),
-            "bytes.per.second": one_of("0", "0", "0", "20000"),
+        ways = {
+            pair: (one_of(2, 30, 80, 300), one_of(0, 0, 1 << 20, 30_000)) for pair in combinations(NAMES, 2)
         }
+        for pair, (round_trip_ms, bytes_per_s) in ways.items():
+            sites.connect(*pair, round_trip_ms=round_trip_ms, bytes_per_s=bytes_per_s)
+        interval_ms, fetch_bytes, limit = (
+            one_of(500, 1000),
+            one_of(600, 1 << 20, 1 << 20),
+            one_of(0, 0, 0, 20_000),
+        )
+        round_trip_ms, bytes_per_s = ways["east", "west"]
+        rates = bytes_per_s, limit, fetch_bytes * 1000 // round_trip_ms
+        settings = {
+            "refresh.interval.ms": interval_ms,
+            "fetch.max.bytes": fetch_bytes,
+            "bytes.per.second": limit,
+        }
+        return {key: str(one) for key, one in settings.items()}, min(filter(None, rates)) <= THIN_BYTES_PER_S
 
     def outcome(self) -> Outcome:
         """Run all phases, and return the outcome."""
@@ -235,8 +255,9 @@ class MirrorRun:
                     partition = node.partitions.find(*place)
                     assert partition is not None
                     self._oracle.ended(partition, host.disk, operator.history(operator.writer, place))
-        for one, source in operator.sources.items() if not self._ledger.excused else ():
-            found = operator.insist("verify", partial(_differences, one, source))
+        excused = [COMPACTED] if COMPACTED_AWAY in self._ledger.excused else []
+        for one, source in operator.sources.items():
+            found = operator.insist("verify", partial(_differences, one, source, excused))
             if found:
                 raise Violation("MR1", f"`rafka mirror verify` in the {one.name}: {found[0]}")
         self._phase = "done"
@@ -307,6 +328,12 @@ class MirrorRun:
             raise Violation("MR6", f"the group that has moved to the west is back at {found.offset}")
 
 
-def _differences(mirror: OperatedCluster, source: OperatedCluster) -> list[str]:
+def _differences(
+    mirror: OperatedCluster, source: OperatedCluster, excused: list[TopicPartition]
+) -> list[str]:
     found = mirror.drive(verify(MIRROR, (), Compression()), source)
-    return [f"{one.place} at {one.offset}: {one.difference}" for one in found if one.difference]
+    return [
+        f"{one.place} at {one.offset}: {one.difference}"
+        for one in found
+        if one.difference and one.place not in excused
+    ]

@@ -134,5 +134,10 @@ class OperatedCluster:
 
     @property
     def is_serving(self) -> bool:
-        """Whether all nodes serve."""
-        return [one.startup.stage for one in self.nodes()] == [Stage.SERVING] * len(self.hosts)
+        """Whether all nodes serve, and none has been told to stop."""
+        serving = [one for one in self.nodes() if one.startup.stage is Stage.SERVING and not _is_leaving(one)]
+        return len(serving) == len(self.hosts)
+
+
+def _is_leaving(node: Node) -> bool:
+    return bool(node._signal) or node.shutdown.has_begun  # noqa: SLF001 – only this check needs it

@@ -45,7 +45,10 @@ PATIENCE_MS: Final = 6_000
 
 
 class MirrorOperator:
-    """writer: the cluster that takes the writes. standby: the one of the east and the west that follows it."""
+    """writer: the cluster that takes the writes. standby: the one of the east and the west that follows it.
+
+    is_thin: the producers can outrun the mirror between these two.
+    """
 
     def __init__(
         self,
@@ -53,7 +56,9 @@ class MirrorOperator:
         oracle: MirrorOracle,
         chance: RandomStream,
         settings: dict[str, str],
+        is_thin: bool,
     ) -> None:
+        self._is_thin = is_thin
         self.writer, self.standby, self.north = clusters
         self._north_source = chance.one_of(self.standby, self.standby, self.writer)
         self._world, self._oracle, self._chance, self._settings = self.writer.world, oracle, chance, settings
@@ -146,14 +151,15 @@ class MirrorOperator:
     # ---- steps ---------------------------------------------------------------------------------------
 
     def promote(self) -> None:
-        """Move the writes without a loss, and turn the mirror round. Producers that outrun the link are stopped."""
+        """Move the writes without a loss, and turn the mirror round. Producers that outrun a thin link are stopped."""
 
         def attempt() -> None:
             self.repair()
+            before = self._copied()
             try:
                 self.standby.drive(promote(MIRROR), self.writer, PATIENCE_MS)
             except TimedOut as error:
-                if str(error).endswith("records lag"):
+                if str(error).endswith("records lag") and self._is_thin and self._copied() > before:
                     self.end_writes(self.writer)
                     self._oracle.ledger.count("promotions that timed out on lag")
                 raise
@@ -162,6 +168,9 @@ class MirrorOperator:
         for place in PLACES:
             self._oracle.promoted(self.history(self.writer, place), self.history(self.standby, place))
         self._turn_round()
+
+    def _copied(self) -> int:
+        return sum(self.history(self.standby, place).end for place in PLACES)
 
     def failover(self) -> None:
         """Cut the writer off one way or both, and fail over while it goes on."""

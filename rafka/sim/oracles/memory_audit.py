@@ -18,6 +18,7 @@ from rafka.core.node.requests.delayed_fetch import DelayedFetch
 from rafka.core.record.batch import HEADER_BYTES, Header
 from rafka.core.replication.fetch_session import SessionEntry
 from rafka.core.replication.partition import Partition
+from rafka.core.types import Uuid
 from rafka.sim.oracles.ledger import Ledger, Violation
 
 
@@ -146,7 +147,7 @@ def check_readers(node: Node, partition: Partition) -> None:
             continue
         if node.fetches.is_marked(ticket):
             continue  # a turn retries only so many
-        if fetch.doubted_ns is not None:
+        if fetch.doubted_ns is not None and any(_is_ahead(node, one) for one in fetch.context.entries()):
             continue  # it is beyond the end of a log, and is retried until the leader is sure of that
         for entry in fetch.context.entries():
             if entry.key in ((partition.topic, partition.index), (partition.topic_id, partition.index)):
@@ -157,3 +158,13 @@ def check_readers(node: Node, partition: Partition) -> None:
                 )
                 offset = entry.wanted.fetch_offset
                 assert offset >= end or partition.log.is_remote(offset), "a parked fetch has data available"
+
+
+def _is_ahead(node: Node, entry: SessionEntry) -> bool:
+    """Return whether an entry asks a leader for more than is committed. A new high watermark wakes its fetch."""
+    topic, index = entry.key
+    found = node.partitions.by_name(topic) if isinstance(topic, str) else node.partitions.by_id(Uuid(topic))
+    partition = (found or {}).get(index)
+    if partition is None or partition.leading is None:
+        return False
+    return entry.wanted.fetch_offset > partition.high_watermark

@@ -4,12 +4,17 @@ from types import SimpleNamespace
 
 import pytest
 
+from rafka.client.mirrors.failover import fail_over
+from rafka.core.node.mirrors.copier import PartitionCopier
 from rafka.core.record.builder import Record, build_batch
 from rafka.sim.mirrors.history import stored_batches
-from rafka.sim.mirrors.oracle import PARTED_UNSEEN
+from rafka.sim.mirrors.oracle import PARTED_UNSEEN, MirrorOracle
+from rafka.sim.oracles.ledger import Ledger
 from rafka.sim.profile import PROFILES
 from rafka.sim.run import run
 from rafka.sim.world.disk import SimDisk
+from tests.mirrors.pair import sites
+from tests.mirrors.test_following import FIRST
 from tests.sim.seed_search import run_until_checked, search
 
 
@@ -21,6 +26,36 @@ def test_a_segment_is_read_while_the_cleaner_renames_it():
     disk = SimDisk.of({"0.log": bytes(build_batch([Record(b"k", b"v")], timestamp=0))})
     log = SimpleNamespace(segments=[SimpleNamespace(base_offset=0, file="0.log.swap")])
     assert [one.records for one in stored_batches(log, disk, 0, 1)] == [[(0, b"k", b"v")]]
+
+
+def test_a_cluster_does_not_serve_once_a_node_is_told_to_stop():
+    (site,) = sites(3)
+    site.hosts[1].process.terminate()
+    site.world.run(lambda: not site.is_serving)
+    assert len(site.nodes()) == 3
+
+
+def test_the_marker_of_a_gap_may_stay_in_a_log_that_fails_over(monkeypatch):
+    monkeypatch.setattr(PartitionCopier, "_trim", lambda *_: None)
+    east, west = sites(1, 1)
+    oracle = MirrorOracle(Ledger(east.world.disk, {}))
+
+    def look():
+        for site in (east, west):
+            oracle.turned(site.name, site.nodes()[0], site.hosts[0].disk, {})
+
+    east.admin("create_topic", "t")
+    for value in (b"deleted", b"kept"):
+        east.write("t", value)
+    look()
+    east.admin("delete_records", {FIRST: 1})
+    west.follow(east)
+    west.has("t", 2)
+    west.drive(fail_over("m"))
+    look()
+    (history,), partition = oracle.named(FIRST, "west"), west.nodes()[0].partitions.find(*FIRST)
+    assert (partition.log.log_start_offset, history.ever[1][0].is_gap) == (0, True)
+    oracle.ended(partition, west.hosts[0].disk, history)
 
 
 @pytest.mark.long

@@ -37,6 +37,17 @@ def test_a_fetch_that_is_not_woken_is_found(monkeypatch):
         wake(monkeypatch, 1)
 
 
+def test_a_fetch_that_is_not_woken_is_found_although_it_was_once_beyond_the_end(monkeypatch):
+    wait = FetchHandler._wait
+
+    def wait_after_a_doubt(handler, fetch, taken, now):
+        fetch.doubted_ns = now.mono
+        wait(handler, fetch, taken, now)
+
+    monkeypatch.setattr(FetchHandler, "_wait", wait_after_a_doubt)
+    test_a_fetch_that_is_not_woken_is_found(monkeypatch)
+
+
 def test_a_fetch_beyond_one_log_s_end_may_wait_with_another_s_data(monkeypatch):
     (site,) = sites(3)
     site.admin("create_topic", "t", partitions=4)

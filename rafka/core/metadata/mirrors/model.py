@@ -42,6 +42,11 @@ STATE: Final = "state"
 REVISION: Final = "revision"
 SAVED_SUFFIX: Final = ".unmirrored"
 """Ends the name of a topic with the records that a rewind has cut off. Each cluster has its own, unmirrored."""
+GROUPS_UNSURE: Final = (
+    "groups whose coordinator is down would be left out unnoticed: "
+    "let the mirror's login describe the topic __consumer_offsets at the source"
+)
+"""The notice by which `promote` knows that the copied groups may not be all."""
 EPOCHS_AHEAD: Final = 10
 """A mirrored partition's leader epoch is raised this far above the source's, so elections there rarely stall it."""
 _FOLLOWED: Final = (
@@ -81,9 +86,11 @@ class MirrorFact(StrEnum):
     """The start and end of the last offsets that came compacted so late that tombstones may have been among them."""
     UNPROVEN = "unproven"
     """The start and end of the last records that the source had compacted away, together with their leader epoch."""
+    REVIVED = "revived"
+    """The start and end of the last offsets that the source had again, after the whole log here had been deleted."""
 
 
-NOTICES: Final = (MirrorFact.SKIPPED, MirrorFact.THINNED, MirrorFact.UNPROVEN)
+NOTICES: Final = (MirrorFact.SKIPPED, MirrorFact.THINNED, MirrorFact.UNPROVEN, MirrorFact.REVIVED)
 """The facts that stop nothing."""
 
 

@@ -10,6 +10,7 @@ another history.
 
 The log starts where the source's does. If that is beyond its end, a marker that resets the producers (`marker.py`)
 takes the last missing offset. It reaches the followers like any batch, and is deleted with all that lies before it.
+An empty log has no epoch to ask about. If the source starts before it, that is reported: it may be another history.
 """
 
 from collections.abc import Callable
@@ -29,6 +30,7 @@ from rafka.core.script import run
 from rafka.core.shape import mutable
 from rafka.core.types import Buffer, Now, Uuid
 
+MS: Final = 1_000_000
 BACKOFF_NS: Final = 200_000_000
 BATCH_BYTES: Final = 16 << 10
 """This many bytes cost as much of a turn's share as a batch does."""
@@ -58,8 +60,10 @@ class PartitionCopier:
     appended_ns: int = 0
     _is_new: bool = False
     """Whether the log is yet to begin, so that it misses nothing by starting where the source does."""
-    _is_late: bool = False
-    """Whether the log is catching up after more than delete.retention.ms without an append."""
+    _whole_ns: int | None = None
+    """A time after which the source has written all tombstones that this log lacks and needs; None if unknown."""
+    _thinned_to: int = 0
+    """The end of the offsets that have been reported for coming late."""
     _is_trimming: bool = False
     _trim_at: int = 0
     _unread: memoryview | bytes = _NOTHING
@@ -118,6 +122,8 @@ class PartitionCopier:
         records = data.records if isinstance(data.records, bytes | bytearray | memoryview) else _NOTHING
         if self._doubted >= 0 and not self._is_doubt_settled(records, now):
             return
+        if len(records) >= HEADER_BYTES and not self._is_revival_recorded(data.log_start_offset, asked, now):
+            return
         self.problem = ""
         self._is_new = self._is_new and asked > self._end
         self._awaited = self._end
@@ -144,6 +150,17 @@ class PartitionCopier:
             self.retry_at = now.mono + BACKOFF_NS
         return False
 
+    def _is_revival_recorded(self, start: int, asked: int, now: Now) -> bool:
+        """Whether a fetch at `asked` has left no records of the source unchecked, or the metadata says so."""
+        partition = self.partition
+        if not 0 <= start < asked <= max(partition.log.log_start_offset, self.source_start):
+            return True
+        if fact(self.node.image, partition.topic, partition.index, MirrorFact.REVIVED)[1:] == (asked,):
+            return True
+        self.reporter.report(partition, MirrorFact.REVIVED, (start, asked))
+        self.retry_at = now.mono + BACKOFF_NS
+        return False
+
     def out_of_range(self, start: int, end: int, now: Now) -> None:
         """Take the source's start and end offsets, after it has refused the position."""
         own_end = self.partition.log.log_end_offset
@@ -158,9 +175,12 @@ class PartitionCopier:
         if self.problem or self.source_end < 0:
             return
         if self.partition.high_watermark >= self.source_end:
-            self.caught_up_ns, self._goal = now.mono, None
+            self._caught_up(now.mono)
         elif self._goal is None:
             self._goal = self.source_end, now.mono
+
+    def _caught_up(self, at_ns: int) -> None:
+        self.caught_up_ns, self._whole_ns, self._goal = at_ns, at_ns, None
 
     def fail(self, problem: str, now: Now) -> None:
         """Drop what has been fetched, and try again in a while."""
@@ -260,7 +280,7 @@ class PartitionCopier:
     def committed(self, _now: Now, /) -> None:
         """See `CommitWaiter`."""
         if self._goal is not None and self.partition.high_watermark >= self._goal[0]:
-            self.caught_up_ns, self._goal = self._goal[1], None
+            self._caught_up(self._goal[1])
         self.wake(self)
 
     def lost(self, _code: ErrorCode, _now: Now, /) -> None:
@@ -306,15 +326,22 @@ class PartitionCopier:
         return is_known
 
     def _notice_thinning(self, batches: list[Batch], now: Now) -> None:
-        """Report gaps that arrive after a wait in which the source's cleaner may have removed tombstones."""
+        """Report gaps that arrive after a lag in which the source's cleaner may have removed tombstones.
+
+        An empty log needs none for what it has yet to get. A new leader knows only when the log last grew.
+        """
         log, end = self.partition.log, batches[-1][1].last_offset + 1
-        if not log.config.cleanup_compact or log.log_start_offset == log.log_end_offset:
+        if not log.config.cleanup_compact:
             return
-        is_late = now.wall - log.last_append_ms() > log.config.delete_retention_ms
-        self._is_late = is_late or (self._is_late and self._goal is not None)
-        if self._is_late and sum(header.count for _, header in batches) < end - self._end:
-            self._is_late = False
+        if log.log_start_offset == log.log_end_offset:
+            self._whole_ns = now.mono
+        elif self._whole_ns is None:
+            self._whole_ns = now.mono - max(now.wall - log.last_append_ms(), 0) * MS
+        is_late = now.mono - self._whole_ns > log.config.delete_retention_ms * MS
+        has_gaps = sum(header.count for _, header in batches) < end - self._end
+        if is_late and has_gaps and end > self._thinned_to:
+            self._thinned_to = max(self.source_end, end)
             self.node.out.note(
                 "warning", "mirror may have missed tombstones", log=log.directory, offset=self._end
             )
-            self.reporter.report(self.partition, MirrorFact.THINNED, (self._end, self.source_end))
+            self.reporter.report(self.partition, MirrorFact.THINNED, (self._end, self._thinned_to))

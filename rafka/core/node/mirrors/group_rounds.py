@@ -6,7 +6,11 @@ An offset is never copied beyond the high watermark here. One that this broker h
 directions. Any other may be a consumer's progress here, so it never goes back. A mirror with a prefix leaves a group
 alone once consumers have joined it here: each region may run its own under that name, and they would skip records.
 A group that has members here keeps all its offsets: its coordinator refuses the commit. It also refuses one if the
-offset that was read here has changed since.
+offset that was read here has changed since. An offset that stands still at the source is compared with the one here
+every FULL_EVERY rounds, because a late commit or a deletion may have changed that.
+
+No broker lists the groups of a partition of `__consumer_offsets` that has no leader, or says that some are missing.
+Only that topic's metadata shows it.
 
 With a prefix, offsets also come back from the source's copies of this cluster's topics, so that a group can move
 between active regions. Only groups that have had members there count: the others' offsets came from here.
@@ -25,6 +29,8 @@ from rafka.core.api.list_groups_request import ListGroupsRequest
 from rafka.core.api.list_groups_response import ListedGroup, ListGroupsResponse
 from rafka.core.api.list_offsets_request import ListOffsetsPartition, ListOffsetsRequest, ListOffsetsTopic
 from rafka.core.api.list_offsets_response import ListOffsetsResponse
+from rafka.core.api.metadata_request import MetadataRequest, MetadataRequestTopic
+from rafka.core.api.metadata_response import MetadataResponse, MetadataResponseTopic
 from rafka.core.api.offset_commit_request import (
     OffsetCommitRequest,
     OffsetCommitRequestPartition,
@@ -38,10 +44,10 @@ from rafka.core.errors import ErrorCode
 from rafka.core.grouping import grouped
 from rafka.core.message import Message
 from rafka.core.metadata.image import TOPIC, TopicImage
-from rafka.core.metadata.mirrors.model import is_halted, source_id, topics_of
+from rafka.core.metadata.mirrors.model import GROUPS_UNSURE, is_halted, source_id, topics_of
 from rafka.core.metadata.topics.names import CONSUMER_OFFSETS
 from rafka.core.node.context import NodeContext
-from rafka.core.node.mirrors.rounds import Receiver, Rounds, StageOutcomes
+from rafka.core.node.mirrors.rounds import FULL_EVERY, Receiver, Rounds, StageOutcomes
 from rafka.core.node.mirrors.source import SourceCluster
 from rafka.core.tenant.names import prefix_of
 from rafka.core.types import Now, Uuid
@@ -84,6 +90,9 @@ class GroupRounds(Rounds):
         self._returned: set[Uuid] = set()
         """This cluster's own topics whose copies the source's groups read."""
         self._has_more = False
+        self._count = 0
+        self._is_unsure = False
+        """Whether the source does not show if all groups have a coordinator."""
 
     def first_stage(self, now: Now) -> None:
         """Ask each broker of the source for its groups."""
@@ -96,21 +105,29 @@ class GroupRounds(Rounds):
             self.finish(now, has_more=True)
             return
         brokers = source.brokers.values() if source.mirror.groups.include else ()
-        offsets = source.topics.get(CONSUMER_OFFSETS) if brokers else None
-        for part in offsets.partitions if offsets else ():
-            if (
-                part.leader_id not in source.brokers
-            ):  # no broker would list its groups, or say that some are missing
-                self.failed(
-                    "groups", f"{CONSUMER_OFFSETS}-{part.partition_index} has no leader at the source"
-                )
-                break
-        self.ask([(one, ListGroupsRequest()) for one in brokers], self._fetch, now)
+        requests: list[tuple[Receiver, Message]] = [(one, ListGroupsRequest()) for one in brokers]
+        self._count, self._is_unsure = self._count + 1, False
+        if brokers and CONSUMER_OFFSETS in source.topics:
+            self._check_coordinators(source.topics[CONSUMER_OFFSETS])
+        elif brokers:  # only an answer by name tells a hidden topic from a missing one
+            named = [MetadataRequestTopic(name=CONSUMER_OFFSETS)]
+            requests.append((requests[0][0], MetadataRequest(topics=named, allow_auto_topic_creation=False)))
+        self.ask(requests, self._fetch, now)
+
+    def _check_coordinators(self, offsets: MetadataResponseTopic) -> None:
+        self._is_unsure = offsets.error_code == ErrorCode.TOPIC_AUTHORIZATION_FAILED
+        lost = [one.partition_index for one in offsets.partitions if one.leader_id not in self.source.brokers]
+        if lost:
+            self.failed("groups", f"{CONSUMER_OFFSETS}-{min(lost)} has no leader at the source")
 
     def _fetch(self, outcomes: StageOutcomes, now: Now) -> None:
         requests: list[tuple[Receiver, Message]] = []
         self._joined = set()
         for to, _, response in outcomes:
+            if isinstance(response, MetadataResponse):
+                for topic in response.topics:
+                    self._check_coordinators(topic)
+                continue
             if not isinstance(response, ListGroupsResponse) or response.error_code:
                 self.failed(
                     "groups", response.error_code if isinstance(response, ListGroupsResponse) else response
@@ -184,7 +201,9 @@ class GroupRounds(Rounds):
                         commit, found.get(place, commit)
                     )  # a former coordinator may answer too
         self._listed = set(found)
-        self._wanted = {place: one for place, one in found.items() if self._copied.get(place) != one}
+        self._copied = {place: one for place, one in self._copied.items() if found.get(place) == one}
+        is_full = self._count % FULL_EVERY == 0
+        self._wanted = {place: one for place, one in found.items() if is_full or place not in self._copied}
         groups = list(dict.fromkeys(place[0] for place in self._wanted))
         if groups and image.topic(CONSUMER_OFFSETS) is None:
             self._has_more = True
@@ -239,6 +258,9 @@ class GroupRounds(Rounds):
             (group, topic_id, index), topic = place, image.topic_by_id(place[1])
             if topic is None or group not in known or not self._is_copied(topic, index):
                 continue
+            if place in self._copied and own.get(place) == commit[0]:
+                continue
+            self._copied.pop(place, None)
             if (end := ends.get((topic.name, index))) is None:
                 self.failed("offsets", f"the end of {topic.name}-{index} is not known")
                 continue
@@ -267,7 +289,8 @@ class GroupRounds(Rounds):
                     expected_offset=max(here, -1),
                 )
                 commits.append((group, (topic_id, entry)))
-        self.notices = [f"the group {group} {what}" for group, what in notices.items()]
+        self.notices = [GROUPS_UNSURE] if self._is_unsure else []
+        self.notices += (f"the group {group} {what}" for group, what in notices.items())
         by_group = list(grouped(commits).items())
         self._has_more = len(by_group) > COMMITS_A_ROUND
         self.ask([self._commit_request(*one) for one in by_group[:COMMITS_A_ROUND]], self._committed, now)

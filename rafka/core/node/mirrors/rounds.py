@@ -15,6 +15,8 @@ from rafka.core.types import MonoNs, Now, Token
 
 MS: Final = 1_000_000
 HURRY_MS: Final = 100
+FULL_EVERY: Final = 10
+"""Every so many rounds also compare what rarely changes, and try again what was refused."""
 Receiver = Address | int
 """A broker of the source by its address, or one of this cluster by its id."""
 StageOutcomes = list[tuple[Receiver, Message, Message | str]]

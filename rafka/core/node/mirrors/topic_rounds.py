@@ -41,15 +41,13 @@ from rafka.core.metadata.mirrors.acls import followed_acls, is_echoed
 from rafka.core.metadata.mirrors.model import SAVED_SUFFIX, is_epoch_due, source_id
 from rafka.core.metadata.topics.names import BROKERS_TOPICS
 from rafka.core.node.context import NodeContext
-from rafka.core.node.mirrors.rounds import Receiver, Rounds, StageOutcomes
+from rafka.core.node.mirrors.rounds import FULL_EVERY, Receiver, Rounds, StageOutcomes
 from rafka.core.node.mirrors.source import SourceCluster, all_topics
 from rafka.core.security.acl.model import AclFilter
 from rafka.core.security.acl.wire import acl_fields, acl_of, filter_fields
 from rafka.core.tenant.names import prefix_of
 from rafka.core.types import Now, Uuid
 
-FULL_EVERY: Final = 10
-"""Every so many rounds compare the settings and ACLs too, and try again what was refused."""
 TOPICS_A_ROUND: Final = 200
 """The most topics whose settings one round reads."""
 

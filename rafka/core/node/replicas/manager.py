@@ -526,8 +526,13 @@ class ReplicaManager:
                 fetcher.append(partition, partition.following, truncation.given, offset, now)
         self.on_leadership(self._apply_deferred(partition, now), now)
 
-    def _start_raised(self, partition: Partition, _result: object, _now: Now) -> None:
+    def _start_raised(self, partition: Partition, refusal: object, _now: Now) -> None:
         self._raising.pop(partition, None)
+        following = partition.following
+        if refusal is None and following and following.log_start_offset > partition.log.log_start_offset:
+            self.out.moved.append(
+                partition.log
+            )  # the leader's start has moved again, which it says only once
         if partition.log.holds and partition.log.remote is None:
             partition.log.move_hold(TIER_HOLD, keep_from=0, compact_to=0)
 

@@ -1,0 +1,109 @@
+"""A mirror follows what its source deletes and compacts, and reports only what it may have missed."""
+
+import pytest
+
+from rafka.client.mirrors.rewind import truncate
+from rafka.core.effects import SyncDir
+from rafka.core.log import log_start
+from rafka.core.metadata.mirrors.model import MirrorAction
+from rafka.core.node.quorum.restored_copy import RESTORED
+from tests.mirrors.pair import CODECS
+from tests.mirrors.test_following import COMPACTED, FIRST, act, compact, mirrored
+
+pytestmark = pytest.mark.simulator
+BRIEF = COMPACTED | {"delete.retention.ms": "5000"}
+
+
+def starts(site):
+    return [one.log_start_offset for one in site.logs("t")]
+
+
+def restore(site, backup):
+    (host,) = site.hosts
+    host.crash(power=False)
+    host.disk.hold({**backup, RESTORED: b""})
+    site.serve()
+
+
+def test_a_follower_takes_a_start_that_comes_while_it_stores_the_one_before(monkeypatch):
+    east, west = mirrored(1, 3)
+    slow, save = next(log for log in west.logs("t") if log is not leading(west)), log_start._save_start
+
+    def save_slowly(log, offset):
+        while log is slow and leading(west).log_start_offset < 2:
+            yield SyncDir(log.directory)
+        for _ in range(100 if log is slow else 0):
+            yield SyncDir(log.directory)
+        yield from save(log, offset)
+
+    monkeypatch.setattr(log_start, "_save_start", save_slowly)
+    east.admin("delete_records", {FIRST: 1})
+    west.until(lambda: slow.start_checkpoint.updates)
+    east.admin("delete_records", {FIRST: 2})
+    west.until(lambda: starts(west) == [2] * 3, 10_000)
+
+
+def leading(site):
+    return site.logs("t")[site.hosts.index(site.leader("t"))]
+
+
+def test_a_start_that_arrives_just_after_a_pause_is_asked_for_again():
+    east, west = mirrored()
+    east.world.sites.connect("east", "west", round_trip_ms=300)
+    east.world.pass_time(2000)
+    for start in (1, 2):  # one of them meets a fetch that waits at the source
+        east.admin("delete_records", {FIRST: start})
+        act(west, MirrorAction.PAUSE)
+        act(west, MirrorAction.RESUME)
+        west.until(lambda start=start: starts(west) == [start], 5000)
+
+
+def test_offsets_that_the_source_has_again_below_an_empty_log_are_reported():
+    east, west = mirrored()
+    backup = east.hosts[0].disk.copy()
+    east.admin("delete_records", {FIRST: east.write("t", b"lost") + 1})
+    west.until(lambda: starts(west) == [3])
+    act(west, MirrorAction.RESUME)
+    act(west, MirrorAction.PAUSE)
+    restore(east, backup)
+    east.until(lambda: east.write("t", b"instead") == 2)
+    east.write("t", b"next")
+    act(west, MirrorAction.RESUME)
+    west.has("t", 4)
+    (notice,) = west.status().notices
+    assert notice.startswith("t-0: the source has the offsets 0 to 2, which are deleted here")
+
+
+def test_a_quiet_topic_that_the_mirror_has_kept_up_with_has_missed_no_tombstone():
+    east, west = mirrored(configs=BRIEF)
+    east.world.pass_time(10_000)
+    act(west, MirrorAction.PAUSE)
+    compact(east, [(b"other", b"%d" % at) for at in range(3)])
+    act(west, MirrorAction.RESUME)
+    west.has("t", 5)
+    assert 2 not in [one.header.base_offset for one in west.batches("t")]
+    assert west.status().notices == []
+
+
+def test_a_mirror_that_keeps_copying_too_far_behind_may_have_missed_one():
+    east, west = mirrored(configs=BRIEF, bytes_per_second="1000")
+    for at in range(12):
+        east.write("t", (b"%d" % at, bytes(1000)))
+    compact(east, [(b"other", b"%d" % at) for at in range(3)])
+    west.has("t", 17)
+    assert "tombstones or markers may be missing" in west.status().notices[0]
+
+
+def test_a_compacted_log_that_is_copied_anew_saves_what_its_source_has_lost_since_the_report():
+    east, west = mirrored(configs={"cleanup.policy": "compact"})
+    backups = []
+    for end, key in enumerate((b"first", b"second"), 3):
+        backups.append(east.hosts[0].disk.copy())
+        east.write("t", (key, key))
+        west.has("t", end)
+    restore(east, backups[1])
+    west.until(lambda: "lost or replaced the offsets 3 to 3" in "".join(west.status().problems))
+    restore(east, backups[0])
+    west.drive(truncate("m", CODECS))
+    west.has("t", 2)
+    assert {b"first", b"second"} <= set(west.values("t.unmirrored"))
