@@ -55,6 +55,14 @@ class Move:
         return self.size_bytes * len(self.adding)
 
 
+class TooFewBrokers(RafkaError):
+    """A drain would leave a replica without a place. problem: the message without the advice for `rafka balance`."""
+
+    def __init__(self, problem: str, advice: str) -> None:
+        super().__init__(f"{problem}: {advice}")
+        self.problem = problem
+
+
 def busiest_bytes(moves: Iterable[Move]) -> int:
     """Return the most bytes that any broker sends or receives, which determines the duration of the moves."""
     into: Counter[int] = Counter()
@@ -112,9 +120,10 @@ def _drain(layout: ReplicaLayout, drained: Collection[int]) -> None:
             target = _best_target(layout, place, source)
             if target is None:
                 one = layout.partitions[place]
-                raise RafkaError(
+                raise TooFewBrokers(
                     f"{one.topic}-{one.index} has {len(one.replicas)} replicas, and without the drained brokers "
-                    f"there are {len(layout.open)} brokers that may have one: {_drain_hint(layout)}"
+                    f"there are {len(layout.open)} brokers that may have one",
+                    _drain_hint(layout),
                 )
             layout.move(place, source, target)
 

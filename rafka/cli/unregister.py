@@ -4,24 +4,27 @@ A registered broker is expected back: it may get replicas of new topics, and no 
 A controller has a registration of its own, which outlasts its vote and holds features back too.
 """
 
+from collections.abc import Callable
+from typing import TypeVar
+
 import click
 
+from rafka.balance.nodes.performer import unregister_broker, unregister_controller
 from rafka.cli.command import Command
 from rafka.cli.network.connection import BrokerConnection
-from rafka.cli.network.errors import TRANSIENT, check
-from rafka.cli.network.retry import RetryTimer, at_most, until_ready
+from rafka.cli.network.errors import TRANSIENT
+from rafka.cli.network.retry import START_S, RetryTimer, at_most
 from rafka.cli.network.scripts import run
 from rafka.cli.options import with_broker
 from rafka.cli.terminal.output import show_json
+from rafka.client.errors import BrokerError, ClientError
 from rafka.client.network.topology import metadata_request
 from rafka.client.reports.quorum import describe_quorum
+from rafka.client.script import Steps, persist
 from rafka.core.api.metadata_response import MetadataResponse
-from rafka.core.api.unregister_broker_request import UnregisterBrokerRequest
-from rafka.core.api.unregister_broker_response import UnregisterBrokerResponse
-from rafka.core.api.unregister_controller_request import UnregisterControllerRequest
-from rafka.core.api.unregister_controller_response import UnregisterControllerResponse
-from rafka.core.errors import ErrorCode, LocalProtocolError, RafkaError
+from rafka.core.errors import RafkaError
 
+T = TypeVar("T")
 FENCING_S = 10.0
 """The time that a stopped broker may still be listed: a little longer than its session timeout."""
 
@@ -78,20 +81,11 @@ def _controller_refusal(wire: BrokerConnection, node: int, *, may_run: bool) -> 
 
 
 def _unregister_controller(wire: BrokerConnection, node: int) -> bool:
-    try:
-        answer = until_ready(
-            lambda: wire.call(UnregisterControllerRequest(controller_id=node), UnregisterControllerResponse),
-            lambda one: one.error_code,
-            TRANSIENT,
-        )
-    except LocalProtocolError:  # Apache Kafka before 4.4
-        return False
-    if answer.error_code == ErrorCode.UNSUPPORTED_VERSION:
+    was_registered = _at_controller(wire, lambda: unregister_controller(node))
+    if was_registered is None:
         why = f"the active controller cannot unregister controllers: repeat this for node {node} after its upgrade"
         click.echo(f"warning: {why}", err=True)
-    elif answer.error_code != ErrorCode.CONTROLLER_ID_NOT_REGISTERED:
-        check(answer.error_code, f"controller {node}", answer.error_message)
-    return not answer.error_code
+    return bool(was_registered)
 
 
 def _unregister_broker(wire: BrokerConnection, node: int) -> bool:
@@ -104,15 +98,14 @@ def _unregister_broker(wire: BrokerConnection, node: int) -> bool:
         if not timer.wait(f"broker {node} is running, or has just been stopped"):
             raise RafkaError(f"broker {node} is running, and would register again: stop it first")
     check_empty(wire, node)
-    answer = until_ready(
-        lambda: wire.call(UnregisterBrokerRequest(broker_id=node), UnregisterBrokerResponse),
-        lambda one: one.error_code,
-        TRANSIENT,
-    )
-    if answer.error_code == ErrorCode.BROKER_ID_NOT_REGISTERED:
-        return False
-    check(answer.error_code, f"broker {node}", answer.error_message)
-    return True
+    return _at_controller(wire, lambda: unregister_broker(node))
+
+
+def _at_controller(wire: BrokerConnection, attempt: Callable[[], Steps[T]]) -> T:
+    def is_failover(error: ClientError) -> bool:
+        return isinstance(error, BrokerError) and error.code in TRANSIENT
+
+    return run(wire, lambda _: persist(attempt, is_failover, int(START_S * 1000)))
 
 
 def _described(wire: BrokerConnection) -> MetadataResponse:

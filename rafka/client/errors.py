@@ -8,6 +8,7 @@ __all__ = [
     "AuthenticationFailed",
     "BrokerError",
     "BufferFull",
+    "CertificateRejected",
     "ClientError",
     "Closed",
     "CommitFailed",
@@ -112,6 +113,10 @@ class AuthenticationFailed(ClientError):
 
 class HandshakeRefused(AuthenticationFailed):
     """One end has refused the other's TLS, so no login was tried."""
+
+
+class CertificateRejected(HandshakeRefused):
+    """The client does not accept the broker's certificate."""
 
 
 class Closed(ClientError):

@@ -21,15 +21,14 @@ from rafka.balance.nodes.planner import (
     NodeProcessState,
     NodeStep,
     PlannedNode,
+    WaitRemedy,
     disruption_refusal,
     next_step,
 )
-from rafka.balance.reassignments import reassign
 from rafka.client.errors import ClientError
 from rafka.client.network.network_client import NetworkClient
 from rafka.client.script import Steps
 from rafka.client.settings import ClientSettings
-from rafka.core.errors import ErrorCode
 from rafka.core.machine import Entropy
 from rafka.operator import manifests, objects
 from rafka.operator.api import ApiFailure, NamespaceApi, at
@@ -43,6 +42,10 @@ from rafka.operator.steps import ApiObject, ClusterScript, OperatorSteps, TaskNo
 T = TypeVar("T")
 RESTARTED: Final = "kubectl.kubernetes.io/restartedAt"
 """The annotation that `kubectl rollout restart` gives to the pods' template."""
+_ADVICE: Final = {
+    WaitRemedy.MORE_REPLICAS: "add replicas, or set spec.allowInterruption",
+    WaitRemedy.FEWER_REPLICAS: "lower the topic's replicas",
+}
 
 
 @attrs.define
@@ -102,11 +105,11 @@ class NodesPass:
             return state or (("Waiting", pending[0]) if pending else ("Ready", _summary(goal, facts)))
         if step.action is NodeAction.WAIT:
             troubles = _troubles(cluster, nodes, pods)
-            if isinstance(facts, ClusterFacts) and (troubles or "can spare no" in step.reason):
+            if isinstance(facts, ClusterFacts) and (troubles or step.remedy is WaitRemedy.MORE_REPLICAS):
                 # This wait may last, and a setting may be its remedy.
                 state = yield from self._share_settings(settings)
                 troubles += [state[1]] if state else []
-            return "Waiting", "; ".join([_advised(step.reason), *troubles])
+            return "Waiting", "; ".join([_advised(step), *troubles])
         if step.action is NodeAction.RESTART:
             return (yield from self._restart(step, nodes, pods[step.node], is_open=is_open))
         return (yield from self._take(step, template, nodes, settings))
@@ -221,10 +224,6 @@ def _shared(
 
 
 def _performed(step: NodeStep, listener: tuple[str, str, int], _: NetworkClient) -> Steps[ClientError | None]:
-    if step.action is NodeAction.MOVE:
-        # An old view can show the old and the new replicas of a move that has ended, and the plan then keeps as many.
-        wanted = {(one.topic, one.index): one.after for one in step.moves}
-        return once(reassign(wanted, [ErrorCode.UNKNOWN_TOPIC_OR_PARTITION], may_resize=False))
     return once(perform_step(step, listener))
 
 
@@ -275,10 +274,8 @@ def goal_of(
     return NodeGoal(planned, may_interrupt=spec.allowInterruption or spec.nodes == 1, spreads=spreads)
 
 
-def _advised(reason: str) -> str:
-    if "--replicas-max" in reason:
-        return f"{reason.partition('add a broker first')[0]}lower the topic's replicas"
-    return f"{reason}: add replicas, or set spec.allowInterruption" if "can spare no" in reason else reason
+def _advised(wait: NodeStep) -> str:
+    return f"{wait.reason}: {_ADVICE[wait.remedy]}" if wait.remedy else wait.reason
 
 
 def _summary(goal: NodeGoal, facts: ClusterFacts | str) -> str:

@@ -13,7 +13,7 @@ from typing import Any, Final, TypeAlias, TypeVar
 
 from rafka.client.batches.fetch import FetchPosition, batches_in, fetch_partition
 from rafka.client.batches.produce import produce_request, results_of
-from rafka.client.errors import AuthenticationFailed, NotAuthorized, Unanswered, check
+from rafka.client.errors import AuthenticationFailed, CertificateRejected, NotAuthorized, Unanswered, check
 from rafka.client.machine import ClientMachine
 from rafka.client.network.discovery import fetch_metadata
 from rafka.client.network.network_client import MS
@@ -48,7 +48,7 @@ _NEW_CONNECTIONS: Final = "new"
 
 def _is_own_fault(error: object) -> bool:
     """Whether the probe was refused. A broker's certificate that it has trusted before is the cluster's fault."""
-    return isinstance(error, _REFUSALS) and "the other end's certificate is rejected" not in str(error)
+    return isinstance(error, _REFUSALS) and not isinstance(error, CertificateRejected)
 
 
 class ProbeMachine(ClientMachine):

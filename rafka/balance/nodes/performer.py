@@ -2,7 +2,7 @@
 
 from rafka.balance.nodes.planner import NodeAction, NodeStep
 from rafka.balance.reassignments import reassign
-from rafka.client.errors import check
+from rafka.client.errors import Unsupported, check
 from rafka.client.script import PROBE_MS, Steps, call
 from rafka.core.api.add_raft_voter_request import AddRaftVoterRequest, Listener
 from rafka.core.api.add_raft_voter_response import AddRaftVoterResponse
@@ -15,18 +15,18 @@ from rafka.core.api.unregister_controller_response import UnregisterControllerRe
 from rafka.core.errors import ErrorCode
 from rafka.core.types import Uuid
 
-_DONE_ALREADY = (ErrorCode.DUPLICATE_VOTER, ErrorCode.VOTER_NOT_FOUND, ErrorCode.BROKER_ID_NOT_REGISTERED)
-_NO_CONTROLLER = (ErrorCode.CONTROLLER_ID_NOT_REGISTERED, ErrorCode.UNSUPPORTED_VERSION)
+_DONE_ALREADY = (ErrorCode.DUPLICATE_VOTER, ErrorCode.VOTER_NOT_FOUND)
 
 
 def perform_step(step: NodeStep, listener: tuple[str, str, int]) -> Steps[None]:
     """Try a step once. listener: the name, host and port of the node's controller listener. Raises ClientError."""
-    answer: AddRaftVoterResponse | RemoveRaftVoterResponse | UnregisterBrokerResponse
+    answer: AddRaftVoterResponse | RemoveRaftVoterResponse
     node, directory = step.node, Uuid(step.directory_id)
     match step.action:
         case NodeAction.MOVE:
+            # An old view can show the old and new replicas of a move that has ended, and the plan keeps as many.
             wanted = {(one.topic, one.index): one.after for one in step.moves}
-            return (yield from reassign(wanted, [ErrorCode.UNKNOWN_TOPIC_OR_PARTITION]))
+            return (yield from reassign(wanted, [ErrorCode.UNKNOWN_TOPIC_OR_PARTITION], may_resize=False))
         case NodeAction.ADD_VOTER:
             name, host, port = listener
             addition = AddRaftVoterRequest(
@@ -43,12 +43,32 @@ def perform_step(step: NodeStep, listener: tuple[str, str, int]) -> Steps[None]:
         case _:
             assert step.action is NodeAction.UNREGISTER, "processes and feature levels are the caller's"
             # The planner sees only the broker's registration, so that one goes last.
-            first = yield from call(
-                UnregisterControllerRequest(controller_id=node), UnregisterControllerResponse
-            )
-            if first.error_code not in _NO_CONTROLLER:
-                check(first.error_code, f"node {node}", first.error_message)
-            answer = yield from call(UnregisterBrokerRequest(broker_id=node), UnregisterBrokerResponse)
+            yield from unregister_controller(node)
+            yield from unregister_broker(node)
+            return None
     if answer.error_code not in _DONE_ALREADY:
         check(answer.error_code, f"node {node}", answer.error_message)
     return None
+
+
+def unregister_broker(node: int) -> Steps[bool]:
+    """Remove a broker's registration, and return whether it had one. Raises ClientError."""
+    answer = yield from call(UnregisterBrokerRequest(broker_id=node), UnregisterBrokerResponse)
+    if answer.error_code != ErrorCode.BROKER_ID_NOT_REGISTERED:
+        check(answer.error_code, f"broker {node}", answer.error_message)
+    return not answer.error_code
+
+
+def unregister_controller(node: int) -> Steps[bool | None]:
+    """Do the same for a controller. None: the active controller is too old for that."""
+    try:
+        answer = yield from call(
+            UnregisterControllerRequest(controller_id=node), UnregisterControllerResponse
+        )
+    except Unsupported:  # Apache Kafka before 4.4
+        return False
+    if answer.error_code == ErrorCode.UNSUPPORTED_VERSION:
+        return None
+    if answer.error_code != ErrorCode.CONTROLLER_ID_NOT_REGISTERED:
+        check(answer.error_code, f"controller {node}", answer.error_message)
+    return not answer.error_code

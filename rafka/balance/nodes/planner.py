@@ -18,10 +18,9 @@ from enum import Enum
 from rafka.balance.executor import AT_ONCE
 from rafka.balance.layout import PlanBroker, PlanPartition
 from rafka.balance.nodes.facts import ClusterFacts
-from rafka.balance.planner import Move, plan
+from rafka.balance.planner import Move, TooFewBrokers, plan
 from rafka.client.reports.quorum import QuorumStatus
-from rafka.core.errors import RafkaError
-from rafka.core.shape import field, value
+from rafka.core.shape import evolve, field, value
 
 
 class NodeProcessState(Enum):
@@ -46,6 +45,13 @@ class NodeAction(Enum):
     UNREGISTER = "unregister"
     FINALIZE = "finalize"
     WAIT = "wait"
+
+
+class WaitRemedy(Enum):
+    """What a person must change to end a wait that does not end by itself."""
+
+    MORE_REPLICAS = "more replicas"
+    FEWER_REPLICAS = "fewer replicas"
 
 
 @value
@@ -88,6 +94,7 @@ class NodeStep:
     directory_id: bytes = b""
     moves: Sequence[Move] = ()
     levels: Mapping[str, int] = field(factory=dict)
+    remedy: WaitRemedy | None = None
 
 
 def next_step(goal: NodeGoal, facts: ClusterFacts | str) -> NodeStep | None:
@@ -111,15 +118,16 @@ def next_step(goal: NodeGoal, facts: ClusterFacts | str) -> NodeStep | None:
     return min(steps, key=lambda one: one.action is NodeAction.WAIT, default=None)
 
 
-def disruption_refusal(goal: NodeGoal, facts: ClusterFacts | str, node: int | None = None) -> str | None:
-    """Return why this node (None: any node) may not stop now; None if it may."""
+def disruption_refusal(goal: NodeGoal, facts: ClusterFacts | str, node: int | None = None) -> NodeStep | None:
+    """Return the wait that keeps this node (None: any node) from stopping now; None if it may stop."""
     if isinstance(facts, str):
-        return facts
+        return _wait(facts)
     if facts.quorum is None:
-        return "the quorum has no leader"
-    return next(_problems(goal, facts, facts.quorum, node), None) or _scarcity(
-        goal, facts, facts.quorum, node
-    )
+        return _wait("the quorum has no leader")
+    if why := next(_problems(goal, facts, facts.quorum, node), None):
+        return _wait(why)
+    why = _scarcity(goal, facts, facts.quorum, node)
+    return NodeStep(NodeAction.WAIT, why, remedy=WaitRemedy.MORE_REPLICAS) if why else None
 
 
 def _wait(reason: str, node: int = -1) -> NodeStep:
@@ -157,9 +165,9 @@ def _is_down(one: PlannedNode, goal: NodeGoal, facts: ClusterFacts | str) -> boo
 def _restarts(goal: NodeGoal, facts: ClusterFacts, quorum: QuorumStatus) -> Iterator[NodeStep]:
     outdated = [one.node_id for one in goal.nodes if one.is_outdated and not one.is_leaving]
     for node in outdated:
-        why = disruption_refusal(goal, facts, node)
-        if why is not None:
-            yield _wait(f"node {node} cannot restart yet: {why}", node)
+        wait = disruption_refusal(goal, facts, node)
+        if wait is not None:
+            yield evolve(wait, reason=f"node {node} cannot restart yet: {wait.reason}", node=node)
         elif node != quorum.leader_id or len(outdated) == 1:
             yield NodeStep(NodeAction.RESTART, f"node {node} is outdated", node)
 
@@ -290,8 +298,9 @@ def _moves(goal: NodeGoal, facts: ClusterFacts) -> Iterator[NodeStep]:
     brokers = [PlanBroker(node, rack, node in facts.up) for node, rack in facts.racks.items()]
     try:
         moves = plan(brokers, [PlanPartition(*one.place, one.replicas) for one in facts.partitions], leaving)
-    except RafkaError as error:
-        yield _wait(f"the leaving nodes cannot be drained: {error}")
+    except TooFewBrokers as error:
+        why = f"the leaving nodes cannot be drained: {error.problem}"
+        yield NodeStep(NodeAction.WAIT, why, remedy=WaitRemedy.FEWER_REPLICAS)
         return
     moves = [one for one in moves if not leaving or leaving.intersection(one.before)]
     if moves:

@@ -3,7 +3,7 @@
 import ssl
 from collections.abc import Callable, Mapping
 
-from rafka.client.errors import ClientError, HandshakeRefused, Unanswered
+from rafka.client.errors import CertificateRejected, ClientError, HandshakeRefused, Unanswered
 from rafka.client.security.properties import TLS_SETTINGS
 from rafka.client.security.settings import ClientSecurity
 from rafka.core.errors import ConfigError
@@ -26,7 +26,9 @@ def context_from(properties: Mapping[str, str], prefix: str) -> ssl.SSLContext:
 
 def failure_of(error: OSError) -> ClientError:
     """Return the error for a failed handshake: HandshakeRefused if one end has refused the other."""
-    if type(error) not in (ssl.SSLError, ssl.SSLCertVerificationError):
+    if isinstance(error, ssl.SSLCertVerificationError):
+        return CertificateRejected(explain(error))
+    if type(error) is not ssl.SSLError:
         return Unanswered(NO_HANDSHAKE)
     is_transient = "INTERNAL_ERROR" in str(error) or "UNEXPECTED_EOF" in str(error)
     return (Unanswered if is_transient else HandshakeRefused)(explain(error))

@@ -208,7 +208,7 @@ class NetworkClient:
         if link is None:
             return
         if isinstance(error, AuthenticationFailed):
-            kind = HandshakeRefused if isinstance(error, HandshakeRefused) else AuthenticationFailed
+            kind = type(error) if isinstance(error, HandshakeRefused) else AuthenticationFailed
             refusal = kind(self._with_address(link, str(error)))
             refusal.__cause__ = error.__cause__
             self.refusals.append(refusal)

@@ -3,7 +3,14 @@
 import pytest
 
 from rafka.balance.nodes.facts import ClusterFacts, PartitionFacts
-from rafka.balance.nodes.planner import NodeAction, NodeGoal, PlannedNode, disruption_refusal, next_step
+from rafka.balance.nodes.planner import (
+    NodeAction,
+    NodeGoal,
+    PlannedNode,
+    WaitRemedy,
+    disruption_refusal,
+    next_step,
+)
 from rafka.balance.nodes.planner import NodeProcessState as State
 from rafka.client.offsets import TopicPartition
 from rafka.client.reports.probes.leaders import UnservedPartition
@@ -113,6 +120,14 @@ def test_a_new_node_starts_votes_and_gets_replicas():
     joined = facts(*six, up=(1, 2, 3, 4), voters=(1, 2, 3, 4))
     assert next_step(goal(4), joined) is None
     assert sum(4 in one.adding for one in next_step(goal(4, spreads=True), joined).moves) == 4
+
+
+def test_only_a_lasting_wait_has_a_remedy():
+    four, roll = (1, 2, 3, 4), goal(outdated={1, 2, 3})
+    assert next_step(roll, facts(partition((1, 2, 3), least=3))).remedy is WaitRemedy.MORE_REPLICAS
+    assert next_step(goal(outdated={3}), facts(partition(in_sync=(1, 3)))).remedy is None
+    wait = next_step(goal(4, leaving={4}), facts(partition(four), up=four))
+    assert (wait.remedy, "--" in wait.reason) == (WaitRemedy.FEWER_REPLICAS, False)
 
 
 def test_a_leaving_node_loses_its_vote_and_its_replicas_before_it_stops():
