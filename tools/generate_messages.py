@@ -74,6 +74,7 @@ OURS: dict[str, list[Json]] = {
     ],
     "BrokerRegistrationRequest": [{"name": "EarlierIncarnations", "type": "[]uuid", "tag": 10_000}],
     "BrokerRegistrationResponse": [{"name": "IsDirectoryOutdated", "type": "bool", "tag": 10_000}],
+    "CredentialInfo": [{"name": "Salt", "type": "bytes", "tag": 10_000}],
     "DefaultPrincipalData": [
         {"name": "Groups", "type": "[]string", "tag": 10_000},
         {"name": "HasUnknownGroups", "type": "bool", "tag": 10_001},

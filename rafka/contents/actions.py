@@ -44,10 +44,11 @@ class SettingsEdit:
 
 @value
 class CredentialEdit:
-    """password: None removes the credential."""
+    """password: None removes the credential. salt: by default a random one."""
 
     mechanism: str
     password: Secret | None
+    salt: bytes = b""
 
 
 @value

@@ -15,7 +15,7 @@ from rafka.client.reports.quotas import list_quotas
 from rafka.client.reports.tenants import tenant_names
 from rafka.client.script import RequestStep, Steps, call
 from rafka.client.security.acls import describe_acls
-from rafka.client.security.users import iterations_by_user
+from rafka.client.security.users import credentials_by_user
 from rafka.contents.state import (
     MIN_IN_SYNC,
     ContentKind,
@@ -77,17 +77,19 @@ def observe_contents(
             return nothing
 
     metadata = yield from fetch_metadata(None, cluster.topology)
+    salts: dict[tuple[str, str], bytes] = {}
     return ObservedContents(
         brokers=tuple(sorted(one.node_id for one in metadata.brokers)),
         cluster=(yield from read("cluster", wanted.cluster, _cluster(), {})),
         tenants=(yield from read("tenant", wanted.tenants, _tenants(), {})),
         topics=(yield from read("topic", wanted.topics, _topics(metadata, wanted, is_whole), {})),
-        users=(yield from read("user", wanted.users, _users(), {})),
+        users=(yield from read("user", wanted.users, _users(salts), {})),
         acls=(yield from read("acl", wanted.acls or wanted.users, _acls(), frozenset())),
         quotas=(yield from read("quota", wanted.quotas or wanted.users, _quotas(), {})),
         mirrors=(yield from read("mirror", wanted.mirrors, _mirrors(cluster), {})),
         unreadable=unreadable,
         lacking=frozenset(lacking),
+        salts=salts,
     )
 
 
@@ -198,11 +200,14 @@ def _mirrors(cluster: NetworkClient) -> Steps[Mapping[str, ObservedMirror]]:
     return {one.name: ObservedMirror(one.state, one.settings) for one in found if one.revision >= 0}
 
 
-def _users() -> Steps[Mapping[str, tuple[str, ...]]]:
+def _users(salts: dict[tuple[str, str], bytes]) -> Steps[Mapping[str, tuple[str, ...]]]:
+    """Return each user's mechanisms, and fill `salts`."""
     request = DescribeUserScramCredentialsRequest(users=None)
     answer = yield from call(request, DescribeUserScramCredentialsResponse)
     check(answer.error_code, "users", answer.error_message)
-    return {name: tuple(sorted(own)) for name, own in iterations_by_user(answer).items()}
+    found = credentials_by_user(answer)
+    salts |= {(name, mechanism): one.salt for name, own in found.items() for mechanism, one in own.items()}
+    return {name: tuple(sorted(own)) for name, own in found.items()}
 
 
 def _acls() -> Steps[frozenset[Acl]]:

@@ -153,11 +153,11 @@ def _send(cluster: NetworkClient, batch: _Batch, entropy: Entropy, validate_only
             results = (yield from call(request, CreateAclsResponse)).results
             pairs = zip(batch, results, strict=True)
             return [_outcome(one, told.error_code, told.error_message) for one, told in pairs]
-        case CredentialEdit(mechanism=mechanism, password=password):
+        case CredentialEdit(mechanism=mechanism, password=password, salt=salt):
             change = (
                 users.deletion(first.name, mechanism)
                 if password is None
-                else users.upsertion(first.name, mechanism, password.reveal(), entropy)
+                else users.upsertion(first.name, mechanism, password.reveal(), entropy, salt=salt)
             )
             (result,) = (yield from call(change, AlterUserScramCredentialsResponse)).results
             return [_outcome(first, result.error_code, result.error_message)]

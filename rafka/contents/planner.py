@@ -264,11 +264,17 @@ def _users(wanted: WantedContents, observed: ObservedContents) -> Differences:
     for name, user in sorted(wanted.users.items()):
         own = observed.users.get(name, ())
         mechanisms = (own or tuple(SCRAM_MECHANISMS)) if user.mechanisms is None else user.mechanisms
-        due = [one for one in mechanisms if one not in own or name in observed.stale_passwords]
+        due = [
+            one
+            for one in mechanisms
+            if one not in own
+            or name in observed.stale_passwords
+            or user.salt not in (b"", observed.salts.get((name, one)))
+        ]
         if user.password is not None:
             for one in due:
                 reason = f"the password for {one}"
-                edit = CredentialEdit(one, user.password)
+                edit = CredentialEdit(one, user.password, user.salt)
                 yield ContentsAction("change" if one in own else "create", "user", name, reason, edit)
         elif due:
             yield ContentsProblem("user", name, f"it needs a password for {' and '.join(due)}")

@@ -30,10 +30,12 @@ class WantedUser:
     """password: None leaves it as it is.
 
     mechanisms: empty for a user of certificates or tokens; None for those that it has, and both for a new user.
+    salt: one that belongs to this password alone. A credential with another is set again.
     """
 
     password: Secret | None = None
     mechanisms: tuple[str, ...] | None = None
+    salt: bytes = b""
 
 
 @value
@@ -121,7 +123,7 @@ class ObservedMirror:
 class ObservedContents:
     """What matters to one `WantedContents`. users: their SCRAM mechanisms. unreadable: kinds, with the reason.
 
-    lacking: those of them that the cluster does not have at all.
+    lacking: those of them that the cluster does not have at all. salts: by user and mechanism; only Rafka shows them.
     No request tells the last four, so the caller adds them: the registry's subjects, the users and the mirrors whose
     secrets are not the wanted ones, and the user as whom the caller has logged in.
     """
@@ -136,6 +138,7 @@ class ObservedContents:
     mirrors: Mapping[str, ObservedMirror] = field(factory=dict)
     unreadable: Mapping[ContentKind, str] = field(factory=dict)
     lacking: frozenset[ContentKind] = frozenset()
+    salts: Mapping[tuple[str, str], bytes] = field(factory=dict)
     schemas: Mapping[str, ObservedSubject] = field(factory=dict)
     stale_passwords: frozenset[str] = frozenset()
     stale_mirrors: frozenset[str] = frozenset()

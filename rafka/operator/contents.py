@@ -126,7 +126,7 @@ class ContentsPass:
                     one.resource, "Deleted", f"the {one.kind} is gone; delete this resource"
                 )
             else:
-                versions = {"secretVersions": one.secret_versions} if one.kind != "topic" else {}
+                versions = {"secretVersions": one.secret_versions} if one.kind == "mirror" else {}
                 halt = outcome.halts.get((one.kind, one.name))
                 message = halt or f"the {one.kind} is as declared"
                 yield from self._report(one.resource, "Waiting" if halt else "Ready", message, **versions)
@@ -160,7 +160,7 @@ def converge(declared: Sequence[Declaration], client: NetworkClient) -> Steps[Co
     wanted = _sum([one.wanted for one in declared])
     renewed = frozenset(one.name for one in declared if one.has_new_secrets)
     observed = yield from observe_contents(client, wanted)
-    plan = plan_contents(wanted, evolve(observed, stale_passwords=renewed, stale_mirrors=renewed), prune=True)
+    plan = plan_contents(wanted, evolve(observed, stale_mirrors=renewed), prune=True)
     troubles: dict[_Subject, tuple[StatusReason, str]] = {}
     for problem in plan.problems:
         whose = [owners[problem.kind, problem.name]] if problem.name else owners.values()

@@ -3,6 +3,7 @@
 import json
 from base64 import b64encode
 from collections.abc import Iterable
+from hashlib import sha256
 from typing import Final
 
 from rafka.contents.checks import checked_mirror, setting_text
@@ -12,7 +13,8 @@ from rafka.core.config.security.secret import Secret
 from rafka.core.machine import Entropy
 from rafka.core.metadata.topics.names import BROKERS_TOPICS
 from rafka.core.quota import entity
-from rafka.core.shape import value
+from rafka.core.security.sasl.credentials import SALT_BYTES
+from rafka.core.shape import evolve, value
 from rafka.core.tenant.names import prefix_of
 from rafka.formats.settings.errors import SettingError
 from rafka.operator.api import NamespaceApi, at, secret_text
@@ -31,7 +33,7 @@ CONTENT_KINDS: Final[dict[str, ContentKind]] = {
 
 @value
 class Declaration:
-    """name: as the cluster knows the thing. secret_versions: changes with the Secrets that it was read from."""
+    """name: as the cluster knows the thing. secret_versions: changes with a mirror's Secrets."""
 
     resource: ApiObject
     name: str
@@ -104,10 +106,12 @@ def _user(
         if user.password_key is None:
             secret = yield from _own_secret(api, cluster, resource, secret, entropy)
         password, secrets = _password(secret, name, key), [(secret, key)]
-    wanted = WantedContents(
-        users={user.name: user.wanted(password)}, acls=frozenset(user.acls), quotas=user.quotas
+    # A password that is set by hand gets another salt, and so does one from another version of the Secret.
+    salt = sha256(f"{user.name} {_versions(cluster, secrets)}".encode()).digest()[:SALT_BYTES]
+    users = {user.name: evolve(user.wanted(password), salt=salt)}
+    return Declaration(
+        resource, user.name, WantedContents(users=users, acls=frozenset(user.acls), quotas=user.quotas)
     )
-    return Declaration(resource, user.name, wanted, _versions(cluster, secrets))
 
 
 def _password(secret: ApiObject | None, name: str, key: str) -> Secret:

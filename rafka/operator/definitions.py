@@ -96,7 +96,6 @@ _STATUS_FIELDS: Final[Mapping[str, Mapping[str, type]]] = {
         "externalBootstrapServers": str,
         "spreadOverNodes": int,
     },
-    "RafkaUser": {"secretVersions": str},
     "RafkaMirror": {"secretVersions": str},
 }
 

@@ -7,9 +7,9 @@ from rafka.balance.nodes.facts import ClusterFacts
 from rafka.operator import manifests
 from rafka.operator.api import at
 from rafka.operator.cluster import ManagedCluster
-from rafka.operator.manifests import CLUSTER_ID, ClusterIdentity
+from rafka.operator.manifests import CLUSTER_ID, LOGINS, ClusterIdentity
 from rafka.operator.objects import check_managed
-from rafka.operator.resources import Obstacle
+from rafka.operator.resources import Obstacle, is_marked
 from rafka.operator.steps import ApiObject
 
 RESTORED: Final = "restored-"
@@ -37,6 +37,11 @@ def identity_of(
     if cluster.spec.nodes == 1 and 1 in claims:
         raise Obstacle(
             "the claims are those of several nodes: delete this resource, and create it with as many"
+        )
+    if not cluster.spec.logins and any(is_marked(one, LOGINS) for one in claims.values()):
+        raise Obstacle(
+            f"the claims data-{cluster.name}-* hold a cluster with logins: delete this resource, and create it with "
+            f"logins. To open the data to everyone, remove the claims' annotation {LOGINS}"
         )
     voters = manifests.first_voters(cluster, new_id) if volumes_id is None else ""
     volumes_id = volumes_id or new_id

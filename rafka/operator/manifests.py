@@ -30,6 +30,8 @@ OWN_ANNOTATIONS: Final = f"{GROUP}/annotations"
 """An annotation: the keys of those that the operator has set, and removes when they are no longer wanted."""
 SETTINGS: Final = f"{GROUP}/settings"
 CLUSTER_ID: Final = f"{GROUP}/cluster-id"
+LOGINS: Final = f"{GROUP}/logins"
+"""An annotation of a claim: its data has been behind logins."""
 GENERATION: Final = f"{GROUP}/generation"
 EXTERNAL_LABEL: Final = f"{GROUP}/external"
 """It marks the Services of a cluster's load balancers."""
@@ -216,6 +218,8 @@ def network_policy(cluster: ManagedCluster) -> ApiObject:
 def disruption_budget(cluster: ManagedCluster, *, is_open: bool) -> ApiObject:
     """Return the budget that lets one pod go, or none."""
     spec = {"maxUnavailable": int(is_open), "selector": {"matchLabels": node_labels(cluster)}}
+    if cluster.spec.nodes == 1:  # Kubernetes would otherwise hold it back whenever it is broken
+        spec["unhealthyPodEvictionPolicy"] = "AlwaysAllow"
     return _owned(cluster, "PodDisruptionBudget", spec)
 
 
@@ -224,7 +228,8 @@ def claim_template(cluster: ManagedCluster, volumes_id: str) -> ApiObject:
     storage = cluster.spec.storage
     spec = {"accessModes": ["ReadWriteOnce"], "resources": {"requests": {"storage": storage.size}}}
     spec |= {} if storage.className is None else {"storageClassName": storage.className}
-    return {"metadata": {"name": "data", "annotations": {CLUSTER_ID: volumes_id}}, "spec": spec}
+    annotations = {CLUSTER_ID: volumes_id} | ({LOGINS: "true"} if cluster.spec.logins else {})
+    return {"metadata": {"name": "data", "annotations": annotations}, "spec": spec}
 
 
 def stateful_set(cluster: ManagedCluster, template: ApiObject, replicas: int, claims: ApiObject) -> ApiObject:

@@ -23,6 +23,7 @@ from rafka.balance.nodes.planner import (
     PlannedNode,
     WaitRemedy,
     disruption_refusal,
+    is_only_trouble,
     next_step,
 )
 from rafka.client.errors import ClientError
@@ -88,6 +89,7 @@ class NodesPass:
                 api, wanted, (yield from objects.read_own(api, cluster, wanted["kind"]))
             )
         nodes = yield from self._ensure_nodes(template, found, known.volumes_id, claims)
+        yield from objects.mark_claims(api, cluster, claims)
         pending = yield from objects.grow_claims(api, cluster, claims)
         pending += yield from objects.ensure_balancers(api, cluster, nodes["spec"]["replicas"])
         facts, pods = yield from self._observe(settings, known.cluster_id)
@@ -97,7 +99,9 @@ class NodesPass:
         goal = goal_of(cluster, nodes, pods, claims, spreads=spread < cluster.spec.nodes)
         is_open = disruption_refusal(goal, facts) is None
         budget = yield from objects.read_own(api, cluster, "PodDisruptionBudget")
-        yield from objects.ensure(api, manifests.disruption_budget(cluster, is_open=is_open), budget)
+        # A pod that has crashed uses up an open budget, so Kubernetes then lets only that pod go.
+        may_evict = is_open or any(is_only_trouble(goal, facts, node) for node in _crashed(pods))
+        yield from objects.ensure(api, manifests.disruption_budget(cluster, is_open=may_evict), budget)
         step = next_step(goal, facts)
         if step is None:
             self.fields["spreadOverNodes"] = cluster.spec.nodes
@@ -172,7 +176,7 @@ class NodesPass:
     def _restart(
         self, step: NodeStep, nodes: ApiObject, pod: ApiObject, *, is_open: bool
     ) -> OperatorSteps[tuple[StatusReason, str]]:
-        """The budget is closed if the pod itself is the trouble, or if only other pods cannot be spared."""
+        """Not is_open: the pod itself is the trouble, or only other pods cannot be spared."""
         if at(nodes, "status", "observedGeneration") != nodes["metadata"]["generation"]:
             return "Working", "the StatefulSet's controller has not seen the new template yet"
         try:
@@ -239,6 +243,12 @@ def state_of(pod: ApiObject) -> NodeProcessState:
         one.get("state", {}) for one in at(pod, "status", "containerStatuses") or () if one["name"] == "rafka"
     ]
     return NodeProcessState.UNREADY if any("running" in one for one in states) else NodeProcessState.DOWN
+
+
+def _crashed(pods: Mapping[int, ApiObject]) -> list[int]:
+    """Return the nodes that are down although their pods have started. No budget holds back a pending pod."""
+    started = {node: one for node, one in pods.items() if at(one, "status", "phase") == "Running"}
+    return [node for node, one in started.items() if state_of(one) is NodeProcessState.DOWN]
 
 
 def goal_of(

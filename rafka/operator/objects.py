@@ -1,17 +1,19 @@
 """Brings a cluster's objects in line with its resource, but for what needs a decision about the nodes."""
 
 import re
+from base64 import b64decode
 from collections.abc import Mapping
 from decimal import Decimal
 from typing import Any, Final
 
 from rafka.core.machine import Entropy
 from rafka.operator import manifests
-from rafka.operator.api import ApiFailure, NamespaceApi, at
+from rafka.operator.api import ApiFailure, NamespaceApi, at, secret_text
 from rafka.operator.cluster import ManagedCluster
-from rafka.operator.manifests import EXTERNAL_LABEL, MANAGED_BY, OWN_ANNOTATIONS
-from rafka.operator.resources import Obstacle
+from rafka.operator.manifests import EXTERNAL_LABEL, LOGINS, MANAGED_BY, OWN_ANNOTATIONS
+from rafka.operator.resources import Obstacle, is_marked
 from rafka.operator.steps import ApiObject, OperatorSteps, TaskNote
+from rafka.tls.certificates import hosts_in, read_certificate
 
 _QUANTITY: Final = re.compile(r"([\d.]+(?:[eE][-+]?\d+)?)(?:([kKMGTPE])(i?)|(m))?")
 
@@ -95,7 +97,8 @@ def ensure_balancers(api: NamespaceApi, cluster: ManagedCluster, nodes: int) -> 
     Nothing that goes wrong here holds up the nodes.
     """
     listed = yield from api.read_all("Service", f"{EXTERNAL_LABEL}={cluster.name}")
-    services, pending = {one["metadata"]["name"]: one for one in listed}, []
+    services = {one["metadata"]["name"]: one for one in listed}
+    pending = yield from _unnamed(api, cluster, min(nodes, cluster.spec.nodes))
     for node in range(nodes if cluster.spec.external else 0):
         wanted = manifests.external_service(cluster, node)
         name = wanted["metadata"]["name"]
@@ -103,8 +106,8 @@ def ensure_balancers(api: NamespaceApi, cluster: ManagedCluster, nodes: int) -> 
         if found is not None and _is_former(cluster, found):
             pending.append(f"the former Service {name} has not gone yet")
             continue
-        if found is not None:  # a cloud may have added a class, which cannot change
-            wanted["spec"] |= {key: one for key, one in found["spec"].items() if key == "loadBalancerClass"}
+        if found is not None:  # a cloud or a person may have added a class, an address or a policy
+            wanted["spec"] = found["spec"] | wanted["spec"]
         try:
             if not at((yield from ensure(api, wanted, found)), "status", "loadBalancer", "ingress"):
                 pending.append(f"the Service {name} has no load balancer yet")
@@ -115,6 +118,35 @@ def ensure_balancers(api: NamespaceApi, cluster: ManagedCluster, nodes: int) -> 
             yield from api.delete(found)
             yield TaskNote(f"{cluster.name}: delete the Service {name}")
     return pending
+
+
+def _unnamed(api: NamespaceApi, cluster: ManagedCluster, nodes: int) -> OperatorSteps[list[str]]:
+    """Return the external names that the certificate lacks. Neither the nodes nor the operator connect to them."""
+    if not (cluster.spec.external and cluster.spec.tlsSecret):
+        return []
+    text = secret_text((yield from api.read("Secret", cluster.spec.tlsSecret)), "tls.crt") or ""
+    first = text.partition("-----BEGIN CERTIFICATE-----")[2].partition("-----")[0]
+    try:
+        names = hosts_in(read_certificate(b64decode(first)))
+    except ValueError:
+        return [f"the Secret {cluster.spec.tlsSecret} has no certificate in tls.crt"]
+    hosts = [cluster.external_host(f"{cluster.name}-{node}") for node in range(nodes)]
+    wildcard = f"*.{cluster.spec.external.domain}"
+    return [
+        f"the certificate in the Secret {cluster.spec.tlsSecret} does not name {host}: add {wildcard}"
+        for host in hosts
+        if names.isdisjoint((host, wildcard))
+    ]
+
+
+def mark_claims(
+    api: NamespaceApi, cluster: ManagedCluster, claims: dict[int, ApiObject]
+) -> OperatorSteps[None]:
+    """Annotate the claims from before a cluster had logins, as its new ones are."""
+    for node, claim in claims.items():
+        if cluster.spec.logins and not is_marked(claim, LOGINS):
+            claim["metadata"]["annotations"][LOGINS] = "true"
+            claims[node] = yield from api.write(claim)
 
 
 def grow_claims(

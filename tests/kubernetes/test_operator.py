@@ -85,6 +85,8 @@ def test_each_node_has_a_load_balancer_while_it_exists(site):
     site.install_operator()
     site.create("Secret", "certificates", None, data=site.certificates(new_authority()))
     scenarios.begin(site, tlsSecret="certificates")
+    site.edit_cluster(external={"domain": "unnamed.example"})
+    site.settles("Waiting", "does not name shop-0.unnamed.example: add *.unnamed.example")
     scenarios.each_node_has_a_load_balancer_while_it_exists(site)
     scenarios.end(site)
 

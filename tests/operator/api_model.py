@@ -164,9 +164,13 @@ class ApiModel:
         budget, nodes = self.get("PodDisruptionBudget", name), self.get("StatefulSet", name)
         if budget is None or nodes is None:
             return True
+        is_ready = state_of(pod) is NodeProcessState.READY
+        if not is_ready and budget["spec"].get("unhealthyPodEvictionPolicy") == "AlwaysAllow":
+            return True
         others = [one for one in self.items("Pod") if one["metadata"]["uid"] != pod["metadata"]["uid"]]
         healthy = sum(state_of(one) is NodeProcessState.READY for one in others)
-        return healthy >= nodes["spec"]["replicas"] - budget["spec"]["maxUnavailable"]
+        needed = nodes["spec"]["replicas"] - budget["spec"]["maxUnavailable"]
+        return healthy >= needed and (is_ready or healthy > 0)
 
     def delete(self, found):
         if found["kind"] != "Pod":

@@ -3,10 +3,11 @@
 from base64 import b64encode
 
 from rafka.client.reports.storage.backup import describe_backup
-from rafka.contents.actions import ContentsAction, SettingsEdit
+from rafka.contents.actions import ContentsAction, CredentialEdit, SettingsEdit
 from rafka.contents.observer import observe_contents
 from rafka.contents.performer import perform_actions
 from rafka.contents.state import WantedContents
+from rafka.core.config.security.secret import Secret
 from rafka.operator.api import at
 from rafka.operator.manifests import REVISION
 from rafka.operator.nodes import NodeProcessState, state_of
@@ -152,13 +153,17 @@ def scaling_moves_votes_and_replicas(site):
 
 
 def a_corrected_setting_replaces_the_broken_pod(site):
-    """Strimzi #3710, #12864."""
+    """Strimzi #3710, #12864; kubernetes #72320."""
     before = site.pods()
     site.edit_cluster(config=BROKEN_SETTING)
     site.until(lambda: restarted(site, before), "the first restart")
     (broken,) = restarted(site, before)
     site.settles("Waiting", f"pod {broken}: CrashLoopBackOff")
     assert f"node {broken[-1]} is down" in site.state("RafkaCluster", "shop")[1]
+    assert [site.evict(name) for name in before if name != broken] == [429, 429]
+    uid = site.pods()[broken]
+    site.until(lambda: site.evict(broken) // 100 == 2, "a drain to take the broken pod")
+    site.until(lambda: site.pods().get(broken, uid) != uid, "its successor")
     assert [site.evict(name) for name in before if name != broken] == [429, 429]
     site.edit_cluster(config=dict.fromkeys(BROKEN_SETTING))
     site.settles()
@@ -208,6 +213,10 @@ def a_missing_resource_deletes_nothing(site):
     site.delete("ConfigMap", "shop-identity")
     site.delete("Secret", "shop-nodes")
     site.start_operator()
+    site.create_cluster(logins=False)
+    site.settles("Waiting", "hold a cluster with logins")
+    assert not site.pods()
+    site.delete("RafkaCluster", "shop")
     site.create_cluster()
     site.settles()
     assert site.get("ConfigMap", "shop-identity")["data"]["FIRST_VOTERS"] == ""
@@ -269,6 +278,8 @@ def each_node_has_a_load_balancer_while_it_exists(site):
     assert {(one.host, one.port) for one in brokers} == {(f"shop-{node}.{domain}", 9095) for node in range(4)}
     before = site.pods()
     site.annotate("Service", "shop-0-external", "cloud", "its own")
+    others_fields = {"externalIPs": ["192.0.2.7"], "externalTrafficPolicy": "Local"}  # Strimzi #11292
+    site.edit("Service", "shop-0-external", spec=others_fields)
     site.edit_cluster(external={"annotations": None, "sourceRanges": None}, nodes=3)
     site.settles()
     first, *others = balancers().values()
@@ -278,6 +289,7 @@ def each_node_has_a_load_balancer_while_it_exists(site):
         None,
     )
     assert {"cloud", "scheme"} & first["metadata"]["annotations"].keys() == {"cloud"}
+    assert first["spec"].items() >= others_fields.items()
     site.edit_cluster(external=None)
     site.settles()
     assert not balancers()
@@ -411,6 +423,13 @@ def a_user_gets_its_login_and_loses_it_when_asked(site):
     site.until(lambda: rights() == (True, ["Read", "Write"], [{"producer_byte_rate": 1000}]), "the rights")
     generated = texts_of(site.get("Secret", "app"))["password"]
     site.until(lambda: site.can_log_in("app", generated), "the generated password")
+    by_hand = ContentsAction("change", "user", "app", "", CredentialEdit("SCRAM-SHA-512", Secret("by hand")))
+    site.annotate("RafkaUser", "app", PAUSE)
+    site.reaches("RafkaUser", "app", "Paused")
+    assert site.perform(lambda client: perform_actions(client, [by_hand], client.entropy)) == []
+    site.until(lambda: site.can_log_in("app", "by hand"), "the password that was set by hand")
+    site.annotate("RafkaUser", "app", PAUSE, None)
+    site.until(lambda: site.can_log_in("app", generated), "the Secret's password")
     source = {"valueFrom": {"secretKeyRef": {"name": "own", "key": "word"}}}
     change = {"authorization": {"acls": [rule | {"operations": ["Read"]}]}, "quotas": None}
     site.edit("RafkaUser", "app", spec={"authentication": {"password": source}, **change})

@@ -12,11 +12,12 @@ from rafka.core.config.security.secret import Secret
 from rafka.core.shape import evolve
 from rafka.observe.readiness import out_of_sync, unready
 from rafka.operator import nodes as operator_nodes
+from rafka.operator.manifests import LOGINS
 from rafka.operator.nodes import RESTARTED
 from rafka.operator.tasks import WATCH_S
 from rafka.sim.oracles.ledger import Violation
 from tests.operator import scenarios
-from tests.operator.pods import texts_of
+from tests.operator.pods import BROKEN_IMAGE, texts_of
 from tests.operator.sim_kubelet import SimKubelet
 from tests.operator.simulation import SimSite, run_seed
 
@@ -152,6 +153,37 @@ def test_what_is_in_the_way_is_named_and_left_alone():
     site.delete("StatefulSet", "shop")
     site.edit_cluster(storage={"size": "20Gi"})
     site.settles()
+
+
+def test_claims_lose_their_logins_only_when_asked():
+    """Also if their first cluster had none."""
+    site = SimSite(1)
+    for logins, state in ((False, "Ready"), (True, "Ready"), (False, "Waiting")):
+        if site.items("RafkaCluster"):
+            site.delete("RafkaCluster", "shop")
+            site.until(lambda: not site.pods(), "the pods to go")
+        site.create_cluster(nodes=1, logins=logins)
+        site.settles(state, LOGINS * (state == "Waiting"))
+    site.annotate("PersistentVolumeClaim", "data-shop-0", LOGINS, None)
+    site.settles()
+
+
+def test_a_crashed_pod_opens_no_budget_that_others_need():
+    """Its return would otherwise let a drain take the only replica of a topic."""
+    site = SimSite(1)
+    scenarios.begin(site)
+    site.edit_cluster(image=BROKEN_IMAGE)
+    site.settles("Waiting", "CrashLoopBackOff")
+    site.until(lambda: site.get("PodDisruptionBudget", "shop")["spec"]["maxUnavailable"] == 1, "the budget")
+    site.create("RafkaTopic", "scarce", spec={"replicas": 1})
+    site.until(lambda: site.get("PodDisruptionBudget", "shop")["spec"]["maxUnavailable"] == 0, "its closing")
+
+
+def test_a_single_broken_node_holds_up_no_drain():
+    site = SimSite(1)
+    site.create_cluster(nodes=1, image=BROKEN_IMAGE)
+    site.settles("Waiting", "CrashLoopBackOff")
+    assert site.evict("shop-0") == 200
 
 
 def test_a_mirror_that_cannot_reach_its_source_is_not_ready():

@@ -130,6 +130,13 @@ def disruption_refusal(goal: NodeGoal, facts: ClusterFacts | str, node: int | No
     return NodeStep(NodeAction.WAIT, why, remedy=WaitRemedy.MORE_REPLICAS) if why else None
 
 
+def is_only_trouble(goal: NodeGoal, facts: ClusterFacts | str, node: int) -> bool:
+    """Whether any node could stop, once this one is back and in sync."""
+    if isinstance(facts, str) or facts.quorum is None:
+        return False
+    return not (any(_problems(goal, facts, facts.quorum, node)) or _scarcity(goal, facts, facts.quorum, None))
+
+
 def _wait(reason: str, node: int = -1) -> NodeStep:
     return NodeStep(NodeAction.WAIT, reason, node)
 

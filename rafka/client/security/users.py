@@ -7,7 +7,10 @@ from rafka.core.api.alter_user_scram_credentials_request import (
     ScramCredentialDeletion,
     ScramCredentialUpsertion,
 )
-from rafka.core.api.describe_user_scram_credentials_response import DescribeUserScramCredentialsResponse
+from rafka.core.api.describe_user_scram_credentials_response import (
+    CredentialInfo,
+    DescribeUserScramCredentialsResponse,
+)
 from rafka.core.machine import Entropy
 from rafka.core.security.sasl.scram import ITERATIONS_MIN, SCRAM_MECHANISMS
 
@@ -18,10 +21,18 @@ def new_password(entropy: Entropy) -> str:
 
 
 def upsertion(
-    user: str, mechanism: str, password: str, entropy: Entropy, iterations: int = ITERATIONS_MIN
+    user: str,
+    mechanism: str,
+    password: str,
+    entropy: Entropy,
+    iterations: int = ITERATIONS_MIN,
+    salt: bytes = b"",
 ) -> AlterUserScramCredentialsRequest:
-    """Return the request that sets a password. It carries a salted hash, and not the password."""
-    scram, salt = SCRAM_MECHANISMS[mechanism], entropy.bytes(24)
+    """Return the request that sets a password. It carries a salted hash, and not the password.
+
+    salt: by default a random one.
+    """
+    scram, salt = SCRAM_MECHANISMS[mechanism], salt or entropy.bytes(24)
     salted = scram.salted_password(password, salt, iterations)
     one = ScramCredentialUpsertion(
         name=user, mechanism=scram.number, iterations=iterations, salt=salt, salted_password=salted
@@ -35,13 +46,21 @@ def deletion(user: str, mechanism: str) -> AlterUserScramCredentialsRequest:
     return AlterUserScramCredentialsRequest(deletions=[one])
 
 
-def iterations_by_user(response: DescribeUserScramCredentialsResponse) -> dict[str, dict[str, int]]:
-    """Return each user's mechanisms with their iterations."""
+def credentials_by_user(
+    response: DescribeUserScramCredentialsResponse,
+) -> dict[str, dict[str, CredentialInfo]]:
+    """Return each user's credentials by their mechanisms."""
     known = {scram.number: name for name, scram in SCRAM_MECHANISMS.items()}
     return {
-        result.user: {
-            known[one.mechanism]: one.iterations for one in result.credential_infos if one.mechanism in known
-        }
+        result.user: {known[one.mechanism]: one for one in result.credential_infos if one.mechanism in known}
         for result in response.results
         if not result.error_code
+    }
+
+
+def iterations_by_user(response: DescribeUserScramCredentialsResponse) -> dict[str, dict[str, int]]:
+    """Return each user's mechanisms with their iterations."""
+    return {
+        user: {mechanism: one.iterations for mechanism, one in own.items()}
+        for user, own in credentials_by_user(response).items()
     }

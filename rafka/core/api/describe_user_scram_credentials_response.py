@@ -8,12 +8,13 @@ from rafka.core.message.base import Message, Schema
 
 
 class CredentialInfo(Message):
-    __slots__ = ("mechanism", "iterations")
+    __slots__ = ("mechanism", "iterations", "salt")
     VERSIONS = range(0, 1)
     FLEXIBLE_FROM = 0
     SCHEMA: ClassVar[Schema] = (
         ("mechanism", "int8", None, "0+", "", "", 0, False),
         ("iterations", "int32", None, "0+", "", "", 0, False),
+        ("salt", "bytes", None, "0+", "", "10000:0+", b"", False),
     )
 
     def __init__(
@@ -21,9 +22,11 @@ class CredentialInfo(Message):
         *,
         mechanism: int = 0,
         iterations: int = 0,
+        salt: bytes = b"",
     ) -> None:
         self.mechanism: int = mechanism
         self.iterations: int = iterations
+        self.salt: bytes = salt
 
 
 class DescribeUserScramCredentialsResult(Message):
