@@ -10,7 +10,8 @@
     LV6  reassignments have finished
     LV8  the number of events is bounded
     LV9  a node with a wrong clock uses the majority's time, if most clocks agree
-    LV10 a starting node removes replicas that were moved or deleted while it was down (`sim/runs/cluster.py`)
+    LV10 a starting node removes replicas that were moved or deleted while it was down, if they have their
+         topic's id (`sim/runs/cluster.py`)
 
 Nodes outside the core can stay down, cut off or partly working. A partition is excused if a disk outside the
 core may have acknowledged records that the core's disks lack (`holders.py`).

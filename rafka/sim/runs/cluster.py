@@ -13,6 +13,7 @@ import attrs
 from rafka.client.consumer.completed_fetch import records_from
 from rafka.client.settings import ConsumerSettings
 from rafka.core.config.settings import Settings
+from rafka.core.log.directory import IDENTITY
 from rafka.core.machine import Entropy
 from rafka.core.metadata.image import Image
 from rafka.core.node.node import Node, NodeIdentity
@@ -524,9 +525,8 @@ class ReplicatedRun(MultiHostRun):
         for host in self.world.hosts:
             node = self._node(host)
             assert node is not None
-            kept = {
-                name.partition("/")[0] for name, inode in host.disk.files.items() if inode and "/" in name
-            }
+            files = (name.partition("/") for name, inode in host.disk.files.items() if inode)
+            kept = {folder for folder, _, name in files if name == IDENTITY}  # one without an id must stay
             for directory in sorted(kept - {METADATA}):
                 topic, _, index = directory.rpartition("-")
                 found = node.image.topic(topic) if index.isdecimal() else None

@@ -96,14 +96,15 @@ class TieringOracle:
         """Yield what the brokers have yet to do."""
         named: set[str] = set()
         for host in self._world.hosts:
-            node, process = node_on(host), host.process
+            node = node_on(host)
             service = None if node is None else services_of(node.context)["tiering"]
-            if node is None or process is None or service is None:
+            if node is None or service is None:
                 continue
+            wall_ms = node.context.router.stages.now.wall  # not its host's, if that clock is outvoted
             for partition, archiver in service.archivers.items():
                 extents = archiver.extents
                 named.update(extents.at(index).object_id.name for index in range(len(extents)))
-                if partition.log.remote is None or archiver.lag(process.now.wall).size_bytes:
+                if partition.log.remote is None or archiver.lag(wall_ms).size_bytes:
                     yield Violation("TI6", f"{host.name} does not upload {partition.log.directory}")
             files = [
                 name for name, inode in host.disk.files.items() if inode and name.startswith(f"{KEPT}-0/")

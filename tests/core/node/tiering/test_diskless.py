@@ -249,6 +249,20 @@ def test_a_damaged_cache_is_rebuilt():
     assert world.read() == [*VALUES, b"12"]
 
 
+def test_a_bundle_that_is_committed_after_the_rebuild_is_served_and_freed():
+    world = Diskless()
+    world.stalled = []
+    world.send(batch(0))
+    world.wait(500)
+    world.log.mark_damaged()
+    world.wait(1000)
+    world.unstall()
+    world.wait(1000)
+    assert world.read() == VALUES[:1]
+    world.wait(UPLOAD_MS + 5000)
+    assert world.bundles == []
+
+
 @pytest.mark.parametrize("asks", ["write", "gap", "fetch"])
 def test_a_deposed_leader_confirms_nothing(asks):
     world = Diskless()

@@ -16,8 +16,9 @@ from rafka.core.node.tiering.diskless.writer import BundleWriter
 from rafka.core.node.tiering.service import MS, VISIT_NS, TieringService
 from rafka.core.replication.leader import STALLED_NS, StoreCommits
 from rafka.core.replication.partition import Partition
+from rafka.core.store.bundles import BundlePiece
 from rafka.core.sweep import Sweep
-from rafka.core.types import MonoNs, Now
+from rafka.core.types import MonoNs, Now, Uuid
 
 
 class DisklessService:
@@ -152,10 +153,14 @@ class DisklessService:
         self._tail_bytes[partition] = partition.log.size_bytes
         self._node.apply_role(partition, now)
 
-    def _refused(self, partition: Partition) -> None:
+    def _refused(self, piece: BundlePiece) -> None:
         """Another leader has opened the list, or a bundle of an earlier replay has been committed after all."""
-        partition.stored = None
-        self.on_leadership(partition)
+        partition = (self._node.partitions.by_id(Uuid(piece.topic_id)) or {}).get(piece.partition)
+        if partition is not None and partition.leader_epoch == piece.leader_epoch:
+            partition.stored = None
+            if partition in self.replays:
+                self.replays.pop(partition).close()
+            self.on_leadership(partition)
 
     # ---- extents -------------------------------------------------------------------------------------
 

@@ -48,7 +48,7 @@ class _Bundle:
 
 @mutable(repr=False)
 class BundleWriter:
-    """on_stored: takes a partition and the size of its committed piece. on_refused: takes one that cannot go on."""
+    """on_stored: takes a partition and the size of its committed piece. on_refused: a piece whose log cannot go on."""
 
     out: Outbox
     client: ExtentClient
@@ -56,7 +56,7 @@ class BundleWriter:
     interval_ns: int
     bytes_max: int
     on_stored: Callable[[Partition, int, Now], None]
-    on_refused: Callable[[Partition], None]
+    on_refused: Callable[[BundlePiece], None]
     puts: int = 0
     _home: bytes = b""
     _generation: int = 0
@@ -180,9 +180,11 @@ class BundleWriter:
         self._failures = 0
         for (partition, stored, piece), is_accepted in zip(bundle.pieces, response.extents, strict=True):
             if partition.stored is not stored:
+                if is_accepted and piece.size_bytes:  # a rebuild in the same epoch may have missed it
+                    self.on_refused(piece)
                 continue
             if not is_accepted:
-                self.on_refused(partition)
+                self.on_refused(piece)
                 continue
             stored.end_offset, stored.proven_ns = piece.end_offset, bundle.sent_ns
             if partition.log.durable_offset == stored.end_offset and not stored.is_doubted:
