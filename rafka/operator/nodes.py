@@ -97,12 +97,12 @@ class NodesPass:
         yield from objects.ensure(api, manifests.identity(cluster, known), stored)
         self.fields["clusterId"] = known.cluster_id
         goal = goal_of(cluster, nodes, pods, claims, spreads=spread < cluster.spec.nodes)
-        is_open = disruption_refusal(goal, facts) is None
+        step, is_open = next_step(goal, facts), disruption_refusal(goal, facts) is None
         budget = yield from objects.read_own(api, cluster, "PodDisruptionBudget")
         # A pod that has crashed uses up an open budget, so Kubernetes then lets only that pod go.
         may_evict = is_open or any(is_only_trouble(goal, facts, node) for node in _crashed(pods))
+        may_evict &= not _is_shrinking(step, nodes, pods)
         yield from objects.ensure(api, manifests.disruption_budget(cluster, is_open=may_evict), budget)
-        step = next_step(goal, facts)
         if step is None:
             self.fields["spreadOverNodes"] = cluster.spec.nodes
             state = yield from self._share_settings(settings)
@@ -249,6 +249,12 @@ def _crashed(pods: Mapping[int, ApiObject]) -> list[int]:
     """Return the nodes that are down although their pods have started. No budget holds back a pending pod."""
     started = {node: one for node, one in pods.items() if at(one, "status", "phase") == "Running"}
     return [node for node, one in started.items() if state_of(one) is NodeProcessState.DOWN]
+
+
+def _is_shrinking(step: NodeStep | None, nodes: ApiObject, pods: Iterable[int]) -> bool:
+    """Whether a pod is, or will be, beyond the StatefulSet's number. A budget would count it in place of another."""
+    is_stop = step is not None and step.action is NodeAction.STOP
+    return is_stop or any(node >= nodes["spec"]["replicas"] for node in pods)
 
 
 def goal_of(

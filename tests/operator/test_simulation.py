@@ -179,6 +179,25 @@ def test_a_crashed_pod_opens_no_budget_that_others_need():
     site.until(lambda: site.get("PodDisruptionBudget", "shop")["spec"]["maxUnavailable"] == 0, "its closing")
 
 
+@pytest.mark.parametrize("is_crashed", [True, False])
+def test_a_pod_that_is_scaled_away_does_not_count_for_the_budget(is_crashed):
+    """The StatefulSet's controller is slow to end it, and two drains ask meanwhile."""
+    site = SimSite(1)
+    scenarios.begin(site, nodes=4)
+    site.stop_load()
+    delete = site.model.delete
+    site.model.delete = lambda one: None if one["metadata"]["name"] == "shop-3" else delete(one)
+    site.edit_cluster(nodes=3)
+    site.until(lambda: all(3 not in one.replicas for one in site.facts().partitions), "the moves")
+    if is_crashed:
+        site.kubelet.crash(0)
+        site.kubelet.containers[0].starts_ns = 1 << 62
+    site.until(lambda: site.get("StatefulSet", "shop")["spec"]["replicas"] == 3, "the StatefulSet to shrink")
+    for _ in range(50):
+        assert [site.evict("shop-1"), site.evict("shop-2")].count(200) <= (not is_crashed)
+        site.world.pass_time(200)
+
+
 def test_a_single_broken_node_holds_up_no_drain():
     site = SimSite(1)
     site.create_cluster(nodes=1, image=BROKEN_IMAGE)
