@@ -84,6 +84,7 @@ OURS: dict[str, list[Json]] = {
         {"name": "MissingStart", "type": "int64", "tag": 10_001, "versions": "2+", "ignorable": True},
         {"name": "MissingEnd", "type": "int64", "tag": 10_002, "versions": "2+", "ignorable": True},
     ],
+    "DescribeUserScramCredentialsRequest": [{"name": "WithSalts", "type": "bool", "tag": 10_000}],
     "FetchRequest.FetchPartition": [
         {"name": "Verify", "type": "bool", "tag": 10_000, "versions": "12+", "ignorable": True}
     ],

@@ -83,7 +83,7 @@ def observe_contents(
         cluster=(yield from read("cluster", wanted.cluster, _cluster(), {})),
         tenants=(yield from read("tenant", wanted.tenants, _tenants(), {})),
         topics=(yield from read("topic", wanted.topics, _topics(metadata, wanted, is_whole), {})),
-        users=(yield from read("user", wanted.users, _users(salts), {})),
+        users=(yield from read("user", wanted.users, _users(wanted, salts), {})),
         acls=(yield from read("acl", wanted.acls or wanted.users, _acls(), frozenset())),
         quotas=(yield from read("quota", wanted.quotas or wanted.users, _quotas(), {})),
         mirrors=(yield from read("mirror", wanted.mirrors, _mirrors(cluster), {})),
@@ -200,9 +200,12 @@ def _mirrors(cluster: NetworkClient) -> Steps[Mapping[str, ObservedMirror]]:
     return {one.name: ObservedMirror(one.state, one.settings) for one in found if one.revision >= 0}
 
 
-def _users(salts: dict[tuple[str, str], bytes]) -> Steps[Mapping[str, tuple[str, ...]]]:
-    """Return each user's mechanisms, and fill `salts`."""
-    request = DescribeUserScramCredentialsRequest(users=None)
+def _users(
+    wanted: WantedContents, salts: dict[tuple[str, str], bytes]
+) -> Steps[Mapping[str, tuple[str, ...]]]:
+    """Return each user's mechanisms, and fill `salts` if a wanted user has one."""
+    with_salts = any(one.salt for one in wanted.users.values())
+    request = DescribeUserScramCredentialsRequest(users=None, with_salts=with_salts)
     answer = yield from call(request, DescribeUserScramCredentialsResponse)
     check(answer.error_code, "users", answer.error_message)
     found = credentials_by_user(answer)

@@ -24,17 +24,20 @@ class UserName(Message):
 
 
 class DescribeUserScramCredentialsRequest(Message):
-    __slots__ = ("users",)
+    __slots__ = ("users", "with_salts")
     API_KEY: ClassVar[int] = 50
     VERSIONS = range(0, 1)
     FLEXIBLE_FROM = 0
     SCHEMA: ClassVar[Schema] = (
         ("users", "[]struct", UserName, "0+", "0+", "", (), False),
+        ("with_salts", "bool", None, "0+", "", "10000:0+", False, False),
     )
 
     def __init__(
         self,
         *,
         users: list[UserName] | None | Unset = UNSET,
+        with_salts: bool = False,
     ) -> None:
         self.users: list[UserName] | None = [] if isinstance(users, Unset) else users
+        self.with_salts: bool = with_salts

@@ -106,10 +106,14 @@ def _wrong_with(change: ScramCredentialUpsertion) -> str:
 def describe_user_scram_credentials(
     request: DescribeUserScramCredentialsRequest, context: ControllerContext
 ) -> ControllerResult:
-    """Describe the named users, or all users if the request names none. A salt is no secret: any login is told it."""
+    """Describe the named users, or all users if the request names none.
+
+    A salt is no secret, since any login is told it. It must be asked for, so other clients get what Kafka answers.
+    """
     known: dict[str, list[CredentialInfo]] = {}
     for record in scram_credentials(context.image):
-        info = CredentialInfo(mechanism=record.mechanism, iterations=record.iterations, salt=record.salt)
+        salt = record.salt if request.with_salts else b""
+        info = CredentialInfo(mechanism=record.mechanism, iterations=record.iterations, salt=salt)
         known.setdefault(record.name, []).append(info)
     results = []
     for user, count in Counter([one.name for one in request.users or ()] or list(known)).items():

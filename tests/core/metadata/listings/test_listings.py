@@ -73,6 +73,13 @@ def test_quotas_written_by_apache_kafka_are_listed():
     assert rates(("ip", ANY, None)) == []
 
 
+def test_a_salt_is_shown_only_when_asked_for():
+    world = World()
+    world.image.apply(UserScramCredentialRecord(name="a", mechanism=1, salt=b"salt"))
+    answers = [world.ask(DescribeUserScramCredentialsRequest(with_salts=one)) for one in (False, True)]
+    assert [one.results[0].credential_infos[0].salt for one in answers] == [b"", b"salt"]
+
+
 def test_scram_users_are_those_written_by_apache_kafka():
     world = World()
     assert users(world) == []
