@@ -138,16 +138,22 @@ ALERTS: Final = (
 )  # fmt: skip
 
 
-def _burning(rate: float, *windows: str) -> str:
-    """The long window proves that it matters, and the short one that it goes on. Source: Google's SRE workbook."""
+def _burning(rate: float, long: str, short: str) -> str:
+    """The long window proves that it matters, and the short one that it goes on. Source: Google's SRE workbook.
+
+    A new tenant has not filled the long window, so its bad events are also held against the present pace of events.
+    A lenient objective would have a limit above 1, which nothing reaches.
+    """
+    each = "by (job, tenant, objective)"
     return " and ".join(
-        f"rate(rafka_slo_bad_events_total{{JOB}}[{one}]) / rate(rafka_slo_events_total{{JOB}}[{one}])"
-        f" > {rate} * rafka_slo_budget_ratio{{JOB}}"
-        for one in windows
+        f"sum {each} (rate(rafka_slo_bad_events_total{{JOB}}[{bad}]))"
+        f" / sum {each} (rate(rafka_slo_events_total{{JOB}}[{whole}]))"
+        f" > clamp_max({rate} * min {each} (rafka_slo_budget_ratio{{JOB}}), 0.9)"
+        for bad, whole in ((long, long), (long, "5m"), (short, short))
     )
 
 
-_FAST = _burning(14.4, "1h", "5m")
+_FAST, _STEADY, _SLOW = _burning(14.4, "1h", "5m"), _burning(6, "6h", "30m"), _burning(1, "3d", "6h")
 _BURNS = (
     "{{ if $labels.tenant }}Tenant {{ $labels.tenant }}{{ else }}The cluster{{ end }}"
     " burns its {{ $labels.objective }} budget"
@@ -157,13 +163,25 @@ _SEE_REPORT = "`rafka slo report` shows what is left, and the probe's log output
 SLO_ALERTS: Final = (
     AlertRule("RafkaBudgetBurningFast", _FAST, "2m", "critical", f"{_BURNS} fast.", _SEE_REPORT),
     AlertRule(
-        "RafkaBudgetBurningSteadily", f"({_burning(6, '6h', '30m')}) unless ({_FAST})", "15m", "warning",
+        "RafkaBudgetBurningSteadily", f"({_STEADY}) unless ({_FAST})", "2m", "warning",
         f"{_BURNS} steadily.", _SEE_REPORT,
+    ),
+    AlertRule(
+        "RafkaBudgetBurningSlowly", f"({_SLOW}) unless ({_STEADY}) unless ({_FAST})", "15m", "warning",
+        f"{_BURNS} faster than it may.", _SEE_REPORT,
     ),
     AlertRule(
         "RafkaProbeNotRecording", "rafka_slo_unrecorded_seconds{JOB} > 900", "1m", "warning",
         "The probe " + _NODE + " has stored no measurement for {{ $value | humanizeDuration }}.",
         "Its log output says why. Do not restart it during an outage: its measurements wait in memory.",
+    ),
+    AlertRule(  # service discovery drops a target that has gone, so RafkaDown does not see it
+        "RafkaProbeGone",
+        "count by (job) (last_over_time(rafka_slo_unrecorded_seconds{JOB}[1d]))"
+        " unless on (job) (rafka_slo_unrecorded_seconds{JOB} or up{JOB} == 0)",
+        "15m", "warning",
+        "No probe runs any more.",
+        "Start `rafka slo probe` again. Time without it counts as unknown, and never as available.",
     ),
 )  # fmt: skip
 """The rules on the metrics of `rafka slo probe`."""
