@@ -6,8 +6,10 @@ A subject is a tenant or the whole cluster. In each round it is available, down 
 import json
 from collections.abc import Mapping, Sequence
 from fractions import Fraction
+from functools import lru_cache
 from typing import Final, TypeAlias
 
+from rafka.core.config.security.tenants import wrong_with_tenant
 from rafka.core.shape import field, value
 
 CLUSTER: Final = ""
@@ -96,6 +98,12 @@ def measurements_in(record: bytes) -> Measurements | None:
             )
             for one in fields["rounds"]
         ]
+        "".join(why for one in rounds for why in one.down).encode()  # JSON allows half a character
     except (ValueError, LookupError, TypeError, AttributeError, OverflowError, RecursionError):
         return None
-    return Measurements(subjects, rounds)
+    return Measurements(subjects, rounds) if all(map(_are_subjects, subjects.values())) else None
+
+
+@lru_cache(1024)
+def _are_subjects(names: tuple[str, ...]) -> bool:
+    return not any(name != CLUSTER and wrong_with_tenant(name) for name in names)

@@ -23,6 +23,7 @@ from rafka.core.api.create_partitions_response import CreatePartitionsResponse
 from rafka.core.api.elect_leaders_request import ElectLeadersRequest, TopicPartitions
 from rafka.core.api.elect_leaders_response import ElectLeadersResponse
 from rafka.core.api.metadata_response import MetadataResponse, MetadataResponsePartition
+from rafka.core.config.security.tenants import wrong_with_tenant
 from rafka.core.config.topic import NEVER
 from rafka.core.metadata.topics.names import MEASUREMENTS_TOPIC, PROBE_TOPIC
 from rafka.core.shape import value
@@ -75,7 +76,8 @@ def survey_cluster(cluster: NetworkClient) -> Steps[ClusterSurvey]:
     leaders: dict[str, set[int]] = {CLUSTER: set()}
     stuck: dict[str, str] = {}
     for name, one in places:
-        tenants = [tenant_name(prefix)] if (prefix := prefix_of(name)) else []
+        tenant = tenant_name(prefix) if (prefix := prefix_of(name)) else ""
+        tenants = [] if wrong_with_tenant(tenant) else [tenant]  # Apache Kafka reserves no prefix
         why = ""
         if one.leader_id < 0:
             why = f"{name}-{one.partition_index} has no leader"

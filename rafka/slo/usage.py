@@ -8,6 +8,7 @@ import json
 from collections import Counter, defaultdict
 from typing import Final, NamedTuple
 
+from rafka.core.config.security.tenants import wrong_with_tenant
 from rafka.slo.report import DAY_MS
 
 TOTALS: Final = ("produced_bytes", "fetched_bytes", "requests")
@@ -51,6 +52,8 @@ class UsageLedger:
             fields = json.loads(record)
             name, now = str(fields["tenant"]), {key: int(fields[key]) for key in _NUMBERS}
         except (ValueError, LookupError, TypeError, OverflowError, RecursionError):
+            name, now = "", {}
+        if wrong_with_tenant(name):  # a spreadsheet would run a name that is a formula
             self.unreadable += 1
             return
         time_ms, run = now["time_ms"], (now["broker"], now["since_ms"])

@@ -85,6 +85,7 @@ def test_from_the_probe_to_the_page(tmp_path):
             pytest.approx(3_600_000, abs=60_000),
             0,
         )
+        assert re.findall(r"no measurement of a tenant (\w+)", run(*words).stderr) == ["gone"]
         assert "acme" in run(*words, "--tenant", "acme", "--html", tmp_path / "page.html").stdout
         page = (tmp_path / "page.html").read_text("utf-8")
         charts = [ET.fromstring(one) for one in re.findall("<svg.*?</svg>", page)]

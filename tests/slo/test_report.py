@@ -97,6 +97,10 @@ def test_foreign_records_are_counted():
         ledger.add(one)
         bill.add(one)
     assert (ledger.unreadable, bill.unreadable) == (6, 6)
+    ledger.add(record(0, 1, names=("", "<b>")))
+    ledger.add(record(0, 1, down=("",)).replace(b"why", rb"\ud800"))
+    bill.add(used(0, 5).replace(b"acme", b"=1+1"))
+    assert (ledger.unreadable, bill.unreadable, bill.used) == (8, 7, {})
 
 
 def used(hour, produced, since=0, tenant=1, broker=1, stored=10):

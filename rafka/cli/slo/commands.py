@@ -136,6 +136,9 @@ def report(
     if ledger.unreadable:
         click.echo(f"warning: left out {counted(ledger.unreadable, 'record')} that no probe wrote", err=True)
     levels = ledger.levels(wanted, tenants)
+    for one in levels:
+        if one.subject and not (one.whole.available_ms or one.whole.down_ms):
+            click.echo(f"warning: there is no measurement of a tenant {one.subject} in this period", err=True)
     if html is not None:
         html.write_text(report_page(ledger, levels), "utf-8")
     show_levels(ledger, levels, as_json=as_json)

@@ -16,6 +16,7 @@ body { font: 15px/1.5 system-ui, sans-serif; max-width: 900px; margin: 2em auto;
 section { break-inside: avoid; margin-top: 2.5em } figure { margin: 1em 0 } svg { width: 100% }
 .wide { overflow-x: auto } table { border-collapse: collapse; width: 100%; font-variant-numeric: tabular-nums }
 th, td { text-align: left; padding: .3em .8em .3em 0; border-bottom: 1px solid #8884 } a { color: inherit }
+td { white-space: nowrap } section td:last-child { white-space: normal; overflow-wrap: anywhere }
 text { font-size: 12px; fill: currentColor } .axis { stroke: #8886 }
 .limit { stroke: var(--bad); stroke-dasharray: 5 4 }
 .available, .met { color: var(--good) } .down, .missed { color: var(--bad) } .unknown { color: var(--dim) }
@@ -31,7 +32,8 @@ def report_page(ledger: LevelLedger, levels: Sequence[ServiceLevel]) -> str:
     )
     parts = [
         '<!doctype html><html lang="en"><meta charset="utf-8"><meta name="viewport" content="width=device-width">',
-        f"<title>Service levels</title><style>{STYLE}</style><h1>Service levels</h1><p>{period_text(ledger)}</p>",
+        f"<title>Service levels</title><style>{STYLE}</style>",
+        f"<main><h1>Service levels</h1><p>{period_text(ledger)}</p>",
         _table((one.replace("_", " ") for one in COLUMNS), rows),
         "<p>A time without measurements is unknown, and never counts as available.",
         "An objective is met only if it would be so with all unknown time as downtime.</p>",
@@ -42,13 +44,13 @@ def report_page(ledger: LevelLedger, levels: Sequence[ServiceLevel]) -> str:
             *_section(ledger, level),
             "</section>",
         ]
-    return "\n".join([*parts, "</html>", ""])
+    return "\n".join([*parts, "</main></html>", ""])
 
 
 def _table(columns: Iterable[str], rows: Iterable[Iterable[str]]) -> str:
     head = "".join(f"<th>{one}</th>" for one in columns)
     body = "".join(f"<tr>{''.join(f'<td>{cell}</td>' for cell in row)}</tr>" for row in rows)
-    return f'<div class="wide"><table><tr>{head}</tr>{body}</table></div>'
+    return f'<div class="wide" tabindex="0"><table><tr>{head}</tr>{body}</table></div>'
 
 
 class _BarChart:
