@@ -128,7 +128,7 @@ class BackupReader(ReadWriteRunner):
 
 def point_at(catalogue: Catalogue, at_ms: int | None) -> PointId:
     """Return the last restore point up to a time. Raises BackupError."""
-    point = catalogue.points[-1] if at_ms is None else catalogue.at(at_ms)
+    point = catalogue.at(at_ms)
     if point is None:
         first = iso(catalogue.points[0].time_ms)
         raise BackupError(f"no restore point is as old as {iso(at_ms)}: the first is of {first}")

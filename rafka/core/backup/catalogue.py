@@ -19,9 +19,15 @@ class Catalogue:
     chains: list[ChainId]
     points: list[PointId]
 
-    def at(self, time_ms: int) -> PointId | None:
-        """Return the last restore point that has nothing from after a time."""
-        return next((one for one in reversed(self.points) if one.time_ms <= time_ms), None)
+    def at(self, time_ms: int | None) -> PointId | None:
+        """Return the last restore point that has nothing from after a time; without a time, the last of all.
+
+        A chain's first point is cut before its full copy, during which the chain before it has gone on.
+        """
+        found = [one for one in self.points if time_ms is None or one.time_ms <= time_ms][-2:]
+        if len(found) == 2 and not found[1].number and found[0].time_ms > found[1].time_ms:
+            return found[0]
+        return found[-1] if found else None
 
 
 def read_sources() -> Script[list[str]]:

@@ -19,6 +19,7 @@ ROOT: Final = "backups"
 CHAINS, POINTS, DATA, SEGMENTS, PINS = "chains", "points", "data", "segments", "pins"
 CHAIN: Final = re.compile(r"(\d{8})-(\d{13})-[0-9a-f]{8}")
 SOURCE: Final = re.compile(r"[0-9a-f]{16}")
+_BUNDLE: Final = re.compile(rf"{ROOT}/\w+/{DATA}/[\w-]+/([0-9a-f]{{16}})")
 _POINT: Final = re.compile(rf"{ROOT}/(\w+)/{POINTS}/([\w-]+)/(\d{{10}})-(\d{{13}})-([0-9a-f]{{8}})")
 
 
@@ -88,6 +89,12 @@ def chain_of(name: str) -> ChainId | None:
     """Return the chain of an object; None if it is of none."""
     parts = name.split("/")
     return ChainId(parts[1], parts[3]) if len(parts) > 3 and CHAIN.fullmatch(parts[3]) else None
+
+
+def bundle_of(name: str) -> int | None:
+    """Return the nonce of a bundle; None if the name is no bundle's."""
+    parts = _BUNDLE.fullmatch(name)
+    return None if parts is None else int(parts[1], 16)
 
 
 def point_of(name: str) -> PointId | None:

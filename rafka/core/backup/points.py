@@ -71,6 +71,11 @@ class PointHead(NamedTuple):
         start = _HEAD_BYTES + self.fields.pieces_bytes
         return range(start, start + self.fields.segments_bytes, _PAGE_BYTES + 4)
 
+    def read_pieces(self) -> Script[list[CopiedPiece]]:
+        """Return its own pieces. Raises BackupError."""
+        size_bytes, crc = self.fields.pieces_bytes, self.fields.pieces_crc
+        return pieces_in((yield from self.read(_HEAD_BYTES, size_bytes, lambda one: crc32c(one) == crc)))
+
     def read_segments(self, position: int) -> Script[bytes]:
         """Return the rows of a page. Raises BackupError."""
         length = min(_PAGE_BYTES + 4, self.segment_pages.stop - position)
@@ -114,10 +119,7 @@ def read_head(point: PointId) -> Script[PointHead]:
 def read_pieces(point: PointId) -> Script[tuple[list[CopiedPiece], PointId | None]]:
     """Return a point's own pieces, and its parent. Raises BackupError."""
     head = yield from read_head(point)
-    rows = yield from head.read(
-        _HEAD_BYTES, head.fields.pieces_bytes, lambda one: crc32c(one) == head.fields.pieces_crc
-    )
-    return pieces_in(rows), head.parent
+    return (yield from head.read_pieces()), head.parent
 
 
 def read_state(point: PointId) -> Script[PointState]:

@@ -24,7 +24,7 @@ from rafka.core.backup.reads import (
     read_checked,
     read_until,
 )
-from rafka.core.backup.rows import Cut, LogKey, segments_from_last
+from rafka.core.backup.rows import SEGMENT_BYTES, Cut, LogKey, segments_from_last
 from rafka.core.effects import OBJECTS_MAX, GetObject, PutObject
 from rafka.core.events import Entry
 from rafka.core.grouping import grouped
@@ -44,6 +44,7 @@ _ENTRY: Final = Struct(">Q")
 _NAME: Final = re.compile(rf"{ROOT}/\w+/{SEGMENTS}/([0-9a-f]{{16}})/.*-([0-9a-f]{{8}})")
 _LISTED: Final = Struct(">60x4s32x4s")
 """Of an extent's row: the number of its maker, and its nonce."""
+_LISTED_ROW: Final = Struct(f">{SEGMENT_BYTES - _LISTED.size}x{_LISTED.format[1:]}")
 
 
 def read_extents(point: PointId, cuts: Iterable[Cut]) -> Script[ExtentsByLog]:
@@ -126,6 +127,17 @@ def begin_chain(chain: ChainId, before: ChainId | None, spare: ExtentsByLog) -> 
     return spare if spare and before in (yield from _markers(chain.source)) else {}
 
 
+def segment_id(name: str) -> int | None:
+    """Return what a marker lists for an object; None if it is no segment."""
+    parts = _NAME.fullmatch(name)
+    return None if parts is None else int(parts[1][:8] + parts[2], 16)
+
+
+def segment_ids(rows: bytes) -> bytes:
+    """Return what a marker lists for a point's rows of segments."""
+    return b"".join(itertools.chain.from_iterable(_LISTED_ROW.iter_unpack(rows)))
+
+
 def read_pins(source: str) -> Script[list[str]]:
     """Return the names of the pins of a backup. Raises BackupError."""
     return [one.name for one in (yield from page_of(f"{ROOT}/{source}/{PINS}", ""))]
@@ -144,7 +156,7 @@ def collect_segments(source: str) -> Script[None]:
             if chain not in read:
                 yield from _add_listed(marker, listed)
                 read.add(chain)
-        doomed = [parts[0] for parts in others if int(parts[1][:8] + parts[2], 16) not in listed]
+        doomed = [parts[0] for parts in others if segment_id(parts[0]) not in listed]
         if doomed and (yield from read_pins(source)):
             return
         yield from delete(doomed)

@@ -10,9 +10,10 @@ from collections.abc import Callable
 from typing import Final
 
 from rafka.core.api.back_up_logs_request import BackUpLogsRequest
+from rafka.core.backup.inventory import Inventory
 from rafka.core.backup.names import ChainId, PointId
 from rafka.core.backup.points import PointState, encode_point
-from rafka.core.backup.reads import BackupError, ensure_stored
+from rafka.core.backup.reads import BackupError, DamagedBackup, ensure_stored
 from rafka.core.backup.rows import (
     OUTDATED,
     CopiedPiece,
@@ -24,7 +25,7 @@ from rafka.core.backup.rows import (
     wanted_rows,
 )
 from rafka.core.backup.segments import ExtentsByLog
-from rafka.core.effects import PutObject
+from rafka.core.effects import GetObject, PutObject
 from rafka.core.events import PeerEvent, Unanswered
 from rafka.core.node import channels
 from rafka.core.node.backup.chain_segments import ChainSegments
@@ -41,7 +42,10 @@ PARTITIONS_MAX: Final = 5_000
 
 
 class ChainWriter:
-    """on_attempt: takes the writer after each attempt. point: the last one stored. problem: of the last attempt."""
+    """on_attempt: takes the writer after each attempt. point: the last one stored. problem: of the last attempt.
+
+    is_orphaned: the store no longer has `point`, so nothing can build on it.
+    """
 
     def __init__(
         self,
@@ -58,6 +62,8 @@ class ChainWriter:
         self.point: PointId | None = None
         self.progress: dict[LogKey, CopyProgress] = {}
         self.problem = ""
+        self.is_orphaned = False
+        self.inventory = Inventory()
         self._segments = ChainSegments(node.brokers, chain, self._segments_changed, spare)
         self._session = self._pieces_bytes = 0
         self._pieces = bytearray()
@@ -206,8 +212,11 @@ class ChainWriter:
         segments, taken = self._segments.rows, len(self._segments.rows)
         parts = encode_point(point, self.point, bytes(self._pieces), segments, state)
         try:
+            if self.point is not None:
+                ensure_stored((yield GetObject(self.point.name, 0, 1)))
             ensure_stored((yield PutObject(point.name, parts)))
         except BackupError as error:
+            self.is_orphaned = self.point is not None and isinstance(error, DamagedBackup)
             return str(error)
         self.point, self._pieces = point, bytearray()
         self._segments.rows, self._segments.spare = self._segments.rows[taken:], {}

@@ -2,7 +2,7 @@
 
 Its state comes from the store alone. Nothing keeps a second coordinator out, because two do no harm: each point
 names its parent, and `backup/catalogue.py` deletes safely whatever the others do. A new chain takes over once it has
-its first point. Until then the old one goes on.
+its first point. Until then the old one goes on, unless it has lost an object.
 """
 
 from typing import Final
@@ -32,7 +32,10 @@ FAILURES_REPORTED: Final = 6
 
 @mutable(repr=False)
 class BackupCoordinator:
-    """writer: of the chain with the last point. full: of a chain that has none yet. since_ms: when it began."""
+    """writer: of the chain with the last point. full: of a chain that has none yet.
+
+    since_ms: when it began, or lost its last point.
+    """
 
     node: NodeContext
     cluster_id: str
@@ -45,6 +48,11 @@ class BackupCoordinator:
     _erasures_begun: dict[ChainId, dict[Uuid, int]] = field(factory=dict)
     """The same for each writer's last attempt."""
     _store_problem: str = ""
+    _damage: str = ""
+    """What the last chain has lost, until another point is stored."""
+    _damaged: ChainId | None = None
+    _beyond_ms: int = -1
+    """The time of the last point of the chain before the writer's."""
     _has_listed: bool = False
     _chains: int = 0
     """The highest known number of a chain."""
@@ -58,13 +66,16 @@ class BackupCoordinator:
     @property
     def point_ms(self) -> int:
         """The time of the last restore point; -1: none is known."""
-        return -1 if self.writer is None or self.writer.point is None else self.writer.point.time_ms
+        point = None if self.writer is None else self.writer.point
+        if point is None:
+            return -1
+        return point.time_ms if point.number else max(point.time_ms, self._beyond_ms)
 
     @property
     def problem(self) -> str:
         """Why the last attempt at a restore point, a full copy or a deletion has failed; empty: none has."""
         problems = [one.problem for one in (self.writer, self.full) if one is not None]
-        return next(filter(None, [*problems, self._store_problem]), "")
+        return next(filter(None, [*problems, self._store_problem, self._damage]), "")
 
     @property
     def _list_at(self) -> int:
@@ -145,7 +156,20 @@ class BackupCoordinator:
         self._has_listed, retention_ms = True, self._setting(BACKUP_RETENTION)
         yield from expire(catalogue, now.wall - retention_ms)
         yield from collect_segments(self.source)
-        self._listed_at = now.mono
+        if (writer := self.writer) is not None and writer.point is not None:
+            try:
+                yield from writer.inventory.check(writer.point)
+            except DamagedBackup as error:
+                self._damaged = writer.chain
+                self._give_up(writer, str(error), now)
+        self._listed_at = now.mono if self._has_listed else None
+
+    def _give_up(self, writer: ChainWriter, damage: str, now: Now) -> None:
+        """Go on from what the store has now."""
+        self.node.out.note("error", "backup damaged", reason=damage)
+        if writer is self.writer:
+            self.writer, self._damage, self.since_ms = self._drop(writer), damage, now.wall
+            self._has_listed, self._listed_at = False, None
 
     def _is_superseded(self, writer: ChainWriter, catalogue: Catalogue) -> bool:
         """Return whether another coordinator has deleted a writer's chain, or has completed a later one."""
@@ -157,8 +181,10 @@ class BackupCoordinator:
     def _last_point(self, catalogue: Catalogue) -> Script[tuple[PointId, list[Cut]] | None]:
         """Return the point to go on from. Without one, a new chain begins."""
         point = max(catalogue.points, default=None)
+        if point is None or point.chain == self._damaged:
+            return None
         try:
-            return None if point is None else (point, (yield from read_state(point)).cuts)
+            return point, (yield from read_state(point)).cuts
         except DamagedBackup as error:
             self.node.out.note("error", "backup damaged", reason=str(error))
             return None
@@ -192,13 +218,18 @@ class BackupCoordinator:
         next(one for one in (self.writer, self.full) if one is not None and one.chain == chain).attempt(now)
 
     def _attempted(self, writer: ChainWriter, now: Now) -> None:
+        if writer.is_orphaned:
+            self._give_up(writer, writer.problem, now)
+            self.check(now)
+            return
         began, failures = self._attempts[writer.chain]
         failures = failures + 1 if writer.problem else 0
         self._attempts[writer.chain] = began, failures
         self._report(failures, writer.problem)
         if not writer.problem:
-            self.erasures = self._erasures_begun[writer.chain]
+            self.erasures, self._damage = self._erasures_begun[writer.chain], ""
         if writer is self.full and writer.point is not None:
+            self._beyond_ms = self.point_ms
             self._drop(self.writer)
             self.writer, self.full = writer, None
             self.node.out.note("info", "full backup done", source=self.source, bytes=writer.copied_bytes)
