@@ -4,6 +4,7 @@ from typing import Any
 
 from rafka.core.backup import catalogue, segments
 from rafka.core.backup.log_files import LogFiles
+from rafka.core.backup.names import CHAINS
 from rafka.core.backup.reads import BackupError
 from rafka.core.coordinator.extents import shard
 from rafka.core.machine import bind
@@ -22,7 +23,7 @@ from rafka.sim.zoo.registry import Plant, family
 BUGS, bug = family("backup", "backup")
 
 
-@bug("BU01", "here", "logs are cut while transactions commit", "BK1", "BK2", faults=("disk.slow",))
+@bug("BU01", "here", "logs are cut while transactions commit", "BK1", "BK2", nodes=3)
 def _cuts_freely(plant: Plant) -> None:
     plant.replace_result(cutter.Cutter, "_is_committing", lambda *_: False)
     plant.replace_result(cutter.Cutter, "_count", lambda *_: 0)
@@ -89,6 +90,7 @@ def _expires_early(plant: Plant) -> None:
     "a restored cluster goes on with the producer ids and the backup of its origin",
     "RS1",
     "RS3",
+    "TX2",
     "BK2",
     "BK7",
 )
@@ -147,6 +149,33 @@ def _ignores_commits(plant: Plant) -> None:
     _delay(plant, BackupStep.RECORDS)
     plant.replace_result(cutter.Cutter, "_count", lambda *_: 0)
     plant.patch(cutter.Cutter, "holds", lambda *_: False)
+
+
+@bug("BU13", "kafka#14349", "a chain's objects are deleted before its marker", "BK5")
+def _unlists_last(plant: Plant) -> None:
+    def delete(original: Any, names: list[str]) -> Script[None]:
+        others = [name for name in names if f"/{CHAINS}/" not in name]
+        if others != names:
+            plant.hit()
+        yield from original(others)
+
+    plant.patch(catalogue, "delete", delete)
+
+
+@bug(
+    "BU14",
+    "inkless#715",
+    "the segments that no chain names any more stay in the store",
+    "BK6",
+    faults=("store.cut",),
+)
+def _keeps_segments(plant: Plant) -> None:
+    def delete(_original: Any, names: list[str]) -> Script[None]:
+        if names:
+            plant.hit()
+        yield from ()
+
+    plant.patch(segments, "delete", delete)
 
 
 def _delay(plant: Plant, step: BackupStep) -> None:
