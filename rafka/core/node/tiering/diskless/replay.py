@@ -86,6 +86,13 @@ class TailReplay:
         is_ready = self._is_emptied and log.durable_offset == log.log_end_offset and log.refuses(now) is None
         return bool(self.pieces) and is_ready and self.is_current and now.mono >= self._retry_at
 
+    @property
+    def is_writing(self) -> bool:
+        """Whether it waits only for the disk. A round without it would have to be read again."""
+        log = self.partition.log
+        is_behind = self._is_emptied and log.durable_offset < log.log_end_offset and log.failed is None
+        return bool(self.pieces) and is_behind and self.is_current
+
     def advance(self, now: Now) -> bool:
         """Begin the next step, unless that is a round. Return whether the log is complete."""
         log, tail = self.partition.log, self.tail
@@ -243,7 +250,7 @@ class BundleReader:
     _done_bytes: int = 0
     """Of the piece that is being appended."""
     _unanswered: int = 0
-    _appends: Sweep[TailReplay] = field(init=False)
+    _appends: Sweep[int] = field(init=False)
 
     def __attrs_post_init__(self) -> None:
         self._appends = Sweep(self.node.out.alarms, self._append, self._appended)
@@ -254,25 +261,35 @@ class BundleReader:
         return not self._spans
 
     def begin(self, replays: list[TailReplay]) -> None:
-        """Read the next pieces. The longest tail chooses the bundles, so that those that began later catch up."""
+        """Read the oldest bundles that any replay needs, each for all that have come to it. Late ones catch up."""
+        waiting: dict[BundleKey, list[tuple[TailReplay, int]]] = {}
+        for replay in replays:
+            waiting.setdefault(replay.pieces[0].bundle, []).append((replay, 0))
         size_bytes = 0
-        for replay in sorted(replays, key=lambda one: -len(one.pieces)):
-            assert replay.tail is not None
-            for piece in replay.pieces:
-                end, span = piece.position + piece.size_bytes, self._spans.get(piece.bundle)
-                if (span is None and len(self._spans) >= GETS_MAX) or size_bytes >= ROUND_BYTES:
-                    break
-                if span is None:
-                    name = BundleId(replay.tail.home, *piece.bundle).name
-                    span = self._spans[piece.bundle] = _Span(name, piece.position, piece.position)
-                size_bytes -= span.end - span.start
-                span.start, span.end = min(span.start, piece.position), max(span.end, end)
-                size_bytes += span.end - span.start
-                self._wanted[replay] = self._wanted.get(replay, 0) + 1
-                replay.is_busy = True
+        while waiting and len(self._spans) < GETS_MAX and size_bytes < ROUND_BYTES:
+            for replay, index in waiting.pop(min(waiting)):
+                size_bytes += self._include(replay, replay.pieces[index])
+                if index + 1 < len(replay.pieces):
+                    waiting.setdefault(replay.pieces[index + 1].bundle, []).append((replay, index + 1))
         self._unanswered = len(self._spans)
         for span in self._spans.values():
             run(_get(span), self.node.out, self._got)
+
+    def _include(self, replay: TailReplay, piece: BundlePiece) -> int:
+        """Add a replay's next piece to the round; return by how much the round has grown."""
+        assert replay.tail is not None
+        span = self._spans.get(piece.bundle)
+        if span is None:
+            name = BundleId(replay.tail.home, *piece.bundle).name
+            span = self._spans[piece.bundle] = _Span(name, piece.position, piece.position)
+        before = span.end - span.start
+        span.start, span.end = (
+            min(span.start, piece.position),
+            max(span.end, piece.position + piece.size_bytes),
+        )
+        self._wanted[replay] = self._wanted.get(replay, 0) + 1
+        replay.is_busy = True
+        return span.end - span.start - before
 
     def _got(self, _result: None, now: Now) -> None:
         self._unanswered -= 1
@@ -287,12 +304,12 @@ class BundleReader:
             self.on_idle(now)
 
     def _continue(self, now: Now) -> None:
-        """Each sweep gives the first replay a turn's worth of steps."""
-        replay, count = next(iter(self._wanted.items()))
-        self._appends.begin([replay] * count, now)
+        """A step for each piece. Large pieces need further sweeps."""
+        self._appends.begin(range(sum(self._wanted.values())), now)
 
-    def _append(self, replay: TailReplay, now: Now) -> int:
-        if replay not in self._wanted:
+    def _append(self, _step: int, now: Now) -> int:
+        replay = next(iter(self._wanted), None)
+        if replay is None:
             return 0
         data = self._checked(replay, now) if replay.is_current else None
         size_bytes, count = (0, 0) if data is None else replay.append(data[self._done_bytes :], now)

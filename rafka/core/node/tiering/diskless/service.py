@@ -141,7 +141,7 @@ class DisklessService:
         return (state.leader, state.leader_epoch) == (image.node_id, partition.leader_epoch)
 
     def _read_next(self, now: Now) -> None:
-        if self._reader.is_idle:
+        if self._reader.is_idle and not any(one.is_writing for one in self.replays.values()):
             self._reader.begin([one for one in self.replays.values() if one.wants_pieces(now)])
 
     def _lead(self, replay: TailReplay, now: Now) -> None:

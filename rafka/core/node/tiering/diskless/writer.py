@@ -60,6 +60,8 @@ class BundleWriter:
     puts: int = 0
     _home: bytes = b""
     _generation: int = 0
+    _nonce: int = 0
+    """It counts up from a random number, so that a replay can read the bundles in their order."""
     _due: dict[Partition, None] = field(factory=dict)
     _next_at: int = 0
     _failures: int = 0
@@ -100,7 +102,8 @@ class BundleWriter:
         for partition in taken:
             del self._due[partition]
         self._is_busy, self._next_at = True, now.mono + (0 if self._due else self.interval_ns)
-        identity = BundleId(self._home, self._generation, int.from_bytes(self.entropy.bytes(8)))
+        self._nonce = (self._nonce or int.from_bytes(self.entropy.bytes(8)) >> 1) + 1
+        identity = BundleId(self._home, self._generation, self._nonce)
         bundle = _Bundle(identity, len(taken))
         ScriptPool(self.out, READS_MAX).add_each(
             (self._read(bundle, one) for one in taken), bind(self._was_read, bundle)
