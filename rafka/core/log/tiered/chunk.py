@@ -68,11 +68,38 @@ class RemoteChunk:
         return None, largest
 
 
+class ReadWindow:
+    """The chunks that one fetch needs. It loads only so many that none leaves the cache before it is used up.
+
+    used_bytes: of its unfinished chunks, in memory or on their way. missing, ahead: offsets that it needs now; next.
+    """
+
+    __slots__ = ("ahead", "missing", "used_bytes")
+
+    def __init__(self) -> None:
+        self.used_bytes = 0
+        self.missing: list[tuple[RemoteReads, int]] = []
+        self.ahead: list[tuple[RemoteReads, int]] = []
+
+    def fill(self, now: Now) -> None:
+        """Begin the loads that have room, in the order of the fetch."""
+        for reader, offset in self.missing:
+            reader.load(offset, self)
+        for reader, offset in self.ahead:
+            reader.read_ahead(offset, self, now)
+
+
 class RemoteReads(Protocol):
     """Reads of a leader's records in the store."""
 
-    def peek(self, offset: int, now: Now) -> RemoteChunk | ErrorCode | None:
-        """Return the chunk of an offset if it is in memory. Otherwise load it, and then wake the fetches."""
+    def peek(self, offset: int, window: ReadWindow, now: Now) -> RemoteChunk | ErrorCode | None:
+        """Return the chunk of an offset if it is in memory, and enter it into a window."""
+
+    def load(self, offset: int, window: ReadWindow) -> None:
+        """Load the chunk of an offset if the window has room, and then wake the fetches."""
+
+    def read_ahead(self, offset: int, window: ReadWindow, now: Now) -> None:
+        """Load the chunks from an offset on while the window has room."""
 
     def has_chunk(self, offset: int) -> bool:
         """Return whether the chunk of an offset is in memory."""

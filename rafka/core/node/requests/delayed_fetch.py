@@ -26,6 +26,7 @@ from rafka.core.shape import field, mutable
 from rafka.core.types import ConnId, Now, Ticket
 
 if TYPE_CHECKING:
+    from rafka.core.log.tiered.chunk import ReadWindow
     from rafka.core.node.security.authorization.records import RecordAccess
 
 IDS_FROM = 13
@@ -134,6 +135,7 @@ class FetchAttempt:
     is_doubtful: bool = False
     """Whether a partition awaits proof that this node still leads it. The fetch is then retried soon."""
     loads: list[SliceLoad] | None = None
+    window: "ReadWindow | None" = None
 
     def load(self, partition: Partition, data: PartitionData) -> None:
         """Have a partition's slices read into memory before the response leaves."""

@@ -270,6 +270,8 @@ class FetchHandler:
 
     def _conclude(self, fetch: DelayedFetch, taken: FetchAttempt, now: Now) -> None:
         """Respond, park the fetch, or wait for its lookups."""
+        if taken.window is not None:
+            taken.window.fill(now)
         is_hopeless = fetch.missing is not None and len(fetch.missing) == len(fetch.context)
         is_enough = taken.is_urgent or taken.size_bytes >= fetch.request.min_bytes
         if fetch.lookups:

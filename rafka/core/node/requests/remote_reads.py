@@ -2,12 +2,13 @@
 
 It never waits for the object store itself. It gets the batches of a chunk that is in memory; otherwise the chunk is
 loaded, and the partition has no records until then. So a slow store delays no other partition of the same fetch, and
-a fetch that ends leaves its chunk for the next.
+a fetch that ends leaves its chunk for the next. A fetch of many partitions loads the chunks of a few at a time.
 """
 
 from rafka.core.api.fetch_request import FetchPartition
 from rafka.core.api.fetch_response import AbortedTransaction, PartitionData
 from rafka.core.errors import ErrorCode
+from rafka.core.log.tiered.chunk import ReadWindow
 from rafka.core.node.requests.delayed_fetch import DelayedFetch, FetchAttempt
 from rafka.core.node.requests.fetch_results import empty_partition, refused_partition
 from rafka.core.replication.partition import Partition
@@ -31,11 +32,13 @@ def read_remote(
     if log.remote is None:
         return data
     room = min(wanted.partition_max_bytes, limit - taken.size_bytes)
-    chunk = log.remote.reader.peek(offset, taken.at) if room > 0 or not taken.size_bytes else None
+    window = taken.window = taken.window or ReadWindow()
+    chunk = log.remote.reader.peek(offset, window, taken.at)
     if isinstance(chunk, ErrorCode):
         return refused_partition(wanted.partition, chunk)
     if chunk is not None:
         records, end = chunk.cut(offset, max(room, 0), at_least_one=not taken.size_bytes)
+        window.used_bytes -= len(chunk.data) if end == chunk.end_offset else 0
         data.records = bytearray(records) if fetch.is_native else records
         taken.is_urgent = True  # the following records need another fetch
         if data.aborted_transactions is not None and records:

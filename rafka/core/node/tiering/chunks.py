@@ -51,6 +51,7 @@ class ChunkCache:
 
     out: Outbox
     bytes_max: int
+    chunk_bytes: int
     size_bytes: int = 0
     damaged_reads: int = 0
     last_failure: str = ""

@@ -8,7 +8,7 @@ from typing import Final
 
 from rafka.core.errors import ErrorCode
 from rafka.core.log.formats.txn_index import AbortIndex
-from rafka.core.log.tiered.chunk import RemoteChunk
+from rafka.core.log.tiered.chunk import ReadWindow, RemoteChunk
 from rafka.core.log.tiered.reads import TimeResult
 from rafka.core.machine import bind
 from rafka.core.node.script_pool import ScriptPool
@@ -27,6 +27,8 @@ RETRY_NS: Final = 500_000_000
 PROBLEM_NS: Final = 300_000_000_000
 """How long a failed load is reported, unless it succeeds later."""
 CHUNKS_AHEAD: Final = 2
+CONSUMERS: Final = 8
+"""The windows of so many fetches fill the cache."""
 LOADS_MAX: Final = 64
 """For one partition, so that clients cannot queue loads without limit."""
 _GAP_MAX: Final = 1 << 30
@@ -57,20 +59,41 @@ class RemoteReader:
 
     # ---- by offset -----------------------------------------------------------------------------------
 
-    def peek(self, offset: int, now: Now) -> RemoteChunk | ErrorCode | None:
-        """Return the chunk of an offset if it is in memory. Otherwise load it, and then wake the fetches."""
+    def peek(self, offset: int, window: ReadWindow, now: Now) -> RemoteChunk | ErrorCode | None:
+        """Return the chunk of an offset if it is in memory, and enter it into a window."""
         found, end = self._cached(offset)
         if found is not None:
-            self._read_ahead(end, now)
+            window.used_bytes += len(found.data)
+            window.ahead.append((self, end))
             return found
         retry_at, error = self._failed.get(end, (0, None))
+        if end in self._loading:
+            window.used_bytes += self._size_at(offset)
+            return None
         if now.mono >= retry_at:
-            self._load(offset, end)
+            window.missing.append((self, offset))
             return None
         if error is ErrorCode.KAFKA_STORAGE_ERROR:  # clients ask again at once, and should wait then
             self._failed[end] = retry_at, None
         self.wake(self.partition, MonoNs(retry_at))
         return error
+
+    def load(self, offset: int, window: ReadWindow) -> None:
+        """Load the chunk of an offset if the window has room, and then wake the fetches."""
+        if self._has_room(window):
+            window.used_bytes += self._size_at(offset)
+            self._load(offset, self._cached(offset)[1])
+
+    def read_ahead(self, offset: int, window: ReadWindow, now: Now) -> None:
+        """Load the chunks from an offset on while the window has room, unless others wait for the pool."""
+        for _ in range(CHUNKS_AHEAD):
+            if not (self.loads.has_room and self._has_room(window) and self.partition.log.is_remote(offset)):
+                return
+            found, end = self._cached(offset)
+            if found is None and now.mono >= self._failed.get(end, (0, None))[0]:
+                self._load(offset, end)
+            window.used_bytes += self._size_at(offset)
+            offset = end
 
     def has_chunk(self, offset: int) -> bool:
         """Return whether the chunk of an offset is in memory."""
@@ -100,15 +123,13 @@ class RemoteReader:
         number = _number(loaded, offset)
         return self.cache.chunk(log, extent, number), loaded.index.chunks[number].end_offset
 
-    def _read_ahead(self, offset: int, now: Now) -> None:
-        """Load the next chunks, unless others wait for the pool or would lose their place in the cache."""
-        for _ in range(CHUNKS_AHEAD):
-            if not self.loads.has_room or not self.partition.log.is_remote(offset):
-                return
-            found, end = self._cached(offset)
-            if found is None and now.mono >= self._failed.get(end, (0, None))[0]:
-                self._load(offset, end)
-            offset = end
+    def _size_at(self, offset: int) -> int:
+        """Return about the size of an offset's chunk."""
+        extent = self.extents.after(offset)
+        return 0 if extent is None else min(extent.size_bytes, self.cache.chunk_bytes)
+
+    def _has_room(self, window: ReadWindow) -> bool:
+        return window.used_bytes * CONSUMERS < self.cache.bytes_max
 
     def _load(self, offset: int, end: int) -> None:
         if end not in self._loading and len(self._loading) < LOADS_MAX:

@@ -46,11 +46,11 @@ class TieringService:
         self._has_store = STORE_URL in settings.given
         self._interval_ns = settings.number(TASK_INTERVAL) * MS
         self.archivers: dict[Partition, Archiver] = {}
-        self.cache = ChunkCache(out, settings.number(CACHE_BYTES))
+        self.cache = ChunkCache(out, settings.number(CACHE_BYTES), settings.number(CHUNK_BYTES))
         self.collector = Collector(out, node.coordinators, settings.number(ORPHAN_INTERVAL) * MS)
         self._pin: Pin | None = None
         routes.on_garbage, routes.take = self._collect, self._take_upload
-        chunk_bytes, uploads = settings.number(CHUNK_BYTES), ScriptPool(out, settings.number(UPLOADS))
+        chunk_bytes, uploads = self.cache.chunk_bytes, ScriptPool(out, settings.number(UPLOADS))
         client = ExtentClient(node.brokers)
         self._tools = ArchiveTools(
             out, client, uploads, node.entropy, node.codecs, chunk_bytes, self._wake_at
