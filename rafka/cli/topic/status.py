@@ -13,8 +13,9 @@ from rafka.client.reports.usage import PartitionUsage, TopicUsage, topic_usage
 from rafka.core.api.metadata_response import MetadataResponseTopic
 
 MEANINGS = {
-    "fsync": "acknowledged once on disk: records survive a power loss",
-    "os": "acknowledged once in the page cache: records survive a process crash, but maybe not a power loss",
+    "fsync": "flush: fsync, acknowledged once on disk: records survive a power loss",
+    "os": "flush: os, acknowledged once in the page cache: records survive a process crash, but maybe not a power loss",
+    "store": "diskless, acknowledged once in the object store: records survive the loss of their broker",
 }
 
 
@@ -56,14 +57,15 @@ def show_topic(wire: BrokerConnection, name: str, *, as_json: bool) -> None:
                 **_totals(usage),
             }
         )
+    has_racks = status.wanted_racks > 1 and status.durability != "store"
     if as_json:
         facts = {"name": name, "topic_id": uuid_text(status.topic.topic_id), "durability": status.durability}
-        racks = {"racks": status.racks} if status.wanted_racks > 1 else {}
+        racks = {"racks": status.racks} if has_racks else {}
         show_json({**facts, **racks, "partitions": rows, **_totals(status.usage)})
     else:
         show_rows(rows, rare=("eligible", "trouble"))
-        click.echo(f"flush: {status.durability}, {MEANINGS[status.durability]}")
-        if status.wanted_racks > 1:
+        click.echo(MEANINGS[status.durability])
+        if has_racks:
             short = (
                 ""
                 if status.racks == status.wanted_racks

@@ -1,7 +1,7 @@
 """The guarantee behind a topic's acknowledgements, read from its settings.
 
 Rafka's `flush` is `fsync` (the batch is on the disk) or `os` (it is in the page cache). A broker without that setting
-is Kafka, which syncs before it acknowledges only with `flush.messages=1`.
+is Kafka, which syncs before it acknowledges only with `flush.messages=1`. Neither matters for a diskless topic.
 """
 
 from collections.abc import Collection, Iterable, Mapping
@@ -13,6 +13,7 @@ from rafka.core.api.describe_configs_request import DescribeConfigsRequest, Desc
 from rafka.core.api.describe_configs_response import DescribeConfigsResponse
 from rafka.core.api.metadata_response import MetadataResponse
 from rafka.core.config.remote.racks import AUTO_LIMIT, LEADER_RACK, MIN_RACKS, RACK_LIMIT
+from rafka.core.config.remote.tiering import DISKLESS, is_diskless
 from rafka.core.errors import ErrorCode
 from rafka.core.shape import field, value
 
@@ -72,13 +73,15 @@ def rack_rules(metadata: MetadataResponse) -> Steps[RackRules]:
     )
 
 
-def topic_durability(name: str) -> Steps[Literal["fsync", "os"]]:
-    """Return "fsync" if acknowledged records are on the disk, and "os" if they may be only in the page cache."""
+def topic_durability(name: str) -> Steps[Literal["fsync", "os", "store"]]:
+    """Return where an acknowledged record is: on the disk, maybe only in the page cache, or in the object store."""
     from rafka.core.config.resolve import TOPIC, syncs
 
-    (result,) = (yield from topic_configs([name], ["flush", "flush.messages", "flush.ms"])).results
+    (result,) = (yield from topic_configs([name], ["flush", "flush.messages", "flush.ms", DISKLESS])).results
     check_exists(result.error_code, name, result.error_message)
     values = {one.name: one.value or "" for one in result.configs}
+    if is_diskless(values):
+        return "store"
     if "flush" not in values:
         return "fsync" if values.get("flush.messages") == "1" else "os"
     own = {one.name: one.value or "" for one in result.configs if one.config_source == TOPIC}

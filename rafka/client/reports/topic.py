@@ -16,7 +16,7 @@ from rafka.core.shape import value
 
 @value
 class TopicStatus:
-    """leader_epochs, unhealthy: by partition; durability: "fsync" or "os"; errors: of unreachable leaders, by id.
+    """leader_epochs, unhealthy: by partition; durability: "fsync", "os" or "store"; errors: of leaders, by id.
 
     racks: in how many an acknowledged record is at least; wanted_racks: the topic's min.insync.racks.
     """

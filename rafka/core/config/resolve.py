@@ -22,7 +22,7 @@ from rafka.core.config.log import (
     LogConfig,
 )
 from rafka.core.config.remote.racks import LEADER_RACK, MIN_RACKS, limited
-from rafka.core.config.remote.tiering import is_diskless, local_retention, tiering_of
+from rafka.core.config.remote.tiering import DISKLESS_DEFAULTS, is_diskless, local_retention, tiering_of
 from rafka.core.config.security.encryption import KEY_IDS
 from rafka.core.config.setting import Setting, entries
 from rafka.core.config.throttled import (
@@ -112,6 +112,8 @@ def topic_origins(setting: Setting, own: Mapping[str, str], layers: Layers) -> l
     for synonym in setting.synonyms:
         for origin in broker_origins(BROKER_SETTINGS[synonym], layers):
             (defaults if origin.source == DEFAULT else found).append(origin)
+    if setting.name in DISKLESS_DEFAULTS and is_diskless(own):
+        return [*found, Origin(setting.name, DISKLESS_DEFAULTS[setting.name], DEFAULT)]
     return found + defaults[:1]
 
 
@@ -127,12 +129,20 @@ def topic_value(setting: Setting, own: Mapping[str, str], layers: Layers) -> tup
     if origins and origins[0].source != DEFAULT:
         return in_topic_units(origins[0]), origins[0].source
     assert setting.default is not None, "a topic setting always has a value"
-    return setting.default, DEFAULT
+    return (DISKLESS_DEFAULTS if is_diskless(own) else {}).get(setting.name, setting.default), DEFAULT
 
 
 def topic_defaults(layers: Layers) -> Mapping[str, tuple[str, int]]:
     """Return the `topic_value` of each setting for a topic without overrides. Cheap enough for every topic."""
     return _defaults(*(tuple(one.items()) for one in (layers.this_broker, layers.all_brokers, layers.static)))
+
+
+def inherited_values(own: Mapping[str, str], layers: Layers) -> Mapping[str, tuple[str, int]]:
+    """Return the `topic_value` of at least those settings that a topic does not override."""
+    if not is_diskless(own):
+        return topic_defaults(layers)
+    changed = {name: topic_value(TOPIC_SETTINGS[name], own, layers) for name in DISKLESS_DEFAULTS}
+    return {**topic_defaults(layers), **changed}
 
 
 @lru_cache(maxsize=16)
@@ -143,7 +153,7 @@ def _defaults(*items: tuple[tuple[str, str], ...]) -> Mapping[str, tuple[str, in
 
 def effective(own: Mapping[str, str], layers: Layers) -> dict[str, str]:
     """Return the effective values of all settings of a topic."""
-    return {name: text for name, (text, _) in topic_defaults(layers).items()} | dict(own)
+    return {name: text for name, (text, _) in inherited_values(own, layers).items()} | dict(own)
 
 
 def syncs(own: Mapping[str, str], values: Mapping[str, str]) -> bool:

@@ -5,6 +5,7 @@ Whole segments are deleted, oldest first, and none that reaches past the high wa
 - by size, while the remaining segments hold at least retention.bytes;
 - then by time, while the segment's largest timestamp is older than retention.ms. A future timestamp keeps its
   segment and all later ones until it has expired. Kafka does the same; retention.bytes still applies.
+  The local copy of an uploaded segment does not wait for that (KAFKA-20609).
 
 Both rules need `delete` in cleanup.policy; an empty policy keeps everything. An open transaction holds nothing back:
 its end takes a write, for which a full disk has no space.
@@ -69,7 +70,7 @@ def expired(
             break
         count += 1
     while config.retention_ms >= 0 and count < len(segments) and ends[count] <= high_watermark:
-        if wall_ms - latest_ms(segments[count], wall_ms) <= config.retention_ms:
+        if age_ms(segments[count], config, wall_ms) <= config.retention_ms:
             break
         count += 1
     return count
@@ -100,6 +101,14 @@ def last_append_ms(log: LogState) -> int:
     """Return the time of the last append to a log that is not empty; after a restart, of its newest record."""
     last = log.segments[-1]
     return last.modified_ms if last.modified_ms >= 0 else last.max_timestamp
+
+
+def age_ms(segment: Segment, config: LogConfig, wall_ms: int) -> int:
+    """Return a segment's age. The local part of a tiered log is at least as old as its last append."""
+    latest = latest_ms(segment, wall_ms)
+    if config.tiering is not None and 0 <= segment.modified_ms < latest:
+        return wall_ms - segment.modified_ms
+    return wall_ms - latest
 
 
 def latest_ms(segment: Segment, wall_ms: int) -> int:

@@ -182,6 +182,13 @@ def test_describe_says_what_an_acknowledgement_is_worth(scripted, ask, values, d
     )
 
 
+def test_describe_promises_no_fsync_for_a_diskless_topic(scripted, ask):
+    scripted.answers["MetadataRequest"] = MetadataResponse(topics=[topic("orders", 1)])
+    scripted.answers["DescribeConfigsRequest"] = settings(flush=("fsync", 5), diskless_enable=("true", 1))
+    assert json.loads(ask("describe", "orders", "--json").stdout)["durability"] == "store"
+    assert "acknowledged once in the object store" in ask("describe", "orders").stdout
+
+
 def test_describe_shows_every_partition_in_order(scripted, ask):
     scripted.answers["MetadataRequest"] = MetadataResponse(topics=[topic("orders", 2)])
     scripted.answers["DescribeConfigsRequest"] = settings(

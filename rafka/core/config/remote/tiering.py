@@ -30,6 +30,8 @@ TAIL_BYTES: Final = 64 << 20
 """After so many bytes in bundles, a diskless partition uploads an extent without waiting for TAIL_INTERVAL."""
 CACHED_MS: Final = 3_600_000
 """The local retention of a diskless topic that sets none."""
+DISKLESS_DEFAULTS: Final = {IS_TIERED: "true", "segment.bytes": str(TAIL_BYTES)}
+"""They replace the built-in defaults. The cache shrinks only by whole segments."""
 _AS_WHOLE: Final = -2
 """A local limit that equals the limit of the whole log."""
 
@@ -125,7 +127,7 @@ def check_tiering(values: Mapping[str, str]) -> None:
         local = local_retention(values, unit)
         if whole >= 0 and not 0 <= local <= whole:
             raise ConfigError(name, values[name], f"it must not exceed retention.{unit}, which is {whole}")
-        if values[COPY_DISABLE] == "true" and local != whole:
+        if values[COPY_DISABLE] == "true" and local != whole and not is_diskless(values):
             why = f"with {COPY_DISABLE}=true new records stay on the disks; set it to {_AS_WHOLE}"
             raise ConfigError(name, values[name], why)
         lag = f"remote.copy.lag.{unit}"

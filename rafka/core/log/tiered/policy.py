@@ -8,6 +8,8 @@ from rafka.core.store.extents import Extents
 
 EXPIRED_MAX = 1_000
 """The most extents that one look at retention passes."""
+IDLE_MS = 30_000
+"""The pause before an active segment's second upload. A backfill of old records would become countless objects."""
 
 
 def upload_end(log: LogState, tiering: Tiering, start: int, stable: int, wall_ms: int) -> int:
@@ -19,9 +21,14 @@ def upload_end(log: LogState, tiering: Tiering, start: int, stable: int, wall_ms
     if not tiering.copies or start >= stable:
         return start
     segment, config = log.segment_of(start), log.config
-    end, age_ms = log.end_of(segment), wall_ms - retention.latest_ms(segment, wall_ms)
+    end, age_ms = log.end_of(segment), retention.age_ms(segment, config, wall_ms)
     if segment is log.active:
-        is_due = age_ms > config.segment_ms or 0 <= config.retention_ms < age_ms
+        is_old = wall_ms - retention.latest_ms(segment, wall_ms) > config.segment_ms
+        pause_ms = min(
+            IDLE_MS, config.segment_ms, IDLE_MS if config.retention_ms < 0 else config.retention_ms
+        )
+        has_paused = start == segment.base_offset or wall_ms - segment.modified_ms > pause_ms
+        is_due = has_paused and (is_old or 0 <= config.retention_ms < age_ms)
     else:
         following = sum(one.size_bytes for one in log.segments[log.segment_index(start) + 1 :])
         is_unlimited = tiering.lag_ms < 0 and tiering.lag_bytes < 0

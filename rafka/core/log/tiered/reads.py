@@ -207,7 +207,9 @@ def whole_log_config(config: LogConfig) -> LogConfig:
     tiering = config.tiering
     if tiering is None:
         return config
-    return evolve(config, retention_ms=tiering.retention_ms, retention_bytes=tiering.retention_bytes)
+    return evolve(
+        config, retention_ms=tiering.retention_ms, retention_bytes=tiering.retention_bytes, tiering=None
+    )
 
 
 def _chunk_at(log: LogState, offset: int) -> "Script[RemoteChunk | ErrorCode | None]":

@@ -23,6 +23,7 @@ from rafka.core.api.list_config_resources_request import ListConfigResourcesRequ
 from rafka.core.api.list_config_resources_response import ConfigResource, ListConfigResourcesResponse
 from rafka.core.config.broker import BROKER_SETTINGS
 from rafka.core.config.inert import STORED_SETTINGS
+from rafka.core.config.remote.tiering import is_diskless
 from rafka.core.config.resolve import (
     DEFAULT,
     DYNAMIC_ALL_BROKERS,
@@ -61,7 +62,7 @@ class _TopicEntries:
     request: DescribeConfigsRequest
     context: ControllerContext
     _arrays: dict[Hashable, list[_Entry]] = field(factory=dict)
-    _entries: dict[tuple[str, str | None], tuple[_Entry, bytes | None]] = field(factory=dict)
+    _entries: dict[tuple[str, str | None, bool], tuple[_Entry, bytes | None]] = field(factory=dict)
 
     def of(self, topic: str, keys: Sequence[str]) -> list[_Entry]:
         """Return the entries of a topic. keys: the wanted settings, or none for all."""
@@ -69,8 +70,9 @@ class _TopicEntries:
         choice = tuple(own.items()), tuple(keys)
         if choice not in self._arrays:
             wanted = set(keys) or (TOPIC_SETTINGS.keys() - SHOWN_IF_SET).union(own)
+            diskless = is_diskless(own)
             found = [
-                self._entries.get((name, own.get(name))) or self._add(name, own)
+                self._entries.get((name, own.get(name), diskless)) or self._add(name, own)
                 for name in filter(wanted.__contains__, TOPIC_SETTINGS)
             ]
             entries, pieces = list(map(itemgetter(0), found)), list(map(itemgetter(1), found))
@@ -87,7 +89,7 @@ class _TopicEntries:
             data = encode(entry, self.context.version)
         except LocalProtocolError:  # a value that is too long for the version: the session deals with that
             data = None
-        self._entries[name, own.get(name)] = entry, data
+        self._entries[name, own.get(name), is_diskless(own)] = entry, data
         return entry, data
 
 

@@ -3,7 +3,7 @@
 from collections.abc import Mapping
 
 from rafka.core.api.create_topics_response import CreatableTopicConfigs
-from rafka.core.config.resolve import TOPIC, Layers, effective, topic_defaults
+from rafka.core.config.resolve import TOPIC, Layers, effective, inherited_values
 from rafka.core.config.security.encryption import ENCRYPTION_KEY, KEY_IDS
 from rafka.core.config.setting import Setting, nearest
 from rafka.core.config.topic import MIRROR_MARKS, SHOWN_IF_SET, TOPIC_SETTINGS, check_together
@@ -63,7 +63,7 @@ def refused(error: ConfigError) -> Refusal:
 
 def created_configs(own: Mapping[str, str], layers: Layers) -> list[CreatableTopicConfigs]:
     """Return every setting of a new topic with its effective value and source; a plain one has no keys."""
-    values = dict(topic_defaults(layers)) | {name: (text, TOPIC) for name, text in own.items()}
+    values = dict(inherited_values(own, layers)) | {name: (text, TOPIC) for name, text in own.items()}
     for name in {ENCRYPTION_KEY, KEY_IDS, *SHOWN_IF_SET}.difference(own):
         del values[name]
     return [

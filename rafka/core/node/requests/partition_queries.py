@@ -516,10 +516,16 @@ def _special(
         result.leader_epoch = log.epochs.at(result.offset)
         if result.leader_epoch < 0 and result.offset == log.log_end_offset and not log.config.is_mirrored:
             result.leader_epoch = partition.leader_epoch
-    elif partition.log.remote is not None and len(partition.log.remote.extents):
-        end = partition.log.remote.end_offset
-        result.offset = end - 1 if timestamp == LATEST_TIERED else end
-        result.leader_epoch = partition.log.epochs.at(result.offset)
+    elif (remote := partition.log.remote) is not None:
+        if timestamp == EARLIEST_PENDING_UPLOAD:
+            result.offset = max(remote.end_offset, partition.log.earliest_offset)
+            is_next = result.offset == partition.log.log_end_offset
+            result.leader_epoch = (
+                partition.leader_epoch if is_next else partition.log.epochs.at(result.offset)
+            )
+        elif len(remote.extents):
+            result.offset = remote.end_offset - 1
+            result.leader_epoch = partition.log.epochs.at(result.offset)
 
 
 def _epoch_end(

@@ -238,3 +238,28 @@ def test_a_broker_without_a_store_refuses_tiering_and_builds_nothing():
     )
     with pytest.raises(ConfigError, match=r"set remote\.storage\.url"):
         Settings.from_pairs({"remote.log.storage.system.enable": "true"})
+
+
+def test_records_from_the_future_leave_the_disk_and_stay_in_the_store():
+    world = Tiered(topic={"local_retention_ms": "1000", "retention_ms": "2000"})
+    world.write(12)
+    world.wait(5000)
+    assert (world.listed(EARLIEST), world.listed(EARLIEST_LOCAL), world.read()) == (0, 1, [b"12"])
+
+
+def test_records_from_the_future_do_not_expire_while_the_store_is_away():
+    world = Tiered(topic={"local_retention_ms": "1000", "retention_ms": "2000"})
+    world.store.failing = StoreFailure.UNAVAILABLE
+    world.write(12)
+    world.wait(5000)
+    assert (world.listed(EARLIEST), world.read()) == (0, [b"12"])
+
+
+def test_a_backfill_of_old_records_is_uploaded_once_it_pauses():
+    world = Tiered(topic={"local_retention_ms": "1000"}, log_retention_check_interval_ms="300000")
+    for _ in range(10):
+        world.write(0)
+        world.wait(3 * CHECK_MS)
+    assert ends(world) == [1]
+    world.wait(1000)
+    assert ends(world) == [1, 10]

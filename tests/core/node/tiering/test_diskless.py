@@ -5,6 +5,7 @@ from random import Random
 import pytest
 
 from rafka.core.api.create_topics_request import CreatableTopic, CreatableTopicConfig, CreateTopicsRequest
+from rafka.core.api.describe_configs_request import DescribeConfigsRequest, DescribeConfigsResource
 from rafka.core.api.update_extents_request import UpdateExtentsRequest
 from rafka.core.backup.metadata import restored_image, switched_off
 from rafka.core.config.settings import Settings
@@ -110,6 +111,19 @@ def test_all_partitions_share_one_put_for_each_interval_and_one_get_for_each_bun
     world.lose_caches()
     assert [one.high_watermark for one in world.node.partitions.by_name("jobs").values()] == [1] + [3] * 19
     assert world.store.requests["get"] < 19
+
+
+def test_a_takeover_reads_few_bundles_twice_when_each_has_other_partitions():
+    world, chance, ends, bundles = Diskless(partitions=20), Random(1), [0] * 20, 150
+    for _ in range(bundles):
+        for index in chance.sample(range(20), 5):
+            world.send(batch(0), index)
+            ends[index] += 1
+        world.wait(COMMIT_MS)
+    world.wait(COMMIT_MS)
+    world.lose_caches()
+    assert [one.high_watermark for one in world.node.partitions.by_name("jobs").values()] == ends
+    assert world.store.requests["get"] < 1.5 * bundles
 
 
 def test_a_connection_may_have_many_more_produces_open_than_other_requests():
@@ -344,11 +358,32 @@ def test_a_backup_has_extents_and_bundles_and_restores_them_as_a_tiered_topic():
         ({"receipts": "on"}, "cannot have receipts"),
         ({"remote_storage_enable": "false"}, "always tiered"),
         ({"remote_log_copy_disable": "true", "local_retention_bytes": "-2"}, "always tiered"),
+        ({"remote_log_copy_disable": "true"}, "always tiered"),
         ({"diskless_enable": "false"}, "cannot change once a topic exists"),
     ],
 )
 def test_settings_that_do_not_go_with_it_are_refused(settings, complaint):
     assert complaint in Diskless().alter(**settings)
+
+
+@pytest.mark.parametrize(
+    ("broker", "segment_bytes"), [({}, 64 << 20), ({"log_segment_bytes": "2000000"}, 2_000_000)]
+)
+def test_it_is_described_as_tiered_and_has_small_segments(broker, segment_bytes):
+    world = Tiered(**broker)
+    assert create(world.connect(), "t", diskless_enable="true") is None
+    world.create("plain")
+    keys = ["remote.storage.enable", "segment.bytes"]
+    resources = [
+        DescribeConfigsResource(resource_type=2, resource_name=one, configuration_keys=keys)
+        for one in ("plain", "t")
+    ]
+    results = world.connect().ask(DescribeConfigsRequest(resources=resources)).results
+    assert [[entry.value for entry in one.configs] for one in results] == [
+        ["false", broker.get("log_segment_bytes", str(1 << 30))],
+        ["true", str(segment_bytes)],
+    ]
+    assert world.node.image.log_config("t").segment_bytes == segment_bytes
 
 
 def test_other_combinations_are_refused_by_name():

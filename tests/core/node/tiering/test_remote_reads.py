@@ -54,6 +54,14 @@ def test_offsets_are_listed_from_both_places():
     assert world.listed(time_of(len(VALUES))) == -1
 
 
+def test_the_next_upload_begins_at_the_start_while_the_store_has_nothing():
+    world, special = Tiered(), (LATEST_TIERED, EARLIEST_PENDING_UPLOAD)
+    world.write(11)
+    assert [world.listed(one) for one in special] == [-1, 0]
+    assert world.delete_before(1) == 1
+    assert [world.listed(one) for one in special] == [-1, 1]
+
+
 def test_the_largest_timestamp_is_that_of_a_record_that_remains():
     world = Tiered(topic={"local_retention_ms": "1", "segment_ms": "1"})
     for offset in (9, 3, 7, 7, 1):
@@ -177,6 +185,26 @@ def test_one_fetch_serves_several_remote_partitions():
     request.topics[0].partitions.append(FetchPartition(partition=1, fetch_offset=4, partition_max_bytes=1000))
     world.connect().ask(request)
     assert [values(row) for row in rows(world.connect().ask(request))] == [VALUES[:2], VALUES[4:6]]
+
+
+@pytest.mark.parametrize("max_bytes", [1, 1 << 20])
+def test_a_consumer_of_more_partitions_than_the_cache_holds_loads_each_chunk_once(max_bytes):
+    count, value = 30, bytes(10_000)
+    world = Tiered(partitions=count, remote_log_chunk_bytes="50000", remote_fetch_cache_bytes="700000")
+    for index in range(count):
+        for _ in range(4):
+            assert not world.admin.produce(build_batch([Record(None, value)], timestamp=time_of(0)), index)
+        world.write(11, index)
+    world.wait(3 * CHECK_MS)
+    offsets, client = dict.fromkeys(range(count), 0), world.connect()
+    for _ in range(8 * count):
+        request = world.want(*offsets.items(), max_wait_ms=50, max_bytes=max_bytes)
+        for one in request.topics[0].partitions:
+            one.partition_max_bytes = 11_000
+        for row in rows(client.ask(request, wait_ms=50)):
+            if values(row):
+                offsets[row.partition_index] = offsets.pop(row.partition_index) + len(values(row))
+    assert (set(offsets.values()), world.store.requests["get"]) == ({5}, len(world.store.names) * 2)
 
 
 def test_an_outage_is_a_retriable_error_and_no_reason_to_spin():
