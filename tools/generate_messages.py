@@ -83,6 +83,7 @@ OURS: dict[str, list[Json]] = {
         {"name": "Refusal", "type": "string", "tag": 10_000, "versions": "2+", "ignorable": True},
         {"name": "MissingStart", "type": "int64", "tag": 10_001, "versions": "2+", "ignorable": True},
         {"name": "MissingEnd", "type": "int64", "tag": 10_002, "versions": "2+", "ignorable": True},
+        {"name": "StoreOnlyBytes", "type": "int64", "tag": 10_003, "versions": "2+", "ignorable": True},
     ],
     "DescribeUserScramCredentialsRequest": [{"name": "WithSalts", "type": "bool", "tag": 10_000}],
     "FetchRequest.FetchPartition": [

@@ -169,8 +169,8 @@ def list_topics(
 
     With a NAME, which may be a pattern such as 'orders-*', only the topics that match.
 
-    `records` counts offsets, so a compacted or transactional topic holds fewer. `bytes` is the size of one replica.
-    Both are `-` while a partition of the topic is offline.
+    `records` counts offsets, so a compacted or transactional topic holds fewer. `bytes` is the size of one replica,
+    with what only the object store has. Both are `-` while a partition of the topic is offline.
     """
     wanted = TopicPatterns(names or ["*"], is_regex=regex and bool(names))
     with ConnectionPool(bootstrap) as cluster:
@@ -201,7 +201,8 @@ def describe(*, names: tuple[str, ...], regex: bool, bootstrap: str, as_json: bo
     NAME may be a pattern such as 'orders-*'.
 
     `start` is the first offset, and `end` the offset after the last committed record. `records` is their difference,
-    so a compacted or transactional topic holds fewer. `bytes` is the size on the leader.
+    so a compacted or transactional topic holds fewer. `bytes` is the size on the leader, with what only the object
+    store has.
 
     An unhealthy partition also shows its `trouble`, and `eligible` replicas that may lead without being in sync.
     """

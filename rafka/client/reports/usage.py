@@ -22,7 +22,7 @@ from rafka.core.shape import value
 
 @value
 class PartitionUsage:
-    """start: the log start offset; end: the high watermark; size_bytes: the size on the leader."""
+    """start: the log start offset; end: the high watermark; size_bytes: on the leader and in the object store."""
 
     start: int | None = None
     end: int | None = None
@@ -122,11 +122,11 @@ def _sizes(reply: DescribeLogDirsResponse | ClientError) -> dict[tuple[str, int]
     if isinstance(reply, ClientError) or reply.error_code:
         return {}  # a broker may deny DescribeLogDirs to a client that may read offsets
     return {
-        (topic.name, one.partition_index): one.partition_size
+        (topic.name, one.partition_index): one.partition_size + one.store_only_bytes
         for directory in reply.results
         for topic in directory.topics
         for one in topic.partitions
-        if not one.is_future_key
+        if not one.is_future_key and one.store_only_bytes >= 0
     }
 
 

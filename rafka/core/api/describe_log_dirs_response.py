@@ -16,6 +16,7 @@ class DescribeLogDirsPartition(Message):
         "refusal",
         "missing_start",
         "missing_end",
+        "store_only_bytes",
     )
     VERSIONS = range(1, 6)
     FLEXIBLE_FROM = 2
@@ -27,6 +28,7 @@ class DescribeLogDirsPartition(Message):
         ("refusal", "string", None, "2+", "", "10000:2+", "", True),
         ("missing_start", "int64", None, "2+", "", "10001:2+", 0, True),
         ("missing_end", "int64", None, "2+", "", "10002:2+", 0, True),
+        ("store_only_bytes", "int64", None, "2+", "", "10003:2+", 0, True),
     )
 
     def __init__(
@@ -39,6 +41,7 @@ class DescribeLogDirsPartition(Message):
         refusal: str = "",
         missing_start: int = 0,
         missing_end: int = 0,
+        store_only_bytes: int = 0,
     ) -> None:
         self.partition_index: int = partition_index
         self.partition_size: int = partition_size
@@ -47,6 +50,7 @@ class DescribeLogDirsPartition(Message):
         self.refusal: str = refusal
         self.missing_start: int = missing_start
         self.missing_end: int = missing_end
+        self.store_only_bytes: int = store_only_bytes
 
 
 class DescribeLogDirsTopic(Message):

@@ -6,6 +6,8 @@ raises the log start offset (KIP-107) on the leader, then waits up to its timeou
 and DescribeProducers follow KIP-113, KIP-827 and KIP-664.
 """
 
+from typing import TYPE_CHECKING
+
 from rafka.core.api import APIS
 from rafka.core.api.delete_records_request import DeleteRecordsRequest
 from rafka.core.api.delete_records_response import (
@@ -63,6 +65,9 @@ from rafka.core.replication.partition import Partition
 from rafka.core.script import Script, run, run_inline
 from rafka.core.shape import field, mutable
 from rafka.core.types import Now, Ticket
+
+if TYPE_CHECKING:
+    from rafka.core.log.tiered.chunk import RemoteLog
 
 LATEST = -1
 EARLIEST = -2
@@ -446,7 +451,13 @@ def _described(partition: Partition, now: Now) -> DescribeLogDirsPartition:
         refusal=refusal_of(log, now),
         missing_start=missing_start,
         missing_end=missing_end,
+        store_only_bytes=0 if log.config.tiering is None else _store_only_bytes(log.remote, log.size_bytes),
     )
+
+
+def _store_only_bytes(remote: "RemoteLog | None", local_bytes: int) -> int:
+    """Return the size of a tiered log's records that are not on this disk; -1 without its list of extents."""
+    return -1 if remote is None else max(remote.extents.size_bytes + remote.local_only_bytes - local_bytes, 0)
 
 
 def _blank_offset(index: int) -> ListOffsetsPartitionResponse:

@@ -1,6 +1,7 @@
 """What DescribeStorage says of topics and of the store, and the lines that `rafka health` makes of it."""
 
 from rafka.client.reports.storage.description import LAG_MS_MAX, StorageReport
+from rafka.core.api.describe_log_dirs_request import DescribeLogDirsRequest
 from rafka.core.api.describe_storage_request import DescribeStorageRequest
 from rafka.core.api.describe_storage_response import DescribedStorageTopic, DescribeStorageResponse
 from rafka.core.metadata.topics.names import REMOTE_EXTENTS
@@ -25,6 +26,16 @@ def test_a_topic_has_its_sizes_and_its_traffic():
     assert row.store_reads == world.store.requests["get"] == 6
     assert REMOTE_EXTENTS in [one.name for one in report(world).topics() if not one.is_tiered]
     assert report(world).problems() == []
+
+
+def test_a_partition_tells_the_size_that_only_the_store_has():
+    def sizes(world):
+        (directory,) = world.connect().ask(DescribeLogDirsRequest(topics=None)).results
+        (row,) = next(one.partitions for one in directory.topics if one.name == "jobs")
+        return row.partition_size, row.store_only_bytes
+
+    assert sizes(Tiered().fill()) == (4 * BATCH_BYTES + 2, 8 * BATCH_BYTES)
+    assert sizes(Tiered(topic={"local_retention_bytes": "-1"}).fill()) == (12 * BATCH_BYTES + 2, 0)
 
 
 def test_requests_that_meet_a_long_pass_are_all_answered():
