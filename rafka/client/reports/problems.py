@@ -228,7 +228,8 @@ SPACE_REMEDY = (
     "free space with `rafka topic delete` (at once) or `rafka topic trim` (within minutes)"
 )
 UNSERVED_REMEDY = (
-    "see the log output; a node that was rolled back to a version without transactions must be upgraded again"
+    "see the log output; a diskless partition waits for the object store, and a node that was rolled back to a version "
+    "without transactions must be upgraded again"
 )
 _FAILED = "see the log output for the file and the error, mend the disk, and restart the broker"
 REFUSALS = {

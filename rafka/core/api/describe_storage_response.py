@@ -27,6 +27,7 @@ class DescribedStorageTopic(Message):
         "produced_bytes",
         "fetched_bytes",
         "store_reads",
+        "is_stalled",
     )
     VERSIONS = range(0, 1)
     FLEXIBLE_FROM = 0
@@ -48,6 +49,7 @@ class DescribedStorageTopic(Message):
         ("produced_bytes", "int64", None, "0+", "", "", 0, False),
         ("fetched_bytes", "int64", None, "0+", "", "", 0, False),
         ("store_reads", "int64", None, "0+", "", "", 0, False),
+        ("is_stalled", "bool", None, "0+", "", "0:0+", False, False),
     )
 
     def __init__(
@@ -70,6 +72,7 @@ class DescribedStorageTopic(Message):
         produced_bytes: int = 0,
         fetched_bytes: int = 0,
         store_reads: int = 0,
+        is_stalled: bool = False,
     ) -> None:
         self.name: str = name
         self.topic_id: Uuid = topic_id
@@ -88,6 +91,7 @@ class DescribedStorageTopic(Message):
         self.produced_bytes: int = produced_bytes
         self.fetched_bytes: int = fetched_bytes
         self.store_reads: int = store_reads
+        self.is_stalled: bool = is_stalled
 
 
 class DescribeStorageResponse(Message):

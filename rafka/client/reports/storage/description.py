@@ -123,7 +123,7 @@ def _summed(rows: list[DescribedStorageTopic]) -> TopicStorage:
         lag_ms=max(one.lag_ms for one in rows),
         unlisted_partitions=sum(one.unlisted_partitions for one in rows),
         unlisted_ms=max(one.unlisted_ms for one in rows),
-        problem=next((one.problem for one in rows if one.problem), ""),
+        problem=max(rows, key=lambda one: (one.is_stalled, bool(one.problem))).problem,
     )
 
 

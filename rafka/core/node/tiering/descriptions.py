@@ -74,7 +74,7 @@ class StorageDescriber:
         if archiver is not None:
             _add_remote(row, archiver, now)
         if self._diskless is not None and (problem := self._diskless.problem(partition, now)):
-            row.problem = f"partition {partition.index}: {problem}"
+            row.problem, row.is_stalled = f"partition {partition.index}: {problem}", True
         return PARTITION_NS + SEGMENT_NS * log.segment_count + ARCHIVER_NS * (archiver is not None)
 
     def _answer(self, _now: Now) -> None:

@@ -4,6 +4,7 @@ from random import Random
 
 import pytest
 
+from rafka.client.reports.storage.description import StorageReport
 from rafka.core.api.create_topics_request import CreatableTopic, CreatableTopicConfig, CreateTopicsRequest
 from rafka.core.api.describe_configs_request import DescribeConfigsRequest, DescribeConfigsResource
 from rafka.core.api.update_extents_request import UpdateExtentsRequest
@@ -232,6 +233,18 @@ def test_an_outage_refuses_writes_after_a_while_and_is_reported():
     world.wait(12_000)
     world.write(1)
     assert (world.read(), report(world).problems()) == (VALUES[:2], [])
+
+
+def test_refused_writes_are_reported_before_another_brokers_failing_uploads():
+    stalled, idle = Diskless(), Diskless().fill()
+    for world in (stalled, idle):
+        world.store.failing = StoreFailure.DENIED
+    stalled.send(batch(0))
+    stalled.wait(11_000)
+    idle.wait(UPLOAD_MS + 11_000)
+    assert "uploads fail" in report(idle).problems()[-1]
+    both = StorageReport({1: report(idle).answers[1], 2: report(stalled).answers[1]})
+    assert "writes are refused" in both.problems()[-1]
 
 
 @pytest.mark.parametrize("harm", ["damaged", "missing"])
