@@ -96,12 +96,14 @@ class PartitionHistory:
     """The leader epoch of the last rewind. Earlier leaders have a log that no longer counts."""
     has_lost: bool = False
     """Whether committed batches were ever cut off."""
+    lost: set[StoredRecord] = attrs.field(factory=set)
+    """The visible records that were ever cut off, or whose commit marker was."""
     skipped: set[tuple[int, ...]] = attrs.field(factory=set)
     """The ranges of offsets that the metadata has reported as missed."""
     revived: set[int] = attrs.field(factory=set)
     """The offsets before which, as the metadata has reported, the source has records that are not here."""
     deleted: set[StoredBatch] = attrs.field(factory=set)
-    """The batches that a leader's log start offset has passed."""
+    """The batches that a leader's log start offset has passed, since the last restore."""
 
     def __str__(self) -> str:
         return f"{self.key} in the {self.cluster}"
@@ -123,9 +125,11 @@ class PartitionHistory:
 
     def cut(self, offset: int) -> None:
         """Drop the batches from an offset on."""
+        before = set(self.visible())
         self.has_lost |= self.end > offset
         self.newest = next((one for one in self.batches()[::-1] if one.end <= offset), None)
         self.offsets = {one for one in self.offsets if one < offset}
+        self.lost |= before.difference(self.visible())
 
     def visible(self) -> list[StoredRecord]:
         """Return the records that are in no open or aborted transaction, in the order of their offsets."""

@@ -30,6 +30,8 @@ class MirrorOracle:
         self.histories: dict[tuple[Uuid, int], PartitionHistory] = {}
         self.has_forked = False
         """Whether a failover or a restore has happened."""
+        self.compacted_away: set[tuple[str, int]] = set()
+        """The partitions and offsets of all values of the keys for which COMPACTED_AWAY was needed."""
         self._given_up: list[tuple[PartitionHistory, StoredRecord]] = []
 
     def named(self, place: TopicPartition, cluster: str = "") -> list[PartitionHistory]:
@@ -88,7 +90,7 @@ class MirrorOracle:
         is_newest = partition.leader_epoch >= history.leader_epoch
         history.leader_epoch = max(history.leader_epoch, partition.leader_epoch)
         if fact(image, topic, index, MirrorFact.DIVERGED) and not (
-            source and (source.has_lost or self.has_forked)
+            source and (source.has_lost or history.has_lost)
         ):
             raise Violation("MR2", f"{history} has stopped as diverged, and its source has lost nothing")
         for offset in fact(image, topic, index, MirrorFact.REWIND) if is_newest else ():
@@ -216,10 +218,19 @@ class MirrorOracle:
                 record.offset < gap_end and record.offset not in history.offsets
             ):
                 continue  # the marker or its gap, which MR4 has checked
-            if record.offset in history.offsets or not self.has_forked:
+            if record.offset in history.offsets or not self._is_replaced_by_lost(record, history):
                 raise Violation("MR1", f"a replica of {history} lacks {record}")
             self.ledger.excuse(COMPACTED_AWAY, 1)
+            self.compacted_away.update(
+                (history.key, one.offset) for one in history.visible() if one.key == record.key
+            )
         self.ledger.count("replicas compared")
+
+    def _is_replaced_by_lost(self, record: StoredRecord, history: PartitionHistory) -> bool:
+        lost = (one for each in self.histories.values() if each.key == history.key for one in each.lost)
+        return history.is_compacted and any(
+            one.key == record.key and one.offset > record.offset for one in lost
+        )
 
 
 def _again(stored: StoredBatch, history: PartitionHistory) -> StoredBatch:

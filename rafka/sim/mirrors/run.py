@@ -26,7 +26,6 @@ from rafka.sim.clients.broker_route import RoutedClients
 from rafka.sim.clients.shared_state import SharedState
 from rafka.sim.mirrors.clients import (
     BUSY,
-    COMPACTED,
     IDLE,
     MOVED,
     PLACES,
@@ -35,7 +34,7 @@ from rafka.sim.mirrors.clients import (
     ClusterApplications,
 )
 from rafka.sim.mirrors.knobs import STEP, STEPS
-from rafka.sim.mirrors.oracle import COMPACTED_AWAY, MirrorOracle, SeenReplicas, is_same_place
+from rafka.sim.mirrors.oracle import MirrorOracle, SeenReplicas, is_same_place
 from rafka.sim.mirrors.site import MIRROR, OperatedCluster
 from rafka.sim.mirrors.steps import MirrorOperator
 from rafka.sim.oracles.ledger import Ledger, Violation
@@ -255,9 +254,8 @@ class MirrorRun:
                     partition = node.partitions.find(*place)
                     assert partition is not None
                     self._oracle.ended(partition, host.disk, operator.history(operator.writer, place))
-        excused = [COMPACTED] if COMPACTED_AWAY in self._ledger.excused else []
         for one, source in operator.sources.items():
-            found = operator.insist("verify", partial(_differences, one, source, excused))
+            found = operator.insist("verify", partial(_differences, one, source, self._oracle.compacted_away))
             if found:
                 raise Violation("MR1", f"`rafka mirror verify` in the {one.name}: {found[0]}")
         self._phase = "done"
@@ -290,10 +288,9 @@ class MirrorRun:
             status = one.status()
             own_offsets, theirs = (each.admin("group_offsets", READERS) for each in (one, source))
             is_reported = any(f"group {READERS} " in notice for notice in status.notices)
-            ends = {place: operator.history(one, place).end for place in theirs}
-            if not is_reported and any(
-                own_offsets.get(place) != min(at, ends[place]) for place, at in theirs.items()
-            ):
+            kept = {place for place, at in theirs.items() if is_reported and own_offsets.get(place, -1) > at}
+            ends = {place: operator.history(one, place).end for place in theirs if place not in kept}
+            if any(own_offsets.get(place) != min(theirs[place], end) for place, end in ends.items()):
                 return (
                     f"MR6: the readers are at {own_offsets} in the {one.name}, and at {theirs} at its source"
                 )
@@ -329,11 +326,11 @@ class MirrorRun:
 
 
 def _differences(
-    mirror: OperatedCluster, source: OperatedCluster, excused: list[TopicPartition]
+    mirror: OperatedCluster, source: OperatedCluster, excused: set[tuple[str, int]]
 ) -> list[str]:
     found = mirror.drive(verify(MIRROR, (), Compression()), source)
     return [
         f"{one.place} at {one.offset}: {one.difference}"
         for one in found
-        if one.difference and one.place not in excused
+        if one.difference and (str(one.place), one.offset) not in excused
     ]

@@ -257,6 +257,7 @@ class MirrorOperator:
             host.disk.hold({**files, RESTORED: b""})
         for history, end in zip(own, ends, strict=True):
             history.cut(end)
+            history.deleted.clear()
             history.leader_epoch = -1
         for host in hosts:
             host.start()

@@ -1,15 +1,17 @@
 """The profile `mirrors` checks each of its promises."""
 
+from contextlib import nullcontext
 from types import SimpleNamespace
 
 import pytest
 
 from rafka.client.mirrors.failover import fail_over
 from rafka.core.node.mirrors.copier import PartitionCopier
+from rafka.core.record.batch import Header, patch
 from rafka.core.record.builder import Record, build_batch
-from rafka.sim.mirrors.history import stored_batches
-from rafka.sim.mirrors.oracle import PARTED_UNSEEN, MirrorOracle
-from rafka.sim.oracles.ledger import Ledger
+from rafka.sim.mirrors.history import PartitionHistory, StoredBatch, StoredRecord, stored_batches
+from rafka.sim.mirrors.oracle import COMPACTED_AWAY, PARTED_UNSEEN, MirrorOracle
+from rafka.sim.oracles.ledger import Ledger, Violation
 from rafka.sim.profile import PROFILES
 from rafka.sim.run import run
 from rafka.sim.world.disk import SimDisk
@@ -56,6 +58,32 @@ def test_the_marker_of_a_gap_may_stay_in_a_log_that_fails_over(monkeypatch):
     (history,), partition = oracle.named(FIRST, "west"), west.nodes()[0].partitions.find(*FIRST)
     assert (partition.log.log_start_offset, history.ever[1][0].is_gap) == (0, True)
     oracle.ended(partition, west.hosts[0].disk, history)
+
+
+def stored(offset, key, before=None):
+    data = build_batch([Record(key, b"%d" % offset)], timestamp=0)
+    patch(data, offset, 0)
+    return StoredBatch(bytes(data), Header(data), [StoredRecord(offset, key, b"%d" % offset)], before)
+
+
+@pytest.mark.parametrize(("lost_key", "is_excused"), [(b"missing", True), (b"other", False)])
+def test_a_compacted_mirror_may_lack_only_a_value_whose_successor_was_lost(lost_key, is_excused):
+    missing = stored(0, b"missing")
+    copied = stored(1, b"copied", missing)
+    disk = SimDisk.of({"0.log": copied.data})
+    oracle = MirrorOracle(Ledger(disk, {}))
+    east, west = (PartitionHistory(name, "t-0", is_compacted=True) for name in ("east", "west"))
+    oracle.histories, oracle.has_forked = {("east", 0): east, ("west", 0): west}, True
+    for one in (missing, copied, stored(2, lost_key, copied)):
+        east.add(one, one)
+    east.cut(2)
+    west.add(copied, copied)
+    log = SimpleNamespace(log_start_offset=0, segments=[SimpleNamespace(base_offset=0, file="0.log")])
+    replica = SimpleNamespace(topic_id="west", index=0, log=log)
+    with nullcontext() if is_excused else pytest.raises(Violation, match="lacks"):
+        oracle.ended(replica, disk, east)
+    assert (COMPACTED_AWAY in oracle.ledger.excused) == is_excused
+    assert oracle.compacted_away == ({("t-0", 0)} if is_excused else set())
 
 
 @pytest.mark.long

@@ -124,10 +124,8 @@ class SourceFetcher:
             for data in topic.partitions:
                 key = topic.topic_id, data.partition_index
                 if (copier := asked.get(key)) is None:
-                    self._session_epoch, self._told = (
-                        0,
-                        {},
-                    )  # if it returns, the session would not repeat this
+                    # If the partition returns, the session would not repeat this.
+                    self._session_epoch, self._told = 0, {}
                     continue
                 if data.error_code:
                     self._refused(copier, data, now)
