@@ -1,10 +1,13 @@
 """A real node is backed up to a directory under librdkafka's transactions, and comes back as two brokers."""
 
 import json
+import time
 from contextlib import ExitStack
 
 from confluent_kafka import Consumer, Producer, TopicPartition
 
+from rafka.client import Admin
+from rafka.client import Producer as OwnProducer
 from rafka.hosting.ports import steady_port
 from rafka.io.storage.datadir import random_uuid, uuid_text
 from tests.cli.command import in_process
@@ -126,3 +129,43 @@ def test_a_running_node_is_restored_to_a_point_in_time(tmp_path):
     assert "is damaged" in rafka("backup", "verify", "--store", store, code=1)
     assert "is damaged" in rafka("restore", "--store", store, "--data-dir", tmp_path / "none", code=1)
     assert not list((tmp_path / "none").iterdir())
+
+
+def test_a_topic_gets_its_records_whatever_its_rules_say_by_now(tmp_path):
+    store, old_ms = tmp_path / "store", time.time_ns() // 1_000_000 - 7_200_000
+    store.mkdir()
+    rules = {
+        "cleanup.policy": "compact,delete",
+        "max.message.bytes": "2000",
+        "message.timestamp.type": "LogAppendTime",
+        "retention.ms": "3600000",
+    }
+    settings = {"listeners": "PLAINTEXT://127.0.0.1:0", "remote.storage.url": store}
+    node = MonitoredNode(tmp_path / "origin", settings)
+    with ExitStack() as stack:
+        stack.callback(node.kill)
+        node.start()
+        at, admin = ("-b", node.bootstrap), stack.enter_context(Admin(node.bootstrap))
+        admin.create_topic("t", configs={"retention.ms": "-1"})
+        with OwnProducer(node.bootstrap, compression_type="zstd") as producer:
+            producer.send("t", b"x" * 500_000, timestamp=old_ms)
+            producer.send("t", b"new", key=b"k")
+        admin.alter_configs("t", rules)
+        admin.create_topic("d", configs={"diskless.enable": "true"})
+        rafka("backup", "enable", "--every", "100ms", *at)
+        rafka("backup", "status", "--wait", PATIENCE, *at)
+        told = rafka("restore", "--store", store, "--topic", "t=u", *at)
+        assert "u has 2 records" in told
+        assert "rafka topic config u --set retention.ms=3600000" in told
+        found = {name: one.value for name, one in admin.describe_configs("u").items() if one.source == 1}
+        assert found == rules | {"retention.ms": "-1"}
+        assert str(old_ms) in rafka("consume", "u", "--from-beginning", "--to-end", "--json", *at)
+        assert sum(one.stat().st_size for one in (node.directory / "u-0").glob("*.log")) < 5000
+        assert "u already exists" in rafka("restore", "--store", store, "--topic=t=u", *at, code=1)
+
+        plain = MonitoredNode(tmp_path / "plain", {"listeners": "PLAINTEXT://127.0.0.1:0"})
+        stack.callback(plain.kill)
+        plain.start()
+        told = rafka("restore", "--store", store, "--topic", "d=d", "-b", plain.bootstrap)
+        assert "d is only on the disks" in told
+        assert "d has 1 replica, not 3" in told

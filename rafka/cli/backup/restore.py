@@ -1,6 +1,7 @@
 """`rafka restore`: make the data directory of a new node from a restore point, or bring topics back."""
 
 import shutil
+import time
 from hashlib import blake2b
 from pathlib import Path
 from typing import Final
@@ -15,7 +16,7 @@ from rafka.cli.options import directories, read_pairs, refuse_idle, with_broker
 from rafka.cli.terminal.output import show_json
 from rafka.cli.terminal.progress import ProgressLine
 from rafka.core.backup.erasures import SavedErasures
-from rafka.core.backup.metadata import image_of, switched_off
+from rafka.core.backup.metadata import RETENTION, image_of, suspend_retention, switched_off
 from rafka.core.config.quorum import BROKER, CONTROLLER
 from rafka.core.config.remote.store import STORE_URL
 from rafka.core.config.settings import Settings
@@ -102,6 +103,11 @@ def _read_brokers(_ctx: click.Context, _param: click.Parameter, text: str | None
     is_flag=True,
     help="Also download tiered topics, so that the new cluster never needs the backup; the same on each node.",
 )
+@click.option(
+    "--keep-expired",
+    is_flag=True,
+    help="Give every topic retention.ms=-1, so that no record is deleted for its age; the same on each node.",
+)
 @with_erasures
 @with_broker
 @click.pass_context
@@ -120,6 +126,7 @@ def restore(  # noqa: PLR0913 – one parameter for each option
     joins: bool,
     topics: tuple[str, ...],
     download: bool,
+    keep_expired: bool,
     saved: list[SavedErasures],
     bootstrap: str,
     as_json: bool,
@@ -133,7 +140,7 @@ def restore(  # noqa: PLR0913 – one parameter for each option
     """
     given, own_store = settings_and_store(url, sources, pairs)
     if topics:
-        of_nodes = "data_dir", "node_id", "brokers", "initial_controllers", "joins"
+        of_nodes = "data_dir", "node_id", "brokers", "initial_controllers", "joins", "keep_expired"
         refuse_idle(ctx, of_nodes, "a restore without --topic")
         _restore_topics(BackupReader(given), source, at_ms, topics, bootstrap, saved=saved, as_json=as_json)
         return
@@ -153,21 +160,40 @@ def restore(  # noqa: PLR0913 – one parameter for each option
         raise RafkaError(
             "cluster.id is that of the old cluster, whose nodes could join the new one: remove it"
         )
-    cluster_id = cluster_id or _shared_id(restoration, node.brokers)
-    _report(
-        path, restoration, _fill(path, reader, restoration, node, cluster_id), cluster_id, as_json=as_json
-    )
+    if keep_expired:
+        suspend_retention(restoration.image)
+    cluster_id = cluster_id or _shared_id(restoration, node.brokers, keep_expired=keep_expired)
+    logs = _fill(path, reader, restoration, node, cluster_id)
+    _report(path, restoration, logs, cluster_id, node.settings, keep_expired=keep_expired, as_json=as_json)
 
 
 def _report(
-    path: Path, restoration: Restoration, logs: RestoredLogs, cluster_id: str, *, as_json: bool
+    path: Path,
+    restoration: Restoration,
+    logs: RestoredLogs,
+    cluster_id: str,
+    settings: Settings,
+    *,
+    keep_expired: bool,
+    as_json: bool,
 ) -> None:
-    point, notes = restoration.point, switched_off(image_of(restoration.state.metadata))
+    point, old = restoration.point, image_of(restoration.state.metadata)
+    notes = switched_off(old)
+    if keep_expired:
+        had = [f"{name} {own[RETENTION]}" for name, own in old.topic_configs.items() if RETENTION in own]
+        notes.append(f"every topic has {RETENTION}=-1; these had their own: {', '.join(had) or 'none'}")
+    expired = restoration.expired_topics(logs, settings.given, time.time_ns() // 1_000_000)
     if as_json:
         told = {"time": iso(point.time_ms), "data_dir": str(path), "cluster_id": cluster_id}
         counts = {"partitions": logs.partitions, "bytes": logs.size_bytes, "abort_markers": logs.aborted}
         show_json(
-            {**told, **counts, "borrowing_partitions": len(restoration.borrowing), "switched_off": notes}
+            {
+                **told,
+                **counts,
+                "borrowing_partitions": len(restoration.borrowing),
+                "switched_off": notes,
+                "expired_topics": expired,
+            }
         )
         return
     what = f"{counted(logs.partitions, 'partition')}, {size_text(logs.size_bytes)}"
@@ -176,6 +202,11 @@ def _report(
         notes.append(
             f"the older records of {counted(len(restoration.borrowing), 'tiered partition')} stay in the backup: "
             f"start the nodes with its store as {STORE_URL}, and keep it until they have copied them"
+        )
+    if expired:
+        notes.append(
+            f"with these settings, retention deletes old records of {', '.join(expired)} right after the start: "
+            "to keep them, restore with --keep-expired"
         )
     if restoration.image.erasures:
         notes.append("its files have erased records until the node has run: see `rafka erase --status`")
@@ -200,13 +231,17 @@ def _restore_topics(
         raise click.UsageError("--topic names an old or a new topic twice")
     catalogue = reader.catalogue(source)
     point = point_at(catalogue, at_ms)
-    counts = restore_topics(reader, catalogue, point, names, bootstrap, saved)
+    topics = restore_topics(reader, catalogue, point, names, bootstrap, saved)
+    notes = [note for one in topics for note in one.notes]
     if as_json:
-        show_json({"time": iso(point.time_ms), "records": counts})
+        show_json(
+            {"time": iso(point.time_ms), "records": {one.name: one.records for one in topics}, "notes": notes}
+        )
         return
-    for old, new in names.items():
-        click.echo(f"{new} has {counted(counts[new], 'record')} of {old}")
-    click.echo(f"the restore point is of {iso(point.time_ms)}", err=True)
+    for one in topics:
+        click.echo(f"{one.name} has {counted(one.records, 'record')} of {one.old.name}")
+    for note in (f"the restore point is of {iso(point.time_ms)}", *notes):
+        click.echo(note, err=True)
 
 
 def _new_node(
@@ -238,10 +273,12 @@ def _new_node(
     return _NewNode(settings, voters, directory_id, brokers)
 
 
-def _shared_id(restoration: Restoration, brokers: list[int]) -> str:
+def _shared_id(restoration: Restoration, brokers: list[int], *, keep_expired: bool) -> str:
     """Return a cluster id that nodes share only if they have restored the same, so that others cannot join."""
     erasures = sum(len(one.entries) for one in restoration.image.erasures.values())
-    restored = f"{restoration.point.name} {brokers} {erasures} {len(restoration.borrowing)}"
+    restored = (
+        f"{restoration.point.name} {brokers} {erasures} {len(restoration.borrowing)}" + "+" * keep_expired
+    )
     digest = bytearray(blake2b(restored.encode(), digest_size=16).digest())
     digest[0] &= 0x7F  # its text must not begin with "-"
     return uuid_text(bytes(digest))

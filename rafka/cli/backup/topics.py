@@ -1,10 +1,17 @@
 """`rafka restore --topic`: write the committed records of some topics of a restore point into a running cluster.
 
 The records are read twice. The first pass checks them all, and finds the aborted ones, before anything is created.
+A new topic takes any record while it is filled, and gets the old one's rules afterwards: they may have changed since a
+record was written, and the cluster's defaults may differ.
 """
 
+import time
+from collections import Counter
 from collections.abc import Mapping, Sequence
+from contextlib import ExitStack
 from typing import Final
+
+import attrs
 
 from rafka.cli.backup.erasures import live_erasures
 from rafka.cli.backup.store import BackupReader
@@ -12,30 +19,110 @@ from rafka.cli.network import credentials
 from rafka.cli.network.admin import admin_of
 from rafka.cli.network.scripts import explained_errors
 from rafka.cli.terminal.progress import ProgressLine
-from rafka.client.blocking import Producer
+from rafka.client.blocking import Admin, Producer
+from rafka.client.errors import BrokerError
+from rafka.client.settings import CODECS
 from rafka.core.backup.catalogue import Catalogue
 from rafka.core.backup.committed import CommittedRecords
 from rafka.core.backup.erasures import SavedErasures, newest_erasures
-from rafka.core.backup.metadata import image_of
+from rafka.core.backup.metadata import DISKLESS_REPLICAS, RETENTION, image_of
 from rafka.core.backup.names import PointId
 from rafka.core.backup.points import read_state
-from rafka.core.backup.replay import plan_replay, replay
+from rafka.core.backup.replay import ReplayPlan, plan_replay, replay
 from rafka.core.backup.rows import LogKey
+from rafka.core.config.log import DECOMPRESSED_BYTES_MAX, INT64_MAX
+from rafka.core.config.remote.tiering import DISKLESS, is_diskless, is_tiered
 from rafka.core.config.security.encryption import KEY_IDS
+from rafka.core.config.setting import INT32_MAX, entries
 from rafka.core.config.throttled import FOLLOWER_REPLICAS, LEADER_REPLICAS
-from rafka.core.config.topic import MIRROR_MARKS, READ_ONLY
-from rafka.core.errors import RafkaError
+from rafka.core.config.topic import MIRROR_MARKS, READ_ONLY, SCHEMA_VALIDATION
+from rafka.core.errors import ErrorCode, RafkaError
 from rafka.core.metadata.image import Image, TopicImage
 from rafka.core.metadata.topics.names import INTERNAL_TOPICS
 from rafka.core.record.batch import Batch
 from rafka.core.script import Script
+from rafka.core.types import Uuid
 from rafka.formats.timestamps import iso
+from rafka.formats.units import counted
 from rafka.net.compression import Compression
 
 _NOT_COPIED: Final = (READ_ONLY, LEADER_REPLICAS, FOLLOWER_REPLICAS, *MIRROR_MARKS)
-_TIMESTAMP_RULES: Final = "message.timestamp."
-"""They would refuse the old timestamps, or replace them."""
+_OF_THE_STORE: Final = (DISKLESS, "remote.", "local.retention.")
+_POLICY: Final = "cleanup.policy"
+_WHILE_FILLED: Final = {
+    _POLICY: "delete",
+    "max.decompressed.message.bytes": str(DECOMPRESSED_BYTES_MAX),
+    "max.message.bytes": str(INT32_MAX),
+    "message.timestamp.after.max.ms": str(INT64_MAX),
+    "message.timestamp.before.max.ms": str(INT64_MAX),
+    "message.timestamp.type": "CreateTime",
+    **dict.fromkeys(SCHEMA_VALIDATION, "false"),
+}
 _RECORD_BYTES_MAX: Final = 30 << 20
+
+
+@attrs.define
+class NewTopic:
+    """own: the old topic's settings. codecs: its bytes by codec. notes: what differs from it."""
+
+    name: str
+    old: TopicImage
+    own: dict[str, str]
+    codecs: Counter[int] = attrs.field(factory=Counter)
+    records: int = 0
+    oldest_ms: int = INT64_MAX
+    retention_ms: int = -1
+    notes: list[str] = attrs.field(factory=list)
+
+    @property
+    def compression(self) -> str:
+        """The codec of most of its bytes, so that it needs about the same space."""
+        return max(CODECS, key=lambda name: self.codecs[CODECS[name]])
+
+    def create(self, admin: Admin) -> None:
+        """Create it, ready to take any record."""
+        first = self.old.partitions[0]
+        try:
+            self._create(admin, len(first.replicas) - len(first.removing_replicas))
+        except BrokerError as error:
+            if error.code != ErrorCode.INVALID_CONFIG or not is_tiered(self.own):
+                raise
+            replicas = DISKLESS_REPLICAS if is_diskless(self.own) else len(first.replicas)
+            self.own = {key: text for key, text in self.own.items() if not key.startswith(_OF_THE_STORE)}
+            self._create(admin, replicas)
+            self.notes.append(
+                f"{self.name} is only on the disks, since its settings were refused: {error.message}"
+            )
+
+    def _create(self, admin: Admin, replicas: int) -> None:
+        for count in range(replicas, 0, -1):
+            try:
+                admin.create_topic(self.name, len(self.old.partitions), count, self.own | _WHILE_FILLED)
+                break
+            except BrokerError as error:
+                if error.code != ErrorCode.INVALID_REPLICATION_FACTOR or count == 1:
+                    raise
+        if count < replicas:
+            self.notes.append(
+                f"{self.name} has {counted(count, 'replica')}, not {replicas}: brokers are lacking"
+            )
+
+    def suspend_retention(self, admin: Admin) -> None:
+        """Note its retention time, which may be the cluster's default, and switch that off."""
+        self.retention_ms = int(admin.describe_configs(self.name)[RETENTION].value or -1)
+        admin.alter_configs(self.name, {RETENTION: "-1"})
+
+    def finish(self, admin: Admin) -> None:
+        """Give it the old topic's settings, unless retention would then delete some of its records at once."""
+        changes = {name: self.own.get(name) for name in (*_WHILE_FILLED, RETENTION)}
+        deletes = "delete" in entries(self.own.get(_POLICY, "delete"))
+        if deletes and 0 <= self.retention_ms < time.time() * 1000 - self.oldest_ms:
+            del changes[RETENTION]
+            self.notes.append(
+                f"{self.name} has expired records, so its retention is off: to delete them, run "
+                f"`rafka topic config {self.name} --set {RETENTION}={self.retention_ms}`"
+            )
+        admin.alter_configs(self.name, changes)
 
 
 def restore_topics(
@@ -45,13 +132,17 @@ def restore_topics(
     names: Mapping[str, str],
     bootstrap: str,
     saved: Sequence[SavedErasures],
-) -> dict[str, int]:
-    """Create a new topic for each old name, and fill it. Return their numbers of records. Raises RafkaError."""
+) -> list[NewTopic]:
+    """Create a new topic for each old name, and fill it. Raises RafkaError."""
     state = reader.run(read_state(point))
     image = image_of(state.metadata)
-    topics = {_topic(image, old, point).topic_id: new for old, new in names.items()}
+    new = [_new_topic(image, *one, point) for one in names.items()]
+    topics = {one.old.topic_id: one for one in new}
+    with explained_errors(), admin_of(bootstrap) as admin:
+        if taken := sorted(set(names.values()).intersection(admin.list_topics(internal=True))):
+            raise RafkaError(f"the topic {taken[0]} already exists: choose another name, or delete it")
     cuts = [one for one in state.cuts if one.topic_id in topics]
-    saved = [*saved, *live_erasures(bootstrap, (image.topics[old] for old in names))]
+    saved = [*saved, *live_erasures(bootstrap, (one.old for one in new))]
     erasures = reader.run(newest_erasures(catalogue, point, topics, saved))
     codecs = Compression()
     logs = {one.key: CommittedRecords(one, erasures.get(one.topic_id, ()), codecs) for one in cuts}
@@ -59,55 +150,78 @@ def restore_topics(
 
     def study(key: LogKey, batches: list[Batch]) -> Script[None]:
         logs[key].study(batches)
+        for view, header in batches:
+            topics[key[0]].codecs[header.codec] += 0 if header.is_control else len(view)
         yield from ()
 
     reader.run(replay(plan, study))
-    _create(image, names, bootstrap)
-    counts = dict.fromkeys(names.values(), 0)
-    producer = Producer(
+    unfinished = []
+    try:
+        with explained_errors(), admin_of(bootstrap) as admin:
+            for topic in new:
+                topic.create(admin)
+                unfinished.append(topic.name)
+                topic.suspend_retention(admin)
+            _fill(reader, plan, logs, topics, bootstrap)
+            for topic in new:
+                topic.finish(admin)
+                unfinished.remove(topic.name)
+    except RafkaError as error:
+        if not unfinished:
+            raise
+        raise RafkaError(
+            f"{error}; delete the unfinished {', '.join(unfinished)} before you try again"
+        ) from error
+    return new
+
+
+def _new_topic(image: Image, old: str, name: str, point: PointId) -> NewTopic:
+    topic, own = image.topic(old), image.own_config(old)
+    if topic is None:
+        raise RafkaError(f"the restore point of {iso(point.time_ms)} has no topic {old}: try another --at")
+    if old in INTERNAL_TOPICS or KEY_IDS in own:
+        what = "internal" if old in INTERNAL_TOPICS else "encrypted"
+        raise RafkaError(f"{old} is {what}, so it is restored only with its cluster: leave out --topic")
+    return NewTopic(name, topic, {key: text for key, text in own.items() if key not in _NOT_COPIED})
+
+
+def _fill(
+    reader: BackupReader,
+    plan: ReplayPlan,
+    logs: Mapping[LogKey, CommittedRecords],
+    topics: Mapping[Uuid, NewTopic],
+    bootstrap: str,
+) -> None:
+    with ExitStack() as stack:
+        progress = stack.enter_context(ProgressLine("restored"))
+        producers = {
+            codec: stack.enter_context(_producer(bootstrap, codec))
+            for codec in {one.compression for one in topics.values()}
+        }
+
+        def send(key: LogKey, batches: list[Batch]) -> Script[None]:
+            topic = topics[key[0]]
+            enqueue, name = producers[topic.compression].enqueue, topic.name
+            for one in logs[key].records(batches):
+                time_ms = None if one.timestamp is None or one.timestamp < 0 else one.timestamp
+                enqueue(
+                    name, one.value, key=one.key, headers=one.headers, partition=key[1], timestamp=time_ms
+                )
+                if time_ms is not None and time_ms < topic.oldest_ms:
+                    topic.oldest_ms = time_ms
+                topic.records += 1
+                progress.advance(1)
+            yield from ()
+
+        reader.run(replay(plan, send))
+
+
+def _producer(bootstrap: str, compression: str) -> Producer:
+    return Producer(
         bootstrap,
         client_id=credentials.client_id(),
         security=credentials.current(),
+        compression_type=compression,
         max_request_size=_RECORD_BYTES_MAX,
         allow_auto_create_topics=False,
     )
-    try:
-        with explained_errors(), producer, ProgressLine("restored") as progress:
-
-            def send(key: LogKey, batches: list[Batch]) -> Script[None]:
-                name = topics[key[0]]
-                for one in logs[key].records(batches):
-                    time_ms = None if one.timestamp is None or one.timestamp < 0 else one.timestamp
-                    producer.enqueue(
-                        name, one.value, key=one.key, headers=one.headers, partition=key[1], timestamp=time_ms
-                    )
-                    counts[name] += 1
-                    progress.advance(1)
-                yield from ()
-
-            reader.run(replay(plan, send))
-    except RafkaError as error:
-        raise RafkaError(
-            f"{error}; delete the unfinished {', '.join(counts)} before you try again"
-        ) from error
-    return counts
-
-
-def _topic(image: Image, name: str, point: PointId) -> TopicImage:
-    topic = image.topic(name)
-    if topic is None:
-        raise RafkaError(f"the restore point of {iso(point.time_ms)} has no topic {name}: try another --at")
-    if name in INTERNAL_TOPICS or KEY_IDS in image.own_config(name):
-        what = "internal" if name in INTERNAL_TOPICS else "encrypted"
-        raise RafkaError(f"{name} is {what}, so it is restored only with its cluster: leave out --topic")
-    return topic
-
-
-def _create(image: Image, names: Mapping[str, str], bootstrap: str) -> None:
-    with explained_errors(), admin_of(bootstrap) as admin:
-        for old, new in names.items():
-            own = image.own_config(old)
-            kept = (key for key in own if key not in _NOT_COPIED and not key.startswith(_TIMESTAMP_RULES))
-            admin.create_topic(
-                new, len(image.topics[old].partitions), configs={key: own[key] for key in kept}
-            )

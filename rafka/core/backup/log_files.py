@@ -31,11 +31,14 @@ class LogFiles:
     segment_bytes: int
     aborted: int = 0
     """The transactions that `end` has aborted."""
+    first_segment_ms: int = -1
+    """The largest timestamp of the first segment, by which retention judges it."""
     _open: dict[int, int] = field(factory=dict)
     """The epoch of each producer with an open transaction."""
     _file: File = _NO_SEGMENT
     _base_offset: int = 0
     _size_bytes: int = 0
+    _segments: int = 0
     _end_offset: int = -1
     _leader_epoch: int = 0
 
@@ -61,6 +64,8 @@ class LogFiles:
             views.append(view)
             self._size_bytes += len(view)
             self._end_offset, self._leader_epoch = header.last_offset + 1, header.leader_epoch
+            if self._segments == 1:
+                self.first_segment_ms = max(self.first_segment_ms, header.max_timestamp)
             self._note(header)
         yield from self._write(views)
 
@@ -86,6 +91,7 @@ class LogFiles:
     def _roll(self, first: Header) -> Script[None]:
         """A segment begins where the last one has ended, also if compaction has left a gap there."""
         yield from self._sync()
+        self._segments += 1
         self._base_offset = self._end_offset if self._file else min(self.cut.start_offset, first.base_offset)
         self._file, self._size_bytes = File(f"{self.directory}/{file_name(self._base_offset, SUFFIX)}"), 0
 

@@ -20,7 +20,7 @@ from rafka.core.metadata.image import BROKER, MIRROR, NO_BROKER, NO_LEADER, RECE
 from rafka.core.metadata.opaque_records import ERASURE
 from rafka.core.metadata.records import decode, encode
 from rafka.core.metadata.snapshot import records_of_image
-from rafka.core.metadata.topics.names import REMOTE_EXTENTS, TRANSACTION_STATE
+from rafka.core.metadata.topics.names import AUDIT_TOPIC, INTERNAL_TOPICS, REMOTE_EXTENTS, TRANSACTION_STATE
 from rafka.core.stored.config_record import ConfigRecord
 from rafka.core.stored.partition_record import PartitionRecord
 from rafka.core.stored.producer_ids_record import ProducerIdsRecord
@@ -32,6 +32,7 @@ from rafka.core.types import ZERO_UUID, NodeId
 NOT_COPIED: Final = (TRANSACTION_STATE, REMOTE_EXTENTS)
 """A restore point has no undecided transaction, and has copies of the tiered records."""
 DISKLESS_REPLICAS: Final = 3
+RETENTION: Final = "retention.ms"
 _TIES: Final = ("rafka.mirror.", "rafka.fork.", ERASURE + STORED)
 """How the names of the records begin that tie a topic to another one, or to its objects."""
 
@@ -53,6 +54,12 @@ def image_of(metadata: Iterable[bytes]) -> Image:
 def restored_image(old: Image, cuts: Iterable[Cut], brokers: Sequence[int]) -> Image:
     """Return the first metadata of a cluster with these brokers, each of which has all records of its replicas."""
     return _folded(_restored_records(old, {one.key: one for one in cuts}, sorted(brokers)))
+
+
+def suspend_retention(image: Image) -> None:
+    """Let no record of a restored cluster expire by its age. The first check comes too soon for a person."""
+    for name in [one for one in image.topics if one == AUDIT_TOPIC or one not in INTERNAL_TOPICS]:
+        image.apply(ConfigRecord(resource_type=TOPIC, resource_name=name, name=RETENTION, value="-1"))
 
 
 def first_state(key: LogKey, replicas: list[int], leader_epoch: int) -> PartitionRecord:

@@ -7,7 +7,7 @@ directory is marked as a restored copy: so the first controller skips the origin
 The segments of tiered topics need no download: the new cluster borrows them, and copies them while it runs.
 """
 
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from typing import Final
 
 from rafka.core.backup.catalogue import Catalogue
@@ -19,8 +19,9 @@ from rafka.core.backup.names import PointId
 from rafka.core.backup.points import PointState, read_state
 from rafka.core.backup.replay import plan_replay, replay
 from rafka.core.backup.rows import Cut, LogKey
-from rafka.core.backup.segments import read_extents
+from rafka.core.backup.segments import ExtentsByLog, read_extents
 from rafka.core.config.remote.tiering import is_tiered
+from rafka.core.config.resolve import Layers, log_config
 from rafka.core.metadata.image import Image
 from rafka.core.metadata.topics.erasures import erasure_records
 from rafka.core.metadata.topics.extents_home import home_record
@@ -41,11 +42,15 @@ FIRST_SNAPSHOT: Final = SnapshotId(1, 1)
 
 @value
 class RestoredLogs:
-    """What a node has got. aborted: open transactions, counted once for each of its partitions."""
+    """What a node has got. aborted: open transactions, counted once for each of its partitions.
+
+    first_segment_ms: the largest timestamp of each partition's first segment; -1: it has none.
+    """
 
     partitions: int
     size_bytes: int
     aborted: int
+    first_segment_ms: dict[LogKey, int]
 
 
 @value
@@ -93,9 +98,25 @@ class Restoration:
         yield from replay(plan, take)
         for log in used:
             yield from log.end(self.point.time_ms)
+        times = {key: log.first_segment_ms for key, log in logs.items()}
         if self.borrowing:
-            yield from self._write_lists(node_id)
-        return RestoredLogs(len(logs), plan.size_bytes, sum(one.aborted for one in used))
+            lists = yield from self._write_lists(node_id)
+            times.update({key: extents.at(0).max_timestamp for key, extents in lists.items()})
+        return RestoredLogs(len(logs), plan.size_bytes, sum(one.aborted for one in used), times)
+
+    def expired_topics(self, logs: RestoredLogs, static: Mapping[str, str], wall_ms: int) -> list[str]:
+        """Return the topics of which a node that starts with these settings deletes records at once, for their age."""
+        image, found = self.image, set()
+        layers = Layers({}, image.layers().all_brokers, static)
+        configs = {
+            one.topic_id: log_config(image.own_config(name), layers) for name, one in image.topics.items()
+        }
+        for (topic_id, _), time_ms in logs.first_segment_ms.items():
+            config = configs[topic_id]
+            retention_ms = config.retention_ms if config.tiering is None else config.tiering.retention_ms
+            if config.cleanup_delete and time_ms >= 0 and 0 <= retention_ms < wall_ms - time_ms:
+                found.add(image.topics_by_id[topic_id].name)
+        return sorted(found)
 
     def _files(self, cut: Cut, node_id: int) -> LogFiles | None:
         topic = self.image.topics_by_id[cut.topic_id]
@@ -104,14 +125,16 @@ class Restoration:
         segment_bytes = self.image.log_config(topic.name).segment_bytes
         return LogFiles(directory_of(topic.name, cut.partition), cut, segment_bytes)
 
-    def _write_lists(self, node_id: int) -> Script[None]:
+    def _write_lists(self, node_id: int) -> Script[ExtentsByLog]:
         log = self._files(Cut(self.image.topics[REMOTE_EXTENTS].topic_id, 0, 0, 0, 0, 0), node_id)
-        if log is not None:
-            lists = yield from read_extents(self.point, self.borrowing)
-            yield from log.begin()
-            for batch in list_batches(self.borrowing, lists, self.point.time_ms):
-                yield from log.append([batch])
-            yield from log.end(self.point.time_ms)
+        if log is None:
+            return {}
+        lists = yield from read_extents(self.point, self.borrowing)
+        yield from log.begin()
+        for batch in list_batches(self.borrowing, lists, self.point.time_ms):
+            yield from log.append([batch])
+        yield from log.end(self.point.time_ms)
+        return lists
 
 
 def plan_restoration(

@@ -1,17 +1,21 @@
 """A backup has one copy of each object of a tiered topic, and a restored broker reads it from there."""
 
+import pytest
+
 from rafka.core.api.delete_topics_request import DeleteTopicsRequest, DeleteTopicState
 from rafka.core.api.describe_backup_request import DescribeBackupRequest
+from rafka.core.backup.metadata import RETENTION, suspend_retention
 from rafka.core.backup.names import CHAINS, new_chain
 from rafka.core.backup.points import read_state
 from rafka.core.backup.segments import begin_chain, read_extents
 from rafka.core.effects import PutObject
 from rafka.core.events import Done
-from rafka.core.metadata.image import BROKER
+from rafka.core.metadata.image import BROKER, TOPIC
 from rafka.core.node.backup.restore import plan_restoration
 from rafka.core.node.quorum.config import DIRECTORY
 from rafka.core.raft.voters import NO_VOTERS
 from rafka.core.record.builder import Record, build_batch
+from rafka.core.stored.config_record import ConfigRecord
 from rafka.sim.world.disk import SimDisk
 from tests.core.node.backup.test_restore_points import catalogue_of, enable, perform
 from tests.core.node.encryption.test_encrypted_topics import alter
@@ -94,6 +98,26 @@ def test_a_restored_broker_that_deletes_its_records_leaves_the_backup_whole():
     world.release()
     assert before.keys() - origin.store.objects.keys() == {name for name in before if "/pins/" in name}
     assert Restored(origin, borrower=b"").read() == VALUES
+
+
+@pytest.mark.parametrize("borrower", [b"", b"1"])
+def test_a_restore_names_the_topics_that_have_expired_since_and_can_keep_them(borrower):
+    origin = backed_up()
+    catalogue = catalogue_of(origin)
+    restoration = perform(
+        origin.store, plan_restoration(catalogue, catalogue.points[-1], [1], borrower=borrower)
+    )
+    logs = perform(origin.store, restoration.write_logs(1, lambda *_: None), SimDisk())
+    now_ms, later_ms = time_of(0), origin.now.wall + 8 * 86_400_000
+    assert restoration.expired_topics(logs, {}, later_ms) == []
+    restoration.image.apply(
+        ConfigRecord(resource_type=TOPIC, resource_name="jobs", name=RETENTION, value=None)
+    )
+    assert restoration.expired_topics(logs, {}, now_ms) == []
+    assert restoration.expired_topics(logs, {}, later_ms) == ["jobs"]
+    assert restoration.expired_topics(logs, {"log.retention.ms": "-1"}, later_ms) == []
+    suspend_retention(restoration.image)
+    assert restoration.expired_topics(logs, {}, later_ms) == []
 
 
 def test_two_brokers_from_one_point_have_homes_and_pins_of_their_own():
