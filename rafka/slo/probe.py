@@ -186,12 +186,16 @@ class ProbeMachine(ClientMachine):
     def _down(
         self, checks: dict[int, Pending[float]], earlier: ClusterSurvey, survey: ClusterSurvey
     ) -> dict[str, list[str]]:
-        """A subject suffers from a broker that led one of its partitions before the checks, or after them."""
+        """A subject suffers from a broker that led one of its partitions before the checks, or after them.
+
+        survey: `earlier` if the metadata could not be read. If no check has passed either, nobody is served.
+        """
         failed = {self._tried.get(at, -1): str(one.error) for at, one in checks.items() if one.error}
+        is_gone = survey is earlier and all(one.error for one in checks.values())
         down: dict[str, list[str]] = {}
         for subject, leaders in sorted(survey.leaders.items()):
-            brokers = failed.keys() if subject == CLUSTER else leaders | earlier.leaders.get(subject, set())
-            at_fault = min(failed.keys() & brokers, default=None)
+            own = failed.keys() & (leaders | earlier.leaders.get(subject, set()))
+            at_fault = min(failed if is_gone or subject == CLUSTER else own, default=None)
             if at_fault is not None:
                 why = f"broker {at_fault}: {failed[at_fault]}" if at_fault >= 0 else failed[at_fault]
                 down.setdefault(why, []).append(subject)

@@ -102,6 +102,24 @@ def test_an_outage_of_all_brokers_is_stored_after_it():
     }
 
 
+def test_a_cluster_that_has_gone_is_down_for_a_tenant_whose_leader_was_not_tried():
+    """The probe's partitions have left a broker, as in a shutdown, and the tenant's has not."""
+    watched = Watched(auto_leader_rebalance_enable="false")
+    site = watched.site
+    own = watched.add_tenant("acme", 1, replicas=1)
+    own.crash(power=False)
+    watched.during(15_000)
+    watched.probe._care = lambda *_: None
+    site.serve()
+    watched.during(5_000)
+    for host in site.hosts:
+        host.crash(power=False)
+    outage = watched.during(10_000)
+    watched.during(INTERVAL_MS + TIMEOUT_MS)
+    site.serve()
+    assert [times(one) for one in watched.levels(*outage).values()] == [(0, 10_000, 0)] * 2
+
+
 def test_a_paused_probe_and_a_deleted_topic_leave_unknown_time():
     watched = Watched()
     watched.client.sleeps_until = watched.world.time_ns + 10_000_000_000
