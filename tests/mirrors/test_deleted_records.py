@@ -5,7 +5,9 @@ import pytest
 from rafka.client.mirrors.rewind import truncate
 from rafka.core.effects import SyncDir
 from rafka.core.log import log_start
+from rafka.core.log.epochs import Epochs
 from rafka.core.metadata.mirrors.model import MirrorAction
+from rafka.core.node.mirrors.reports import FactReporter
 from rafka.core.node.quorum.restored_copy import RESTORED
 from tests.mirrors.pair import CODECS
 from tests.mirrors.test_following import COMPACTED, FIRST, act, compact, mirrored
@@ -107,3 +109,21 @@ def test_a_compacted_log_that_is_copied_anew_saves_what_its_source_has_lost_sinc
     west.drive(truncate("m", CODECS))
     west.has("t", 2)
     assert {b"first", b"second"} <= set(west.values("t.unmirrored"))
+
+
+def test_a_divergence_stops_the_copying_before_it_is_on_record(monkeypatch):
+    east, west = mirrored()
+    before = east.hosts[0].disk.copy()
+    east.write("t", b"lost")
+    west.has("t", 3)
+    with monkeypatch.context() as slow_controller:
+        slow_controller.setattr(FactReporter, "report", lambda *_: None)
+        restore(east, before)
+        west.until(lambda: "the histories part" in "".join(west.status().problems))
+        # A source that has compacted the first record of an epoch away may confirm any earlier epoch there.
+        slow_controller.setattr(Epochs, "end", lambda _, epoch, end: (epoch, end))
+        east.write("t", b"instead")
+        east.write("t", b"next")
+        east.world.pass_time(3000)
+        assert west.range("t") == (0, 3)
+    west.until(lambda: "lost or replaced the offsets 2 to 2" in "".join(west.status().problems))

@@ -74,6 +74,8 @@ class PartitionCopier:
     _skip_to: int = 0
     _doubted: int = -1
     """The offset from which the source does not know this log's epochs; -1 if it knows them."""
+    _parted: int = -1
+    """The offset of a divergence that is not on record yet; -1 if none. A later answer may no longer show it."""
     _goal: tuple[int, int] | None = None
     """An end of the source that is not committed here yet, and when it was seen."""
 
@@ -107,6 +109,9 @@ class PartitionCopier:
         """Take the partition's part of a response without an error."""
         log = self.partition.log
         if self._end != log.log_end_offset:
+            return
+        if self._parted >= 0:
+            self.diverged(self._parted, now)
             return
         asked = max(self._end, self.source_start)
         self.source_start = max(self.source_start, data.log_start_offset)
@@ -193,6 +198,7 @@ class PartitionCopier:
             self.node.out.note(
                 "error", "mirror diverged", log=log.directory, offset=offset, end=log.log_end_offset
             )
+        self._parted = offset
         self.fail(f"the histories part at offset {offset}", now)
         self.reporter.report(self.partition, MirrorFact.DIVERGED, (offset, log.log_end_offset))
 
