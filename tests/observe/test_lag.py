@@ -101,7 +101,7 @@ def test_nothing_is_left_exactly_when_retention_deletes(shapes, limit):
     segments = [Segment("d", base) for base in range(len(shapes))]
     for segment, shape in zip(segments, shapes, strict=True):
         segment.size_bytes, segment.max_timestamp = shape
-    by_time = SimpleNamespace(cleanup_delete=True, retention_ms=limit, retention_bytes=-1)
+    by_time = SimpleNamespace(cleanup_delete=True, retention_ms=limit, retention_bytes=-1, tiering=None)
     by_size = SimpleNamespace(cleanup_delete=True, retention_ms=-1, retention_bytes=limit, segment_bytes=9)
     end = len(segments)
     for offset in range(end):

@@ -142,6 +142,8 @@ def _truncate(log: LogState, location: BatchLocation, offset: int, copies: str |
         log.active.checked |= 1 << len(log.active.link_positions) - 1  # the lookup has checked it
     log.rewind(end)
     log.mark_written()
+    if not kept:  # under flush=os the next segment would wait for the sync of one that is gone
+        log.mark_synced(end)
     yield from cut_files.remove_segments(log, gone, copies)
     if log.active is not None:  # links and indexes first, because they cover the truncated batches
         derived = [file_name(log.active.base_offset, suffix) for suffix in DERIVED_SUFFIXES]
@@ -151,7 +153,7 @@ def _truncate(log: LogState, location: BatchLocation, offset: int, copies: str |
         ensure((yield SyncDir(log.directory)))
         ensure((yield Truncate(log.active.file, position)))
         ensure((yield Sync(log.active.file, NO_ANSWER)))
-    yield from _read_producers(log, end, idle)
+    yield from _read_producers(log, min(end, location.base_offset), idle)
     if log.active is not None:
         yield from recovery_point.save_now(log, log.active, end, is_end=False)
     else:

@@ -262,3 +262,16 @@ def test_the_chain_of_a_log_is_a_function_of_its_batches(clean) -> None:
         for view, _ in split(memoryview(bytes(world.disk.files[one.file].data))):
             chain = chained(chain, view)
     assert world.log.segments[-1].chain == chain
+
+
+@pytest.mark.parametrize("fsync", [True, False])
+def test_a_log_takes_writes_after_a_cut_at_a_start_inside_a_batch(fsync):
+    world = World(small(flush_fsync=fsync))
+    world.append(b"deleted", b"cut", producer_id=0, producer_epoch=0, base_sequence=0)
+    world.settle()
+    assert world.script(world.log.delete_before(1, world.now)) is None
+    assert world.script(world.log.truncate_to(1)) is None
+    assert world.log.producers.check(of(0, 0, 2)) is None  # its retry is no duplicate
+    world.append(b"new")
+    world.settle()
+    assert (world.log.durable_offset, world.values(1)) == (2, [b"new"])
