@@ -1,4 +1,4 @@
-"""Plants each bug and runs seeds until a checker reports it. The result names the checker and the seed.
+"""Plants each bug and runs seeds until one of its checkers reports it. The result names the checker and the seed.
 
 `found.toml` records the seed and the checker that found each bug. A recorded bug must be found again at that seed
 or, if code changes have altered the run, at one of the next NEAR seeds.
@@ -158,7 +158,7 @@ def caught_by(violation: str) -> str:
 
 
 def hunt(bug: Bug, seeds: Iterable[int]) -> Catch:
-    """Try seeds until one finds the bug."""
+    """Try seeds until a checker that the bug expects finds it, or the correct code fails too."""
     tried = hits = 0
     real_s = 0.0
     for seed in seeds:
@@ -169,7 +169,8 @@ def hunt(bug: Bug, seeds: Iterable[int]) -> Catch:
         if played.violation:
             control = run_correct(bug, seed).violation
             checker = caught_by(played.violation)
-            return Catch(bug.id, seed, tried, checker, played.violation, hits, control, real_s)
+            if control or checker in bug.expects:
+                return Catch(bug.id, seed, tried, checker, played.violation, hits, control, real_s)
     return Catch(bug.id, 0, tried, "", "", hits, "", real_s)
 
 

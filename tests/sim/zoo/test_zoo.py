@@ -168,6 +168,22 @@ def test_the_record_round_trips_and_keeps_bugs_that_were_not_hunted(tmp_path) ->
     assert list(recorded(path)) == ["L21", "T01"]
 
 
+@pytest.mark.parametrize(
+    ("seeds", "control", "seed", "kept"),
+    [(3, "", 3, {"L21": hunt.KnownCatch(3, "LO1")}), (2, "", 0, {}), (3, "GR3: back", 1, {})],
+)
+def test_a_hunt_passes_a_checker_that_the_bug_does_not_expect(
+    seeds, control, seed, kept, tmp_path, monkeypatch
+) -> None:
+    violations = {1: "GR3: back", 2: "", 3: "LO1: gone"}
+    monkeypatch.setattr(hunt, "run_planted", lambda _, seed: hunt.HuntRun(violations[seed], 1, 0.0))
+    monkeypatch.setattr(hunt, "run_correct", lambda *_: hunt.HuntRun(control, 0, 0.0))
+    catch = hunt.hunt(BUGS["L21"], range(1, seeds + 1))
+    assert (catch.seed, catch.control) == (seed, control), "a failure of the correct code is never passed"
+    record([catch], tmp_path / "found.toml")
+    assert recorded(tmp_path / "found.toml") == kept
+
+
 def test_the_page_lists_planted_and_absent_bugs() -> None:
     page = (ROOT / "docs" / "internals" / "zoo.md").read_text("utf-8")
     for name, bug in BUGS.items():
