@@ -102,6 +102,8 @@ class PartitionHistory:
     """The ranges of offsets that the metadata has reported as missed."""
     revived: set[int] = attrs.field(factory=set)
     """The offsets before which, as the metadata has reported, the source has records that are not here."""
+    diverged: set[int] = attrs.field(factory=set)
+    """The offsets from which, as the metadata has reported, the source had another history."""
     deleted: set[StoredBatch] = attrs.field(factory=set)
     """The batches that a leader's log start offset has passed, since the last restore."""
 

@@ -85,6 +85,7 @@ class MirrorOracle:
         history.start = max(history.start, log.log_start_offset)
         history.skipped.add(fact(image, topic, index, MirrorFact.SKIPPED))
         history.revived.update(fact(image, topic, index, MirrorFact.REVIVED)[1:])
+        history.diverged.update(fact(image, topic, index, MirrorFact.DIVERGED)[:1])
         if partition.following is not None or partition.leader_epoch < history.cut_epoch:
             return
         is_newest = partition.leader_epoch >= history.leader_epoch
@@ -172,11 +173,20 @@ class MirrorOracle:
             one.header.leader_epoch for each in self.named(place) for one in each.ever.get(found.offset, ())
         }
         is_deleted = any(found.offset <= one.start for one in self.named(place))
-        is_unknown = found.leader_epoch < 0 and (is_deleted or self.has_forked)  # a rewind commits no epoch
+        is_unknown = found.leader_epoch < 0 and (
+            is_deleted or len(epochs) > 1 or self._is_fork(place, found.offset)
+        )
         if found.offset and found.leader_epoch not in epochs and not is_unknown:
             raise Violation(
                 "MR6", f"a group's offset in {place} is {found}, and the record has epoch {epochs}"
             )
+
+    def _is_fork(self, place: TopicPartition, offset: int) -> bool:
+        """Whether histories part at an offset. A rewind commits such a one, without an epoch."""
+        histories = self.named(place)
+        batches = {one for each in histories for some in each.ever.values() for one in some}
+        successors = sum(one.before is not None and one.before.end == offset for one in batches)
+        return successors > 1 or any(offset in one.diverged for one in histories)
 
     def promoted(self, former: PartitionHistory, successor: PartitionHistory) -> None:
         """Check that a promotion has lost and hidden nothing."""

@@ -94,6 +94,7 @@ class MirrorRun:
         if nodes not in (3, 5, 7, 9):
             raise ProfileError(f"three clusters with mirrors have 3, 5, 7 or 9 nodes together, not {nodes}")
         self._knobs = knobs.changed({"nodes": nodes})
+        self._segment_bytes = min(knobs.segment_bytes, SEGMENT_BYTES_MAX)
         order = chance.fork("sizes")
         large = sorted(NAMES, key=lambda name: order.draw() + (name == "north") / 2)[: (nodes - 3) // 2]
         boots = {name: self._boots(name, 3 if name in large else 1, wrap) for name in NAMES}
@@ -130,7 +131,7 @@ class MirrorRun:
             for one in ("default", "offsets.topic", "transaction.state.log")
         }
         least = dict.fromkeys(("min.insync.replicas", "transaction.state.log.min.isr"), str(size // 2 + 1))
-        beyond = {"log.segment.bytes": str(min(self._knobs.segment_bytes, SEGMENT_BYTES_MAX))}
+        beyond = {"log.segment.bytes": str(self._segment_bytes)}
         hosts = [f"{name}-{number}" for number in range(1, size + 1)]
         plain = cluster(hosts, SETTINGS | factors | least, f"{name}-cluster", beyond)
         boots: list[Boot] = [partial(self._boot, one, name, at) for at, one in enumerate(plain)]
@@ -160,7 +161,8 @@ class MirrorRun:
             one_of(0, 0, 0, 20_000),
         )
         round_trip_ms, bytes_per_s = ways["east", "west"]
-        rates = bytes_per_s, limit, fetch_bytes * 1000 // round_trip_ms
+        response_bytes = min(fetch_bytes, self._segment_bytes)  # a fetch ends with its segment
+        rates = bytes_per_s, limit, response_bytes * 1000 // round_trip_ms
         settings = {
             "refresh.interval.ms": interval_ms,
             "fetch.max.bytes": fetch_bytes,

@@ -6,6 +6,7 @@ from types import SimpleNamespace
 import pytest
 
 from rafka.client.mirrors.failover import fail_over
+from rafka.client.offsets import Position
 from rafka.core.node.mirrors.copier import PartitionCopier
 from rafka.core.record.batch import Header, patch
 from rafka.core.record.builder import Record, build_batch
@@ -84,6 +85,20 @@ def test_a_compacted_mirror_may_lack_only_a_value_whose_successor_was_lost(lost_
         oracle.ended(replica, disk, east)
     assert (COMPACTED_AWAY in oracle.ledger.excused) == is_excused
     assert oracle.compacted_away == ({("t-0", 0)} if is_excused else set())
+
+
+def test_a_group_may_lack_its_epoch_only_where_histories_part():
+    oracle = MirrorOracle(Ledger(SimDisk.of({}), {}))
+    east, west = (PartitionHistory(name, "t-0", is_compacted=False) for name in ("east", "west"))
+    oracle.histories, oracle.has_forked = {("east", 0): east, ("west", 0): west}, True
+    first = stored(0, b"shared")
+    second = stored(1, b"shared", first)
+    for history in (east, west):
+        for one in (first, second, stored(2, history.cluster.encode(), second)):
+            history.add(one, one)
+    oracle.group_offset("west", FIRST, Position(2))
+    with pytest.raises(Violation, match="MR6"):
+        oracle.group_offset("west", FIRST, Position(1))
 
 
 @pytest.mark.long
