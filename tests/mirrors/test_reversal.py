@@ -170,6 +170,17 @@ def test_a_reversal_brings_back_a_value_that_was_compacted_for_one_that_it_cuts_
     assert (east.values("t")[-1], east.values("t.unmirrored")[0]) == (b"two", b"never copied")
 
 
+def test_a_reversal_has_no_doubt_about_records_that_were_compacted_since_the_failover():
+    east, west = mirrored(configs=COMPACTED)
+    west.drive(fail_over("m"))
+    west.world.pass_time(2000)  # a segment rolls by timestamps, and the marker's is ahead of the records'
+    compact(west, [(b"k", b"new"), (b"other", b"1"), (b"other", b"2")])
+    assert b"two" not in west.values("t")
+    follow_back(east, west)
+    east.has("t", 6)
+    assert (east.status().problems, east.status().notices) == ([], [])
+
+
 def test_a_reversal_saves_what_replaced_the_records_that_the_source_lost_before_the_failover():
     east, west = mirrored()
     (host,), backup = east.hosts, east.hosts[0].disk.copy()

@@ -74,8 +74,8 @@ class MirrorPartitionStatus:
             )
         if found := self.facts.get(MirrorFact.UNPROVEN):
             yield (
-                f"the source has compacted the offsets {found[0]} to {found[1] - 1} away, and cannot confirm that they "
-                "were the same there: `rafka mirror verify` tells"
+                f"the source cannot confirm the records up to offset {found[1] - 1}, because it has compacted the last "
+                "of them away and has a new leader epoch: `rafka mirror verify` tells whether they are its own"
             )
         if found := self.facts.get(MirrorFact.REVIVED):
             yield (

@@ -85,7 +85,7 @@ class MirrorFact(StrEnum):
     THINNED = "thinned"
     """The start and end of the last offsets that came compacted so late that tombstones may have been among them."""
     UNPROVEN = "unproven"
-    """The start and end of the last records that the source had compacted away, together with their leader epoch."""
+    """The start and end of the last records that the source had compacted away where its leader epoch changes."""
     REVIVED = "revived"
     """The start and end of the last offsets that the source had again, after the whole log here had been deleted."""
 

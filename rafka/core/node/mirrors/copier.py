@@ -4,9 +4,10 @@ It reads as a consumer, so it gets only what the source has committed. Each fetc
 and the source says whether its log still begins with this one (KIP-595). If not, copying stops: only an operator may
 decide to lose committed records. The next fetch leaves while the last response is being replicated, but no further one.
 
-A source that rebuilds its epochs from a compacted log forgets those that have no batch left. So if its answer names an
-older epoch that reaches this log's end, the next fetch starts where that epoch ends here. Only a batch in between shows
-another history.
+A source that rebuilds its epochs from a compacted log counts each gap to the epoch before it. So two answers are in
+doubt: one that names an older epoch which reaches this log's end, and records that begin with a newer epoch. The next
+fetch then starts before the end. This log's last batch confirms the history, another one refutes it, and a gap is
+reported.
 
 The log starts where the source's does. If that is beyond its end, a marker that resets the producers (`marker.py`)
 takes the last missing offset. It reaches the followers like any batch, and is deleted with all that lies before it.
@@ -43,6 +44,7 @@ class PartitionCopier:
 
     source_start, source_end: the source's log start offset and high watermark, as last seen; the end is -1 at first.
     caught_up_ns: the last time at which the source had nothing that is not committed here.
+    rewound_to: the end up to which a rewind has compared the histories; -1 if none has.
     """
 
     node: NodeContext
@@ -51,6 +53,7 @@ class PartitionCopier:
     reporter: FactReporter
     wake: Callable[["PartitionCopier"], None]
     caught_up_ns: int
+    rewound_to: int = -1
     leader_id: int = NO_NODE
     leader_epoch: int = NO_EPOCH
     source_start: int = 0
@@ -73,7 +76,11 @@ class PartitionCopier:
     """The offset that must be committed before the next fetch."""
     _skip_to: int = 0
     _doubted: int = -1
-    """The offset from which the source does not know this log's epochs; -1 if it knows them."""
+    """The offset from which the source's epochs may be wrong; -1 if there is no doubt."""
+    _asked_epoch: int = NO_EPOCH
+    """The source's leader epoch in the last fetch."""
+    _proven: tuple[int, int] | None = None
+    """An end of this log, and a leader epoch in which the source has shown the batch before it."""
     _parted: int = -1
     """The offset of a divergence that is not on record yet; -1 if none. A later answer may no longer show it."""
     _goal: tuple[int, int] | None = None
@@ -100,6 +107,7 @@ class PartitionCopier:
         """Begin a fetch: return its offset, the epoch of the record before it, and the source's leader epoch."""
         log = self.partition.log
         end = self._end = log.log_end_offset
+        self._asked_epoch = self.leader_epoch
         if self._doubted >= 0:
             return max(self._doubted, self.source_start), NO_EPOCH, self.leader_epoch
         epoch = log.epochs.at(end - 1) if end > max(log.log_start_offset, self.source_start) else NO_EPOCH
@@ -125,7 +133,7 @@ class PartitionCopier:
                 self.diverged(shared, now)
             return
         records = data.records if isinstance(data.records, bytes | bytearray | memoryview) else _NOTHING
-        if self._doubted >= 0 and not self._is_doubt_settled(records, now):
+        if not self._is_beyond_doubt(records, now):
             return
         if len(records) >= HEADER_BYTES and not self._is_revival_recorded(data.log_start_offset, asked, now):
             return
@@ -138,6 +146,24 @@ class PartitionCopier:
         elif data.high_watermark == asked:
             self._skip_to = asked
 
+    def _is_beyond_doubt(self, records: Buffer, now: Now) -> bool:
+        """Whether fetched records may continue this log. If not, the next fetch asks about the doubted offsets."""
+        log, end = self.partition.log, self._end
+        if self._doubted >= 0:
+            return self._is_doubt_settled(records, now)
+        if (
+            len(records) < HEADER_BYTES
+            or not log.config.cleanup_compact
+            or end <= max(log.log_start_offset, self.source_start)
+            or self._proven == (end, self._asked_epoch)
+        ):
+            return True
+        first = Header(records)
+        is_failover = first.is_control and first.base_offset == end == self.rewound_to
+        if first.leader_epoch > log.epochs.at(end - 1) and not is_failover:
+            self._doubted = end - 1
+        return self._doubted < 0
+
     def _is_doubt_settled(self, records: Buffer, now: Now) -> bool:
         """Whether the records from the doubted offset on continue this log. That goes on record first."""
         partition, doubted = self.partition, (self._doubted, self._end)
@@ -145,8 +171,12 @@ class PartitionCopier:
             self._doubted = -1
         elif len(records) < HEADER_BYTES:
             return False
-        elif size_at(records, 0)[0] < self._end:
-            self.diverged(self._doubted, now)
+        elif (first := Header(records)).base_offset < self._end:
+            last = self._end - 1
+            if (first.last_offset, first.leader_epoch) == (last, partition.log.epochs.at(last)):
+                self._doubted, self._proven = -1, (self._end, self._asked_epoch)
+            else:
+                self.diverged(min(self._doubted, first.base_offset), now)
         elif fact(self.node.image, partition.topic, partition.index, MirrorFact.UNPROVEN) == doubted:
             self._doubted = -1
             return True
@@ -194,7 +224,7 @@ class PartitionCopier:
     def diverged(self, offset: int, now: Now) -> None:
         """Report that the source no longer has the records from `offset` on. The recorded fact ends this copier."""
         log = self.partition.log
-        if not self.problem.startswith("the histories"):
+        if self._parted < 0:
             self.node.out.note(
                 "error", "mirror diverged", log=log.directory, offset=offset, end=log.log_end_offset
             )

@@ -18,7 +18,7 @@ from rafka.core.node.mirrors.rounds import Rounds
 from rafka.core.node.mirrors.source import SourceCluster
 from rafka.core.node.mirrors.topic_rounds import TopicRounds
 from rafka.core.replication.partition import NO_NODE, Partition
-from rafka.core.types import MonoNs, Now
+from rafka.core.types import MonoNs, Now, TopicIdPartition
 
 BATCHES_A_TURN: Final = 400
 SECOND_NS: Final = 1_000_000_000
@@ -38,6 +38,8 @@ class MirrorLink:
         self._reporter = FactReporter(node, mirror.name)
         self._placed: PlacedOffsets = {}
         self._handovers: dict[Partition, Handover] = {}
+        self._rewinds: dict[TopicIdPartition, int] = {}
+        """The offset of each partition's last rewind under this leader."""
         self._fetchers: dict[Address, SourceFetcher] = {}
         self._busy: dict[PartitionCopier, None] = {}
         """The copiers that have work besides fetching."""
@@ -120,13 +122,16 @@ class MirrorLink:
         is_stopping = image.own_config(name)[MIRROR_STATE] == STOPPING
         if is_stopping and fact(image, name, index, MirrorFact.CUT):
             return
-        if is_stopping or fact(image, name, index, MirrorFact.REWIND):
+        if rewind := fact(image, name, index, MirrorFact.REWIND):
+            self._rewinds[topic.topic_id, index] = rewind[0]
+        if is_stopping or rewind:
             if handover is None or handover.leader_epoch != partition.leader_epoch:
                 handover = Handover(self.node, partition, self._reporter, partition.leader_epoch)
             self._handovers[partition] = handover
         elif not fact(image, name, index, MirrorFact.DIVERGED):
+            rewound_to = self._rewinds.get((topic.topic_id, index), -1)
             self.copiers[partition] = copier or PartitionCopier(
-                self.node, partition, source_id(image, name), self._reporter, self._wake, now.mono
+                self.node, partition, source_id(image, name), self._reporter, self._wake, now.mono, rewound_to
             )
 
     # ---- the source's metadata -----------------------------------------------------------------------
