@@ -69,10 +69,11 @@ def show_mirror(status: MirrorStatus, *, as_json: bool) -> None:
 def show_stopped(
     name: str, topics: Sequence[MirrorTopicStatus], more: dict[str, object], *, as_json: bool
 ) -> None:
-    """Print the outcome of a promotion or failover."""
+    """Print the outcome of a promotion or failover, and the reports of missing records, which end with it."""
     places = [(topic.name, one) for topic in topics for one in topic.partitions]
     aborted = [(topic, one.index, *pair) for topic, one in places for pair in one.aborted.items()]
     columns = ("topic", "partition", "producer_id", "first_offset")
+    warn(f"{topic}-{one.index}: {what}" for topic, one in places for what in one.notices)
     if as_json:
         cuts = [{"topic": topic, "partition": one.index, "cut": one.cut_offset} for topic, one in places]
         transactions = [dict(zip(columns, row, strict=True)) for row in aborted]

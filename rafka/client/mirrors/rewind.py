@@ -5,6 +5,7 @@ Both first save those records in a topic of their own, and move the groups that 
 
 from collections.abc import Mapping, Sequence
 from typing import Final
+from zlib import crc32
 
 from rafka.client.batches.fetch import FetchedBatch
 from rafka.client.batches.produce import produce_request
@@ -57,7 +58,7 @@ from rafka.core.config.setting import INT32_MAX, INT64_MAX
 from rafka.core.config.topic import MIRRORING, STOPPED, STOPPING
 from rafka.core.errors import ErrorCode
 from rafka.core.metadata.mirrors.model import SAVED_SUFFIX, MirrorAction, MirrorFact
-from rafka.core.metadata.topics.names import CONSUMER_OFFSETS
+from rafka.core.metadata.topics.names import CONSUMER_OFFSETS, LENGTH_MAX
 from rafka.core.record.builder import Record, build_batch
 from rafka.core.record.compression import Codecs
 from rafka.core.shape import field, value
@@ -387,6 +388,7 @@ def _save(
     stable = yield from at(TARGET, offsets_of, names, LATEST, READ_COMMITTED)
     counts: dict[str, int] = {}
     for place, cut in cuts.items():
+        saved = _saved_name(place.topic)
         offset = max(starts[place], min([cut.offset, *cut.aborted.values()]))
         while offset < ends[place]:
             batches = yield from at(TARGET, read_from, place, offset, int(offset < stable[place]))
@@ -399,13 +401,21 @@ def _save(
                 for batch in filter(cut.loses, batches)
                 for key, value, headers, timestamp, number in batch.rows(codecs, offset, ends[place])
             ]
-            if lost and place.topic + SAVED_SUFFIX not in counts:
+            if lost and saved not in counts:
                 yield from at(TARGET, _create_saved, place.topic)
             for some in _in_batches(lost):
                 yield from at(TARGET, _produce, place, build_batch(some, timestamp=0))
-                counts[place.topic + SAVED_SUFFIX] = counts.get(place.topic + SAVED_SUFFIX, 0) + len(some)
+                counts[saved] = counts.get(saved, 0) + len(some)
             offset = batches[-1].header.last_offset + 1
     return counts
+
+
+def _saved_name(topic: str) -> str:
+    """Return the name of the topic for a topic's saved records. A checksum keeps shortened names apart."""
+    if len(topic + SAVED_SUFFIX) <= LENGTH_MAX:
+        return topic + SAVED_SUFFIX
+    end = f"-{crc32(topic.encode()):08x}{SAVED_SUFFIX}"
+    return topic[: LENGTH_MAX - len(end)] + end
 
 
 def _in_batches(records: list[Record]) -> list[list[Record]]:
@@ -432,13 +442,13 @@ def _create_saved(topology: Topology, topic: str) -> Steps[None]:
     configs |= {"max.message.bytes": str(INT32_MAX), "message.timestamp.type": "CreateTime"}
     configs |= {f"message.timestamp.{side}.max.ms": str(INT64_MAX) for side in ("before", "after")}
     configs |= {ENCRYPTION_KEY: key} if key else {}
-    wanted.name += SAVED_SUFFIX
+    wanted.name = _saved_name(topic)
     wanted.configs = [CreatableTopicConfig(name=name, value=text) for name, text in configs.items()]
     yield from _create(topology, wanted)
 
 
 def _produce(topology: Topology, origin: TopicPartition, batch: bytearray) -> Steps[None]:
-    name = origin.topic + SAVED_SUFFIX
+    name = _saved_name(origin.topic)
     yield from fetch_metadata([name], topology)
     count = len(topology.topics[name].leaders)
     place = TopicPartition(name, origin.partition % max(count, 1))

@@ -80,7 +80,12 @@ class MirrorPartitionStatus:
         if found := self.facts.get(MirrorFact.REVIVED):
             yield (
                 f"the source has the offsets {found[0]} to {found[1] - 1}, which are deleted here; after a restore or "
-                "failover they are other records: delete the topic here to copy it anew"
+                "failover they are other records: while it is mirrored, delete the topic here to copy it anew"
+            )
+        if MirrorFact.OVERCOMPACTED in self.facts:
+            yield (
+                "the source has stopped compacting this topic, and in any partition may keep records that were "
+                "compacted here: `rafka mirror verify` tells"
             )
 
 

@@ -19,16 +19,19 @@ from rafka.client.mirrors.procedure import (
     status_of,
 )
 from rafka.client.mirrors.reading import read_from
-from rafka.client.mirrors.status import MirrorTopicStatus
+from rafka.client.mirrors.status import MirrorStatus, MirrorTopicStatus
+from rafka.client.network.discovery import fetch_metadata
 from rafka.client.offsets import EARLIEST, LATEST, TopicPartition
 from rafka.core.config.remote.mirror import TOPIC_PREFIX
 from rafka.core.config.setting import INT64_MAX
-from rafka.core.config.topic import MIRROR_SOURCE, MIRRORING
+from rafka.core.config.topic import MIRROR_SOURCE, MIRROR_STATE, MIRRORING, STOPPED
+from rafka.core.metadata.mirrors.model import Mirror
 from rafka.core.record.compression import Codecs
 from rafka.core.shape import field, mutable, value
 
 TARGET, SOURCE = MirrorSide.TARGET, MirrorSide.SOURCE
 _ONLY = {TARGET: "only the mirror has it", SOURCE: "only the source has it"}
+_NOT_MIRRORED = "the source has records in this topic, which the mirror lacks"
 
 
 @value
@@ -89,7 +92,31 @@ def verify(name: str, topics: Sequence[str], codecs: Codecs) -> MirrorProcedure[
                 break
             except _Outrun:
                 continue
+    if status.state == STOPPED and not topics:
+        found += yield from _topics_left_behind(status)
     return found
+
+
+def _topics_left_behind(status: MirrorStatus) -> MirrorProcedure[list[PartitionComparison]]:
+    """Return the source's partitions with records, in topics that a stopped mirror selects and does not have."""
+    mirror, own = Mirror(status.name, status.settings), {one.name for one in status.topics}
+    answer = yield from at(SOURCE, lambda topology: fetch_metadata(None, topology))
+    listed = sorted(one.name for one in answer.topics if one.name and not one.is_internal)
+    if not (names := [one for one in listed if mirror.selects_topic(one) and mirror.prefix + one not in own]):
+        return []
+    settings = yield from at(SOURCE, settings_of, names, [MIRROR_STATE])
+    names = [
+        one for one in names if settings[one].get(MIRROR_STATE) != MIRRORING
+    ]  # those are written elsewhere
+    starts = yield from at(SOURCE, offsets_of, names, EARLIEST)
+    ends = yield from at(SOURCE, offsets_of, names)
+    return [
+        PartitionComparison(
+            TopicPartition(mirror.prefix + place.topic, place.partition), 0, 0, start, _NOT_MIRRORED
+        )
+        for place, start in sorted(starts.items())
+        if start < ends[place]
+    ]
 
 
 def _compare_topic(
@@ -118,9 +145,15 @@ def _compare_topic(
         )
         if not why and limit > source_end.get(theirs, 0):
             offset, why = source_end.get(theirs, 0), _ONLY[TARGET]
-        is_left = one.cut_offset >= 0 and not is_reversed
-        left = range(one.cut_offset, source_end.get(theirs, 0)) if is_left else range(0)
+        is_left = (one.cut_offset >= 0 or topic.state == STOPPED) and not is_reversed
+        left = range(max(one.cut_offset, 0), source_end.get(theirs, 0)) if is_left else range(0)
         found.append(PartitionComparison(own, start, end, offset, why, left))
+    if topic.state != MIRRORING and not is_reversed:
+        found += (
+            PartitionComparison(TopicPartition(topic.name, place.partition), 0, 0, left_behind=range(end))
+            for place, end in sorted(source_end.items())
+            if place.partition >= len(topic.partitions)
+        )
     return found
 
 

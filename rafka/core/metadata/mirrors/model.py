@@ -32,9 +32,11 @@ from rafka.core.config.topic import (
 )
 from rafka.core.metadata.image import TOPIC, Image, TopicImage
 from rafka.core.metadata.opaque_records import config_key
+from rafka.core.metadata.topics.names import BROKERS_TOPICS
 from rafka.core.regex.pattern import Pattern
 from rafka.core.shape import value
 from rafka.core.stored.config_record import ConfigRecord
+from rafka.core.tenant.names import prefix_of
 from rafka.core.types import Uuid
 
 PAUSED: Final = "paused"
@@ -88,9 +90,17 @@ class MirrorFact(StrEnum):
     """The start and end of the last records that the source had compacted away where its leader epoch changes."""
     REVIVED = "revived"
     """The start and end of the last offsets that the source had again, after the whole log here had been deleted."""
+    OVERCOMPACTED = "overcompacted"
+    """1: the source has turned compaction off, which followed late. The first partition has it for the whole topic."""
 
 
-NOTICES: Final = (MirrorFact.SKIPPED, MirrorFact.THINNED, MirrorFact.UNPROVEN, MirrorFact.REVIVED)
+NOTICES: Final = (
+    MirrorFact.SKIPPED,
+    MirrorFact.THINNED,
+    MirrorFact.UNPROVEN,
+    MirrorFact.REVIVED,
+    MirrorFact.OVERCOMPACTED,
+)
 """The facts that stop nothing."""
 
 
@@ -132,6 +142,11 @@ class Mirror:
         self.followed_settings = tuple(
             one for one in TOPIC_SETTINGS if one.startswith(_FOLLOWED) and not _matches(excluded, one)
         )
+
+    def selects_topic(self, name: str) -> bool:
+        """Return whether a topic of the source is to be mirrored, as far as its name tells."""
+        is_local = name in BROKERS_TOPICS or bool(prefix_of(name)) or name.endswith(SAVED_SUFFIX)
+        return not is_local and self.topics.selects(name)
 
 
 def _compiled(text: str) -> tuple[Pattern, ...]:

@@ -4,13 +4,14 @@ Topics and ACLs count only under the revision for which they were read. A fact t
 present leader epoch. Whatever is stale is dropped without an error: its sender sees the change and begins again.
 """
 
-from collections.abc import Iterable
+from collections.abc import Iterable, Mapping
 from typing import Final
 
 from rafka.core.api.create_topics_request import CreatableTopic, CreatableTopicConfig
 from rafka.core.api.update_mirror_request import ReportedMirrorFact, SourceTopic, UpdateMirrorRequest
 from rafka.core.api.update_mirror_response import RefusedSourceTopic, UpdateMirrorResponse
 from rafka.core.config.remote.mirror import SOURCE_CLUSTER
+from rafka.core.config.resolve import topic_defaults
 from rafka.core.config.topic import MIRROR_NAME, MIRROR_STATE, MIRRORING, STOPPED, STOPPING
 from rafka.core.errors import ErrorCode
 from rafka.core.grouping import grouped
@@ -122,7 +123,16 @@ def _follow(
         if isinstance(after, Refusal):
             return after
         records += config_changes(TOPIC, name, own, after)
+        if _ends_compaction(own, after, image):
+            records.append(fact_record(name, 0, MirrorFact.OVERCOMPACTED, [1]))
     return records
+
+
+def _ends_compaction(before: Mapping[str, str], after: Mapping[str, str], image: Image) -> bool:
+    """Whether a topic's new settings keep records that compaction under the old ones may have removed."""
+    default = topic_defaults(image.layers())["cleanup.policy"][0] or ""
+    old, new = (one.get("cleanup.policy", default) for one in (before, after))
+    return "compact" in old and "compact" not in new
 
 
 def _create(

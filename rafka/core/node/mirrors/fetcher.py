@@ -17,7 +17,7 @@ from rafka.core.events import Answered, PeerEvent
 from rafka.core.grouping import grouped
 from rafka.core.machine import Address
 from rafka.core.node.mirrors.copier import BACKOFF_NS, PartitionCopier
-from rafka.core.node.mirrors.source import SourceCluster
+from rafka.core.node.mirrors.source import IF_RESTORED, SourceCluster
 from rafka.core.shape import field, mutable
 from rafka.core.types import Now, Token, TopicIdPartition
 
@@ -139,7 +139,8 @@ class SourceFetcher:
         return size_bytes
 
     def _refused(self, copier: PartitionCopier, data: PartitionData, now: Now) -> None:
-        copier.fail(f"the source answers {code_of(data.error_code).name}", now)
+        hint = IF_RESTORED if data.error_code == ErrorCode.UNKNOWN_LEADER_EPOCH else ""
+        copier.fail(f"the source answers {code_of(data.error_code).name}{hint}", now)
         topic = self.source.by_id.get(copier.source_id)
         if data.error_code == ErrorCode.OFFSET_OUT_OF_RANGE and topic is not None:
             _RangeLookup(self, copier, copier.partition.log.log_end_offset).ask(topic.name or "")

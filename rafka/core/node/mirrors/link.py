@@ -15,7 +15,7 @@ from rafka.core.node.mirrors.group_rounds import GroupRounds, PlacedOffsets
 from rafka.core.node.mirrors.handover import Handover
 from rafka.core.node.mirrors.reports import FactReporter
 from rafka.core.node.mirrors.rounds import Rounds
-from rafka.core.node.mirrors.source import SourceCluster
+from rafka.core.node.mirrors.source import IF_RESTORED, SourceCluster
 from rafka.core.node.mirrors.topic_rounds import TopicRounds
 from rafka.core.replication.partition import NO_NODE, Partition
 from rafka.core.types import MonoNs, Now, TopicIdPartition
@@ -166,7 +166,9 @@ class MirrorLink:
         if found.leader_epoch >= copier.leader_epoch:  # a broker may report a former leader (KIP-320)
             copier.leader_id, copier.leader_epoch = found.leader_id, found.leader_epoch
         if copier.leader_epoch < copier.partition.log.epochs.latest:
-            return f"the source's leader epoch {copier.leader_epoch} is older than the copied records"
+            return f"the source's leader epoch {copier.leader_epoch} is older than the copied records{IF_RESTORED}"
+        if found.leader_epoch < copier.leader_epoch and copier.leader_id == NO_NODE:
+            return f"the source's leader epoch is {found.leader_epoch}, and was {copier.leader_epoch}{IF_RESTORED}"
         return source.brokers.get(copier.leader_id, "it has no leader at the source")
 
     def _distribute(self, led: dict[Address, list[PartitionCopier]]) -> None:

@@ -23,6 +23,10 @@ TIMEOUT_MS: Final = 10_000
 REFRESH_NS: Final = 200_000_000
 """The least time between two requests for the leaders."""
 TURN_NS: Final = 5_000_000_000
+IF_RESTORED: Final = (
+    ": if this lasts, it was restored from older files, and `rafka mirror verify` tells what differs"
+)
+"""Ends the report of a leader epoch that has gone back. A broker with stale metadata shows one for a moment."""
 
 
 def all_topics() -> MetadataRequest:

@@ -38,14 +38,12 @@ from rafka.core.errors import ConfigError, ErrorCode, code_of
 from rafka.core.message import Message
 from rafka.core.metadata.image import TOPIC
 from rafka.core.metadata.mirrors.acls import followed_acls, is_echoed
-from rafka.core.metadata.mirrors.model import SAVED_SUFFIX, is_epoch_due, source_id
-from rafka.core.metadata.topics.names import BROKERS_TOPICS
+from rafka.core.metadata.mirrors.model import is_epoch_due, source_id
 from rafka.core.node.context import NodeContext
 from rafka.core.node.mirrors.rounds import FULL_EVERY, Receiver, Rounds, StageOutcomes
 from rafka.core.node.mirrors.source import SourceCluster, all_topics
 from rafka.core.security.acl.model import AclFilter
 from rafka.core.security.acl.wire import acl_fields, acl_of, filter_fields
-from rafka.core.tenant.names import prefix_of
 from rafka.core.types import Now, Uuid
 
 TOPICS_A_ROUND: Final = 200
@@ -107,8 +105,7 @@ class TopicRounds(Rounds):
         mirror = self.source.mirror
         if self.node.image.own_config(mirror.prefix + name).get(MIRROR_NAME) == mirror.name:
             return self._is_followed(name, topic)
-        is_brokers = topic.is_internal or name in BROKERS_TOPICS or bool(prefix_of(name))
-        return not is_brokers and not name.endswith(SAVED_SUFFIX) and mirror.topics.selects(name)
+        return not topic.is_internal and mirror.selects_topic(name)
 
     def _is_followed(self, name: str, topic: MetadataResponseTopic) -> bool:
         image, mirror = self.node.image, self.source.mirror
