@@ -13,7 +13,6 @@ from rafka.client.reports.problems import notices
 from rafka.client.script import RequestStep
 from rafka.core.errors import ErrorCode
 from rafka.core.metadata.mirrors.model import MirrorAction
-from rafka.core.node.quorum.restored_copy import RESTORED
 from rafka.core.record.compression import LZ4
 from tests.mirrors.pair import CODECS, sites
 
@@ -208,62 +207,6 @@ def test_a_pause_that_may_have_cost_a_tombstone_is_reported_and_verify_finds_the
     west.has("t", 11)
     assert "tombstones or markers may be missing" in west.status().notices[0]
     assert differences(west, east) == [(1, "only the mirror has it")]
-
-
-def rebuild_epochs(site):
-    site.hosts[0].crash(power=False)
-    del site.hosts[0].disk.files["t-0/leader-epoch-checkpoint"]
-    site.serve()
-
-
-@pytest.mark.parametrize("replacements", [2, 4])
-def test_another_history_is_reported_although_compaction_has_hidden_where_it_began(replacements):
-    east, west = mirrored(configs=COMPACTED)
-    (host,), backup = east.hosts, east.hosts[0].disk.copy()
-    east.write("t", (b"lost", b"1"), (b"lost too", b"2"))
-    west.has("t", 4)
-    act(west, MirrorAction.PAUSE)
-    host.crash(power=False)
-    host.disk.hold({**backup, RESTORED: b""})
-    east.serve()
-    compact(east, [(b"new", b"%d" % at) for at in range(replacements + 2)])
-    rebuild_epochs(east)
-    assert east.logs("t")[0].epochs.entries[-1][1] == 2 + replacements
-    act(west, MirrorAction.RESUME)
-    west.has("t", 4 + replacements)
-    (notice,) = west.status().notices
-    assert "cannot confirm the records up to offset 3" in notice
-    assert differences(west, east) == [(2, "only the mirror has it")]
-
-
-def test_a_new_epoch_of_a_compacted_source_that_has_the_last_copied_batch_is_not_reported():
-    east, west = mirrored(configs=COMPACTED)
-    for end in (3, 4):
-        east.hosts[0].crash(power=False)
-        east.serve()
-        compact(east, [(b"%d" % end, b"new")])
-        west.has("t", end)
-    assert len(west.logs("t")[0].epochs.entries) == 3
-    assert (west.status().problems, west.status().notices) == ([], [])
-
-
-def test_a_source_that_has_compacted_a_whole_epoch_away_and_forgotten_it_is_followed():
-    east, west = sites(1, 1)
-    east.admin("create_topic", "t", configs=COMPACTED)
-    west.follow(east)
-    for end, key in enumerate((b"kept", b"k"), 1):
-        east.write("t", (key, b"old"))
-        west.has("t", end)
-        if key == b"k":
-            act(west, MirrorAction.PAUSE)
-        east.hosts[0].crash(power=False)
-        east.serve()
-    compact(east, [(b"k", b"%d" % at) for at in range(4)])
-    rebuild_epochs(east)
-    act(west, MirrorAction.RESUME)
-    west.has("t", 6)
-    assert (west.status().problems, differences(west, east)) == ([], [])
-    assert "cannot confirm the records up to offset 1" in west.status().notices[0]
 
 
 def test_a_recreated_source_topic_is_not_merged_even_after_a_restart():

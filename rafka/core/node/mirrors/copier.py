@@ -4,10 +4,8 @@ It reads as a consumer, so it gets only what the source has committed. Each fetc
 and the source says whether its log still begins with this one (KIP-595). If not, copying stops: only an operator may
 decide to lose committed records. The next fetch leaves while the last response is being replicated, but no further one.
 
-A source that rebuilds its epochs from a compacted log counts each gap to the epoch before it. So two answers are in
-doubt: one that names an older epoch which reaches this log's end, and records that begin with a newer epoch. The next
-fetch then starts before the end. This log's last batch confirms the history, another one refutes it, and a gap is
-reported.
+Epochs can mislead, so a `HistoryCheck` follows each interruption and each new leader epoch of the source. It also
+follows an answer that names an older epoch which reaches this log's end: the source may have forgotten the later ones.
 
 The log starts where the source's does. If that is beyond its end, a marker that resets the producers (`marker.py`)
 takes the last missing offset. It reaches the followers like any batch, and is deleted with all that lies before it.
@@ -22,6 +20,7 @@ from rafka.core.errors import CorruptRecord, ErrorCode
 from rafka.core.log.segment import RELATIVE_OFFSET_MAX
 from rafka.core.metadata.mirrors.model import MirrorFact, fact
 from rafka.core.node.context import NodeContext
+from rafka.core.node.mirrors.history_check import HistoryCheck, HistoryFinding
 from rafka.core.node.mirrors.reports import FactReporter
 from rafka.core.record.batch import HEADER_BYTES, Batch, Header, check, patch, size_at
 from rafka.core.record.marker import PRODUCER_RESET, build_marker
@@ -75,12 +74,11 @@ class PartitionCopier:
     _awaited: int = 0
     """The offset that must be committed before the next fetch."""
     _skip_to: int = 0
-    _doubted: int = -1
-    """The offset from which the source's epochs may be wrong; -1 if there is no doubt."""
+    _check: HistoryCheck | None = None
     _asked_epoch: int = NO_EPOCH
     """The source's leader epoch in the last fetch."""
-    _proven: tuple[int, int] | None = None
-    """An end of this log, and a leader epoch in which the source has shown the batch before it."""
+    _checked_epoch: int | None = None
+    """The source's leader epoch in the last check; None after an interruption."""
     _parted: int = -1
     """The offset of a divergence that is not on record yet; -1 if none. A later answer may no longer show it."""
     _goal: tuple[int, int] | None = None
@@ -101,15 +99,23 @@ class PartitionCopier:
             and partition.high_watermark >= min(self._awaited, partition.log.log_end_offset)
             and now.mono >= self.retry_at
             and partition.following is None
+            and not self.is_checking
         )
+
+    @property
+    def is_checking(self) -> bool:
+        """Whether a check of the history waits for this broker's disk."""
+        return self._check is not None and self._check.is_reading
 
     def position(self) -> tuple[int, int, int]:
         """Begin a fetch: return its offset, the epoch of the record before it, and the source's leader epoch."""
         log = self.partition.log
         end = self._end = log.log_end_offset
         self._asked_epoch = self.leader_epoch
-        if self._doubted >= 0:
-            return max(self._doubted, self.source_start), NO_EPOCH, self.leader_epoch
+        if self._check is not None and self._check.end != end:
+            self._check = None
+        if self._check is not None:
+            return max(self._check.offset, self.source_start), NO_EPOCH, self.leader_epoch
         epoch = log.epochs.at(end - 1) if end > max(log.log_start_offset, self.source_start) else NO_EPOCH
         return max(end, self.source_start), epoch, self.leader_epoch
 
@@ -128,13 +134,16 @@ class PartitionCopier:
         if (parted := data.diverging_epoch).end_offset >= 0:
             shared = min(parted.end_offset, max(log.epoch_end(parted.epoch)[1], 0))
             if self.source_start < self._end <= parted.end_offset:
-                self._doubted = shared
+                self._begin_check(shared)
             elif self.source_start < self._end:
                 self.diverged(shared, now)
             return
-        records = data.records if isinstance(data.records, bytes | bytearray | memoryview) else _NOTHING
-        if not self._is_beyond_doubt(records, now):
+        records: Buffer = (
+            data.records if isinstance(data.records, bytes | bytearray | memoryview) else _NOTHING
+        )
+        if (continuing := self._checked(records, now)) is None:
             return
+        records = continuing
         if len(records) >= HEADER_BYTES and not self._is_revival_recorded(data.log_start_offset, asked, now):
             return
         self.problem = ""
@@ -145,45 +154,6 @@ class PartitionCopier:
             self._skip_to = min(asked, size_at(records, 0)[0])
         elif data.high_watermark == asked:
             self._skip_to = asked
-
-    def _is_beyond_doubt(self, records: Buffer, now: Now) -> bool:
-        """Whether fetched records may continue this log. If not, the next fetch asks about the doubted offsets."""
-        log, end = self.partition.log, self._end
-        if self._doubted >= 0:
-            return self._is_doubt_settled(records, now)
-        if (
-            len(records) < HEADER_BYTES
-            or not log.config.cleanup_compact
-            or end <= max(log.log_start_offset, self.source_start)
-            or self._proven == (end, self._asked_epoch)
-        ):
-            return True
-        first = Header(records)
-        is_failover = first.is_control and first.base_offset == end == self.rewound_to
-        if first.leader_epoch > log.epochs.at(end - 1) and not is_failover:
-            self._doubted = end - 1
-        return self._doubted < 0
-
-    def _is_doubt_settled(self, records: Buffer, now: Now) -> bool:
-        """Whether the records from the doubted offset on continue this log. That goes on record first."""
-        partition, doubted = self.partition, (self._doubted, self._end)
-        if self.source_start >= self._end:
-            self._doubted = -1
-        elif len(records) < HEADER_BYTES:
-            return False
-        elif (first := Header(records)).base_offset < self._end:
-            last = self._end - 1
-            if (first.last_offset, first.leader_epoch) == (last, partition.log.epochs.at(last)):
-                self._doubted, self._proven = -1, (self._end, self._asked_epoch)
-            else:
-                self.diverged(min(self._doubted, first.base_offset), now)
-        elif fact(self.node.image, partition.topic, partition.index, MirrorFact.UNPROVEN) == doubted:
-            self._doubted = -1
-            return True
-        else:
-            self.reporter.report(partition, MirrorFact.UNPROVEN, doubted)
-            self.retry_at = now.mono + BACKOFF_NS
-        return False
 
     def _is_revival_recorded(self, start: int, asked: int, now: Now) -> bool:
         """Whether a fetch at `asked` has left no records of the source unchecked, or the metadata says so."""
@@ -220,6 +190,7 @@ class PartitionCopier:
     def fail(self, problem: str, now: Now) -> None:
         """Drop what has been fetched, and try again in a while."""
         self.problem, self.retry_at, self._unread = problem, now.mono + BACKOFF_NS, _NOTHING
+        self.interrupted()
 
     def diverged(self, offset: int, now: Now) -> None:
         """Report that the source no longer has the records from `offset` on. The recorded fact ends this copier."""
@@ -231,6 +202,73 @@ class PartitionCopier:
         self._parted = offset
         self.fail(f"the histories part at offset {offset}", now)
         self.reporter.report(self.partition, MirrorFact.DIVERGED, (offset, log.log_end_offset))
+
+    # ---- checking the history ------------------------------------------------------------------------
+
+    def interrupted(self) -> None:
+        """Note that the source may have restarted since its last answer."""
+        self._checked_epoch = None
+
+    def _checked(self, records: Buffer, now: Now) -> Buffer | None:
+        """Return those of the fetched records that continue this log; None while that is unknown."""
+        pending, has_batch = self._check, len(records) >= HEADER_BYTES
+        is_comparable = self._end > max(self.partition.log.log_start_offset, self.source_start)
+        if pending is None:
+            if not is_comparable:
+                self._checked_epoch = self._asked_epoch
+            elif self._checked_epoch != self._asked_epoch and self.source_end >= self._end:
+                self._begin_check(self._end - 1)
+                return None
+            return records
+        if not is_comparable:
+            self._check = None
+            if pending.has_difference:
+                self.diverged(pending.start, now)
+        elif not pending.is_read:
+            pending.read()
+        elif has_batch:
+            return self._compared(pending, memoryview(records), now)
+        elif not pending.has_difference:
+            self.problem = ""
+            if self.source_end < self._end:
+                self._check = None  # the epochs tell whether the source lags or has lost records
+        return None
+
+    def _begin_check(self, offset: int) -> None:
+        log = self.partition.log
+        start = max(log.log_start_offset, self.source_start)
+        self._check = HistoryCheck(log, start, self._end, offset, self._own_batch_read)
+        self._check.read()
+
+    def _own_batch_read(self, now: Now) -> None:
+        if self._check is not None and not self._check.is_read:
+            self.fail("this broker cannot read its last batch yet, to compare it with the source's", now)
+        self.wake(self)
+
+    def _compared(self, pending: HistoryCheck, records: memoryview, now: Now) -> Buffer | None:
+        first = Header(records)
+        finding = pending.compare(first)
+        if finding is HistoryFinding.PARTED:
+            self.diverged(pending.offset, now)
+        elif finding is HistoryFinding.UNDECIDED:
+            self.problem = "its records are being compared with the source's"
+        elif finding is HistoryFinding.SAME or self._may_pass_gap(pending, first, now):
+            self._check, self._checked_epoch = None, self._asked_epoch
+            return records[first.size_bytes :] if finding is HistoryFinding.SAME else records
+        return None
+
+    def _may_pass_gap(self, pending: HistoryCheck, first: Header, now: Now) -> bool:
+        """Whether the batch after a gap may follow. If nothing ties it to this log, that goes on record first."""
+        partition, unproven = self.partition, (pending.offset, self._end)
+        if (
+            first.leader_epoch == partition.log.epochs.at(self._end - 1)
+            or (first.is_control and first.base_offset == self._end == self.rewound_to)
+            or fact(self.node.image, partition.topic, partition.index, MirrorFact.UNPROVEN) == unproven
+        ):
+            return True
+        self.reporter.report(partition, MirrorFact.UNPROVEN, unproven)
+        self.retry_at = now.mono + BACKOFF_NS
+        return False
 
     # ---- appending -----------------------------------------------------------------------------------
 

@@ -23,7 +23,7 @@ from rafka.core.types import Now, Token, TopicIdPartition
 
 WAIT_MS: Final = 500
 SOON_MS: Final = 10
-"""The wait while a partition is left out whose last records are being replicated, or whose range is looked up."""
+"""The wait while a partition is left out whose last records are replicated or read, or whose range is looked up."""
 TIMEOUT_MS: Final = 30_000
 FIRST_BYTES: Final = 1 << 20
 LEAST_BYTES: Final = 64 << 10
@@ -64,7 +64,11 @@ class SourceFetcher:
         if any(key in self._told and (one.problem or one.source_end < 0) for key, one in asked.items()):
             self._session_epoch, self._told = 0, {}  # the session would not repeat what it has said
         recent_ns = now.mono - WAIT_MS * MS
-        is_hurried = any(one.appended_ns > recent_ns for key, one in self.copiers.items() if key not in asked)
+        is_hurried = any(
+            one.appended_ns > recent_ns or one.is_checking
+            for key, one in self.copiers.items()
+            if key not in asked
+        )
         told = {key: (*one.position(), bytes_max) for key, one in asked.items()}
         changed = grouped(
             (key[0], _wanted(key[1], *at)) for key, at in told.items() if self._told.get(key) != at
@@ -92,13 +96,13 @@ class SourceFetcher:
         response = event.body if isinstance(event, Answered) and event.api_version >= IDS_FROM else None
         if not isinstance(response, FetchResponse):
             why = "it must be Kafka 3.1 or later" if isinstance(event, Answered) else event.reason
-            self._begin_session(0)
+            self._lose_session()
             for copier in asked.values():
                 copier.fail(f"cannot fetch from {self.address[0]}:{self.address[1]}: {why}", now)
             self.source.refresh(now)
         elif response.error_code:
             self._rest_until = 0 if self._session_epoch else now.mono + BACKOFF_NS
-            self._begin_session(0)
+            self._lose_session()
         else:
             size_bytes = self._take(response, asked, now)
         took_ms = (now.mono - self._asked_ns) // MS
@@ -107,6 +111,11 @@ class SourceFetcher:
         elif took_ms < QUICK_MS and 2 * size_bytes >= self._size_bytes:
             self._size_bytes *= 2
         self.on_answer(size_bytes, now)
+
+    def _lose_session(self) -> None:
+        self._begin_session(0)
+        for copier in self.copiers.values():
+            copier.interrupted()
 
     def _begin_session(self, session_id: int) -> None:
         self._session_id, self._session_epoch = session_id, 1 if session_id else 0

@@ -177,6 +177,8 @@ class MirrorLink:
                 self._fetchers[address] = SourceFetcher(self.source, address, self._fetched)
         for address, fetcher in self._fetchers.items():
             wanted = {(one.source_id, one.partition.index): one for one in led.get(address, ())}
+            for key in wanted.keys() - fetcher.copiers.keys():
+                wanted[key].interrupted()
             fetcher.copiers = {key: one for key, one in fetcher.copiers.items() if key in wanted} | wanted
 
     # ---- copying -------------------------------------------------------------------------------------

@@ -193,6 +193,7 @@ def _deduplicates(plant: Plant) -> None:
 )
 def _never_diverges(plant: Plant) -> None:
     plant.replace_result(PartitionCopier, "position", lambda right, _: (right[0], -1, right[2]))
+    plant.patch(PartitionCopier, "_checked", lambda _original, _copier, records, _now: records)
     plant.patch(PartitionCopier, "diverged", lambda *_: plant.hit())
 
 

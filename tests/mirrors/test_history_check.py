@@ -1,0 +1,118 @@
+"""A mirror notices another history even where the source's leader epochs confirm its own."""
+
+import pytest
+
+from rafka.client.mirrors.rewind import truncate
+from rafka.core.metadata.mirrors.model import MirrorAction
+from rafka.core.node.quorum.restored_copy import RESTORED
+from tests.mirrors.pair import CODECS, cut, sites
+from tests.mirrors.test_following import COMPACTED, act, compact, differences, mirrored
+
+pytestmark = pytest.mark.simulator
+
+
+def pause(_, west):
+    act(west, MirrorAction.PAUSE)
+    return lambda: act(west, MirrorAction.RESUME)
+
+
+def crash(_, west):
+    west.hosts[0].crash(power=True)
+    return west.serve
+
+
+@pytest.mark.parametrize(
+    ("interrupt", "lost", "written"), [(pause, 1, 1), (pause, 9, 12), (cut, 4, 4), (crash, 3, 5)]
+)
+def test_a_source_that_uses_an_epoch_twice_stops_the_mirror_where_the_logs_part(interrupt, lost, written):
+    east, west = mirrored()
+    (host,) = east.hosts
+    for at in range(5):
+        east.write("t", b"shared %d" % at)
+    host.crash(power=False)
+    snapshot = host.disk.copy()
+    east.serve()
+    for at in range(lost):
+        east.write("t", b"lost %d" % at)
+    west.has("t", 7 + lost)
+    west_epoch = west.logs("t")[0].epochs.latest
+    resume = interrupt(east, west)
+    host.crash(power=False)
+    host.disk.hold(snapshot)
+    east.serve()
+    for at in range(written):
+        east.write("t", b"else %d" % at)
+    assert east.logs("t")[0].epochs.latest == west_epoch
+    resume()
+    west.until(lambda: f"replaced the offsets 7 to {6 + lost}:" in "".join(west.status().problems), 60_000)
+    west.drive(truncate("m", CODECS))
+    west.has("t", 7 + written)
+    assert west.stored("t") == east.stored("t")
+    assert west.values("t.unmirrored") == [b"lost %d" % at for at in range(lost)]
+
+
+def test_encrypted_batches_are_compared_in_plain():
+    east, west = sites(1, 1, encryption_keys="own=" + "a" * 64, encryption_default_key="own")
+    east.admin("create_topic", "t")
+    west.follow(east)
+    for end in (1, 2):
+        east.write("t", b"secret")
+        west.has("t", end)
+        crash(east, west)()
+    assert west.logs("t")[0].config.encryption_key_ids
+
+
+def rebuild_epochs(site):
+    site.hosts[0].crash(power=False)
+    del site.hosts[0].disk.files["t-0/leader-epoch-checkpoint"]
+    site.serve()
+
+
+@pytest.mark.parametrize("replacements", [2, 4])
+def test_another_history_is_reported_although_compaction_has_hidden_where_it_began(replacements):
+    east, west = mirrored(configs=COMPACTED)
+    (host,), backup = east.hosts, east.hosts[0].disk.copy()
+    east.write("t", (b"lost", b"1"), (b"lost too", b"2"))
+    west.has("t", 4)
+    act(west, MirrorAction.PAUSE)
+    host.crash(power=False)
+    host.disk.hold({**backup, RESTORED: b""})
+    east.serve()
+    compact(east, [(b"new", b"%d" % at) for at in range(replacements + 2)])
+    rebuild_epochs(east)
+    assert east.logs("t")[0].epochs.entries[-1][1] == 2 + replacements
+    act(west, MirrorAction.RESUME)
+    west.has("t", 4 + replacements)
+    (notice,) = west.status().notices
+    assert "cannot confirm the records up to offset 3" in notice
+    assert differences(west, east) == [(2, "only the mirror has it")]
+
+
+def test_a_new_epoch_of_a_compacted_source_that_has_the_last_copied_batch_is_not_reported():
+    east, west = mirrored(configs=COMPACTED)
+    for end in (3, 4):
+        east.hosts[0].crash(power=False)
+        east.serve()
+        compact(east, [(b"%d" % end, b"new")])
+        west.has("t", end)
+    assert len(west.logs("t")[0].epochs.entries) == 3
+    assert (west.status().problems, west.status().notices) == ([], [])
+
+
+def test_a_source_that_has_compacted_a_whole_epoch_away_and_forgotten_it_is_followed():
+    east, west = sites(1, 1)
+    east.admin("create_topic", "t", configs=COMPACTED)
+    west.follow(east)
+    for end, key in enumerate((b"kept", b"k"), 1):
+        east.write("t", (key, b"old"))
+        west.has("t", end)
+        if key == b"k":
+            act(west, MirrorAction.PAUSE)
+        east.hosts[0].crash(power=False)
+        east.serve()
+    compact(east, [(b"k", b"%d" % at) for at in range(4)])
+    rebuild_epochs(east)
+    act(west, MirrorAction.RESUME)
+    west.has("t", 6)
+    assert (west.status().problems, differences(west, east)) == ([], [])
+    assert "cannot confirm the records up to offset 1" in west.status().notices[0]
