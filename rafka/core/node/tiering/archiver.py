@@ -54,7 +54,6 @@ class ArchiveTools:
     uploads: ScriptPool
     entropy: Entropy
     codecs: Codecs
-    chunk_bytes: int
     wake: Callable[[Partition, MonoNs], None]
 
 
@@ -408,7 +407,7 @@ class Archiver:
     def _upload(self, due: range) -> Script[Extent | str | None]:
         """Return the uploaded extent, or why there is none. None: the range is no longer wanted."""
         log, tools, head = self.partition.log, self.tools, self._list
-        found = yield from log.excerpt(due.start, due.stop, tools.chunk_bytes, tools.codecs)
+        found = yield from log.excerpt(due.start, due.stop, self.reader.cache.chunk_bytes, tools.codecs)
         if head is None or due.start < max(self.end_offset, log.log_start_offset):
             return None
         if isinstance(found, ErrorCode):

@@ -52,9 +52,7 @@ class TieringService:
         routes.on_garbage, routes.take = self._collect, self._take_upload
         chunk_bytes, uploads = self.cache.chunk_bytes, ScriptPool(out, settings.number(UPLOADS))
         client = ExtentClient(node.brokers)
-        self._tools = ArchiveTools(
-            out, client, uploads, node.entropy, node.codecs, chunk_bytes, self._wake_at
-        )
+        self._tools = ArchiveTools(out, client, uploads, node.entropy, node.codecs, self._wake_at)
         # Loads in flight must not push each other's chunks out of the cache before their fetches have come.
         self._loads = ScriptPool(out, max(1, min(LOADS_MAX, self.cache.bytes_max // (4 * chunk_bytes))))
         self._checks = Sweep(out.alarms, self._visit, self._schedule_check)
