@@ -3,6 +3,7 @@
 import shutil
 
 import pytest
+from confluent_kafka import Producer
 from confluent_kafka.admin import NewTopic
 
 from rafka.balance.nodes.facts import observe_cluster
@@ -42,11 +43,28 @@ def outlive_the_leader(directory, settings):
         yield cluster
 
 
+def outlive_the_store(cluster, store):
+    def health(*words):
+        return in_process("health", "-b", cluster.bootstrap, *words)
+
+    cluster("up")
+    assert health("--wait", str(PATIENCE)).returncode == 0
+    away = store.rename(store.with_name("away"))
+    producer = Producer({"bootstrap.servers": cluster.bootstrap})
+    producer.produce("t", b"late")
+    until(lambda: "refuses diskless writes in 1 partition (t-0)" in health().stdout, "health names the topic")
+    assert health().returncode == 1
+    away.rename(store)
+    assert producer.flush(PATIENCE) == 0
+    assert health("--wait", str(PATIENCE)).returncode == 0
+
+
 def test_another_broker_takes_over_from_a_directory(tmp_path):
     store = tmp_path / "store"
     store.mkdir()
     for cluster in outlive_the_leader(tmp_path / "nodes", {"remote.storage.url": str(store)}):
         assert list(store.glob("segments/*/bundles/*"))
+        outlive_the_store(cluster, store)
         assert not in_process("topic", "delete", "t", "-b", cluster.bootstrap).returncode
         until(lambda: not any(one.is_file() for one in store.glob("segments/**/*")), "the store is empty")
 

@@ -15,7 +15,7 @@ from rafka.client.reports.replication import (
 from rafka.client.reports.transactions import TRANSACTION_LOG
 from rafka.core.config.remote.racks import LEADER_RACK, RACK_LIMIT
 from rafka.core.grouping import grouped
-from rafka.core.replication.refusals import NO_KEY, NO_SPACE
+from rafka.core.replication.refusals import NO_KEY, NO_SPACE, NO_STORE
 from rafka.formats.address import join_address
 
 SHOWN = 3
@@ -235,6 +235,10 @@ _FAILED = "see the log output for the file and the error, mend the disk, and res
 REFUSALS = {
     NO_SPACE: ("writes for lack of space or inodes", SPACE_REMEDY),
     NO_KEY: ("records for lack of an encryption key", "restart with the key that the log output names"),
+    NO_STORE: (
+        "diskless writes",
+        "restore the object store and its keys, or the leader and the in-sync replicas of __remote_extents",
+    ),
     "KAFKA_STORAGE_ERROR": ("reads and writes after a disk error", _FAILED),
     "OFFSET_NOT_AVAILABLE": ("to tell the end offset", "a new leader waits for its followers, so start them"),
 }

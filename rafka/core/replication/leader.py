@@ -41,6 +41,7 @@ class StoreCommits:
 
     end_offset: the records below it are committed. proven_ns: when the last accepted commit was sent.
     waiting_ns: since when it has been waiting for the next; FOREVER: it needs none.
+    is_failing: several bundles in a row have failed, the last with its records.
     """
 
     leader_epoch: int
@@ -49,6 +50,7 @@ class StoreCommits:
     proven_ns: int = LONG_AGO
     doubted_ns: int = LONG_AGO
     waiting_ns: int = FOREVER
+    is_failing: bool = False
 
     @property
     def is_doubted(self) -> bool:

@@ -81,7 +81,10 @@ def test_a_leader_that_refuses_for_a_moment_is_healthy(cluster):
     cluster.ask(code=0)
 
 
-@pytest.mark.parametrize(("reason", "words"), [("no space", "lack of space"), ("no key", "encryption key")])
+@pytest.mark.parametrize(
+    ("reason", "words"),
+    [("no space", "lack of space"), ("no key", "encryption key"), ("no store", "object store")],
+)
 def test_a_refusal_of_appends_counts_on_the_leader(cluster, reason, words):
     replica = DescribeLogDirsPartition(partition_index=0, refusal=reason)
     cluster.directory.topics = [DescribeLogDirsTopic(name="orders", partitions=[replica])]

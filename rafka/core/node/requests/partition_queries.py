@@ -448,7 +448,7 @@ def _described(partition: Partition, now: Now) -> DescribeLogDirsPartition:
         partition_index=partition.index,
         partition_size=log.size_bytes,
         offset_lag=lag,
-        refusal=refusal_of(log, now),
+        refusal=refusal_of(partition, now),
         missing_start=missing_start,
         missing_end=missing_end,
         store_only_bytes=0 if log.config.tiering is None else _store_only_bytes(log.remote, log.size_bytes),

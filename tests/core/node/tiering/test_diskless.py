@@ -7,6 +7,7 @@ import pytest
 from rafka.client.reports.storage.description import StorageReport
 from rafka.core.api.create_topics_request import CreatableTopic, CreatableTopicConfig, CreateTopicsRequest
 from rafka.core.api.describe_configs_request import DescribeConfigsRequest, DescribeConfigsResource
+from rafka.core.api.describe_log_dirs_request import DescribeLogDirsRequest
 from rafka.core.api.update_extents_request import UpdateExtentsRequest
 from rafka.core.backup.metadata import restored_image, switched_off
 from rafka.core.config.settings import Settings
@@ -81,6 +82,10 @@ class Diskless(Tiered):
     @property
     def bundles(self):
         return [name for name in self.store.names if bundle_id_of(name)]
+
+    def refusals(self):
+        (directory,) = self.connect().ask(DescribeLogDirsRequest(topics=None)).results
+        return [one.refusal for topic in directory.topics if topic.name == "jobs" for one in topic.partitions]
 
     def ask_shard(self, operation, **fields):
         return self.connect().ask(UpdateExtentsRequest(operation=operation, topic_id=self.id, **fields))
@@ -233,6 +238,40 @@ def test_an_outage_refuses_writes_after_a_while_and_is_reported():
     world.wait(12_000)
     world.write(1)
     assert (world.read(), report(world).problems()) == (VALUES[:2], [])
+
+
+@pytest.mark.parametrize("failure", [StoreFailure.DENIED, StoreFailure.FULL, StoreFailure.UNAVAILABLE])
+def test_failing_bundles_are_told_to_the_health_check_before_writes_are_refused(failure):
+    world = Diskless(partitions=2)
+    world.store.failing = failure
+    world.send(batch(0))
+    assert world.refusals() == ["", ""]
+    world.wait(1000)
+    assert world.refusals() == ["no store", ""]
+    assert "writes wait, since no bundle is stored" in report(world).problems()[-1]
+    world.store.failing = None
+    world.wait(1000)
+    assert world.refusals() == ["", ""]
+
+
+def test_a_silent_store_is_told_to_the_health_check_while_writes_are_refused():
+    world = Diskless()
+    world.stalled = []
+    world.send(batch(0))
+    world.wait(11_000)
+    assert world.produce(batch(1)).error_code == ErrorCode.NOT_ENOUGH_REPLICAS
+    assert world.refusals() == ["no store"]
+    world.unstall()
+    assert world.refusals() == [""]
+
+
+def test_a_takeover_that_fails_is_told_to_the_health_check_with_its_cause():
+    world = Diskless().fill()
+    world.store.failing = StoreFailure.DENIED
+    world.lose_caches()
+    world.wait(2000)
+    assert world.listed(LATEST) == -ErrorCode.NOT_LEADER_OR_FOLLOWER
+    assert report(world).problems()[-1].endswith("until its log is rebuilt: denied")
 
 
 def test_refused_writes_are_reported_before_another_brokers_failing_uploads():

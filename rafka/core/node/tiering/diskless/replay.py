@@ -74,6 +74,11 @@ class TailReplay:
         is_sound = not (log.is_offline or log.is_damaged) and self.node.partitions.of_log(log) is partition
         return is_sound and partition.leader_epoch == self.leader_epoch and not self._is_closed
 
+    @property
+    def is_failing(self) -> bool:
+        """Whether several steps in a row have failed."""
+        return self._failures >= FAILURES_REPORTED
+
     def close(self) -> None:
         """Stop all work."""
         self._is_closed = True

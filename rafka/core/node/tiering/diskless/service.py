@@ -57,11 +57,12 @@ class DisklessService:
     def problem(self, partition: Partition, now: Now) -> str:
         """Return why a partition has been taking no records for some time; "" if it does."""
         replay, stored = self.replays.get(partition), partition.stored
-        if replay is not None and now.mono > replay.began_at + STALLED_NS:
+        if replay is not None and (replay.is_failing or now.mono > replay.began_at + STALLED_NS):
             return f"it is offline until its log is rebuilt: {replay.problem or 'that is still under way'}"
-        if stored is not None and stored.is_stalled(now):
+        if stored is not None and (stored.is_failing or stored.is_stalled(now)):
+            fate = "are refused" if stored.is_stalled(now) else "wait"
             reason = self.writer.problem or "the store or __remote_extents does not answer"
-            return f"writes are refused, since no bundle is stored: {reason}"
+            return f"writes {fate}, since no bundle is stored: {reason}"
         return ""
 
     # ---- hooks ---------------------------------------------------------------------------------------

@@ -189,7 +189,7 @@ class BundleWriter:
             if not is_accepted:
                 self.on_refused(piece)
                 continue
-            stored.end_offset, stored.proven_ns = piece.end_offset, bundle.sent_ns
+            stored.end_offset, stored.proven_ns, stored.is_failing = piece.end_offset, bundle.sent_ns, False
             if partition.log.durable_offset == stored.end_offset and not stored.is_doubted:
                 self._due.pop(partition, None)
             else:
@@ -203,6 +203,8 @@ class BundleWriter:
         self._failures, self._last_failure = self._failures + 1, reason
         if self._failures == FAILURES_REPORTED:
             self.out.note("warning", "bundle not stored", reason=reason)
+        for _, stored, _ in bundle.pieces:
+            stored.is_failing = self._failures >= FAILURES_REPORTED
         self._due = dict.fromkeys(partition for partition, _, _ in bundle.pieces) | self._due
         self._next_at = now.mono + backoff_ns(min(self._failures - 1, FAILURES_REPORTED))
         self._end()
