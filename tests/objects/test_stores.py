@@ -119,6 +119,17 @@ def test_a_broker_without_its_directory_says_so_and_touches_nothing(tmp_path):
     assert list(tmp_path.iterdir()) == []
 
 
+def test_the_path_of_a_folder_is_synced_once_unless_it_is_made_again(tmp_path, monkeypatch):
+    store, folder, synced = DirectoryStore(str(tmp_path)), tmp_path / "a" / "b", []
+    monkeypatch.setattr("rafka.objects.directory._sync", synced.append)
+    for _ in range(2):
+        for name in "xy":
+            store.put(f"a/b/{name}", iter([b"1"]), 1, is_exclusive=False)
+            (folder / name).unlink()
+        folder.rmdir()
+    assert synced == [folder, folder.parent, tmp_path, folder] * 2
+
+
 def test_a_listing_removes_the_drafts_of_dead_writers(tmp_path):
     for name, age_s in {".draft-old": ABANDONED_S + 9, ".draft-new": 0, ".other": ABANDONED_S + 9}.items():
         (tmp_path / name).touch()
