@@ -53,6 +53,8 @@ _FUTURE_MS: Final = 1 << 42
 _TICK_MS: Final = 70
 """How far a batch moves its topic's clock."""
 _PATIENCE_NS: Final = 50_000 * MS
+_APPEND_MS: Final = 800
+"""Long enough to wait for a takeover."""
 _SAMPLES: Final = 5
 _EMPTY_FETCHES_MAX: Final = 5
 
@@ -170,7 +172,9 @@ class DisklessClients(WorkloadClients):
         self, route: BrokerRoute, topic: str, batch: bytes, owner: str | None = None
     ) -> WorkloadSubscript:
         """Produce one batch at its leader, and return its offset; None after a failure."""
-        offset = (yield from route.to_leader(topic, 0)) and (yield from send(route, topic, batch, owner))
+        offset = (yield from route.to_leader(topic, 0)) and (
+            yield from send(route, topic, batch, owner, timeout_ms=_APPEND_MS)
+        )
         if offset is not None:
             self._oracle.acknowledged(topic, batch, offset)
         return offset

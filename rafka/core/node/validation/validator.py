@@ -33,6 +33,7 @@ from rafka.core.types import ConnId, Now
 
 if TYPE_CHECKING:
     from rafka.core.node.validation.schema_check import SchemaCheck
+    from rafka.core.node.validation.takeovers import Takeovers
 
 IDS_FROM = 13
 ZSTD_FROM = 7
@@ -54,6 +55,8 @@ class Validator:
     codecs: Codecs
     make_schema_check: "Callable[[], SchemaCheck]"
     sampler: Sampler = field(factory=Sampler)
+    takeovers: "Takeovers | None" = None
+    """Set with the first diskless topic."""
     _schemas: "SchemaCheck | None" = None
     _warn_at: int = 0
 
@@ -77,8 +80,12 @@ class Validator:
                     continue
                 header = batch[1]
                 if partition is not None:
-                    config = partition.log.config
                     refused = _unsupported(header, request, event.api_version) if header.attributes else None
+                    if self.takeovers is not None and refused is None:
+                        refused = yield from self.takeovers.wait(
+                            partition, header, event.conn, request.timeout_ms, now
+                        )
+                    config = partition.log.config
                     if refused := refused or check_header(header, config):
                         batch = refused
                     elif grown_bytes >= config.unpack_bytes_max and changes_codec(header, config):

@@ -151,6 +151,51 @@ def test_a_refusal_during_a_takeover_names_no_leader():
     assert only(response).current_leader.leader_id == -1, "librdkafka warns of a leader without an address"
 
 
+def taking_over():
+    world = Diskless().fill()
+    world.stalled = []
+    world.lose_caches()
+    return world
+
+
+def test_writes_wait_for_a_takeover_and_keep_their_order():
+    world = taking_over()
+    client = world.connect()
+    for sequence in range(3):
+        records = batch(12 + sequence, producer_id=7, producer_epoch=0, base_sequence=sequence)
+        client.send(producing(world.id, records, timeout_ms=30_000))
+    world.wait(2000)
+    assert client.answers() == {}
+    world.unstall()
+    world.wait(COMMIT_MS)
+    assert [only(one).base_offset for one in client.answers().values()] == [12, 13, 14]
+
+
+@pytest.mark.parametrize("end", ["slow", "failed", "deleted"])
+def test_a_write_does_not_wait_for_a_takeover_in_vain(end):
+    world = taking_over()
+    client = world.send(batch(12), timeout_ms=30_000)
+    assert client.answers() == {}
+    if end == "failed":
+        world.store.failing = StoreFailure.DENIED
+        world.unstall()
+    elif end == "deleted":
+        assert not delete(world, "jobs")
+    world.wait(4500 if end == "slow" else 100)
+    refusal = ErrorCode.UNKNOWN_TOPIC_ID if end == "deleted" else ErrorCode.NOT_LEADER_OR_FOLLOWER
+    assert only(*client.answers().values()).error_code == refusal
+
+
+def test_a_write_that_has_waited_does_not_overtake_one_that_the_log_never_saw():
+    world, producer = taking_over(), {"producer_id": 7, "producer_epoch": 0}
+    client = world.send(batch(13, base_sequence=1, **producer), timeout_ms=30_000)
+    world.unstall()
+    world.wait(COMMIT_MS)
+    assert only(*client.answers().values()).error_code == ErrorCode.NOT_ENOUGH_REPLICAS
+    world.write(12, base_sequence=0, **producer)
+    world.write(13, base_sequence=1, **producer)
+
+
 def test_a_full_bundle_does_not_wait_for_the_interval():
     world = Diskless(partitions=3, produce_buffer_max_bytes="1")
     clients = [world.send(batch(offset), offset % 3) for offset in range(9)]

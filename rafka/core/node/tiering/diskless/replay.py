@@ -25,6 +25,7 @@ from rafka.core.log.log import ON_LOOP_BYTES
 from rafka.core.log.producers import Producers
 from rafka.core.machine import bind
 from rafka.core.node.context import NodeContext
+from rafka.core.node.script_pool import ScriptPool
 from rafka.core.node.tiering.client import ExtentCall, ExtentClient
 from rafka.core.record.batch import Batch, Header
 from rafka.core.record.crc32c import crc32c
@@ -37,6 +38,8 @@ from rafka.core.sweep import Sweep
 from rafka.core.types import MonoNs, Now
 
 GETS_MAX: Final = 32
+ROUND_BUNDLES: Final = 256
+ROUND_PIECES: Final = 32_000
 ROUND_BYTES: Final = 64 << 20
 SETTLE_NS: Final = 20_000_000
 """How often a log that is about to be emptied is asked whether its writes have ended."""
@@ -88,8 +91,10 @@ class TailReplay:
     def wants_pieces(self, now: Now) -> bool:
         """Return whether the log waits for the next round."""
         log = self.partition.log
-        is_ready = self._is_emptied and log.durable_offset == log.log_end_offset and log.refuses(now) is None
-        return bool(self.pieces) and is_ready and self.is_current and now.mono >= self._retry_at
+        if not (self._is_emptied and self.pieces):
+            return False
+        is_ready = log.durable_offset == log.log_end_offset and log.refuses(now) is None
+        return is_ready and self.is_current and now.mono >= self._retry_at
 
     @property
     def is_writing(self) -> bool:
@@ -265,20 +270,27 @@ class BundleReader:
         """Whether no round is under way."""
         return not self._spans
 
-    def begin(self, replays: list[TailReplay]) -> None:
-        """Read the oldest bundles that any replay needs, each for all that have come to it. Late ones catch up."""
+    def begin(self, replays: list[TailReplay], *, are_all: bool) -> None:
+        """Read the oldest bundles that any replay needs, each for all that have come to it. Late ones catch up.
+
+        A long round saves writes to the logs. It is short unless these `are_all` and none has failed, or much of it
+        would be read again.
+        """
+        bundles_max = ROUND_BUNDLES if are_all and not any(one.problem for one in replays) else GETS_MAX
         waiting: dict[BundleKey, list[tuple[TailReplay, int]]] = {}
         for replay in replays:
             waiting.setdefault(replay.pieces[0].bundle, []).append((replay, 0))
-        size_bytes = 0
-        while waiting and len(self._spans) < GETS_MAX and size_bytes < ROUND_BYTES:
+        size_bytes = pieces = 0
+        while (
+            waiting and len(self._spans) < bundles_max and pieces < ROUND_PIECES and size_bytes < ROUND_BYTES
+        ):
             for replay, index in waiting.pop(min(waiting)):
                 size_bytes += self._include(replay, replay.pieces[index])
+                pieces += 1
                 if index + 1 < len(replay.pieces):
                     waiting.setdefault(replay.pieces[index + 1].bundle, []).append((replay, index + 1))
         self._unanswered = len(self._spans)
-        for span in self._spans.values():
-            run(_get(span), self.node.out, self._got)
+        ScriptPool(self.node.out, GETS_MAX).add_each(map(_get, self._spans.values()), self._got)
 
     def _include(self, replay: TailReplay, piece: BundlePiece) -> int:
         """Add a replay's next piece to the round; return by how much the round has grown."""

@@ -14,6 +14,7 @@ from rafka.core.node.tiering.client import ExtentClient
 from rafka.core.node.tiering.diskless.replay import BundleReader, TailReplay
 from rafka.core.node.tiering.diskless.writer import BundleWriter
 from rafka.core.node.tiering.service import MS, VISIT_NS, TieringService
+from rafka.core.node.validation.takeovers import Takeovers
 from rafka.core.replication.leader import STALLED_NS, StoreCommits
 from rafka.core.replication.partition import Partition
 from rafka.core.store.bundles import BundlePiece
@@ -41,6 +42,8 @@ class DisklessService:
         )
         self._reader = BundleReader(node, self._read_next)
         self.replays: dict[Partition, TailReplay] = {}
+        backlog, wait_ns = node.produces.backlog, settings.broker_session_timeout_ms * MS // 2
+        self._takeovers = backlog.validator.takeovers = Takeovers(out.alarms, wait_ns, backlog.wake)
         self._tail_bytes: dict[Partition, int] = {}
         """For each partition that this broker leads: the size of its pieces since it last asked for an extent."""
         self._changed: dict[Partition, None] = {}
@@ -127,9 +130,13 @@ class DisklessService:
                 node, self._client, partition, partition.leader_epoch, now.mono, self.on_leadership
             )
         if replay is not None and replay.is_current:
+            if partition not in self.replays:
+                self._takeovers.begin(partition, now)
             self.replays[partition] = replay
             if replay.advance(now):
                 self._lead(self.replays.pop(partition), now)
+        if partition.stored is None and (replay is None or replay.problem or not replay.is_current):
+            self._takeovers.give_up(partition)
         return VISIT_NS
 
     def _is_named(self, partition: Partition) -> bool:
@@ -142,8 +149,11 @@ class DisklessService:
         return (state.leader, state.leader_epoch) == (image.node_id, partition.leader_epoch)
 
     def _read_next(self, now: Now) -> None:
-        if self._reader.is_idle and not any(one.is_writing for one in self.replays.values()):
-            self._reader.begin([one for one in self.replays.values() if one.wants_pieces(now)])
+        """Begin a round if no log is being written. Those of the newest replays are the last to finish."""
+        if self._reader.is_idle and not any(one.is_writing for one in reversed(self.replays.values())):
+            ready = [one for one in self.replays.values() if one.wants_pieces(now)]
+            unread = sum(one.tail is None or bool(one.pieces) for one in self.replays.values())
+            self._reader.begin(ready, are_all=len(ready) == unread)
 
     def _lead(self, replay: TailReplay, now: Now) -> None:
         partition = replay.partition
@@ -153,6 +163,7 @@ class DisklessService:
         partition.stored = StoreCommits(replay.leader_epoch, partition.log.log_end_offset, on_doubt)
         self._tail_bytes[partition] = partition.log.size_bytes
         self._node.apply_role(partition, now)
+        self._takeovers.wake()
 
     def _refused(self, piece: BundlePiece) -> None:
         """Another leader has opened the list, or a bundle of an earlier replay has been committed after all."""
