@@ -100,8 +100,6 @@ def _skips_the_tail(plant: Plant) -> None:
     "here",
     "the bytes of a replayed piece are not compared with their CRC",
     "DL2",
-    "DL8",
-    "crash",
     faults=("proc.kill", "store.garbled"),
 )
 def _trusts_the_store(plant: Plant) -> None:
