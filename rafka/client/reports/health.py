@@ -67,7 +67,7 @@ class ClusterHealth:
     """The problems of mirrors. They leave the cluster healthy: a failover needs it most when the source is gone."""
     racks: RackRules = field(factory=RackRules)
     store: Sequence[str] = ()
-    """The problems of the object store. New keys need a rolling restart, so only those that stop writes are `faults`."""
+    """The object store's problems. New keys need a rolling restart, so only those that stop writes are `faults`."""
     backup: Sequence[str] = ()
     """The age of the last restore point, and what delays the next. A late one leaves the cluster healthy too."""
 
