@@ -264,8 +264,12 @@ class MirrorRun:
 
     def _unsettled(self) -> str:
         """Return what keeps the clusters from having the same, after a repair of what has diverged."""
+        self._operator.repair()
+        # Commands take time, in which a transaction may time out and get its markers.
+        return self._unequal_logs() or self._unequal_groups() or self._unequal_logs()
+
+    def _unequal_logs(self) -> str:
         operator = self._operator
-        operator.repair()
         for place in PLACES:
             last = operator.history(operator.writer, place)
             replicas = {one: [node.partitions.find(*place) for node in one.nodes()] for one in self._clusters}
@@ -286,6 +290,10 @@ class MirrorRun:
                         return f"MR3: a replica of {history} starts before its source, which does at {start}"
                     if each.log.transactions is not None and each.log.transactions.open:
                         return f"a transaction stays open in {history}"
+        return ""
+
+    def _unequal_groups(self) -> str:
+        operator = self._operator
         for one, source in operator.sources.items():
             status = one.status()
             own_offsets, theirs = (each.admin("group_offsets", READERS) for each in (one, source))
