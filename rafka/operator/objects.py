@@ -1,11 +1,11 @@
 """Brings a cluster's objects in line with its resource, but for what needs a decision about the nodes."""
 
 import re
-from base64 import b64decode
 from collections.abc import Mapping
 from decimal import Decimal
 from typing import Any, Final
 
+from rafka.core.errors import ConfigError
 from rafka.core.machine import Entropy
 from rafka.operator import manifests
 from rafka.operator.api import ApiFailure, NamespaceApi, at, secret_text
@@ -14,6 +14,7 @@ from rafka.operator.manifests import EXTERNAL_LABEL, LOGINS, MANAGED_BY, OWN_ANN
 from rafka.operator.resources import Obstacle, is_marked
 from rafka.operator.steps import ApiObject, OperatorSteps, TaskNote
 from rafka.tls.certificates import hosts_in, read_certificate
+from rafka.tls.stores import StoreContent, pem_contents
 
 _QUANTITY: Final = re.compile(r"([\d.]+(?:[eE][-+]?\d+)?)(?:([kKMGTPE])(i?)|(m))?")
 
@@ -125,10 +126,11 @@ def _unnamed(api: NamespaceApi, cluster: ManagedCluster, nodes: int) -> Operator
     if not (cluster.spec.external and cluster.spec.tlsSecret):
         return []
     text = secret_text((yield from api.read("Secret", cluster.spec.tlsSecret)), "tls.crt") or ""
-    first = text.partition("-----BEGIN CERTIFICATE-----")[2].partition("-----")[0]
+    store = StoreContent("tlsSecret", cluster.spec.tlsSecret, text.encode())
     try:
-        names = hosts_in(read_certificate(b64decode(first)))
-    except ValueError:
+        first, *_ = pem_contents(store, (b"CERTIFICATE",))
+        names = hosts_in(read_certificate(first))
+    except (ConfigError, ValueError):
         return [f"the Secret {cluster.spec.tlsSecret} has no certificate in tls.crt"]
     hosts = [cluster.external_host(f"{cluster.name}-{node}") for node in range(nodes)]
     wildcard = f"*.{cluster.spec.external.domain}"
