@@ -18,9 +18,9 @@ from rafka.connect import (
 from rafka.connect.cluster import ConnectCluster
 from rafka.connect.pipeline.topics import TopicSinkSettings, TopicSourceSettings
 from rafka.connect.worker.loops import TaskRun
-from rafka.connect.worker.process import collect_seldom
 from rafka.connect.worker.runner import run_task
 from rafka.connect.worker.task import ConnectTask
+from rafka.io.limits import WORKER_GC, tuned_gc
 
 RECORDS, BATCH_RECORDS = 100_000, 5000
 ROW = {
@@ -65,8 +65,7 @@ def worker_cpu_s() -> float:
 
 def main() -> None:
     """Print microseconds for each direction and format."""
-    collect_seldom()
-    with rafka.testing.broker() as broker:
+    with tuned_gc(WORKER_GC), rafka.testing.broker() as broker:
         for form in ("bytes", "json"):
             reads = TopicSourceSettings(topic=(form,), format=form, key_format=form)
             for task in (

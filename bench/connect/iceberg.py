@@ -16,7 +16,7 @@ sys.path.insert(0, str(Path(__file__).resolve().parents[2]))
 from bench.streams.harness import broker
 from rafka.client import Producer
 from rafka.connect.pipeline.file import parse_pipeline
-from rafka.connect.worker.process import collect_seldom
+from rafka.io.limits import WORKER_GC, tuned_gc
 from tests.connect.iceberg.lake import TABLE, table_of
 from tests.connect.support import drain
 
@@ -36,10 +36,10 @@ def main():
             for n in range(rows):
                 producer.enqueue("orders", ORDER % (n, n % 1000, n % 97, n % 500), key=b"%d" % n)
         (task,) = parse_pipeline(folder / "orders.toml", PIPELINE).tasks
-        collect_seldom()  # as in a worker's own process
-        began = time.process_time()
-        drain(SimpleNamespace(bootstrap=bootstrap), task)
-        cpu_s = time.process_time() - began
+        with tuned_gc(WORKER_GC):  # as in a worker's own process
+            began = time.process_time()
+            drain(SimpleNamespace(bootstrap=bootstrap), task)
+            cpu_s = time.process_time() - began
         stored = table_of({"folder": folder, "table": TABLE}).scan().count()
     assert stored == rows, stored
     print(f"{rows / cpu_s:,.0f} rows a second of CPU")

@@ -17,8 +17,8 @@ from rafka.connect.cluster import ConnectCluster
 from rafka.connect.pipeline.file import parse_pipeline
 from rafka.connect.wasm.catalog import TransformDefinition
 from rafka.connect.worker.loops import TaskRun
-from rafka.connect.worker.process import collect_seldom
 from rafka.connect.worker.runner import run_task
+from rafka.io.limits import WORKER_GC, tuned_gc
 
 RECORDS, BATCH_RECORDS, PROBES = 500_000, 150, 200
 
@@ -74,8 +74,7 @@ def latency(broker: rafka.testing.Broker) -> None:
 
 
 if __name__ == "__main__":
-    collect_seldom()
-    with rafka.testing.broker() as running:
+    with tuned_gc(WORKER_GC), rafka.testing.broker() as running:
         throughput(running, "plain", 1, has_keys=False)
         throughput(running, "keys-6-partitions", 6, has_keys=True)
         latency(running)

@@ -3,7 +3,6 @@
 The application runs in this process, and its broker in another, whose CPU is not counted.
 """
 
-import gc
 import sys
 import tempfile
 import time
@@ -12,6 +11,7 @@ from pathlib import Path
 from random import Random
 
 from rafka.client import Producer
+from rafka.io.limits import WORKER_GC, tuned_gc
 from rafka.streams import Application
 
 sys.path.insert(0, str(Path(__file__).resolve().parents[2]))
@@ -39,10 +39,11 @@ def measure(template, folder):
         rafka("apply", project.folder / "topics.toml", "-b", broker.bootstrap, check=True)
         with Producer(broker.bootstrap) as producer:
             producer.send_batch(topic, list(messages(project.generate)))
-        gc.freeze()
-        gc.set_threshold(100_000)  # as in `rafka streams run`
         began, calm = time.process_time(), 0
-        with Application(project.app.topology, broker.bootstrap, name=template, state_dir=folder) as app:
+        with (
+            tuned_gc(WORKER_GC),
+            Application(project.app.topology, broker.bootstrap, name=template, state_dir=folder) as app,
+        ):
             while calm < 4:
                 time.sleep(0.5)
                 tasks = app.status().tasks

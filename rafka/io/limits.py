@@ -1,4 +1,4 @@
-"""Process-wide settings of a driver: the descriptor limit, the garbage collector and the heap."""
+"""Process-wide settings of a driver or a worker: the descriptor limit, the garbage collector and the heap."""
 
 import contextlib
 import gc
@@ -15,6 +15,8 @@ GC_THRESHOLD = 50_000
 
 The core's hot paths make no cycles, so the default of 700 only traverses live objects. See docs/decisions/0003.
 """
+WORKER_GC = 100_000, 10, 10
+"""The thresholds of connectors and topologies. Records make no cycles, but libraries and users' code may."""
 HEAP_BLOCK_BYTES = 4 << 20
 FILES_MIN, FILES_MAX = 16, 4096
 """A quarter of all descriptors is reserved for files, within these bounds."""
@@ -54,14 +56,14 @@ def divide_descriptors(limit: int) -> tuple[int, int]:
 
 
 @contextlib.contextmanager
-def tuned_gc() -> Iterator[None]:
+def tuned_gc(thresholds: tuple[int, int, int] | None = None) -> Iterator[None]:
     """Exclude start-up objects from garbage collection, and collect the rest rarely."""
     if threading.current_thread() is not threading.main_thread():  # embedded in another program
         yield
         return
     before = gc.get_threshold()
     gc.freeze()
-    gc.set_threshold(GC_THRESHOLD, 20, 100)
+    gc.set_threshold(*(thresholds or (GC_THRESHOLD, 20, 100)))
     try:
         yield
     finally:

@@ -5,7 +5,6 @@ Its supervisor writes JSON orders to standard input, which keeps credentials out
 lines of JSON, so that a connector may print what it likes.
 """
 
-import gc
 import json
 import os
 import signal
@@ -27,6 +26,7 @@ from rafka.connect.pipeline.file import PipelineError, parse_pipeline
 from rafka.connect.worker.loops import TaskRun
 from rafka.connect.worker.runner import run_task
 from rafka.connect.worker.task import TaskProgress
+from rafka.io.limits import WORKER_GC, tuned_gc
 
 REPORT_S = 0.5
 STOP_S = 20.0
@@ -51,12 +51,6 @@ class _Reporter:
         while True:
             self.report()
             time.sleep(REPORT_S)
-
-
-def collect_seldom() -> None:
-    """Keep the garbage collector from walking over each batch many times. Records form no cycles."""
-    gc.freeze()
-    gc.set_threshold(50_000, 10, 10)
 
 
 def _obey(run: TaskRun) -> None:
@@ -84,9 +78,9 @@ def _work(orders: dict[str, Any], progress: TaskProgress) -> tuple[str, str]:
     run = TaskRun(task, context, progress)
     signal.signal(signal.SIGTERM, lambda *_: threading.Thread(target=context.stopping.set).start())
     threading.Thread(target=_obey, args=[run], daemon=True).start()
-    collect_seldom()
     try:
-        run_task(run, orders["instance"])
+        with tuned_gc(WORKER_GC):
+            run_task(run, orders["instance"])
     except FatalError as error:
         return "failed", task.scrub(str(error))
     except Exception as error:  # noqa: BLE001 – a connector's bug, after which a new process may do better

@@ -1,6 +1,5 @@
 """Several instances on one machine, each in a process of its own, under a supervisor."""
 
-import gc
 import logging
 import multiprocessing
 import signal
@@ -16,6 +15,7 @@ from typing import Any, ClassVar
 from rafka.core.errors import RafkaError
 from rafka.formats.address import join_address
 from rafka.hosting.supervisor import TURN_S, SupervisedChild, Supervisor
+from rafka.io.limits import WORKER_GC, tuned_gc
 from rafka.streams.errors import ProcessingFailed
 from rafka.streams.runtime.application import LOG, Application
 from rafka.streams.runtime.engine.machine import STOP_MS
@@ -139,10 +139,9 @@ def _main(target: str, number: int, options: dict[str, Any], failures: Connectio
 
 def _work(target: str, options: dict[str, Any], stopping: threading.Event | None) -> None:
     application = Application(load_topology(target), **options)
-    gc.freeze()
-    gc.set_threshold(100_000)  # records make no cycles, and collections would scan the caches again and again
     try:
-        application.run(stopping)
+        with tuned_gc(WORKER_GC):
+            application.run(stopping)
     except ProcessingFailed as error:
         cause = f"\n{user_traceback(error.__cause__)}" if error.__cause__ else ""
         raise RafkaError(f"{error}\nNothing of it is committed.{cause}") from error
