@@ -27,8 +27,8 @@ from pathlib import Path
 
 from confluent_kafka import Consumer, Producer, TopicPartition
 from confluent_kafka.admin import AdminClient, NewTopic
-from peers import ROOT, Kafka, Nodes
-from start import cpu_seconds, rss_mib
+from peers import ROOT, Kafka, Nodes, cpu_seconds
+from start import rss_mib
 
 TOPIC = "orders"
 EVERY_S = 0.005

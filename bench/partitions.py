@@ -4,7 +4,7 @@
 
 A real `rafka run` gets topics of 1,000 partitions, and one record of 100 bytes in every partition. Then it is stopped
 (SIGTERM) and started again; stopped and started with nothing done in between; filled once more, killed (SIGKILL) and
-started. Resident memory and CPU seconds are the broker's own, from /proc; ready is when the ready file is there.
+started. Resident memory and CPU seconds are the broker's own; ready is when the ready file is there.
 """
 
 import argparse
@@ -18,7 +18,8 @@ import time
 from contextlib import nullcontext
 from pathlib import Path
 
-from start import ROOT, VERSIONS, ask, cpu_seconds, rss_mib
+from peers import cpu_seconds
+from start import ROOT, VERSIONS, ask, rss_mib
 
 from rafka.core.api.create_topics_request import CreatableTopic, CreateTopicsRequest
 from rafka.core.api.create_topics_response import CreateTopicsResponse

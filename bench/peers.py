@@ -1,6 +1,7 @@
 """Starts the brokers that benchmarks compare, on loopback with fresh data. Each has `bootstrap`, `pids` and `stop`."""
 
 import argparse
+import ctypes
 import json
 import os
 import random
@@ -13,6 +14,14 @@ from collections.abc import Sequence
 from pathlib import Path
 
 ROOT = Path(__file__).resolve().parent.parent
+
+
+def cpu_seconds(pid: int | str) -> float:
+    """Return the CPU time of all threads that a process has had, on Linux."""
+    clock = ctypes.c_int()
+    if code := ctypes.CDLL(None).clock_getcpuclockid(int(pid), ctypes.byref(clock)):
+        raise OSError(code, os.strerror(code))
+    return time.clock_gettime(clock.value)
 
 
 class Rafka:

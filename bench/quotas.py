@@ -7,7 +7,6 @@ for request_percentage compares the computed request time with the real one.
 """
 
 import argparse
-import os
 import sys
 import tempfile
 import time
@@ -15,7 +14,7 @@ from concurrent.futures import ThreadPoolExecutor
 from contextlib import ExitStack, closing
 from pathlib import Path
 
-from peers import ROOT, Rafka
+from peers import ROOT, Rafka, cpu_seconds
 
 from rafka.client import Admin
 from rafka.core.api.create_topics_request import CreatableTopic, CreateTopicsRequest
@@ -79,11 +78,6 @@ def used(bootstrap, step, start, end):
     return total
 
 
-def cpu_s(broker):
-    fields = Path(f"/proc/{broker.process.pid}/stat").read_text().rpartition(")")[2].split()
-    return (int(fields[11]) + int(fields[12])) / os.sysconf("SC_CLK_TCK")
-
-
 def main():
     parser = argparse.ArgumentParser(
         description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter
@@ -105,11 +99,10 @@ def main():
                 for _ in range(args.connections)
             ]
             time.sleep(WARM_UP_S)
-            before = cpu_s(broker)
+            before = cpu_seconds(broker.pids)
             shares.append(sum(one.result() for one in runs) / args.seconds / quota)
-            print(
-                f"{key:25} {quota:>9,}  measured {shares[-1]:6.1%}  CPU {(cpu_s(broker) - before) / args.seconds:5.1%}"
-            )
+            busy = (cpu_seconds(broker.pids) - before) / args.seconds
+            print(f"{key:25} {quota:>9,}  measured {shares[-1]:6.1%}  CPU {busy:5.1%}")
             admin.alter_client_quotas({kind: None}, {key: None})
     sys.exit(any(abs(share - 1) > 0.1 for share in shares))
 

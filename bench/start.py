@@ -4,7 +4,7 @@
 
 The clock starts before a shell is asked to `exec rafka run` on an empty data directory. The client is raw, so that
 nothing of it is measured: it polls the ready file each millisecond, then asks Metadata (which creates the topic) until
-a leader is there and sends one Produce with acks=1. CPU seconds and resident memory are the broker's own, from /proc.
+a leader is there and sends one Produce with acks=1. CPU seconds and resident memory are the broker's own.
 
 `fresh` starts have no data, `again` starts reuse their data. --imports lists the import times.
 The first start of a checkout also writes the cache of bytecode (rafka/cli/imports.py).
@@ -22,6 +22,8 @@ import tempfile
 import time
 from pathlib import Path
 
+from peers import cpu_seconds
+
 from rafka.core.api.metadata_request import MetadataRequest, MetadataRequestTopic
 from rafka.core.api.metadata_response import MetadataResponse
 from rafka.core.api.produce_request import PartitionProduceData, ProduceRequest, TopicProduceData
@@ -33,7 +35,6 @@ from rafka.core.record.builder import Record, build_batch
 ROOT = Path(__file__).parents[1]
 VERSIONS = {MetadataRequest: (3, 9), ProduceRequest: (0, 9)}
 PATIENCE_S = 20.0
-TICKS = os.sysconf("SC_CLK_TCK")
 
 
 def main() -> None:
@@ -139,11 +140,6 @@ def receive(wire: socket.socket, count: int) -> bytes:
         assert more, "the broker hung up"
         data += more
     return data
-
-
-def cpu_seconds(pid: int) -> float:
-    fields = Path(f"/proc/{pid}/stat").read_text().rpartition(")")[2].split()
-    return (int(fields[11]) + int(fields[12])) / TICKS
 
 
 def rss_mib(pid: int) -> float:

@@ -16,7 +16,7 @@ import time
 from contextlib import ExitStack, closing
 from pathlib import Path
 
-from peers import ROOT, Kafka, Rafka
+from peers import ROOT, Kafka, Rafka, cpu_seconds
 
 sys.path.insert(0, str(ROOT))
 from tests.clients.support import create
@@ -30,9 +30,7 @@ SIZES = (1, 10, 100)
 def usage(broker):
     """Return the CPU seconds and the resident MiB of a broker."""
     fields = Path(f"/proc/{broker.pids}/stat").read_text().rpartition(")")[2].split()
-    return (int(fields[11]) + int(fields[12])) / os.sysconf("SC_CLK_TCK"), int(fields[21]) * os.sysconf(
-        "SC_PAGE_SIZE"
-    ) / 2**20
+    return cpu_seconds(broker.pids), int(fields[21]) * os.sysconf("SC_PAGE_SIZE") / 2**20
 
 
 class JavaLoad:

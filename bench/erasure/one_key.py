@@ -8,7 +8,6 @@ the broker's CPU time, and then searches the data directory for the key.
 
 import argparse
 import mmap
-import os
 import subprocess
 import sys
 import tempfile
@@ -17,13 +16,10 @@ from pathlib import Path
 
 from confluent_kafka import Producer
 
+sys.path.insert(0, str(Path(__file__).resolve().parents[2]))
+from bench.peers import cpu_seconds
+
 RAFKA = [sys.executable, "-m", "rafka"]
-
-
-def cpu_seconds(pid: int) -> float:
-    """Return a process's CPU time so far, on Linux."""
-    fields = Path(f"/proc/{pid}/stat").read_text("ascii").rpartition(")")[2].split()
-    return (int(fields[11]) + int(fields[12])) / os.sysconf("SC_CLK_TCK")
 
 
 def fill(bootstrap: str, records: int, value_bytes: int, keys: int) -> None:

@@ -18,6 +18,7 @@ from io import StringIO
 from pathlib import Path
 
 sys.path.insert(0, str(Path(__file__).resolve().parents[2]))
+from bench.peers import cpu_seconds
 from rafka.contents.actions import ContentsAction, SettingsEdit
 from rafka.contents.observer import observe_contents
 from rafka.contents.performer import perform_actions
@@ -31,17 +32,12 @@ def say(text):
     print(text, file=sys.__stdout__, flush=True)
 
 
-def cpu_s(process):
-    fields = Path(f"/proc/{process.pid}/stat").read_text().rpartition(")")[2].split()
-    return (int(fields[11]) + int(fields[12])) / os.sysconf("SC_CLK_TCK")
-
-
 @contextmanager
 def timed(site, what):
     operator = site.kubelet.operator.process
-    began, used_s = time.monotonic(), cpu_s(operator)
+    began, used_s = time.monotonic(), cpu_seconds(operator.pid)
     yield
-    took_s, used_s = time.monotonic() - began, cpu_s(operator) - used_s
+    took_s, used_s = time.monotonic() - began, cpu_seconds(operator.pid) - used_s
     say(f"{what}: {took_s:.1f} s; the operator's CPU: {used_s:.2f} s; load: {os.getloadavg()[0]:.1f}")
 
 

@@ -26,7 +26,7 @@ sys.path.insert(1, str(Path(__file__).resolve().parents[1]))
 
 import partition_map
 import traffic
-from peers import Rafka
+from peers import Rafka, cpu_seconds
 
 from rafka.compiled import FINDER
 from rafka.hosting.ports import HOST, steady_ports
@@ -71,8 +71,7 @@ class Broker:
         return name
 
     def cpu_seconds(self) -> float:
-        tasks = Path(f"/proc/{self.rafka.pids}/task").iterdir()
-        return sum(int((task / "schedstat").read_text().split()[0]) for task in tasks) / 1e9
+        return cpu_seconds(self.rafka.pids)
 
 
 def in_turns(broker: Broker, form: traffic.Form, rounds: int, one_round) -> list[list[float]]:

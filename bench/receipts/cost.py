@@ -10,7 +10,6 @@ built on disk without a broker, for the one part of a receipt that grows with th
 """
 
 import argparse
-import ctypes
 import random
 import socket
 import statistics
@@ -35,7 +34,7 @@ from rafka.io.storage.script_runner import ReadWriteRunner
 from rafka.net.kafka.session import request_bytes
 
 sys.path.insert(0, str(Path(__file__).parents[2]))
-from bench.peers import Rafka
+from bench.peers import Rafka, cpu_seconds
 from tests.jvm.differential.harness import Wire
 
 RECORDS = 148
@@ -47,10 +46,8 @@ PROOFS = 1000
 
 def cpu_us(pid):
     """Return the CPU time of the main thread, and of the others, also of those that have ended."""
-    clock = ctypes.c_int()
-    assert ctypes.CDLL(None).clock_getcpuclockid(int(pid), ctypes.byref(clock)) == 0
     loop = int(Path(f"/proc/{pid}/task/{pid}/schedstat").read_text().split()[0]) / 1000
-    return loop, time.clock_gettime_ns(clock.value) / 1000 - loop
+    return loop, cpu_seconds(pid) * 1e6 - loop
 
 
 def produce(address, topic, batches, batch=BATCH):

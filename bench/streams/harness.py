@@ -1,6 +1,5 @@
 """A broker, its input and output, and the measurement of a process that works it off."""
 
-import os
 import signal
 import subprocess
 import sys
@@ -20,6 +19,9 @@ from rafka.core.record.builder import build_batch
 from rafka.core.record.columns import BatchEncoder
 from rafka.formats.address import split_address
 from rafka.streams.runtime.engine.feeds import PartitionFeed
+
+sys.path.insert(0, str(Path(__file__).resolve().parents[2]))
+from bench.peers import cpu_seconds
 
 HERE = Path(__file__).parent
 PEERS = HERE.parents[1] / ".peers"
@@ -43,8 +45,7 @@ def environment(name, *requirements):
 
 
 def cpu_s(process):
-    fields = Path(f"/proc/{process.pid}/stat").read_text().rpartition(")")[2].split()
-    return (int(fields[11]) + int(fields[12])) / os.sysconf("SC_CLK_TCK")
+    return cpu_seconds(process.pid)
 
 
 def peak_mb(process):

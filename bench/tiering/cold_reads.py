@@ -21,7 +21,7 @@ from confluent_kafka import Consumer, Producer, TopicPartition
 from confluent_kafka.admin import AdminClient, NewTopic
 
 sys.path.insert(0, str(Path(__file__).parent.parent))
-from peers import ROOT, Kafka, Rafka
+from peers import ROOT, Kafka, Rafka, cpu_seconds
 
 from rafka.cli.network.connection import BrokerConnection
 from rafka.client.offsets import TopicPartition as Place
@@ -59,9 +59,8 @@ class Figures(NamedTuple):
 
 def usage(pid: str) -> tuple[float, int]:
     """Return a process's CPU time and the bytes that it has read from files, on Linux."""
-    fields = Path(f"/proc/{pid}/stat").read_text("ascii").rpartition(")")[2].split()
     read_bytes = int(Path(f"/proc/{pid}/io").read_text("ascii").split()[1])
-    return (int(fields[11]) + int(fields[12])) / os.sysconf("SC_CLK_TCK"), read_bytes
+    return cpu_seconds(pid), read_bytes
 
 
 def fill(bootstrap: str, topic: str, partitions: int, each: int) -> None:

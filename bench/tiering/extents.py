@@ -33,6 +33,9 @@ from rafka.io.storage.object_store import StoreClient
 from rafka.io.storage.script_runner import ReadWriteRunner
 from rafka.objects.directory import DirectoryStore
 
+sys.path.insert(0, str(Path(__file__).resolve().parents[2]))
+from bench.peers import cpu_seconds
+
 LISTS = "__remote_extents-0"
 TIERED = {"remote.storage.enable": "true", "retention.ms": "-1"}
 
@@ -100,8 +103,7 @@ def append(address: str, partitions: int) -> set[int]:
 def usage(pid: int | str) -> str:
     status = dict(line.split(":", 1) for line in Path(f"/proc/{pid}/status").read_text().splitlines())
     now, peak = (int(status[name].split()[0]) >> 10 for name in ("VmRSS", "VmHWM"))
-    cpu_s = int(Path(f"/proc/{pid}/schedstat").read_text().split()[0]) / 1e9
-    return f"{now} MiB, at most {peak} MiB, {cpu_s:.1f} s of CPU"
+    return f"{now} MiB, at most {peak} MiB, {cpu_seconds(pid):.1f} s of CPU"
 
 
 def extents_of(cut: Cut, home: bytes) -> Iterator[Extent]:

@@ -21,6 +21,9 @@ from confluent_kafka.admin import AdminClient, NewTopic
 
 from rafka.core.config.security.authorization import STANDARD_AUTHORIZER
 
+sys.path.insert(0, str(Path(__file__).resolve().parents[2]))
+from bench.peers import cpu_seconds
+
 TOPIC = "copied"
 SMALL, LARGE = bytes(200), bytes(16 << 10)
 LARGE_IN_FLIGHT = 256
@@ -72,8 +75,7 @@ def check_transport(directory: Path, *, is_ucx: bool) -> None:
 
 
 def cpu_us(pids: list[int]) -> float:
-    tasks = (task for pid in pids for task in Path(f"/proc/{pid}/task").iterdir())
-    return sum(int((task / "schedstat").read_text().split()[0]) for task in tasks) / 1000
+    return sum(map(cpu_seconds, pids)) * 1e6
 
 
 def delivered(error: KafkaError | None, _message: Message) -> None:

@@ -24,6 +24,9 @@ from rafka.core.api.produce_response import ProduceResponse
 from rafka.core.record.builder import build_batch
 from rafka.hosting.ports import steady_port
 
+sys.path.insert(0, str(Path(__file__).resolve().parents[2]))
+from bench.peers import cpu_seconds
+
 PARTITIONS, BATCH_RECORDS = 10, 1000
 FIRST_MS = int(time.time() - 86_400) * 1000
 
@@ -60,9 +63,7 @@ def children(pid):
 
 
 def cpu_ms(pid):
-    return (
-        sum(int(Path(f"/proc/{one}/schedstat").read_text().split()[0]) for one in (pid, *children(pid))) / 1e6
-    )
+    return sum(map(cpu_seconds, (pid, *children(pid)))) * 1000
 
 
 def create(wire, names, partitions):
