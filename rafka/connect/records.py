@@ -1,6 +1,10 @@
 """Records and batches, as connectors and transforms see them."""
 
-from collections.abc import Callable, Mapping
+import json
+from collections.abc import Callable, Iterable, Mapping, Sequence
+from contextlib import suppress
+from functools import partial
+from itertools import repeat
 from typing import Any, NamedTuple, TypeAlias
 
 import attrs
@@ -37,6 +41,26 @@ class ConnectRecord:
     value_schema: DataType | None = attrs.field(default=None, eq=False, repr=False, kw_only=True)
     """The value's type, if its source knows it. A field that the type does not name is typed by its values."""
     key_schema: DataType | None = attrs.field(default=None, eq=False, repr=False, kw_only=True)
+
+
+_UNFROZEN = {name: getattr(object, name) for name in ("__init__", "__setattr__", "__delattr__")}
+_UnfrozenRecord = type("_UnfrozenRecord", (ConnectRecord,), {"__slots__": (), **_UNFROZEN})
+"""A record while it is made: frozen fields take several times as long to set."""
+
+
+def untyped_records(
+    origins: Iterable[RecordOrigin], keys: Iterable[Any], values: Iterable[Any]
+) -> list[ConnectRecord]:
+    """Return the records that were read at origins, given their decoded keys and values."""
+    records = []
+    for origin, key, value in zip(origins, keys, values, strict=True):
+        record = _UnfrozenRecord()
+        record.value, record.key, record.origin = value, key, origin
+        record.topic, record.headers, record.timestamp = origin.topic, origin.headers, origin.timestamp
+        record.partition = record.value_schema = record.key_schema = None
+        record.__class__ = ConnectRecord
+        records.append(record)
+    return records
 
 
 @attrs.define
@@ -116,6 +140,22 @@ def from_json(data: bytes | str) -> Any:
         return _read(data if isinstance(data, str) else data.decode().removeprefix("\ufeff"))
     except (ValueError, ArithmeticError) as error:
         raise RejectedRecord(f"it is not JSON: {error}") from error
+
+
+def from_json_each(documents: Sequence[bytes]) -> list[Any]:
+    """Like `from_json` of each, but as one array, whose objects share their names. Raises RejectedRecord.
+
+    A NaN parts the documents, behind a line break, which no string can span. If every second item is one, and there
+    is no other, then each document is exactly one value.
+    """
+    gaps = len(documents) - 1
+    marks = repeat(..., gaps + 1)  # one is left, unless a document has a NaN or an Infinity
+    with suppress(ValueError, ArithmeticError, RecursionError):
+        text = (b"[%b]" % b"\n,NaN,".join(documents)).decode()
+        items: list[Any] = json.loads(text, parse_constant=partial(next, marks), parse_float=exact_number)
+        if len(items) == 2 * gaps + 1 and items[1::2].count(...) == gaps and any(marks):
+            return items[::2]
+    return list(map(from_json, documents))
 
 
 def fields_of(record: ConnectRecord) -> dict[str, Any]:

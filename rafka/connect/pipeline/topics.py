@@ -1,7 +1,7 @@
 """The settings of a topic as a source and as a sink, and the conversion between its bytes and records."""
 
 import re
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
 from contextlib import suppress
 from functools import lru_cache, partial
 from typing import TYPE_CHECKING, Any, Literal, TypeAlias
@@ -11,7 +11,16 @@ import attrs
 from rafka.client.reports.pipelines import STATUS_TOPIC
 from rafka.connect.errors import RejectedRecord, SettingError
 from rafka.connect.pipeline.registry import REGISTRY_FORMATS, RegistrySettings, check_registry
-from rafka.connect.records import ConnectRecord, EncodedRecord, RecordOrigin, from_json, to_bytes, to_json
+from rafka.connect.records import (
+    ConnectRecord,
+    EncodedRecord,
+    RecordOrigin,
+    from_json,
+    from_json_each,
+    to_bytes,
+    to_json,
+    untyped_records,
+)
 from rafka.connect.settings import ByteSize, check_range
 from rafka.connect.typed.conversions import converted
 from rafka.connect.typed.embedded import read_embedded, write_embedded
@@ -85,7 +94,7 @@ def _text(data: bytes) -> str:
 
 def likeliest(data: bytes) -> Any:
     """Read a JSON object as that, other text as text, and the rest as bytes."""
-    if data.startswith(b"{"):
+    if data[:1] == b"{":
         with suppress(RejectedRecord):
             return from_json(data)
     try:
@@ -100,6 +109,16 @@ READERS: dict[str, Callable[[bytes], Any]] = {
     "text": _text,
     "json": from_json,
 }
+
+
+def _read_each(form: str, parts: list[Any]) -> list[Any]:
+    """Read keys or values, of which some may be None. Raises RejectedRecord."""
+    present = [one for one in parts if one is not None]
+    found = from_json_each(present) if form == "json" else list(map(READERS[form], present))
+    if len(found) == len(parts):
+        return found
+    rest = iter(found)
+    return [None if one is None else next(rest) for one in parts]
 
 
 class UnchangedFields(dict[str, Any]):
@@ -155,9 +174,21 @@ class TopicDecoder:
             read = READERS[form]
             return partial(_remembering, read) if is_copy else lambda data, _: (read(data), None)
 
-        self._value = reader(settings.format or preferred, "value")
-        self._key = reader(settings.key_format or ("bytes" if preferred == "bytes" else "auto"), "key")
+        self._format = settings.format or preferred
+        self._key_format = settings.key_format or ("bytes" if preferred == "bytes" else "auto")
+        self._value, self._key = reader(self._format, "value"), reader(self._key_format, "key")
         self._is_link = is_link
+        self._is_untyped = not (is_link or is_copy) and {self._format, self._key_format} <= READERS.keys()
+
+    def at_once(self, polled: Sequence[RecordOrigin]) -> list[ConnectRecord] | None:
+        """Return what a call for each would, but faster; None if any is rejected, or may have a type."""
+        if not self._is_untyped:
+            return None
+        try:
+            keys = _read_each(self._key_format, [one.key for one in polled])
+            return untyped_records(polled, keys, _read_each(self._format, [one.value for one in polled]))
+        except RejectedRecord:
+            return None
 
     def __call__(self, read: RecordOrigin) -> ConnectRecord:
         """Raises RejectedRecord."""

@@ -11,6 +11,7 @@ import attrs
 from rafka.client.offsets import TopicPartition
 from rafka.connect.connector import ConnectorContext, SinkConnector, SourceConnector
 from rafka.connect.errors import FatalError, RejectedRecord, RetriableError
+from rafka.connect.pipeline.topics import TopicDecoder
 from rafka.connect.positions import OffsetLedger, SinkOffset
 from rafka.connect.records import ConnectRecord, EncodedRecord, RecordOrigin, SinkBatch, SourceBatch
 from rafka.connect.worker.policy import FailurePolicy, closed_afterwards, connecting
@@ -20,6 +21,8 @@ from rafka.connect.worker.task import ConnectTask, TaskProgress
 POLL_S = 0.2
 LAG_EVERY_S = 2.0
 COPY_RECORDS, COPY_BYTES = 10_000, 8 << 20
+DECODE_RECORDS = 200
+"""What is decoded at once. If one of them is rejected, they are decoded again one by one."""
 CIRCLE = "the pipeline would write to a topic that it reads: name another topic"
 STEADY_TURNS = 50
 """A connector that has polled this often has got on, even if it has found nothing."""
@@ -190,11 +193,13 @@ class _Gathering:
         for part in self._run.policy.parts(polled):
             self._write(part)
 
-    def _write(self, polled: list[RecordOrigin]) -> None:
-        """Store the dead letters, then the records, then the group's offsets."""
-        task, topics, decode, culprits = self._run.task, self._topics, self._decode, self._run.policy.culprits
+    def _records_of(self, polled: list[RecordOrigin], letters: list[EncodedRecord]) -> list[ConnectRecord]:
+        """Decode and transform records, and add those that are rejected to `letters`."""
+        task, decode, culprits = self._run.task, self._decode, self._run.policy.culprits
+        is_plain = not (culprits or task.transforms)
+        if is_plain and isinstance(decode, TopicDecoder) and (decoded := decode.at_once(polled)):
+            return decoded
         records: list[ConnectRecord] = []
-        letters: list[EncodedRecord] = []
         for read in polled:
             if culprits and (reason := culprits.get((read.topic, read.partition, read.offset))):
                 letters.append(task.dead_letter(read, reason))
@@ -203,6 +208,15 @@ class _Gathering:
                 records += task.transformed(decode(read)) if task.transforms else [decode(read)]
             except RejectedRecord as error:
                 letters.append(task.dead_letter(read, str(error)))
+        return records
+
+    def _write(self, polled: list[RecordOrigin]) -> None:
+        """Store the dead letters, then the records, then the group's offsets."""
+        task, topics = self._run.task, self._topics
+        records: list[ConnectRecord] = []
+        letters: list[EncodedRecord] = []
+        for first in range(0, len(polled), DECODE_RECORDS):
+            records += self._records_of(polled[first : first + DECODE_RECORDS], letters)
         unreadable = len(letters)
 
         def reject(record: ConnectRecord, reason: str) -> None:

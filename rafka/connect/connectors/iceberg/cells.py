@@ -168,6 +168,9 @@ def column_array(field: ice.NestedField, cells: Sequence[Any], misfits: dict[int
         with suppress(*CELL_ERRORS):
             if classes - {type(None)} <= UNCONVERTED.get(type(field.field_type), set()):
                 return pa.array(cells, writing.type)
+            is_instant = pa.types.is_timestamp(writing.type)
+            if is_instant and classes == {int} and min(cells) in TIME_MS and max(cells) in TIME_MS:
+                return pa.array(cells, pa.timestamp("ms", writing.type.tz)).cast(writing.type)
             return writing.array(cells)
     good = []
     for index, cell in enumerate(cells):

@@ -49,7 +49,6 @@ class RowMaker:
         self._rows: list[dict[str, Any]] = []
         self._keys: list[bytes | None] = []
         misfits: dict[int, str] = {}
-        own = frozenset(RECORD_COLUMNS.by_name)
         for index, record in enumerate(records):
             row, key = record.value, record.key
             try:
@@ -57,16 +56,17 @@ class RowMaker:
                     row = {"value": to_bytes(row)}
                 elif type(row) is not dict:
                     row = {} if row is None else fields_of(record)
-                key = None if key is None else to_bytes(key)
+                if key is not None:
+                    key = key.encode() if type(key) is str and key.isascii() else to_bytes(key)
             except RejectedRecord as error:
-                misfits[index] = str(error)
-            else:
-                if not own.isdisjoint(row):
-                    misfits[index] = (
-                        f"its field {min(own & row.keys())} has the name of the sink's own column"
-                    )
+                row, misfits[index] = {}, str(error)
             self._rows.append(row)
             self._keys.append(key)
+        self._names = set[str]().union(*self._rows)
+        if own := self._names & RECORD_COLUMNS.by_name.keys():
+            for index, row in enumerate(self._rows):
+                if taken := own & row.keys():
+                    misfits[index] = f"its field {min(taken)} has the name of the sink's own column"
         self._drop(misfits)
 
     def _drop(self, misfits: Mapping[int, str]) -> None:
@@ -113,20 +113,14 @@ class RowMaker:
         )
         return dict(zip(RECORD_COLUMNS.by_name, cells, strict=True))
 
+    def _is_settled(self, table: ice.StructType) -> bool:
+        """Whether each field has a primitive column, which only a declared type could change."""
+        primitive = {one.name for one in table.fields if one.field_type.is_primitive}
+        return self._names <= primitive and {one.value_schema for one in self._records} == {None}
+
     def _columns(
         self, table: ice.StructType, widener: SchemaWidener, misfits: dict[int, str]
     ) -> ice.StructType:
-        def widened(columns: ice.StructType, declared: DataType | None, some: list[int]) -> ice.StructType:
-            """Halve the records until those are found that the columns cannot follow."""
-            try:
-                return widener.widened(columns, declared, [self._rows[index] for index in some])
-            except RejectedRecord as error:
-                if len(some) == 1:
-                    misfits[some[0]] = str(error)
-                    return columns
-            half = len(some) // 2
-            return widened(widened(columns, declared, some[:half]), declared, some[half:])
-
         try:
             table = widener.widened(table, RECORD_COLUMNS, ())
             if self._is_key_value:
@@ -134,9 +128,19 @@ class RowMaker:
             table = widener.widened(table, struct_type(dict.fromkeys(self._chosen, DataType("string"))), ())
         except RejectedRecord as error:
             raise FatalError(f"the table cannot take any record: {error}") from error
+        if self._is_settled(table):
+            return table
         by_type: dict[DataType | None, list[int]] = defaultdict(list)
         for index, record in enumerate(self._records):
             by_type[record.value_schema].append(index)
-        for declared, some in by_type.items():
-            table = widened(table, declared, some)
+        pending = list(reversed(by_type.items()))
+        while pending:  # halves the records until those are found that the columns cannot follow
+            declared, some = pending.pop()
+            try:
+                table = widener.widened(table, declared, [self._rows[index] for index in some])
+            except RejectedRecord as error:
+                if half := len(some) // 2:
+                    pending += (declared, some[half:]), (declared, some[:half])
+                else:
+                    misfits[some[0]] = str(error)
         return table
