@@ -22,6 +22,7 @@ from rafka.core.backup.rows import Cut, LogKey
 from rafka.core.backup.segments import ExtentsByLog, read_extents
 from rafka.core.config.remote.tiering import is_tiered
 from rafka.core.config.resolve import Layers, log_config
+from rafka.core.log.tiered.reads import whole_log_config
 from rafka.core.metadata.image import Image
 from rafka.core.metadata.topics.erasures import erasure_records
 from rafka.core.metadata.topics.extents_home import home_record
@@ -112,9 +113,8 @@ class Restoration:
             one.topic_id: log_config(image.own_config(name), layers) for name, one in image.topics.items()
         }
         for (topic_id, _), time_ms in logs.first_segment_ms.items():
-            config = configs[topic_id]
-            retention_ms = config.retention_ms if config.tiering is None else config.tiering.retention_ms
-            if config.cleanup_delete and time_ms >= 0 and 0 <= retention_ms < wall_ms - time_ms:
+            config = whole_log_config(configs[topic_id])
+            if config.cleanup_delete and time_ms >= 0 and 0 <= config.retention_ms < wall_ms - time_ms:
                 found.add(image.topics_by_id[topic_id].name)
         return sorted(found)
 
