@@ -24,6 +24,7 @@ class Pin:
     _is_set: bool | None = None
     _repeat_at: int = 0
     _is_busy: bool = False
+    _has_reported: bool = False
 
     def check(self, shard: ExtentShard, now: Now) -> None:
         """Store or delete it, if that is due."""
@@ -35,6 +36,7 @@ class Pin:
     def _make(self, name: str, *, is_needed: bool) -> Script[None]:
         answer = yield PutObject(name, [b""]) if is_needed else DeleteObjects([name])
         is_done = isinstance(answer, Done) or (isinstance(answer, Listed) and not answer.entries)
-        if is_done and self._is_set and not is_needed:
+        if is_done and not is_needed and not self._has_reported:  # the copies may precede the first check
+            self._has_reported = True
             self.out.note("info", "restored records copied", source=self.source)
         self._is_set, self._is_busy = is_needed if is_done else None, False
