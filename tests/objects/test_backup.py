@@ -169,3 +169,39 @@ def test_a_topic_gets_its_records_whatever_its_rules_say_by_now(tmp_path):
         told = rafka("restore", "--store", store, "--topic", "d=d", "-b", plain.bootstrap)
         assert "d is only on the disks" in told
         assert "d has 1 replica, not 3" in told
+
+
+def test_a_topic_that_was_not_tiered_is_served_without_its_download(tmp_path):
+    (store := tmp_path / "store").mkdir()
+    settings = {
+        "listeners": "PLAINTEXT://127.0.0.1:0",
+        "remote.storage.url": store,
+        "offsets.topic.num.partitions": "1",
+        "transaction.state.log.num.partitions": "1",
+    }
+    origin, new = (MonitoredNode(tmp_path / name, settings) for name in ("origin", "new"))
+    with ExitStack() as stack:
+        stack.callback(origin.kill)
+        stack.callback(new.kill)
+        origin.start()
+        at = ("-b", origin.bootstrap)
+        rafka("topic", "create", "t", "--partitions", "2", *at)
+        producer = Producer({"bootstrap.servers": origin.bootstrap, "transactional.id": "writer"})
+        producer.init_transactions(PATIENCE)
+        transact(producer, b"aborted")
+        for _ in range(20):
+            producer.produce("t", bytes(900_000), partition=0)
+        assert producer.flush(PATIENCE) == 0
+        producer.abort_transaction(PATIENCE)
+        transact(producer, b"kept")
+        producer.commit_transaction(PATIENCE)
+        rafka("backup", "enable", "--every", "100ms", "--segments", *at)
+        rafka("backup", "status", "--wait", PATIENCE, *at)
+        origin.kill()
+        assert "no --download" in rafka("restore", *new.words, "--as-tiered=*", "--download", code=2)
+        told = rafka("restore", *new.words, "--as-tiered=t*", "--as-tiered=u")
+        assert "these topics are now tiered: t\n" in told
+        assert "--as-tiered u changes no topic" in told
+        assert sum(one.stat().st_size for one in new.directory.glob("t-0/*.log")) < 1000
+        new.start()
+        assert committed(new.bootstrap, 2)[0] == [(0, 22, b"kept"), (1, 2, b"kept")]

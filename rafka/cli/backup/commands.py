@@ -31,6 +31,7 @@ from rafka.formats.timestamps import iso
 from rafka.formats.units import counted, size_text
 
 POLL_S: Final = 0.1
+SEGMENT_BYTES: Final = 16 << 20
 _ALL_BROKERS: Final = ConfigTarget(BROKER, "")
 
 
@@ -62,9 +63,21 @@ def backup() -> None:
     metavar="DURATION",
     help="Copy all records anew this often. [at first: 1d]",
 )
+@click.option(
+    "--segments/--no-segments",
+    default=None,
+    help="Store large topics so that `rafka restore --as-tiered` needs no download; new records are then uploaded "
+    "up to twice. [at first: no]",
+)
 @with_broker
 def enable(
-    *, every: int | None, keep: int | None, full_every: int | None, bootstrap: str, as_json: bool
+    *,
+    every: int | None,
+    keep: int | None,
+    full_every: int | None,
+    segments: bool | None,
+    bootstrap: str,
+    as_json: bool,
 ) -> None:
     """Begin to back up the cluster: first all its records, and from then on what is new.
 
@@ -76,6 +89,8 @@ def enable(
         store.BACKUP_FULL_INTERVAL: full_every,
     }
     changes = {name: str(ms) for name, ms in times.items() if ms is not None}
+    if segments is not None:
+        changes[store.BACKUP_SEGMENT] = str(SEGMENT_BYTES if segments else 0)
     with BrokerConnection(bootstrap) as wire:
         alter(wire, _ALL_BROKERS, {store.BACKUP_ENABLE: "true", **changes})
     if as_json:

@@ -2,6 +2,7 @@
 
 import shutil
 import time
+from fnmatch import fnmatchcase
 from hashlib import blake2b
 from pathlib import Path
 from typing import Final
@@ -104,6 +105,13 @@ def _read_brokers(_ctx: click.Context, _param: click.Parameter, text: str | None
     help="Also download tiered topics, so that the new cluster never needs the backup; the same on each node.",
 )
 @click.option(
+    "--as-tiered",
+    multiple=True,
+    metavar="PATTERN",
+    help="Bring the large topics that match, such as '*', back as tiered ones, without their download. It needs a "
+    "backup with --segments. Repeatable; the same on each node.",
+)
+@click.option(
     "--keep-expired",
     is_flag=True,
     help="Give every topic retention.ms=-1, so that no record is deleted for its age; the same on each node.",
@@ -126,6 +134,7 @@ def restore(  # noqa: PLR0913 – one parameter for each option
     joins: bool,
     topics: tuple[str, ...],
     download: bool,
+    as_tiered: tuple[str, ...],
     keep_expired: bool,
     saved: list[SavedErasures],
     bootstrap: str,
@@ -141,7 +150,7 @@ def restore(  # noqa: PLR0913 – one parameter for each option
     given, own_store = settings_and_store(url, sources, pairs)
     if topics:
         of_nodes = "data_dir", "node_id", "brokers", "initial_controllers", "joins", "keep_expired"
-        refuse_idle(ctx, of_nodes, "a restore without --topic")
+        refuse_idle(ctx, (*of_nodes, "as_tiered"), "a restore without --topic")
         _restore_topics(BackupReader(given), source, at_ms, topics, bootstrap, saved=saved, as_json=as_json)
         return
     refuse_idle(ctx, ("bootstrap",), "--topic")
@@ -149,13 +158,11 @@ def restore(  # noqa: PLR0913 – one parameter for each option
     node = _new_node(given, brokers, initial_controllers, joins=joins)
     path = Path(node.settings.log_dirs or DEFAULT_DATA_DIR)
     _need_empty(path)
+    borrows = own_store in (None, given[STORE_URL]) and not download
+    if as_tiered and not borrows:
+        raise click.UsageError(f"--as-tiered needs the backup's store as {STORE_URL}, and no --download")
     reader = BackupReader(given, str(path / UNFINISHED))
-    catalogue = reader.catalogue(source)
-    has_store = own_store in (None, given[STORE_URL])
-    borrower = node.directory_id if has_store and not download else b""
-    restoration = reader.run(
-        plan_restoration(catalogue, point_at(catalogue, at_ms), node.brokers, borrower=borrower, saved=saved)
-    )
+    restoration = _plan(reader, source, at_ms, node, borrows=borrows, as_tiered=as_tiered, saved=saved)
     if cluster_id == restoration.state.cluster_id:
         raise RafkaError(
             "cluster.id is that of the old cluster, whose nodes could join the new one: remove it"
@@ -165,6 +172,38 @@ def restore(  # noqa: PLR0913 – one parameter for each option
     cluster_id = cluster_id or _shared_id(restoration, node.brokers, keep_expired=keep_expired)
     logs = _fill(path, reader, restoration, node, cluster_id)
     _report(path, restoration, logs, cluster_id, node.settings, keep_expired=keep_expired, as_json=as_json)
+
+
+def _plan(
+    reader: BackupReader,
+    source: str | None,
+    at_ms: int | None,
+    node: _NewNode,
+    *,
+    borrows: bool,
+    as_tiered: tuple[str, ...],
+    saved: list[SavedErasures],
+) -> Restoration:
+    """A pattern without effect is reported before the download that it was to spare."""
+    catalogue = reader.catalogue(source)
+    restoration = reader.run(
+        plan_restoration(
+            catalogue,
+            point_at(catalogue, at_ms),
+            node.brokers,
+            borrower=node.directory_id if borrows else b"",
+            as_tiered=lambda name: any(fnmatchcase(name, one) for one in as_tiered),
+            saved=saved,
+        )
+    )
+    for pattern in as_tiered:
+        if not any(fnmatchcase(name, pattern) for name in restoration.made_tiered):
+            click.echo(
+                f"--as-tiered {pattern} changes no topic: it takes large ones whose settings allow tiering, "
+                "from a backup with --segments",
+                err=True,
+            )
+    return restoration
 
 
 def _report(
@@ -191,6 +230,7 @@ def _report(
                 **told,
                 **counts,
                 "borrowing_partitions": len(restoration.borrowing),
+                "made_tiered": restoration.made_tiered,
                 "switched_off": notes,
                 "expired_topics": expired,
             }
@@ -198,6 +238,8 @@ def _report(
         return
     what = f"{counted(logs.partitions, 'partition')}, {size_text(logs.size_bytes)}"
     click.echo(f"{path} is restored to {iso(point.time_ms)}: {what}, cluster.id={cluster_id}")
+    if restoration.made_tiered:
+        notes.append(f"these topics are now tiered: {', '.join(restoration.made_tiered)}")
     if restoration.borrowing:
         notes.append(
             f"the older records of {counted(len(restoration.borrowing), 'tiered partition')} stay in the backup: "
@@ -279,6 +321,7 @@ def _shared_id(restoration: Restoration, brokers: list[int], *, keep_expired: bo
     restored = (
         f"{restoration.point.name} {brokers} {erasures} {len(restoration.borrowing)}" + "+" * keep_expired
     )
+    restored = " ".join([restored, *restoration.made_tiered])
     digest = bytearray(blake2b(restored.encode(), digest_size=16).digest())
     digest[0] &= 0x7F  # its text must not begin with "-"
     return uuid_text(bytes(digest))

@@ -14,6 +14,7 @@ from rafka.core.coordinator.shard import ShardRecord
 from rafka.core.message import Message
 from rafka.core.metadata.image import TOPIC, Image
 from rafka.core.metadata.topics.extents_home import lender_record
+from rafka.core.metadata.topics.extents_topic import EXTENTS_CONFIGS
 from rafka.core.metadata.topics.names import REMOTE_EXTENTS
 from rafka.core.record.batch import Batch, Header, patch
 from rafka.core.record.builder import Record, build_batch
@@ -22,18 +23,20 @@ from rafka.core.stored.topic_record import TopicRecord
 from rafka.core.types import Uuid
 
 BATCH_RECORDS: Final = 1_000
+REPLICAS: Final = 3
 
 
 def topic_records(old: Image, point: PointId, brokers: Sequence[int]) -> list[Message]:
-    """Return the topic with the origin's settings and number of replicas, and with another id."""
+    """Return the topic with the origin's settings and number of replicas, if it had one, and with another id."""
     topic_id = Uuid(b"\x01" + blake2b(point.name.encode(), digest_size=15).digest())
-    replicas = sorted(brokers)[: len(old.topics[REMOTE_EXTENTS].partitions[0].replicas)]
+    before = old.topic(REMOTE_EXTENTS)
+    replicas = sorted(brokers)[: REPLICAS if before is None else len(before.partitions[0].replicas)]
     return [
         TopicRecord(name=REMOTE_EXTENTS, topic_id=topic_id),
         first_state((topic_id, 0), replicas, 0),
         *(
             ConfigRecord(resource_type=TOPIC, resource_name=REMOTE_EXTENTS, name=name, value=text)
-            for name, text in old.own_config(REMOTE_EXTENTS).items()
+            for name, text in (old.own_config(REMOTE_EXTENTS) or EXTENTS_CONFIGS).items()
         ),
         lender_record(point.chain.source),
     ]

@@ -11,9 +11,11 @@ from typing import Final
 from rafka.core.backup.reads import BackupError
 from rafka.core.backup.rows import Cut, LogKey
 from rafka.core.config.remote.store import BACKUP_ENABLE
-from rafka.core.config.remote.tiering import DISKLESS, IS_TIERED, is_diskless
+from rafka.core.config.remote.tiering import DISKLESS, IS_TIERED, check_tiering, is_diskless, is_tiered
+from rafka.core.config.resolve import effective
 from rafka.core.config.security.erasures import STORED
 from rafka.core.config.topic import MIRROR_MARKS, MIRROR_STATE, READ_ONLY, RECEIPTS
+from rafka.core.errors import ConfigError
 from rafka.core.message import Message
 from rafka.core.message.base import replaced
 from rafka.core.metadata.image import BROKER, MIRROR, NO_BROKER, NO_LEADER, RECEIPT_FACTS, TOPIC, Image
@@ -60,6 +62,19 @@ def suspend_retention(image: Image) -> None:
     """Let no record of a restored cluster expire by its age. The first check comes too soon for a person."""
     for name in [one for one in image.topics if one == AUDIT_TOPIC or one not in INTERNAL_TOPICS]:
         image.apply(ConfigRecord(resource_type=TOPIC, resource_name=name, name=RETENTION, value="-1"))
+
+
+def make_tiered(image: Image, name: str) -> bool:
+    """Switch a restored topic's tiering on. Return False if it is on already, or other settings forbid it."""
+    own = image.own_config(name)
+    if is_tiered(own):
+        return False
+    try:
+        check_tiering(effective({**own, IS_TIERED: "true"}, image.layers()))
+    except ConfigError:
+        return False
+    image.apply(ConfigRecord(resource_type=TOPIC, resource_name=name, name=IS_TIERED, value="true"))
+    return True
 
 
 def first_state(key: LogKey, replicas: list[int], leader_epoch: int) -> PartitionRecord:

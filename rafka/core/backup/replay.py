@@ -7,7 +7,7 @@ reach back to its start. Memory grows with the partitions, the points and the se
 from collections import deque
 from collections.abc import Callable, Sequence
 from functools import partial
-from itertools import groupby
+from itertools import groupby, islice, pairwise
 from typing import Final
 
 from rafka.core.backup.names import PointId
@@ -20,11 +20,12 @@ from rafka.core.record.batch import Batch, split
 from rafka.core.record.crc32c import crc32c
 from rafka.core.script import Script
 from rafka.core.shape import value
+from rafka.core.store.extents import Extent
 
 TakeBatches = Callable[[LogKey, list[Batch]], Script[None]]
 AHEAD_MAX: Final = 32
 AHEAD_BYTES_MAX: Final = 64 << 20
-"""The limits of the bundles that are asked for before their turn."""
+"""The limits of the bundles and chunks that are asked for before their turn."""
 
 
 @value
@@ -81,9 +82,8 @@ def replay(plan: ReplayPlan, take: TakeBatches) -> Script[None]:
     stored_ends = {}
     for key, extents in plan.extents.items():
         for extent in map(extents.at, range(len(extents))):
-            index, stored_ends[key] = (yield from read_index(extent)), extent.end_offset
-            for number in range(len(index.chunks)):
-                yield from take(key, (yield from read_chunk(extent, index, number, key[0])))
+            stored_ends[key] = extent.end_offset
+            yield from _take_segment(key, extent, take)
     ahead: deque[tuple[GetObject, list[CopiedPiece]]] = deque()
     for point in plan.points:
         pieces, _ = yield from read_pieces(point)
@@ -101,6 +101,17 @@ def replay(plan: ReplayPlan, take: TakeBatches) -> Script[None]:
                 yield from _take_bundle(*ahead.popleft(), stored_ends, take)
     while ahead:
         yield from _take_bundle(*ahead.popleft(), stored_ends, take)
+
+
+def _take_segment(key: LogKey, extent: Extent, take: TakeBatches) -> Script[None]:
+    index = yield from read_index(extent)
+    ranges = pairwise([0, *(one.end_position for one in index.chunks)])
+    hints = (GetObject(extent.object_id.name, start, end - start, READ_AHEAD) for start, end in ranges)
+    ahead = min(AHEAD_MAX, AHEAD_BYTES_MAX * len(index.chunks) // max(extent.size_bytes, 1))
+    for number in range(len(index.chunks)):
+        for hint in islice(hints, 1 if number else 1 + ahead):  # noqa: UP028 – each gets an answer
+            yield hint
+        yield from take(key, (yield from read_chunk(extent, index, number, key[0])))
 
 
 def _take_bundle(

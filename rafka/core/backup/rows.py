@@ -25,8 +25,8 @@ OUTDATED: Final = -1
 class Cut(NamedTuple):
     """The committed offsets of a partition at one moment. last_epoch: of the last record; -1: unknown.
 
-    stored_end, stored_epoch: those of its last extent; 0: it has none. A restore point has the records below that as
-    segments, and the others as pieces.
+    stored_end, stored_epoch: those of its last extent, or of a boundary that its leader has set; 0: it has none. A
+    restore point has the records below that as segments, and the others as pieces.
     """
 
     topic_id: Uuid

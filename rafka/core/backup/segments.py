@@ -1,4 +1,4 @@
-"""The segments of a backup: copies of the objects of tiered topics, which chains share.
+"""The segments of a backup: copies of the objects of tiered topics, which chains share, and parts of other logs.
 
 A chain names the segments that it has copied itself, and those that its marker lists. It may take over those of a
 restore point only if that point's marker is still there after its own was stored. So a segment that is older than a

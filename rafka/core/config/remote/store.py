@@ -20,12 +20,14 @@ BACKUP_INTERVAL: Final = "backup.interval.ms"
 BACKUP_FULL_INTERVAL: Final = "backup.full.interval.ms"
 BACKUP_RETENTION: Final = "backup.retention.ms"
 BACKUP_BUNDLE: Final = "backup.bundle.bytes"
+BACKUP_SEGMENT: Final = "backup.segment.bytes"
 BACKUP_SETTINGS: Final = (
     BACKUP_ENABLE,
     BACKUP_INTERVAL,
     BACKUP_FULL_INTERVAL,
     BACKUP_RETENTION,
     BACKUP_BUNDLE,
+    BACKUP_SEGMENT,
 )
 """Any broker may come to coordinate the backup, so only the metadata log can set these."""
 
@@ -122,6 +124,15 @@ BACKUP_ROWS: Final = (
         "The size of a backup's objects. A broker has up to eight in memory. Rafka's own.",
         low=1,
         high=256 << 20,
+        dynamic=True,
+    ),
+    Setting(
+        BACKUP_SEGMENT,
+        ConfigType.LONG,
+        "0",
+        "After so many bytes, a backup stores a partition that is not tiered in a form that a restore can serve at "
+        "once; 0: never. Rafka's own.",
+        low=0,
         dynamic=True,
     ),
 )

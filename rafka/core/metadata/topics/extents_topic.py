@@ -10,7 +10,7 @@ from rafka.core.errors import ErrorCode
 from rafka.core.metadata.decision import ControllerContext, Refusal
 from rafka.core.metadata.topics.names import REMOTE_EXTENTS
 
-_CONFIGS: Final = {  # set on the topic, because clients can alter the brokers' defaults
+EXTENTS_CONFIGS: Final = {  # set on the topic, because clients can alter the brokers' defaults
     "cleanup.policy": "compact",
     "segment.bytes": str(16 << 20),
     "flush": "fsync",
@@ -30,7 +30,7 @@ def extents_topic(context: ControllerContext) -> CreatableTopic | Refusal:
         name=REMOTE_EXTENTS,
         num_partitions=1,
         replication_factor=context.settings.offsets_topic_replication_factor,
-        configs=[CreatableTopicConfig(name=name, value=text) for name, text in _CONFIGS.items()],
+        configs=[CreatableTopicConfig(name=name, value=text) for name, text in EXTENTS_CONFIGS.items()],
     )
 
 

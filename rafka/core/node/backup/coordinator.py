@@ -14,6 +14,7 @@ from rafka.core.backup.reads import BackupError, DamagedBackup
 from rafka.core.backup.rows import Cut
 from rafka.core.backup.segments import ExtentsByLog, begin_chain, collect_segments, read_extents
 from rafka.core.config.remote.store import BACKUP_FULL_INTERVAL, BACKUP_INTERVAL, BACKUP_RETENTION
+from rafka.core.config.remote.tiering import is_tiered
 from rafka.core.config.resolve import broker_number
 from rafka.core.machine import bind
 from rafka.core.node.backup.chain import ChainWriter
@@ -132,8 +133,11 @@ class BackupCoordinator:
         self.full = self._start(chain, spare)
 
     def _spare_segments(self, point: PointId) -> Script[ExtentsByLog]:
+        """Those that were made from logs are not shared, so that erased records expire with their chain."""
         try:
-            return (yield from read_extents(point, (yield from read_state(point)).cuts))
+            cuts, image = (yield from read_state(point)).cuts, self.node.image
+            tiered = {one.topic_id for one in image.topics.values() if is_tiered(image.own_config(one.name))}
+            return (yield from read_extents(point, [one for one in cuts if one.topic_id in tiered]))
         except DamagedBackup as error:
             self.node.out.note("error", "backup damaged", reason=str(error))
             return {}

@@ -6,10 +6,13 @@ from rafka.core.api.back_up_logs_request import BackUpLogsRequest
 from rafka.core.api.back_up_logs_response import BackUpLogsResponse
 from rafka.core.backup.rows import Cut, cut_rows
 from rafka.core.client_identity import ClientIdentity
+from rafka.core.config.remote.store import BACKUP_SEGMENT
+from rafka.core.config.resolve import broker_number
 from rafka.core.effects import Reply
 from rafka.core.errors import ErrorCode
 from rafka.core.events import Requested
 from rafka.core.metadata.topics.names import REMOTE_EXTENTS, TRANSACTION_STATE
+from rafka.core.node.backup.local_segments import SegmentBoundaries
 from rafka.core.node.backup.steps import BackupStep, step_of
 from rafka.core.node.context import NodeContext
 from rafka.core.replication.partition import Partition
@@ -45,6 +48,7 @@ class Cutter:
     _held: list[tuple[Requested, ClientIdentity]] = field(factory=list)
     _waiting: list[_Waiting] = field(factory=list)
     _commits: int = 0
+    _boundaries: SegmentBoundaries = field(factory=SegmentBoundaries)
 
     def handle(self, event: Requested, now: Now) -> None:
         """Answer a step, at once or when it is done."""
@@ -55,7 +59,11 @@ class Cutter:
         if step not in (BackupStep.PROBE, BackupStep.CONFIRM):
             led = [one for one in led if step_of(one.topic) is step]
         response = BackUpLogsResponse(reason=next(filter(None, map(self._obstacle, led)), ""))
-        if step is not BackupStep.PROBE:
+        if step is BackupStep.RECORDS and not response.reason:
+            segment_bytes = broker_number(BACKUP_SEGMENT, self.node.image.layers())
+            cuts = [(one, cut_of(one)) for one in led]
+            response.rows = cut_rows(self._boundaries.added_to(cuts, segment_bytes))
+        elif step is not BackupStep.PROBE:
             response.rows = cut_rows(map(cut_of, led))
         if step is BackupStep.CONFIRM and self._is_committing():
             response.reason = "a transaction was committed while the logs were cut"

@@ -14,7 +14,7 @@ from rafka.core.backup.catalogue import Catalogue
 from rafka.core.backup.erasures import SavedErasures, newest_erasures
 from rafka.core.backup.first_lists import list_batches, topic_records
 from rafka.core.backup.log_files import LogFiles
-from rafka.core.backup.metadata import image_of, restored_image
+from rafka.core.backup.metadata import image_of, make_tiered, restored_image
 from rafka.core.backup.names import PointId
 from rafka.core.backup.points import PointState, read_state
 from rafka.core.backup.replay import plan_replay, replay
@@ -58,7 +58,7 @@ class RestoredLogs:
 class Restoration:
     """A restore point, and the metadata of the cluster that is made from it.
 
-    borrowing: the partitions whose segments stay in the store.
+    borrowing: the partitions whose segments stay in the store. made_tiered: the topics that became tiered for that.
     """
 
     point: PointId
@@ -66,6 +66,7 @@ class Restoration:
     image: Image
     borrowing: list[Cut]
     borrower: bytes
+    made_tiered: list[str]
 
     def metadata_files(self, voters: VoterSet) -> dict[str, bytes]:
         """Return the files of a first voter, by name. voters: empty for a node on its own."""
@@ -143,21 +144,25 @@ def plan_restoration(
     brokers: Sequence[int],
     *,
     borrower: bytes = b"",
+    as_tiered: Callable[[str], bool] = lambda _: False,
     saved: Sequence[SavedErasures] = (),
 ) -> Script[Restoration]:
     """Plan a cluster with these brokers. Raises BackupError.
 
     borrower: the id of this node's directory, if the cluster will have the backup's store. Otherwise all is downloaded.
+    as_tiered: whether a topic that has segments is to become tiered, so that it can borrow them.
     """
     state = yield from read_state(point)
     old = image_of(state.metadata)
     image = restored_image(old, state.cuts, brokers)
-    tiered = {one.topic_id for one in old.topics.values() if borrower and is_tiered(old.own_config(one.name))}
-    borrowing = [one for one in state.cuts if one.topic_id in tiered and one.start_offset < one.stored_end]
+    stored = [one for one in state.cuts if borrower and one.start_offset < one.stored_end]
+    names = {one.topic_id: image.topics_by_id[one.topic_id].name for one in stored}
+    made_tiered = [name for name in sorted(names.values()) if as_tiered(name) and make_tiered(image, name)]
+    borrowing = [one for one in stored if is_tiered(image.own_config(names[one.topic_id]))]
     for record in topic_records(old, point, brokers) if borrowing else ():
         image.apply(record)
     topics = [one.topic_id for one in image.topics.values() if one.name != REMOTE_EXTENTS]
     for topic_id, erasures in (yield from newest_erasures(catalogue, point, topics, saved)).items():
         for record in erasure_records(image, image.topics_by_id[topic_id], erasures):
             image.apply(record)
-    return Restoration(point, state, image, borrowing, borrower)
+    return Restoration(point, state, image, borrowing, borrower, made_tiered)

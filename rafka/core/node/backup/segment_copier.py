@@ -1,4 +1,4 @@
-"""A leader's part in copying segments: it continues a chain's copies of one partition's extents.
+"""A leader's part in copying segments: it continues a chain's copies of one partition's extents, or of its log.
 
 An object may take minutes, so no request waits for it. The response is empty until the copy is there.
 """
@@ -9,20 +9,23 @@ from typing import Final
 from rafka.core.api.back_up_logs_response import BackUpLogsResponse
 from rafka.core.backup.names import ChainId
 from rafka.core.backup.reads import BackupError, ensure_stored
-from rafka.core.backup.rows import CopyProgress, Cut
+from rafka.core.backup.rows import CopyProgress, Cut, LogKey
 from rafka.core.backup.segments import read_index
 from rafka.core.effects import ObjectSlice, PutObject
 from rafka.core.errors import ErrorCode
 from rafka.core.node.backup.copier import led
+from rafka.core.node.backup.local_segments import continues, upload_segment
 from rafka.core.node.context import NodeContext
 from rafka.core.script import Script, run
 from rafka.core.shape import field, mutable
 from rafka.core.store.extents import BORROWED, Extent, Extents
 
 DIVERGED: Final = ErrorCode.INVALID_UPDATE_VERSION
-"""The partition's list does not continue the copies."""
+"""The partition does not continue the copies."""
 RESULTS_MAX: Final = 64
 """Those of requests that were given up are forgotten beyond this number."""
+_Job = tuple[ChainId, Extent | tuple[LogKey, int, int]]
+"""What is copied for a chain: an extent, or a log in a leader epoch from an offset on."""
 
 
 @mutable(repr=False)
@@ -30,61 +33,78 @@ class SegmentCopier:
     """There is one for each node."""
 
     node: NodeContext
-    _results: dict[tuple[ChainId, Extent], Extent | str | None] = field(factory=dict)
-    """The copy of an extent, or why there is none; None: it is under way."""
+    _results: dict[_Job, Extent | str | None] = field(factory=dict)
+    """Each copy, or why there is none; None: it is under way."""
 
     def answer(
         self, chain: ChainId, cut: Cut, copied: CopyProgress, spare: list[Extent]
     ) -> BackUpLogsResponse:
         """Return the next copies. spare: those of an earlier chain, which serve again if they have the same bytes."""
         try:
-            extents = self._extents(cut, copied.end_offset)
-            first = extents.index_of(copied.end_offset)
-            if copied.start_offset < copied.end_offset and not _has_end(extents, first, copied):
-                return BackUpLogsResponse(error_code=DIVERGED)
-            last = max(min(extents.index_of(cut.stored_end), first + len(spare)), first + 1)
-            wanted = [extents.at(index) for index in range(first, last)]
-            copies = _reused(wanted, spare) or self._copies(chain, wanted[0])
+            copies = self._next(chain, cut, copied, spare)
         except BackupError as error:
             return BackUpLogsResponse(error_code=ErrorCode.KAFKA_STORAGE_ERROR, reason=str(error))
+        if copies is None:
+            return BackUpLogsResponse(error_code=DIVERGED)
+        if copies and copies[-1].end_offset > cut.stored_end:  # as when tiering was switched on since the cut
+            reason = "a segment reaches beyond the restore point"
+            return BackUpLogsResponse(error_code=ErrorCode.OFFSET_NOT_AVAILABLE, reason=reason)
         return BackUpLogsResponse(rows=b"".join(one.row for one in copies))
 
-    def _extents(self, cut: Cut, offset: int) -> Extents:
-        log = led(self.node.partitions, cut).log
+    def _next(
+        self, chain: ChainId, cut: Cut, copied: CopyProgress, spare: list[Extent]
+    ) -> list[Extent] | None:
+        """Return None if the partition does not continue the copies."""
+        log, offset = led(self.node.partitions, cut).log, copied.end_offset
+        if log.config.tiering is None:
+            if not continues(log, copied):
+                return None
+            job = chain, (cut.key, cut.leader_epoch, offset)
+            return self._copies(job, upload_segment(self.node, chain, cut, offset))
         if log.remote is None or offset < log.remote_start or log.remote.extents.after(offset) is None:
             raise BackupError(f"records of {log.directory} were removed before they were copied")
-        return log.remote.extents
+        extents = log.remote.extents
+        first = extents.index_of(offset)
+        if copied.start_offset < offset and not _has_end(extents, first, copied):
+            return None
+        last = max(min(extents.index_of(cut.stored_end), first + len(spare)), first + 1)
+        wanted = [extents.at(index) for index in range(first, last)]
+        return _reused(wanted, spare) or self._copies((chain, wanted[0]), self._copy(chain, wanted[0]))
 
-    def _copies(self, chain: ChainId, extent: Extent) -> list[Extent]:
-        key = chain, extent
-        if key not in self._results:
+    def _copies(self, job: _Job, script: Script[Extent]) -> list[Extent]:
+        """Run the script unless the job has begun, and return its copy once it is there."""
+        if job not in self._results:
             if len(self._results) >= RESULTS_MAX:
                 del self._results[next(iter(self._results))]
-            self._results[key] = None
-            run(self._copy(chain, extent), self.node.out)
-        if (result := self._results[key]) is None:
+            self._results[job] = None
+            run(self._keep_result(job, script), self.node.out)
+        if (result := self._results[job]) is None:
             return []
-        del self._results[key]
+        del self._results[job]
         if isinstance(result, str):
             raise BackupError(result)
         return [result]
 
-    def _copy(self, chain: ChainId, extent: Extent) -> Script[None]:
-        """The copy keeps the uploader's topic id, by which a fork knows what it has inherited."""
-        copy = extent._replace(home=chain.home, version=BORROWED, nonce=self.node.entropy.below(1 << 32))
-        result: Extent | str = copy
+    def _keep_result(self, job: _Job, script: Script[Extent]) -> Script[None]:
+        result: Extent | str
         try:
-            name, index = extent.object_id.name, (yield from read_index(extent))
-            ranges = pairwise([0, *(one.end_position for one in index.chunks)])
-            slices = [
-                ObjectSlice(name, start, end - start, chunk.crc)
-                for (start, end), chunk in zip(ranges, index.chunks, strict=True)
-            ]
-            ensure_stored((yield PutObject(copy.object_id.name, [*slices, index.encode()])))
+            result = yield from script
         except BackupError as error:
             result = str(error)
-        if (chain, extent) in self._results:
-            self._results[chain, extent] = result
+        if job in self._results:
+            self._results[job] = result
+
+    def _copy(self, chain: ChainId, extent: Extent) -> Script[Extent]:
+        """The copy keeps the uploader's topic id, by which a fork knows what it has inherited."""
+        copy = extent._replace(home=chain.home, version=BORROWED, nonce=self.node.entropy.below(1 << 32))
+        name, index = extent.object_id.name, (yield from read_index(extent))
+        ranges = pairwise([0, *(one.end_position for one in index.chunks)])
+        slices = [
+            ObjectSlice(name, start, end - start, chunk.crc)
+            for (start, end), chunk in zip(ranges, index.chunks, strict=True)
+        ]
+        ensure_stored((yield PutObject(copy.object_id.name, [*slices, index.encode()])))
+        return copy
 
 
 def _has_end(extents: Extents, count: int, copied: CopyProgress) -> bool:

@@ -7,7 +7,7 @@
     SCHEMAS   then the schemas, which therefore include all that a record names
     CONFIRM   commits go on. None has happened since HOLD, and each leader proves that it was not deposed
     COPY      the leaders upload their logs up to the cuts
-    SEGMENTS  the leaders copy the objects of tiered topics, also between the rounds
+    SEGMENTS  the leaders copy the objects of tiered topics, or make such objects from logs, also between the rounds
 
 So each transaction has its commit marker in all cuts of its partitions, or in none. That rests on what CONFIRM checks.
 The hold only makes the check likely to pass, and may end at any time.

@@ -28,9 +28,11 @@ from tests.core.node.world import World
 class Restored(Tiered):
     """A broker that shares its origin's store. holds: which requests to the store wait."""
 
-    def __init__(self, origin, point=None, borrower=b"1"):
+    def __init__(self, origin, point=None, borrower=b"1", as_tiered=()):
         catalogue = catalogue_of(origin)
-        plan = plan_restoration(catalogue, point or catalogue.points[-1], [1], borrower=borrower)
+        plan = plan_restoration(
+            catalogue, point or catalogue.points[-1], [1], borrower=borrower, as_tiered=as_tiered.__contains__
+        )
         restoration, disk = perform(origin.store, plan), SimDisk()
         self.logs = perform(origin.store, restoration.write_logs(1, lambda *_: None), disk)
         self.store, self.stalled, self.held, self.id = origin.store, None, [], origin.id
@@ -88,6 +90,13 @@ def test_a_restored_broker_downloads_only_the_tail_and_copies_the_rest_while_it_
         if name in before or name.startswith("backups/"):
             origin.store.lose(name)
     assert world.read() == VALUES
+
+
+def test_the_end_of_the_copy_is_logged_also_if_it_comes_before_the_pin():
+    class Unhindered(Restored):
+        perform = Tiered.perform
+
+    assert Unhindered(backed_up()).notes.count(("info", "restored records copied")) == 1
 
 
 def test_a_restored_broker_that_deletes_its_records_leaves_the_backup_whole():
