@@ -12,14 +12,17 @@ from rafka.core.backup.catalogue import Catalogue, read_catalogue
 from rafka.core.backup.names import CHAINS, PINS, ROOT, SEGMENTS, ChainId, PointId, chain_of, point_of
 from rafka.core.backup.points import read_pieces
 from rafka.core.backup.reads import BackupError
+from rafka.core.backup.segments import read_chunk, read_extents, read_index
 from rafka.core.coordinator.group.records import key_of, offset_value
 from rafka.core.effects import StoreEffect
+from rafka.core.log.formats.txn_index import AbortIndex
 from rafka.core.metadata.topics.names import CONSUMER_OFFSETS
 from rafka.core.node.backup.restore import Restoration, plan_restoration
 from rafka.core.record.batch import split
 from rafka.core.record.builder import Record, records_of
 from rafka.core.record.schema_id import SCHEMAS_TOPIC
 from rafka.core.script import Script
+from rafka.core.store.extents import Extent
 from rafka.core.stored.offset_commit_key import OffsetCommitKey
 from rafka.sim.backup.counters import GROUP, KEYED, READ, TIERED, TRIMMED, Counters, counted
 from rafka.sim.oracles.ledger import Violation
@@ -73,6 +76,8 @@ class BackupOracle:
     """The objects when the origin was lost."""
     borrowed: list[str] = attrs.field(factory=list)
     """For each segment of TIERED that the restored cluster borrows, what the name of its copy contains."""
+    expired_ms: int = 0
+    """No clock has put the beginning of the retention time later than this."""
     _told: dict[str, _Acknowledged] = attrs.field(factory=dict)
     """When each marker and point was stored."""
     _cut_after: dict[PointId, int] = attrs.field(factory=dict)
@@ -114,7 +119,13 @@ class BackupOracle:
         disk = SimDisk()
         try:
             restoration = self.perform(
-                plan_restoration(Catalogue(self.source, [], [point]), point, brokers, borrower=borrower)
+                plan_restoration(
+                    Catalogue(self.source, [], [point]),
+                    point,
+                    brokers,
+                    borrower=borrower,
+                    as_tiered=lambda name: name == TIERED,
+                )
             )
             self.perform(restoration.write_logs(node_id, lambda *_: None), disk)
         except BackupError as error:
@@ -173,6 +184,11 @@ class BackupOracle:
             raise Violation("BK5", f"{name} is deleted while its chain is listed")
         if {one.chain for one in self.catalogue(chain.source).points} == {chain}:
             raise Violation("BK5", f"{name} is deleted, and no other chain has a restore point")
+        has_heir = any(one.chain > chain and one.time_ms <= self.expired_ms for one in self._cut_after)
+        if chain.source == self.source and not has_heir:
+            raise Violation(
+                "BK5", f"{name} is deleted, and no later chain reaches back for the retention time"
+            )
 
     def _judge(self, point: PointId, told: _Acknowledged) -> None:
         self._cut_after[point] = told.moment
@@ -194,6 +210,24 @@ class BackupOracle:
             )
         self.transactions.ledger.count("BK4")
         self._judge_transactions(point, files, offsets, told)
+        journal = [one for one in restoration.state.cuts if topics[one.topic_id].name == JOURNAL]
+        for (_, partition), extents in self.perform(read_extents(point, journal)).items():
+            committed = {one.offset for one in committed_records(files, f"{JOURNAL}-{partition}")}
+            for index in range(len(extents)):
+                self._judge_aborts(extents.at(index), committed)
+
+    def _judge_aborts(self, extent: Extent, committed: set[int]) -> None:
+        """A cluster that borrows a segment knows only the aborts in its index."""
+        index = self.perform(read_index(extent))
+        aborted = AbortIndex(index.aborted)
+        for number in range(len(index.chunks)):
+            for _, header in self.perform(read_chunk(extent, index, number, extent.topic_id)):
+                offset = header.base_offset
+                is_hidden = any(
+                    one[0] == header.producer_id for one in aborted.overlapping(offset, offset + 1)
+                )
+                if not header.is_control and is_hidden == (offset in committed):
+                    raise Violation("BK1", f"{extent.object_id.name} mistakes the transaction at {offset}")
 
     def _judge_counted(self, topic: str, records: list[Record], offsets: range) -> None:
         found = {one.offset: (one.key, one.value) for one in records}

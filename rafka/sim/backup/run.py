@@ -25,7 +25,7 @@ from rafka.core.backup.names import PINS, PointId, chain_of
 from rafka.core.backup.points import read_state
 from rafka.core.backup.segments import read_extents
 from rafka.core.config.remote import store
-from rafka.core.config.remote.tiering import IS_TIERED
+from rafka.core.config.remote.tiering import IS_TIERED, is_tiered
 from rafka.core.metadata.image import BROKER
 from rafka.core.node.quorum.config import DIRECTORY
 from rafka.core.node.services import services_of
@@ -76,6 +76,11 @@ class BackupRun(RestoreRun):
             store.BACKUP_RETENTION: str(chance.one_of(1000, 4000)),
             store.BACKUP_BUNDLE: str(chance.one_of(1000, 5000, 1 << 20)),
         }
+        segment_bytes = chance.one_of(0, 0, 300, 1500)
+        if segment_bytes:
+            self._backup_settings[store.BACKUP_SEGMENT] = str(segment_bytes)
+        self._tiers_late = bool(segment_bytes) and chance.happens(0.6)
+        """Whether TIERED becomes tiered only with the restore."""
         self._counters = Counters()
         for (
             host
@@ -83,6 +88,7 @@ class BackupRun(RestoreRun):
             host.disk.wall_ms = lambda: WALL_MS + self.world.time_ns // MS
         super()._begin()
         self._backups = BackupOracle(self.world.store, self._oracle, self._counters)
+        self.world.store.on_request = self._read_clocks
         self._clients.start("backup-set-up", self._create_topics)
         self.world.run(limit_ms=SETTLE_MS)
         self._clients.start("backup-operator", self._enable)
@@ -90,6 +96,13 @@ class BackupRun(RestoreRun):
         for topics in _WRITTEN_TOGETHER:
             self._clients.start(f"counter-{topics[0]}", partial(self._counters.count, topics), 700)
         self._clients.start("second-transactor", partial(self._transact, "txn-2"), 700)
+
+    def _read_clocks(self) -> None:
+        retention_ms = int(self._backup_settings[store.BACKUP_RETENTION])
+        times = [
+            host.process.now.wall - retention_ms for host in self.world.hosts if host.process is not None
+        ]
+        self._backups.expired_ms = max([self._backups.expired_ms, *times])
 
     def _chaos(self) -> None:
         self._phase = "chaos"
@@ -161,6 +174,8 @@ class BackupRun(RestoreRun):
         return any(backups.catalogue(one).points for one in others)
 
     def _borrows_nothing(self) -> bool:
+        if not self._has_tiered_topics:
+            return True
         nodes = (node for host in self.world.hosts if (node := node_on(host)) is not None)
         services = (services_of(node.context)["tiering"] for node in nodes)
         shard = next((one.collector.shard for one in services if one and one.collector.shard), None)
@@ -186,6 +201,9 @@ class BackupRun(RestoreRun):
             voters = self._first_voters if len(hosts) > 1 else NO_VOTERS
             disks.append({**files, DIRECTORY: None, **restoration.metadata_files(voters)})
             host.disk.hold(disks[-1])
+        self._has_tiered_topics = any(map(is_tiered, restoration.image.topic_configs.values()))
+        self.ledger.count("topics restored as tiered", len(restoration.made_tiered))
+        self._oracle.forget_transactional_ids()
         for key in KEYS:
             self._oracle.restored(key, replicas_of(disks, key), replicas_of(discarded, key))
         self.ledger.count("backups restored")
@@ -203,6 +221,7 @@ class BackupRun(RestoreRun):
         uploaded = {IS_TIERED: "true", "segment.ms": "200"} if chance.happens(0.5) else {}
         for name, given in counters.TOPICS.items():
             own = given | uploaded if name == counters.UNCLEAN else given
+            own = own | {IS_TIERED: "false"} if name == counters.TIERED and self._tiers_late else own
             configs = [CreatableTopicConfig(name=key, value=text) for key, text in own.items()]
             topic = CreatableTopic(name=name, num_partitions=1, replication_factor=-1, configs=configs)
             while not (yield from route.to_leader(name, 0)):

@@ -64,6 +64,19 @@ class RestoreOracle(TransactionOracle):
     _kept: set[SimulatedTransaction] = attrs.field(factory=set)
     _lost: dict[str, tuple[int, int]] = attrs.field(factory=dict)
     """For each partition: the backup's last base offset, and the last leader epoch of the lost history."""
+    _forgotten: set[int] = attrs.field(factory=set)
+    """The producer ids from before a restore that keeps no transactional id."""
+
+    def forget_transactional_ids(self) -> None:
+        """From now on, no producer may get an id that any has had."""
+        self._forgotten = self._ids | self._epochs.keys()
+        self._ids |= self._forgotten
+
+    def granted(self, instance: str, producer_id: int, epoch: int) -> None:
+        """See `TransactionOracle`."""
+        if producer_id in self._forgotten:
+            raise Violation("RS1", f"producer id {producer_id} is given out again, to {instance}")
+        super().granted(instance, producer_id, epoch)
 
     def id_granted(self, producer_id: int) -> None:
         """Check the id of a new idempotent producer."""

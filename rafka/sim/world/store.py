@@ -87,6 +87,8 @@ class SimStore:
         """Called before an object appears or is replaced."""
         self.on_delete: Callable[[str], None] = lambda _: None
         """Called before an object disappears."""
+        self.on_request: Callable[[], None] = lambda: None
+        """Called in the turn that makes a request."""
         self.requests: dict[str, int] = dict.fromkeys(("put", "get", "delete", "list"), 0)
         self.in_flight = 0
         """The requests that may yet take effect."""
@@ -111,6 +113,7 @@ class SimStore:
         answer: Callable[[DiskEvent], None],
     ) -> None:
         """Start a request. disk: has the files of a put. `answer` is called once, unless the process has died."""
+        self.on_request()
         self.requests[effect.op] += 1
         self.in_flight += 1
         self._after(self._way(), partial(self._send, _Request(effect, host, is_alive, answer), disk))

@@ -9,7 +9,7 @@ from rafka.core.backup.reads import BackupError
 from rafka.core.coordinator.extents import shard
 from rafka.core.machine import bind
 from rafka.core.metadata.topics.names import CONSUMER_OFFSETS
-from rafka.core.node.backup import chain_segments, coordinator, copier, cutter
+from rafka.core.node.backup import chain_segments, coordinator, copier, cutter, local_segments
 from rafka.core.node.backup import round as rounds
 from rafka.core.node.backup.copier import Copier
 from rafka.core.node.backup.restore import Restoration
@@ -90,7 +90,6 @@ def _expires_early(plant: Plant) -> None:
     "a restored cluster goes on with the producer ids and the backup of its origin",
     "RS1",
     "RS3",
-    "TX2",
     "BK2",
     "BK7",
 )
@@ -176,6 +175,30 @@ def _keeps_segments(plant: Plant) -> None:
         yield from ()
 
     plant.patch(segments, "delete", delete)
+
+
+@bug("BU15", "here", "the schemas are cut 100 ms before the records", "BK4")
+def _cuts_schemas_early(plant: Plant) -> None:
+    _delay(plant, BackupStep.RECORDS)
+    for module in (cutter, rounds):
+        plant.replace_result(
+            module, "step_of", lambda step, _: BackupStep.GROUPS if step is BackupStep.SCHEMAS else step
+        )
+
+
+@bug("BU16", "here", "a chain expires as soon as the next one has a restore point", "BK5")
+def _ignores_retention(plant: Plant) -> None:
+    def expire(original: Any, known: catalogue.Catalogue, oldest_ms: int) -> Script[None]:
+        if len(known.chains) > 1:
+            plant.hit()
+        yield from original(known, max([oldest_ms, *(one.time_ms for one in known.points)]))
+
+    plant.patch(coordinator, "expire", expire)
+
+
+@bug("BU17", "here", "a segment of a log includes open transactions", "BK1")
+def _segments_open_transactions(plant: Plant) -> None:
+    plant.replace_result(local_segments, "decided_end", lambda _, partition: partition.high_watermark)
 
 
 def _delay(plant: Plant, step: BackupStep) -> None:
