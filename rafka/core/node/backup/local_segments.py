@@ -92,9 +92,19 @@ def upload_segment(node: NodeContext, chain: ChainId, cut: Cut, offset: int) -> 
         raise BackupError(f"{log.directory} cannot be read at offset {offset}")
     index = found.index.encode()
     extent = Extent(
-        *(found.start_offset, found.end_offset, found.piece.length),
-        *(found.first_timestamp, found.max_timestamp, found.last_epoch, len(index), crc32c(index)),
-        *(chain.home, cut.topic_id, cut.partition, BORROWED, node.entropy.below(1 << 32)),
+        start_offset=found.start_offset,
+        end_offset=found.end_offset,
+        size_bytes=found.piece.length,
+        first_timestamp=found.first_timestamp,
+        max_timestamp=found.max_timestamp,
+        last_epoch=found.last_epoch,
+        index_bytes=len(index),
+        index_crc=crc32c(index),
+        home=chain.home,
+        topic_id=cut.topic_id,
+        partition=cut.partition,
+        version=BORROWED,
+        nonce=node.entropy.below(1 << 32),
     )
     ensure_stored((yield PutObject(extent.object_id.name, [found.piece, index])))
     if led(node.partitions, cut).log is not log or log.generation != generation:
