@@ -201,8 +201,8 @@ class BackupRun(RestoreRun):
             voters = self._first_voters if len(hosts) > 1 else NO_VOTERS
             disks.append({**files, DIRECTORY: None, **restoration.metadata_files(voters)})
             host.disk.hold(disks[-1])
-        self._has_tiered_topics = any(map(is_tiered, restoration.image.topic_configs.values()))
-        self.ledger.count("topics restored as tiered", len(restoration.made_tiered))
+            self._has_tiered_topics = any(map(is_tiered, restoration.image.topic_configs.values()))
+            self.ledger.count("topics restored as tiered", len(restoration.made_tiered))
         self._oracle.forget_transactional_ids()
         for key in KEYS:
             self._oracle.restored(key, replicas_of(disks, key), replicas_of(discarded, key))
