@@ -36,7 +36,7 @@ class Pin:
     def _make(self, name: str, *, is_needed: bool) -> Script[None]:
         answer = yield PutObject(name, [b""]) if is_needed else DeleteObjects([name])
         is_done = isinstance(answer, Done) or (isinstance(answer, Listed) and not answer.entries)
-        if is_done and not is_needed and not self._has_reported:  # the copies may precede the first check
+        if is_done and not is_needed and not self._has_reported:  # the copies may precede the pin
             self._has_reported = True
             self.out.note("info", "restored records copied", source=self.source)
         self._is_set, self._is_busy = is_needed if is_done else None, False

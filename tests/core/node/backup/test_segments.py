@@ -9,12 +9,13 @@ from rafka.core.backup.names import CHAINS, new_chain
 from rafka.core.backup.points import read_state
 from rafka.core.backup.segments import begin_chain, read_extents
 from rafka.core.effects import PutObject
-from rafka.core.events import Done
+from rafka.core.events import Done, Failed
 from rafka.core.metadata.image import BROKER, TOPIC
 from rafka.core.node.backup.restore import plan_restoration
 from rafka.core.node.quorum.config import DIRECTORY
 from rafka.core.raft.voters import NO_VOTERS
 from rafka.core.record.builder import Record, build_batch
+from rafka.core.store.failures import StoreFailure
 from rafka.core.stored.config_record import ConfigRecord
 from rafka.sim.world.disk import SimDisk
 from tests.core.node.backup.test_restore_points import catalogue_of, enable, perform
@@ -93,10 +94,15 @@ def test_a_restored_broker_downloads_only_the_tail_and_copies_the_rest_while_it_
 
 
 def test_the_end_of_the_copy_is_logged_also_if_it_comes_before_the_pin():
-    class Unhindered(Restored):
-        perform = Tiered.perform
+    class Unpinned(Restored):
+        def perform(self, effect):
+            if isinstance(effect, PutObject) and "/pins/" in effect.name:
+                failed = Failed(effect.name, effect.token, effect.op, int(StoreFailure.UNAVAILABLE), "away")
+                self.server.handle(failed, self.now)
+            else:
+                Tiered.perform(self, effect)
 
-    assert Unhindered(backed_up()).notes.count(("info", "restored records copied")) == 1
+    assert Unpinned(backed_up()).notes.count(("info", "restored records copied")) == 1
 
 
 def test_a_restored_broker_that_deletes_its_records_leaves_the_backup_whole():
