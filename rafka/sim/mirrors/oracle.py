@@ -45,6 +45,9 @@ class MirrorOracle:
         """Check the replicas of a node that have changed. seen: their state at the last call."""
         if node.startup.stage not in OPENED:
             return
+        for partition in [one for one in seen if one.topic_id not in node.image.topics_by_id]:
+            del seen[partition]
+            self._deleted(partition, disk)
         for partition in node.partitions:
             log = partition.log
             state = (
@@ -66,6 +69,18 @@ class MirrorOracle:
                 and node.image.topic_by_id(partition.topic_id) is not None
             ):
                 self._check(self._history(cluster, partition), partition, node.image, disk)
+
+    def _deleted(self, partition: Partition, disk: SimDisk) -> None:
+        """Take what a leader has committed in the turn that deleted its topic."""
+        history, log = self.histories.get((partition.topic_id, partition.index)), partition.log
+        if (
+            history is not None
+            and not log.config.is_mirrored
+            and partition.leader_epoch >= history.leader_epoch
+        ):
+            for stored in stored_batches(log, disk, history.end, partition.high_watermark):
+                stored.before = history.newest
+                history.add(stored, stored)
 
     def _history(self, cluster: str, partition: Partition) -> PartitionHistory:
         place = partition.topic_id, partition.index
