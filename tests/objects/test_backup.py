@@ -205,3 +205,38 @@ def test_a_topic_that_was_not_tiered_is_served_without_its_download(tmp_path):
         assert sum(one.stat().st_size for one in new.directory.glob("t-0/*.log")) < 1000
         new.start()
         assert committed(new.bootstrap, 2)[0] == [(0, 22, b"kept"), (1, 2, b"kept")]
+
+
+def test_what_keeps_a_topic_from_being_served_as_tiered_is_told(tmp_path, monkeypatch):
+    monkeypatch.setattr("rafka.cli.backup.commands.SEGMENT_BYTES", 1)
+    (store := tmp_path / "store").mkdir()
+    settings = {"listeners": "PLAINTEXT://127.0.0.1:0", "log.local.retention.ms": 86_400_000}
+    origin = MonitoredNode(tmp_path / "origin", settings | {"remote.storage.url": store})
+    storeless = MonitoredNode(tmp_path / "new", settings)
+    topics = {
+        "good": "retention.ms=-1",
+        "brief": "retention.ms=3600000",
+        "local": "local.retention.ms=999999999999",
+    }
+    with ExitStack() as stack:
+        stack.callback(origin.kill)
+        stack.callback(storeless.kill)
+        origin.start()
+        at = ("-b", origin.bootstrap)
+        rafka("topic", "create", "empty", *at)
+        for name, config in topics.items():
+            rafka("topic", "create", name, "--config", config, *at)
+            assert not in_process("produce", name, *at, input="tea\n").returncode
+        rafka("backup", "enable", "--every", "100ms", "--segments", *at)
+        rafka("backup", "status", "--wait", PATIENCE, *at)
+        origin.kill()
+        patterns = (f"--as-tiered={one}" for one in ("*", "good,brief", "empty"))
+        told = rafka("restore", "--store", store, *storeless.words, *patterns)
+        assert "these topics are now tiered: brief, good\n" in told
+        assert "good,brief changes no topic: the restore point has none of such a name" in told
+        assert "empty changes no topic: it takes large ones" in told
+        assert "local cannot be tiered, and is downloaded: local.retention.ms=999999999999" in told
+        assert "brief is tiered, but its old settings conflict" in told
+        assert "good is tiered, but" not in told
+        storeless.start()
+        assert "restart it with remote.storage.url" in in_process("health", "-b", storeless.bootstrap).stdout

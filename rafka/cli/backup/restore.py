@@ -2,7 +2,9 @@
 
 import shutil
 import time
+from collections.abc import Iterator
 from fnmatch import fnmatchcase
+from functools import partial
 from hashlib import blake2b
 from pathlib import Path
 from typing import Final
@@ -20,9 +22,11 @@ from rafka.core.backup.erasures import SavedErasures
 from rafka.core.backup.metadata import RETENTION, image_of, suspend_retention, switched_off
 from rafka.core.config.quorum import BROKER, CONTROLLER
 from rafka.core.config.remote.store import STORE_URL
+from rafka.core.config.remote.tiering import IS_TIERED, check_tiering, is_tiered
+from rafka.core.config.resolve import Layers, effective
 from rafka.core.config.settings import Settings
 from rafka.core.effects import Rename, SyncDir, Unlink
-from rafka.core.errors import RafkaError
+from rafka.core.errors import ConfigError, RafkaError
 from rafka.core.log.directory import ROOT, ensure
 from rafka.core.node.backup.restore import Restoration, RestoredLogs, plan_restoration
 from rafka.core.node.quorum.bootstrap import only_voter
@@ -167,6 +171,8 @@ def restore(  # noqa: PLR0913 – one parameter for each option
         raise RafkaError(
             "cluster.id is that of the old cluster, whose nodes could join the new one: remove it"
         )
+    for note in _tiering_notes(restoration, as_tiered, node.settings):  # before the download
+        click.echo(note, err=True)
     if keep_expired:
         suspend_retention(restoration.image)
     cluster_id = cluster_id or _shared_id(restoration, node.brokers, keep_expired=keep_expired)
@@ -184,26 +190,48 @@ def _plan(
     as_tiered: tuple[str, ...],
     saved: list[SavedErasures],
 ) -> Restoration:
-    """A pattern without effect is reported before the download that it was to spare."""
     catalogue = reader.catalogue(source)
-    restoration = reader.run(
+    return reader.run(
         plan_restoration(
             catalogue,
             point_at(catalogue, at_ms),
             node.brokers,
             borrower=node.directory_id if borrows else b"",
-            as_tiered=lambda name: any(fnmatchcase(name, one) for one in as_tiered),
+            as_tiered=partial(_matches, as_tiered),
             saved=saved,
         )
     )
-    for pattern in as_tiered:
-        if not any(fnmatchcase(name, pattern) for name in restoration.made_tiered):
-            click.echo(
-                f"--as-tiered {pattern} changes no topic: it takes large ones whose settings allow tiering, "
-                "from a backup with --segments",
-                err=True,
+
+
+def _tiering_notes(restoration: Restoration, patterns: tuple[str, ...], settings: Settings) -> Iterator[str]:
+    """Tell where --as-tiered falls short. The plan ignores a node's own settings, since all nodes must agree on it."""
+    image = restoration.image
+    stored = {one.topic_id for one in restoration.state.cuts if one.start_offset < one.stored_end}
+    names = sorted(image.topics_by_id[one].name for one in stored)
+    for pattern in patterns:
+        if not any(fnmatchcase(name, pattern) for name in image.topics):
+            yield f"--as-tiered {pattern} changes no topic: the restore point has none of such a name"
+        elif not any(fnmatchcase(name, pattern) for name in names):
+            yield (
+                f"--as-tiered {pattern} changes no topic: it takes large ones that are not compacted or mirrored, "
+                "from a backup with --segments"
             )
-    return restoration
+    at_start = Layers({}, image.layers().all_brokers, settings.given)
+    for name in filter(partial(_matches, patterns), names):
+        own = image.own_config(name)
+        try:
+            check_tiering(
+                effective({**own, IS_TIERED: "true"}, at_start if is_tiered(own) else image.layers())
+            )
+        except ConfigError as error:
+            if is_tiered(own):
+                yield f"{name} is tiered, but its old settings conflict with this node's defaults: {error}"
+            else:
+                yield f"{name} cannot be tiered, and is downloaded: {error}"
+
+
+def _matches(patterns: tuple[str, ...], name: str) -> bool:
+    return any(fnmatchcase(name, one) for one in patterns)
 
 
 def _report(

@@ -5,6 +5,7 @@ from typing import TYPE_CHECKING, Final, cast
 from rafka.core.api.describe_storage_request import DescribeStorageRequest
 from rafka.core.api.describe_storage_response import DescribedStorageTopic, DescribeStorageResponse
 from rafka.core.client_identity import ClientIdentity
+from rafka.core.config.remote.store import STORE_URL
 from rafka.core.config.remote.tiering import COMMIT_INTERVAL, TAIL_INTERVAL
 from rafka.core.effects import Reply
 from rafka.core.events import Requested
@@ -77,12 +78,17 @@ class StorageDescriber:
             row.problem, row.is_stalled = f"partition {partition.index}: {problem}", True
         return PARTITION_NS + SEGMENT_NS * log.segment_count + ARCHIVER_NS * (archiver is not None)
 
+    def _problem(self) -> str:
+        if STORE_URL not in self._node.settings.given and any(one.is_tiered for one in self._topics.values()):
+            return f"it can neither read nor upload the objects of tiered topics: restart it with {STORE_URL}"
+        return "" if self._tiering is None else self._tiering.collector.problem
+
     def _answer(self, _now: Now) -> None:
         out, tiering = self._node.out, self._tiering
         shard = None if tiering is None else tiering.collector.shard
         for event in self._served:
             response = DescribeStorageResponse(
-                problem="" if tiering is None else tiering.collector.problem,
+                problem=self._problem(),
                 object_bytes=0 if shard is None else shard.object_bytes,
                 bundle_puts=0 if self._diskless is None else self._diskless.writer.puts,
                 commit_interval_ms=self._node.settings.number(COMMIT_INTERVAL),
