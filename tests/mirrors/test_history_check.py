@@ -3,10 +3,12 @@
 import pytest
 
 from rafka.client.mirrors.rewind import truncate
+from rafka.client.mirrors.status import alter_mirror
 from rafka.core.metadata.mirrors.model import MirrorAction
 from rafka.core.node.quorum.restored_copy import RESTORED
+from rafka.core.node.services import services_of
 from tests.mirrors.pair import CODECS, cut, sites
-from tests.mirrors.test_following import COMPACTED, act, compact, differences, mirrored
+from tests.mirrors.test_following import COMPACTED, FIRST, act, compact, differences, mirrored
 
 pytestmark = pytest.mark.simulator
 
@@ -49,6 +51,20 @@ def test_a_source_that_uses_an_epoch_twice_stops_the_mirror_where_the_logs_part(
     west.has("t", 7 + written)
     assert west.stored("t") == east.stored("t")
     assert west.values("t.unmirrored") == [b"lost %d" % at for at in range(lost)]
+
+
+def test_a_check_ends_when_the_source_deletes_all_its_records():
+    east, west = mirrored()
+    pause(east, west)
+    east.write("t", b"missed")
+    east.world.sites.connect("east", "west", round_trip_ms=300)
+    crash(east, west)()
+    west.script(alter_mirror, "m", MirrorAction.RESUME)
+    link = services_of(west.nodes()[0].context)["mirrors"].links["m"]
+    west.world.run(lambda: any(one._check for one in link.copiers.values()))
+    east.admin("delete_records", {FIRST: 3})
+    west.has("t", 3)
+    assert "deleted the offsets 2 to 2" in west.status().notices[0]
 
 
 def test_encrypted_batches_are_compared_in_plain():

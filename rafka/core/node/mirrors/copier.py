@@ -224,6 +224,8 @@ class PartitionCopier:
             self._check = None
             if pending.has_difference:
                 self.diverged(pending.start, now)
+            elif not has_batch:
+                return records  # the session would not repeat this answer
         elif not pending.is_read:
             pending.read()
         elif has_batch:
