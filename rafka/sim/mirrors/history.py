@@ -102,6 +102,10 @@ class PartitionHistory:
     """The ranges of offsets that the metadata has reported as missed."""
     revived: set[int] = attrs.field(factory=set)
     """The offsets before which, as the metadata has reported, the source has records that are not here."""
+    unproven: set[int] = attrs.field(factory=set)
+    """The offsets before which, as the metadata has reported, the source could not confirm the records."""
+    unconfirmed: list[StoredBatch] = attrs.field(factory=list)
+    """The batches of a lost history that it has kept after such a report."""
     diverged: set[int] = attrs.field(factory=set)
     """The offsets from which, as the metadata has reported, the source had another history."""
     deleted: set[StoredBatch] = attrs.field(factory=set)

@@ -19,6 +19,7 @@ COMPACTED_AWAY: Final = "compacted at the source in favour of a record that a fa
 PARTED_UNSEEN: Final = (
     "another history that ends exactly where the source now starts, and is deleted like the source's"
 )
+UNCONFIRMED: Final = "lost records of a compacted topic, which the mirror has reported as unconfirmed"
 SeenReplicas = dict[Partition, tuple[int, ...]]
 
 
@@ -31,7 +32,7 @@ class MirrorOracle:
         self.has_forked = False
         """Whether a failover or a restore has happened."""
         self.compacted_away: set[tuple[str, int]] = set()
-        """The partitions and offsets of all values of the keys for which COMPACTED_AWAY was needed."""
+        """The partitions and offsets of all values of the keys for which COMPACTED_AWAY or UNCONFIRMED was needed."""
         self._given_up: list[tuple[PartitionHistory, StoredRecord]] = []
 
     def named(self, place: TopicPartition, cluster: str = "") -> list[PartitionHistory]:
@@ -100,6 +101,7 @@ class MirrorOracle:
         history.start = max(history.start, log.log_start_offset)
         history.skipped.add(fact(image, topic, index, MirrorFact.SKIPPED))
         history.revived.update(fact(image, topic, index, MirrorFact.REVIVED)[1:])
+        history.unproven.update(fact(image, topic, index, MirrorFact.UNPROVEN)[1:])
         history.diverged.update(fact(image, topic, index, MirrorFact.DIVERGED)[:1])
         if partition.following is not None or partition.leader_epoch < history.cut_epoch:
             return
@@ -146,9 +148,11 @@ class MirrorOracle:
         if batch.is_gap:
             self._check_gap(batch, history)
         elif not is_same_place(shared, history.newest) and not is_after_gap:
-            if not (self.has_forked and source and history.end == batch.header.base_offset):
+            if self.has_forked and history.is_compacted and history.end in history.unproven:
+                self._keep_unconfirmed(history, batch)
+            elif not (self.has_forked and source and history.end == batch.header.base_offset):
                 raise Violation("MR2", f"the batch at {where} continues another history")
-            if shared in source.deleted:
+            elif shared in source.deleted:
                 self.ledger.excuse(PARTED_UNSEEN, 1)
             elif history.end not in history.revived or history.start < history.end:
                 raise Violation(
@@ -157,6 +161,13 @@ class MirrorOracle:
         elif batch.header.base_offset > history.end and not history.is_compacted:
             raise Violation("MR1", f"the batches from offset {history.end} to {where} are missing")
         return batch
+
+    def _keep_unconfirmed(self, history: PartitionHistory, successor: StoredBatch) -> None:
+        self.ledger.excuse(UNCONFIRMED, 1)
+        shared = set(successor.ancestry())
+        history.unconfirmed += [one for one in history.batches() if one not in shared]
+        keys = {record.key for one in history.unconfirmed for record in one.records}
+        self.compacted_away.update((history.key, one.offset) for one in history.visible() if one.key in keys)
 
     def _check_gap(self, gap: StoredBatch, history: PartitionHistory) -> None:
         is_copied = any(gap in one.ever.get(gap.end, ()) for one in self.histories.values())
@@ -233,6 +244,7 @@ class MirrorOracle:
                 gap_end = one.end  # the marker stays if a failover comes before the log start has passed it
                 continue
             known = [batches[one.end]] if one.end in batches else own
+            known = known + [each for each in history.unconfirmed if each.end == one.end]
             if not any(one.is_copy_of(each, is_compacted=history.is_compacted) for each in known):
                 raise Violation(
                     "MR1", f"a replica of {history} has another batch at {one.header.base_offset}"

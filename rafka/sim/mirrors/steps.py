@@ -22,6 +22,7 @@ from rafka.core.config.remote.mirror import SERVERS
 from rafka.core.config.topic import MIRRORING
 from rafka.core.errors import ErrorCode
 from rafka.core.metadata.mirrors.model import MirrorAction, MirrorFact
+from rafka.core.node.mirrors import fetcher
 from rafka.core.node.quorum.restored_copy import RESTORED
 from rafka.core.types import Uuid
 from rafka.net.compression import Compression
@@ -35,8 +36,8 @@ from rafka.sim.transactions.oracle import BALANCES, JOURNAL
 from rafka.sim.world.process import MS
 
 T = TypeVar("T")
-LIMIT_MS: Final = 30_000
-"""The time in which a command must succeed, or a condition hold. The faults of a step end long before.
+LIMIT_MS: Final = fetcher.TIMEOUT_MS + 20_000
+"""The time in which a command must succeed, or a condition hold. A fault may leave a fetch without an answer.
 
 A link may be slower than the producers. So once they have stopped, the time begins anew while the backlog shrinks.
 """

@@ -26,7 +26,7 @@ WORKLOAD: Final = Workload(
     knobs=[MIRRORS, STEP],
     promises={
         "MR1": "Below its high watermark a mirror holds exactly the batches that its source has committed",
-        "MR2": "A mirror never joins two histories, and stops as diverged only if there are two",
+        "MR2": "A mirror never joins two histories unreported, and stops as diverged only if there are two",
         "MR3": "A mirror's log start offset follows its source's, and never passes it",
         "MR4": "Records that the source deleted before they were copied are reported with their offsets",
         "MR5": "After a failover, no producer is taken for one of the source",
