@@ -94,7 +94,9 @@ class MirrorOracle:
         topic, index, log = partition.topic, partition.index, partition.log
         state = image.own_config(topic).get(MIRROR_STATE)
         source = self.histories.get((source_id(image, topic), index)) if state else None
-        if state == MIRRORING and log.log_start_offset > history.start:
+        # A pass of this cluster's own retention may end during the rewind that makes the topic a mirror.
+        is_copying = state == MIRRORING and not fact(image, topic, index, MirrorFact.REWIND)
+        if is_copying and log.log_start_offset > history.start:
             self.ledger.count("MR3")
             if source is None or log.log_start_offset > source.start:
                 raise Violation("MR3", f"{history} starts at {log.log_start_offset}, after its source")
