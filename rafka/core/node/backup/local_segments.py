@@ -55,7 +55,8 @@ class SegmentBoundaries:
     def _bounded(self, partition: Partition, cut: Cut, boundary: _Boundary, segment_bytes: int) -> Cut:
         log, stable = partition.log, decided_end(partition)
         if stable > max(boundary.offset, cut.start_offset) and _growth(log, boundary) >= segment_bytes:
-            boundary = _Boundary(stable, log.segments[-1].base_offset, log.segments[-1].size_bytes)
+            last = log.summaries()[-1]
+            boundary = _Boundary(stable, last.base_offset, last.size_bytes)
         self._known[cut.key, cut.leader_epoch] = boundary
         epoch = log.epochs.at(boundary.offset - 1)
         if epoch < 0 or not cut.start_offset < boundary.offset <= stable:
@@ -123,7 +124,8 @@ def _unchanged(node: NodeContext, cut: Cut, offset: int) -> Log:
 
 
 def _growth(log: Log, boundary: _Boundary) -> int:
-    first = log.segment_index(boundary.base_offset)
+    files = log.summaries()
+    first = sum(one.base_offset <= boundary.base_offset for one in files) - 1
     if first < 0:
         return log.size_bytes
-    return sum(one.size_bytes for one in log.segments[first:]) - boundary.size_bytes
+    return sum(one.size_bytes for one in files[first:]) - boundary.size_bytes
