@@ -3,6 +3,7 @@
 Every batch is checked first. An uploaded copy soon replaces those of all replicas, so damage must not reach it.
 """
 
+from rafka.core.effects import PutObject
 from rafka.core.errors import CorruptRecord, ErrorCode
 from rafka.core.log.read import offsets, search, segment_reader, timestamps
 from rafka.core.log.read.segment_reader import Moved
@@ -10,9 +11,10 @@ from rafka.core.log.segment import Segment
 from rafka.core.log.state import LogState
 from rafka.core.record.batch import Header
 from rafka.core.record.compression import Codecs
-from rafka.core.record.crc32c import crc32c_from
+from rafka.core.record.crc32c import crc32c, crc32c_from
 from rafka.core.script import Script
 from rafka.core.shape import field, mutable, value
+from rafka.core.store.extents import Extent
 from rafka.core.store.layout import ChunkEnd, ExtentIndex
 from rafka.core.types import FileSlice
 
@@ -28,6 +30,28 @@ class Excerpt:
     first_timestamp: int
     max_timestamp: int
     last_epoch: int
+
+    def upload(
+        self, home: bytes, topic_id: bytes, partition: int, version: int, nonce: int
+    ) -> tuple[Extent, PutObject]:
+        """Return its extent under an uploader's name, and the effect that stores the object."""
+        index = self.index.encode()
+        extent = Extent(
+            start_offset=self.start_offset,
+            end_offset=self.end_offset,
+            size_bytes=self.piece.length,
+            first_timestamp=self.first_timestamp,
+            max_timestamp=self.max_timestamp,
+            last_epoch=self.last_epoch,
+            index_bytes=len(index),
+            index_crc=crc32c(index),
+            home=home,
+            topic_id=topic_id,
+            partition=partition,
+            version=version,
+            nonce=nonce,
+        )
+        return extent, PutObject(extent.object_id.name, [self.piece, index])
 
 
 def checked_excerpt(

@@ -12,13 +12,11 @@ from rafka.core.backup.names import ChainId
 from rafka.core.backup.reads import BackupError, ensure_stored
 from rafka.core.backup.rows import CopyProgress, Cut, LogKey
 from rafka.core.config.remote.tiering import CHUNK_BYTES
-from rafka.core.effects import PutObject
 from rafka.core.errors import ErrorCode
 from rafka.core.log.log import Log
 from rafka.core.metadata.topics.names import BROKERS_TOPICS
 from rafka.core.node.backup.copier import led
 from rafka.core.node.context import NodeContext
-from rafka.core.record.crc32c import crc32c
 from rafka.core.replication.partition import Partition
 from rafka.core.script import Script
 from rafka.core.shape import field, mutable
@@ -91,23 +89,8 @@ def upload_segment(node: NodeContext, chain: ChainId, cut: Cut, offset: int) -> 
     generation = _unchanged(node, cut, offset).generation
     if isinstance(found, ErrorCode):
         raise BackupError(f"{log.directory} cannot be read at offset {offset}")
-    index = found.index.encode()
-    extent = Extent(
-        start_offset=found.start_offset,
-        end_offset=found.end_offset,
-        size_bytes=found.piece.length,
-        first_timestamp=found.first_timestamp,
-        max_timestamp=found.max_timestamp,
-        last_epoch=found.last_epoch,
-        index_bytes=len(index),
-        index_crc=crc32c(index),
-        home=chain.home,
-        topic_id=cut.topic_id,
-        partition=cut.partition,
-        version=BORROWED,
-        nonce=node.entropy.below(1 << 32),
-    )
-    ensure_stored((yield PutObject(extent.object_id.name, [found.piece, index])))
+    extent, put = found.upload(chain.home, cut.topic_id, cut.partition, BORROWED, node.entropy.below(1 << 32))
+    ensure_stored((yield put))
     if led(node.partitions, cut).log is not log or log.generation != generation:
         raise BackupError(f"{log.directory} was rewritten while it was copied")
     return extent

@@ -16,7 +16,7 @@ from rafka.core.api.update_extents_request import UpdateExtentsRequest
 from rafka.core.api.update_extents_response import UpdateExtentsResponse
 from rafka.core.config.log import TIER_HOLD
 from rafka.core.coordinator.extents.shard import NOT_INHERITED, ExtentOperation
-from rafka.core.effects import PutObject, Unlink
+from rafka.core.effects import Unlink
 from rafka.core.errors import ErrorCode
 from rafka.core.events import Failed
 from rafka.core.log.formats.producer_snapshot import snapshot_of
@@ -29,7 +29,6 @@ from rafka.core.node.tiering.eraser import StoreEraser
 from rafka.core.node.tiering.reader import RemoteReader
 from rafka.core.node.tiering.tails import TailWait
 from rafka.core.record.compression import Codecs
-from rafka.core.record.crc32c import crc32c
 from rafka.core.replication.partition import Partition
 from rafka.core.script import Script, run, run_inline, until
 from rafka.core.shape import field, mutable, value
@@ -412,23 +411,9 @@ class Archiver:
             return None
         if isinstance(found, ErrorCode):
             return f"the log cannot be read: {found.name}"
-        index = found.index.encode()
-        extent = Extent(
-            start_offset=found.start_offset,
-            end_offset=found.end_offset,
-            size_bytes=found.piece.length,
-            first_timestamp=found.first_timestamp,
-            max_timestamp=found.max_timestamp,
-            last_epoch=found.last_epoch,
-            index_bytes=len(index),
-            index_crc=crc32c(index),
-            home=head.home,
-            topic_id=self.partition.topic_id,
-            partition=self.partition.index,
-            version=head.list_version,
-            nonce=tools.entropy.below(1 << 32),
-        )
-        answer = yield PutObject(extent.object_id.name, [found.piece, index])
+        partition, nonce = self.partition, tools.entropy.below(1 << 32)
+        extent, put = found.upload(head.home, partition.topic_id, partition.index, head.list_version, nonce)
+        answer = yield put
         return answer.text if isinstance(answer, Failed) else extent
 
     def _put(self, result: Extent | str | None, now: Now) -> None:
