@@ -11,7 +11,6 @@ The delays come on top of the directory's own time. With `--store /dev/shm` that
 """
 
 import argparse
-import os
 import shutil
 import statistics
 import subprocess
@@ -23,6 +22,9 @@ from contextlib import ExitStack, contextmanager
 from pathlib import Path
 
 from confluent_kafka import Producer
+
+sys.path.insert(0, str(Path(__file__).resolve().parents[2]))
+from bench.peers import cpu_seconds
 
 DELAYED = """
 import sys, time
@@ -37,12 +39,6 @@ delay("put", int(sys.argv.pop(1)) / 1000)
 delay("get", int(sys.argv.pop(1)) / 1000)
 sys.exit(main())
 """
-
-
-def cpu_seconds(pid: int) -> float:
-    """Return a process's CPU time so far, on Linux."""
-    fields = Path(f"/proc/{pid}/stat").read_text("ascii").rpartition(")")[2].split()
-    return (int(fields[11]) + int(fields[12])) / os.sysconf("SC_CLK_TCK")
 
 
 def rafka(*words: object) -> None:
