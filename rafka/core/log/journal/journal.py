@@ -146,6 +146,8 @@ class Journal:
             parts += chunk.buffers
             if log not in file.logs:
                 file.logs[log] = chunk.segment.base_offset
+                if log.config.cleanup_compact and _has_rolled_after(log, chunk):
+                    queue.is_checkpoint_due = True  # the roll's own may have begun while this write waited
         buffers = frame(file.id, parts)
         out.effects.append(Write(file.path, file.size_bytes, buffers, out.token(self)))
         out.effects.append(Sync(file.path, out.token(self)))
@@ -317,6 +319,11 @@ class Journal:
         blocked, queue.blocked = queue.blocked, {}
         for log in blocked:
             writer.flush(log, now)
+
+
+def _has_rolled_after(log: LogState, chunk: PendingWrite) -> bool:
+    """Whether the log has begun to write a later segment."""
+    return chunk.segment is not log.active and log.direct_offset > chunk.end_offset
 
 
 def _error_of(script: Script[None]) -> Script[StorageError | None]:

@@ -13,7 +13,7 @@ from rafka.core.api.produce_request import PartitionProduceData, ProduceRequest,
 from rafka.core.effects import Sync, Write
 from rafka.core.events import Terminated
 from rafka.core.log.journal.queue import WRITE_BYTES_MAX
-from rafka.core.record.builder import build_batch
+from rafka.core.record.builder import Record, build_batch
 from rafka.sim.zoo.all import BUGS
 from rafka.sim.zoo.registry import planted
 from tests.core.node.replicas.test_manager import produced
@@ -141,6 +141,34 @@ def test_a_torn_frame_is_not_replayed(seed):
     world.boot()
     assert world.ends() == [2]
     assert ("warning", "torn tail cut off") not in world.notes
+
+
+class SlowJournal(Watched):
+    """delayed: the journal's syncs that wait; None if they do not."""
+
+    delayed = None
+
+    def perform(self, effect):
+        if self.delayed is not None and isinstance(effect, Sync) and effect.file.startswith("journal/"):
+            self.delayed.append(effect)
+        else:
+            super().perform(effect)
+
+
+def test_the_cleaner_gets_a_segment_whose_last_write_reaches_the_journal_after_the_roll():
+    world = SlowJournal()
+    world.create("t", cleanup_policy="compact", segment_bytes=str(1 << 20))
+    world.delayed = delayed = []
+    for size in (600_000, 1, 1, 600_000):
+        batch = build_batch([Record(b"k", bytes(size))], timestamp=world.now.wall)
+        topic = TopicProduceData(name="t", partition_data=[PartitionProduceData(index=0, records=batch)])
+        world.connect().send(ProduceRequest(acks=-1, timeout_ms=1000, topic_data=[topic]), 9)
+        world.run()
+    world.delayed = None
+    world.perform(*delayed)
+    world.run()
+    log = world.node.partitions.by_name("t")[0].log
+    assert (log.durable_offset, log.segment_count, len(log.closed_segments())) == (4, 2, 1)
 
 
 def test_a_new_topic_gets_nothing_of_a_deleted_one_of_its_name():
