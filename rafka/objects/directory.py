@@ -14,7 +14,6 @@ from rafka.objects.errors import StoreRequestError
 
 ABANDONED_S = 86_400
 """A listing removes the drafts that nobody has written to for so long: their writers have died."""
-FOLDERS_MAX = 4_096
 _DRAFT = ".draft-"
 _FAILURES = {
     errno.EEXIST: StoreFailure.EXISTS,
@@ -28,8 +27,6 @@ class DirectoryStore:
 
     def __init__(self, root: str) -> None:
         self._root = Path(root)
-        self._durable: set[Path] = set()
-        """Folders whose whole path this process has synced."""
 
     def put(self, name: str, chunks: Iterator[bytes], size: int, *, is_exclusive: bool) -> None:
         """Store an object durably."""
@@ -38,10 +35,6 @@ class DirectoryStore:
         draft = path.with_name(_DRAFT + os.urandom(12).hex())
         folders = path.parents[: name.count("/") + 1]
         with self._errors():
-            if path.parent in self._durable and path.parent.is_dir():
-                folders = folders[:1]
-            else:
-                self._durable.discard(path.parent)
             for folder in reversed(folders[:-1]):
                 folder.mkdir(exist_ok=True)
             try:
@@ -54,9 +47,6 @@ class DirectoryStore:
                 draft.unlink(missing_ok=True)
             for folder in folders:  # all: another writer may have made one and not synced it yet
                 _sync(folder)
-            if len(self._durable) >= FOLDERS_MAX:
-                self._durable.clear()
-            self._durable.add(path.parent)
 
     def get(self, name: str, position: int, length: int) -> bytes:
         """Read a range."""

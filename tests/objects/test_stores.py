@@ -119,15 +119,15 @@ def test_a_broker_without_its_directory_says_so_and_touches_nothing(tmp_path):
     assert list(tmp_path.iterdir()) == []
 
 
-def test_the_path_of_a_folder_is_synced_once_unless_it_is_made_again(tmp_path, monkeypatch):
+def test_a_put_syncs_the_path_of_a_folder_that_another_writer_has_made_again(tmp_path, monkeypatch):
     store, folder, synced = DirectoryStore(str(tmp_path)), tmp_path / "a" / "b", []
     monkeypatch.setattr("rafka.objects.directory._sync", synced.append)
     for _ in range(2):
-        for name in "xy":
-            store.put(f"a/b/{name}", iter([b"1"]), 1, is_exclusive=False)
-            (folder / name).unlink()
+        store.put("a/b/x", iter([b"1"]), 1, is_exclusive=False)
+        (folder / "x").unlink()
         folder.rmdir()
-    assert synced == [folder, folder.parent, tmp_path, folder] * 2
+        folder.mkdir()
+    assert synced == [folder, folder.parent, tmp_path] * 2
 
 
 def test_a_listing_removes_the_drafts_of_dead_writers(tmp_path):
