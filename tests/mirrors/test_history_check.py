@@ -53,6 +53,29 @@ def test_a_source_that_uses_an_epoch_twice_stops_the_mirror_where_the_logs_part(
     assert west.values("t.unmirrored") == [b"lost %d" % at for at in range(lost)]
 
 
+@pytest.mark.parametrize(("key", "found_at"), [(b"new", 2), (b"kept", 3)], ids=["removed", "thinned"])
+def test_an_epoch_used_twice_is_reported_although_the_batch_to_compare_is_compacted(key, found_at):
+    east, west = mirrored(configs=COMPACTED)
+    (host,) = east.hosts
+    host.crash(power=False)
+    snapshot = host.disk.copy()
+    east.serve()
+    east.write("t", (b"lost", b"1"), (b"lost too", b"2"))
+    west.has("t", 4)
+    resume = pause(east, west)
+    host.crash(power=False)
+    host.disk.hold(snapshot)
+    east.serve()
+    east.write("t", (b"new", b"1"), (key, b"2"))
+    compact(east, [(b"new", b"3"), (b"last", b"4")])
+    assert east.logs("t")[0].epochs.latest == west.batches("t")[-1].header.leader_epoch
+    resume()
+    west.has("t", 6)
+    (notice,) = west.status().notices
+    assert "cannot confirm the records up to offset 3" in notice
+    assert [offset for offset, _ in differences(west, east)] == [found_at]
+
+
 def test_a_check_ends_when_the_source_deletes_all_its_records():
     east, west = mirrored()
     pause(east, west)

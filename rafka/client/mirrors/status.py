@@ -74,8 +74,8 @@ class MirrorPartitionStatus:
             )
         if found := self.facts.get(MirrorFact.UNPROVEN):
             yield (
-                f"the source cannot confirm the records up to offset {found[1] - 1}, because it has compacted the last "
-                "of them away and has a new leader epoch: `rafka mirror verify` tells whether they are its own"
+                f"the source cannot confirm the records up to offset {found[1] - 1}, because the last of them have "
+                "been compacted or erased: `rafka mirror verify` tells whether they are its own"
             )
         if found := self.facts.get(MirrorFact.REVIVED):
             yield (

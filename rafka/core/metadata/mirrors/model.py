@@ -87,7 +87,7 @@ class MirrorFact(StrEnum):
     THINNED = "thinned"
     """The start and end of the last offsets that came compacted so late that tombstones may have been among them."""
     UNPROVEN = "unproven"
-    """The start and end of the last records that the source had compacted away where its leader epoch changes."""
+    """The start and end of the last records that the source had compacted or erased when they were to be compared."""
     REVIVED = "revived"
     """The start and end of the last offsets that the source had again, after the whole log here had been deleted."""
     OVERCOMPACTED = "overcompacted"

@@ -254,19 +254,17 @@ class PartitionCopier:
             self.diverged(pending.offset, now)
         elif finding is HistoryFinding.UNDECIDED:
             self.problem = "its records are being compared with the source's"
-        elif finding is HistoryFinding.SAME or self._may_pass_gap(pending, first, now):
+        elif finding is HistoryFinding.SAME or self._may_pass_unproven(pending, first, now):
             self._check, self._checked_epoch = None, self._asked_epoch
-            return records[first.size_bytes :] if finding is HistoryFinding.SAME else records
+            return records[first.size_bytes :] if first.base_offset < self._end else records
         return None
 
-    def _may_pass_gap(self, pending: HistoryCheck, first: Header, now: Now) -> bool:
-        """Whether the batch after a gap may follow. If nothing ties it to this log, that goes on record first."""
+    def _may_pass_unproven(self, pending: HistoryCheck, first: Header, now: Now) -> bool:
+        """Whether copying may go on without a proof: once that is on record, or after a rewind's own comparison."""
         partition, unproven = self.partition, (pending.offset, self._end)
-        if (
-            first.leader_epoch == partition.log.epochs.at(self._end - 1)
-            or (first.is_control and first.base_offset == self._end == self.rewound_to)
-            or fact(self.node.image, partition.topic, partition.index, MirrorFact.UNPROVEN) == unproven
-        ):
+        if first.is_control and first.base_offset == self._end == self.rewound_to:
+            return True
+        if fact(self.node.image, partition.topic, partition.index, MirrorFact.UNPROVEN) == unproven:
             return True
         self.reporter.report(partition, MirrorFact.UNPROVEN, unproven)
         self.retry_at = now.mono + BACKOFF_NS

@@ -22,8 +22,8 @@ class HistoryFinding(Enum):
     SAME = auto()
     PARTED = auto()
     """The logs part at the check's offset."""
-    GAP = auto()
-    """The source has no batch left to compare."""
+    UNPROVEN = auto()
+    """Compaction or erasure has changed or removed the batch to compare."""
     UNDECIDED = auto()
     """The check's offset must be fetched."""
 
@@ -63,7 +63,7 @@ class HistoryCheck:
         own = self._own
         if self._differs_at is None:
             if theirs.base_offset >= self.end:
-                return HistoryFinding.GAP
+                return HistoryFinding.UNPROVEN
             if theirs.leader_epoch != self.log.epochs.at(self.end - 1):
                 self.offset = min(self.offset, theirs.base_offset)
                 return HistoryFinding.PARTED
@@ -71,10 +71,11 @@ class HistoryCheck:
                 self.offset = self.end - 1
                 self.read()
                 return HistoryFinding.UNDECIDED
-            if theirs.last_offset == self.offset and (own is None or _is_same(own, theirs)):
-                return HistoryFinding.SAME
+            if theirs.last_offset == self.offset and (own is None or _may_be_same(own, theirs)):
+                is_same = own is not None and own.crc == theirs.crc
+                return HistoryFinding.SAME if is_same else HistoryFinding.UNPROVEN
             self._differs_at = self.end
-        if own is not None and _is_same(own, theirs):
+        if own is not None and _may_be_same(own, theirs):
             self.start = own.last_offset + 1
         else:
             self._differs_at = self.offset if own is None else min(self.offset, own.base_offset)
@@ -86,8 +87,8 @@ class HistoryCheck:
         return HistoryFinding.UNDECIDED
 
 
-def _is_same(own: Header, theirs: Header) -> bool:
-    """Whether two batches are one, as far as compaction and erasure have left them."""
+def _may_be_same(own: Header, theirs: Header) -> bool:
+    """Whether two batches agree in what compaction and erasure do not change."""
     if (own.last_offset, own.leader_epoch) != (theirs.last_offset, theirs.leader_epoch):
         return False
     return (
