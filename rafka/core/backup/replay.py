@@ -7,7 +7,7 @@ reach back to its start. Memory grows with the partitions, the points and the se
 from collections import deque
 from collections.abc import Callable, Sequence
 from functools import partial
-from itertools import groupby, islice, pairwise
+from itertools import groupby, islice
 from typing import Final
 
 from rafka.core.backup.names import PointId
@@ -105,8 +105,8 @@ def replay(plan: ReplayPlan, take: TakeBatches) -> Script[None]:
 
 def _take_segment(key: LogKey, extent: Extent, take: TakeBatches) -> Script[None]:
     index = yield from read_index(extent)
-    ranges = pairwise([0, *(one.end_position for one in index.chunks)])
-    hints = (GetObject(extent.object_id.name, start, end - start, READ_AHEAD) for start, end in ranges)
+    ranges = map(index.range_of, range(len(index.chunks)))
+    hints = (GetObject(extent.object_id.name, start, size, READ_AHEAD) for start, size, _ in ranges)
     ahead = min(AHEAD_MAX, AHEAD_BYTES_MAX * len(index.chunks) // max(extent.size_bytes, 1))
     for number in range(len(index.chunks)):
         for hint in islice(hints, 1 if number else 1 + ahead):  # noqa: UP028 – each gets an answer

@@ -100,8 +100,7 @@ def read_index(extent: Extent) -> Script[ExtentIndex]:
 
 def read_chunk(extent: Extent, index: ExtentIndex, number: int, topic_id: bytes) -> Script[list[Batch]]:
     """Return a chunk as a topic's readers see it: with epoch 0 if another has uploaded it. Raises BackupError."""
-    start, chunk = index.chunks[number - 1].end_position if number else 0, index.chunks[number]
-    data = yield from read_checked(extent.object_id.name, start, chunk.end_position - start, chunk.crc)
+    data = yield from read_checked(extent.object_id.name, *index.range_of(number))
     if extent.topic_id == topic_id:
         return split(memoryview(data))
     own = memoryview(bytearray(data))

@@ -346,6 +346,11 @@ class LogState:
         """Describe the segments, oldest first. All but the last are closed."""
         return [SegmentSummary(segment.base_offset, segment.size_bytes) for segment in self.segments]
 
+    def bytes_after(self, base_offset: int, position: int) -> int:
+        """Return the size of what follows a position in a segment; of all later ones if that segment is gone."""
+        later = (one for one in self.segments if one.base_offset >= base_offset)
+        return sum(one.size_bytes - (position if one.base_offset == base_offset else 0) for one in later)
+
     @property
     def latest_epoch(self) -> int:
         """The leader epoch of the newest batch; -1 when there is none."""

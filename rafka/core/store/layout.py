@@ -40,6 +40,11 @@ class ExtentIndex:
     chunks: list[ChunkEnd]
     aborted: bytes
 
+    def range_of(self, number: int) -> tuple[int, int, int]:
+        """Return a chunk's position in the object, its size and its CRC."""
+        start, chunk = self.chunks[number - 1].end_position if number else 0, self.chunks[number]
+        return start, chunk.end_position - start, chunk.crc
+
     def encode(self) -> bytes:
         """Return the bytes that follow the batches."""
         head = _HEAD.pack(_VERSION, self.has_wrong_headers, len(self.chunks))

@@ -52,7 +52,8 @@ class SegmentBoundaries:
 
     def _bounded(self, partition: Partition, cut: Cut, boundary: _Boundary, segment_bytes: int) -> Cut:
         log, stable = partition.log, decided_end(partition)
-        if stable > max(boundary.offset, cut.start_offset) and _growth(log, boundary) >= segment_bytes:
+        has_grown = stable > max(boundary.offset, cut.start_offset)
+        if has_grown and log.bytes_after(boundary.base_offset, boundary.size_bytes) >= segment_bytes:
             last = log.summaries()[-1]
             boundary = _Boundary(stable, last.base_offset, last.size_bytes)
         self._known[cut.key, cut.leader_epoch] = boundary
@@ -104,11 +105,3 @@ def _unchanged(node: NodeContext, cut: Cut, offset: int) -> Log:
     if not has_range or not could_be_tiered(partition):
         raise BackupError(f"records of {log.directory} were removed before they were copied")
     return log
-
-
-def _growth(log: Log, boundary: _Boundary) -> int:
-    files = log.summaries()
-    first = sum(one.base_offset <= boundary.base_offset for one in files) - 1
-    if first < 0:
-        return log.size_bytes
-    return sum(one.size_bytes for one in files[first:]) - boundary.size_bytes

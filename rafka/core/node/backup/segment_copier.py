@@ -3,7 +3,6 @@
 An object may take minutes, so no request waits for it. The response is empty until the copy is there.
 """
 
-from itertools import pairwise
 from typing import Final
 
 from rafka.core.api.back_up_logs_response import BackUpLogsResponse
@@ -98,11 +97,7 @@ class SegmentCopier:
         """The copy keeps the uploader's topic id, by which a fork knows what it has inherited."""
         copy = extent._replace(home=chain.home, version=BORROWED, nonce=self.node.entropy.below(1 << 32))
         name, index = extent.object_id.name, (yield from read_index(extent))
-        ranges = pairwise([0, *(one.end_position for one in index.chunks)])
-        slices = [
-            ObjectSlice(name, start, end - start, chunk.crc)
-            for (start, end), chunk in zip(ranges, index.chunks, strict=True)
-        ]
+        slices = [ObjectSlice(name, *index.range_of(number)) for number in range(len(index.chunks))]
         ensure_stored((yield PutObject(copy.object_id.name, [*slices, index.encode()])))
         return copy
 

@@ -170,9 +170,7 @@ class LagReader:
         if now.mono - newer.at_ns >= RATE_WINDOW_NS:
             older, newer = newer, end
         self._ends[key] = older, newer
-        size_bytes = sum(one.size_bytes for one in segments if one.base_offset >= older.base_offset)
-        if segments[0].base_offset <= older.base_offset:
-            size_bytes -= older.size_bytes
+        size_bytes = partition.log.bytes_after(older.base_offset, older.size_bytes)
         return size_bytes * 1e6 / (now.mono - older.at_ns) if now.mono > older.at_ns else 0
 
 

@@ -93,12 +93,8 @@ class ChunkCache:
         """Return a chunk."""
         if (known := self.chunk(log, extent, number)) is not None:
             return known
-        ends = loaded.index.chunks
-        start = ends[number - 1].end_position if number else 0
         log.traffic.store_reads += 1
-        data = yield from self.read(
-            extent, (start, ends[number].end_position - start, ends[number].crc), is_live
-        )
+        data = yield from self.read(extent, loaded.index.range_of(number), is_live)
         if isinstance(data, ErrorCode):
             return data
         is_foreign, key = extent.topic_id != log.identity[0], _key(log, extent, number)

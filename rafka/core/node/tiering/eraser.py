@@ -100,8 +100,7 @@ class StoreEraser:
         return bytes(data)
 
     def _chunk(self, extent: Extent, index: ExtentIndex, number: int) -> Script[bytes]:
-        start, end = index.chunks[number - 1].end_position if number else 0, index.chunks[number]
-        return self._read(extent, start, end.end_position - start, end.crc)
+        return self._read(extent, *index.range_of(number))
 
     def _batches(self, extent: Extent, chunk: bytes) -> Iterator[Batch]:
         """Those of another topic get epoch 0, as readers see them."""
