@@ -258,7 +258,10 @@ BY_API: Final = {name: one for one in CAPABILITIES for name in one.apis}
 
 def node_without(capability: Capability, image: Image) -> int | None:
     """Return another registered node that lacks a capability, or None."""
-    for nodes in (image.brokers, image.controllers):
+    controllers = image.controllers
+    if capability.feature == STORE_FEATURE:  # a restarted node is ready before its controller has registered
+        controllers = {node_id: one for node_id, one in controllers.items() if node_id not in image.brokers}
+    for nodes in (image.brokers, controllers):
         for node_id in nodes:
             if node_id != image.node_id and not capability.is_in(nodes[node_id].features):
                 return node_id

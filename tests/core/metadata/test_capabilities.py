@@ -16,7 +16,7 @@ from rafka.core.metadata import capabilities
 from rafka.core.metadata.capabilities import CAPABILITIES, Capability, forwarding_refusal
 from rafka.core.metadata.configs.encryption import registered_features
 from rafka.core.metadata.configs.protections import protection_gaps
-from rafka.core.metadata.features import ADVERTISED_FEATURES
+from rafka.core.metadata.features import ADVERTISED_FEATURES, STORE_FEATURE
 from rafka.core.metadata.image import BROKER, TOPIC
 from rafka.core.stored.register_controller_record import ControllerFeature, RegisterControllerRecord
 from rafka.core.tenant.image import TENANT
@@ -97,6 +97,14 @@ def test_a_controller_without_a_capability_holds_it_up_or_is_reported(cluster, f
     assert switch(cluster, feature) is None
     add_controller(cluster, 7, NODES["Kafka 4.4"])
     assert "ignored by node 7" in [one.values for one in protection_gaps(cluster.image, cluster.settings)]
+
+
+def test_a_node_has_the_store_as_soon_as_its_broker_has_registered_with_it():
+    cluster = Cluster()
+    add_controller(cluster, 7, ADVERTISED_FEATURES)
+    assert capabilities.node_without(capabilities.OBJECT_STORE, cluster.image) == 7
+    register(cluster, 7, {**ADVERTISED_FEATURES, STORE_FEATURE: (0, 1)})
+    assert capabilities.node_without(capabilities.OBJECT_STORE, cluster.image) is None
 
 
 def test_a_new_topic_is_refused_too(cluster):
