@@ -209,6 +209,14 @@ def test_a_pause_that_may_have_cost_a_tombstone_is_reported_and_verify_finds_the
     assert differences(west, east) == [(1, "only the mirror has it")]
 
 
+def test_a_topic_that_is_deleted_here_returns_with_the_next_round():
+    _, west = mirrored(refresh_interval_ms="1000")
+    west.world.pass_time(1500)
+    west.admin("delete_topic", "t")
+    west.world.pass_time(2500)
+    assert [one.log_end_offset for one in west.logs("t")] == [2]
+
+
 def test_a_recreated_source_topic_is_not_merged_even_after_a_restart():
     east, west = mirrored()
     east.admin("delete_topic", "t")

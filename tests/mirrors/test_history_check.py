@@ -2,13 +2,17 @@
 
 import pytest
 
+from rafka.client.errors import ClientError
+from rafka.client.mirrors.failover import fail_over, promote
 from rafka.client.mirrors.rewind import truncate
 from rafka.client.mirrors.status import alter_mirror
 from rafka.core.metadata.mirrors.model import MirrorAction
+from rafka.core.node.mirrors.history_check import HistoryCheck
 from rafka.core.node.quorum.restored_copy import RESTORED
 from rafka.core.node.services import services_of
 from tests.mirrors.pair import CODECS, cut, sites
 from tests.mirrors.test_following import COMPACTED, FIRST, act, compact, differences, mirrored
+from tests.mirrors.test_reversal import follow_back
 
 pytestmark = pytest.mark.simulator
 
@@ -53,23 +57,77 @@ def test_a_source_that_uses_an_epoch_twice_stops_the_mirror_where_the_logs_part(
     assert west.values("t.unmirrored") == [b"lost %d" % at for at in range(lost)]
 
 
-@pytest.mark.parametrize(("key", "found_at"), [(b"new", 2), (b"kept", 3)], ids=["removed", "thinned"])
-def test_an_epoch_used_twice_is_reported_although_the_batch_to_compare_is_compacted(key, found_at):
-    east, west = mirrored(configs=COMPACTED)
+def restored(lost, stop=pause, configs=COMPACTED):
+    """The mirror copies some records, is stopped, and the source returns without them in the same epoch."""
+    east, west = mirrored(configs=configs)
     (host,) = east.hosts
     host.crash(power=False)
     snapshot = host.disk.copy()
     east.serve()
-    east.write("t", (b"lost", b"1"), (b"lost too", b"2"))
-    west.has("t", 4)
-    resume = pause(east, west)
+    for batch in lost:
+        east.write("t", *batch)
+    west.has("t", 2 + sum(map(len, lost)))
+    stop(east, west)
     host.crash(power=False)
     host.disk.hold(snapshot)
     east.serve()
+    return east, west
+
+
+@pytest.mark.parametrize("written", [2, 3])
+def test_a_reversal_saves_a_compacted_history_that_its_epoch_hides(written):
+    east, west = restored([[(b"l", b"lost")], [(b"k", b"lost")]], lambda _, west: west.drive(fail_over("m")))
+    west.world.pass_time(2000)
+    compact(west, [(b"k", b"new"), (b"other", b"1"), (b"other", b"2")])
+    own = [b"own %d" % at for at in range(written)]
+    for one in own:
+        east.write("t", (one, one))
+    assert follow_back(east, west).cuts == {FIRST: 2}
+    east.has("t", 8)
+    assert east.values("t.unmirrored")[-written:] == own
+    assert differences(east, west) == []
+
+
+@pytest.mark.parametrize("side", ["mirror", "source"])
+def test_verify_finds_a_key_that_only_one_history_has_deleted(side):
+    ours, theirs = [(b"k", None), (b"x", b"0")][:: 1 if side == "mirror" else -1]
+    east, west = restored([[ours], [(b"x", b"1")]])
+    compact(east, [theirs, *((b"x", b"%d" % at) for at in range(2, 6))])
+    act(west, MirrorAction.RESUME)
+    west.has("t", 7)
+    compact(east, [(b"x", b"6"), (b"x", b"7")])
+    west.until(lambda: b"1" not in west.values("t"))
+    assert differences(west, east) == [(2, f"only the {side} has it")]
+
+
+def test_a_promotion_waits_for_the_check(monkeypatch):
+    east, west = restored([[b"lost"]], configs=None)
+    east.write("t", b"else")
+    read, at = HistoryCheck.read, west.world.time_ns + 3 * 10**9
+    monkeypatch.setattr(HistoryCheck, "read", lambda check: west.world.time_ns > at and read(check))
+    west.script(alter_mirror, "m", MirrorAction.RESUME)
+    with pytest.raises(ClientError, match="replaced the offsets 2 to 2"):
+        west.drive(promote("m"), east)
+
+
+def test_one_truncation_is_enough_where_the_logs_part_before_the_sources_end():
+    east, west = restored([[b"lost"], [b"lost too"]], configs=None)
+    east.write("t", b"else")
+    act(west, MirrorAction.RESUME)
+    west.until(lambda: "replaced the offsets" in "".join(west.status().problems))
+    done = west.drive(truncate("m", CODECS))
+    assert (done.cuts, done.saved) == ({FIRST: 2}, {"t.unmirrored": 2})
+    west.has("t", 3)
+    assert west.stored("t") == east.stored("t")
+
+
+@pytest.mark.parametrize(("key", "found_at"), [(b"new", 2), (b"kept", 3)], ids=["removed", "thinned"])
+def test_an_epoch_used_twice_is_reported_although_the_batch_to_compare_is_compacted(key, found_at):
+    east, west = restored([[(b"lost", b"1"), (b"lost too", b"2")]])
     east.write("t", (b"new", b"1"), (key, b"2"))
     compact(east, [(b"new", b"3"), (b"last", b"4")])
     assert east.logs("t")[0].epochs.latest == west.batches("t")[-1].header.leader_epoch
-    resume()
+    act(west, MirrorAction.RESUME)
     west.has("t", 6)
     (notice,) = west.status().notices
     assert "cannot confirm the records up to offset 3" in notice

@@ -236,7 +236,9 @@ def pause(*, name: str, bootstrap: str, as_json: bool) -> None:
 def resume(*, name: str, truncate: bool, timeout: float, bootstrap: str, as_json: bool) -> None:
     """Resume the mirror NAME, and clear its reports of records that it has missed."""
     with clusters_of(bootstrap) as clusters:
+        before = clusters.run(status_of(name))
         status = clusters.run(_change(name, MirrorAction.RESUME))
+        warn(f"cleared: {one}" for one in before.notices if one not in before.own_notices)
         if truncate:
             show_rewound(name, clusters.run(rewind.truncate(name, Compression()), timeout), as_json=as_json)
             return

@@ -17,7 +17,13 @@ from rafka.client.mirrors.procedure import (
     settings_of,
     status_of,
 )
-from rafka.client.mirrors.status import MirrorStatus, MirrorTopicStatus, alter_mirror, has_mirrors
+from rafka.client.mirrors.status import (
+    MirrorPartitionStatus,
+    MirrorStatus,
+    MirrorTopicStatus,
+    alter_mirror,
+    has_mirrors,
+)
 from rafka.client.offsets import LATEST, TopicPartition
 from rafka.core.api.alter_mirror_request import AlteredMirrorTopic
 from rafka.core.config.remote.mirror import SOURCE_CLUSTER, TOPIC_PREFIX
@@ -207,19 +213,21 @@ def _catch_up(name: str, topics: Sequence[str], ends: SourceEnds) -> MirrorProce
     while True:
         status = yield from status_of(name)
         _need_health(status, topics)
-        own = {TopicPartition(topic.name, one.index): one for topic, one in status.followed}
+        own = status.followed_by_place
         for place, end in ends.items():
-            one = own.get(place)
-            if one is None or one.problem or (one.end_offset < end and one.lag):
-                why = (
-                    "it is not mirrored yet"
-                    if one is None
-                    else one.problem or f"{end - one.end_offset} records lag"
-                )
+            if why := _why_behind(own.get(place), end):
                 yield Patience(f"{place}: {why}")
                 break
         else:
             return
+
+
+def _why_behind(one: MirrorPartitionStatus | None, end: int) -> str:
+    if one is None:
+        return "it is not mirrored yet"
+    if one.end_offset < end and one.lag:
+        return one.problem or f"{end - one.end_offset} records lag"
+    return "it is being compared with the source" if one.is_unchecked else one.problem
 
 
 def _drain(
@@ -244,7 +252,8 @@ def _drain(
         raise ClientError(
             f"{status.own_problems[0]}; exclude what is not to move, or name the topics to promote"
         )
-    own = {TopicPartition(topic.name, one.index): one.end_offset for topic, one in status.followed}
+    _need_health(status, topics)
+    own = {place: one.end_offset for place, one in status.followed_by_place.items()}
     is_still = yield from _stands_still(
         status, topics, {one: end for one, end in ends.items() if own.get(one) == end}
     )

@@ -3,7 +3,8 @@
 Both first save those records in a topic of their own, and move the groups that have read them back to the cut.
 """
 
-from collections.abc import Mapping, Sequence
+from collections import Counter
+from collections.abc import Container, Mapping, Sequence
 from typing import Final
 from zlib import crc32
 
@@ -27,7 +28,8 @@ from rafka.client.mirrors.procedure import (
     status_of,
 )
 from rafka.client.mirrors.reading import read_from
-from rafka.client.mirrors.status import MirrorTopicStatus, alter_mirror, describe_mirrors
+from rafka.client.mirrors.status import MirrorStatus, MirrorTopicStatus, alter_mirror, describe_mirrors
+from rafka.client.mirrors.verify import first_unconfirmed
 from rafka.client.network.discovery import fetch_metadata
 from rafka.client.network.topology import Topology
 from rafka.client.offsets import EARLIEST, LATEST, Position, TopicPartition
@@ -96,6 +98,11 @@ class Rewinding:
     saved: dict[str, int]
     groups: list[str]
 
+    def then(self, later: "Rewinding") -> "Rewinding":
+        """Return the outcome of this rewind and a later one."""
+        saved, groups = Counter(self.saved) + Counter(later.saved), dict.fromkeys(self.groups + later.groups)
+        return Rewinding(self.cuts | later.cuts, dict(saved), list(groups))
+
 
 def reverse(
     name: str, settings: Mapping[str, str | None], topics: Sequence[str], codecs: Codecs
@@ -149,7 +156,7 @@ def reverse(
         )
         for one in stopped
     ]
-    return (yield from _rewind(name, rewound, cuts, codecs, are_confirmed=True))
+    return (yield from _rewind(name, rewound, cuts, codecs, can_compare=True))
 
 
 def _failover_epoch(topic: MirrorTopicStatus) -> int:
@@ -260,16 +267,32 @@ def _create(topology: Topology, wanted: CreatableTopic) -> Steps[None]:
 def truncate(name: str, codecs: Codecs) -> MirrorProcedure[Rewinding]:
     """Cut the partitions whose source has lost records, so that they follow it again.
 
-    The histories may part before the reported offset, which the next fetch shows. A log that is copied anew has
-    nothing left to show it by, so all of it is saved.
+    The histories may part before the reported offset, which the next fetch shows, and then the cut is repeated. A log
+    that is copied anew has nothing left to show it by, so all of it is saved.
     """
-    cuts = {}
-    for topic, one in (yield from status_of(name)).followed:
-        if MirrorFact.DIVERGED in one.facts:
-            place, offset = TopicPartition(topic.name, one.index), one.facts[MirrorFact.DIVERGED][0]
-            cuts[place] = PartitionCut(offset, (yield from _open_at(place, offset)))
-    topics = [AlteredMirrorTopic(name=one) for one in dict.fromkeys(place.topic for place in cuts)]
-    return (yield from _rewind(name, topics, cuts, codecs, are_confirmed=False))
+    done, status = Rewinding({}, {}, []), (yield from status_of(name))
+    while True:
+        cuts = {}
+        for place, one in status.followed_by_place.items():
+            if (found := one.facts.get(MirrorFact.DIVERGED)) and (place in done.cuts or not done.cuts):
+                cuts[place] = PartitionCut(found[0], (yield from _open_at(place, found[0])))
+        if not cuts:
+            return done
+        topics = [AlteredMirrorTopic(name=one) for one in dict.fromkeys(place.topic for place in cuts)]
+        done = done.then((yield from _rewind(name, topics, cuts, codecs, can_compare=False)))
+        status = yield from _once_checked(name, status.revision + 1, cuts)
+
+
+def _once_checked(
+    name: str, revision: int, places: Container[TopicPartition]
+) -> MirrorProcedure[MirrorStatus]:
+    """Return a mirror's status once these partitions are compared with the source, or cannot be."""
+    while True:
+        status = yield from status_of(name, revision=revision)
+        waiting = [key for key, one in status.followed_by_place.items() if key in places and one.is_unchecked]
+        if not waiting or status.state != MIRRORING or status.own_problems:
+            return status
+        yield Patience(f"{waiting[0]} is cut, and is being compared with the source")
 
 
 def _open_at(place: TopicPartition, cut: int) -> MirrorProcedure[dict[int, int]]:
@@ -295,9 +318,9 @@ def _rewind(
     cuts: Mapping[TopicPartition, PartitionCut],
     codecs: Codecs,
     *,
-    are_confirmed: bool,
+    can_compare: bool,
 ) -> MirrorProcedure[Rewinding]:
-    """are_confirmed: the source is known to have all that lies before the cuts."""
+    """can_compare: the procedure reaches the source, to confirm that it has what lies before the cuts."""
     if not topics:
         return Rewinding({}, {}, [])
     names = [one.name for one in topics]
@@ -307,17 +330,18 @@ def _rewind(
         if all(committed[place] == ends[place] for place in cuts):
             break
         yield Patience("the last records are not replicated yet")
-    groups = yield from at(TARGET, _move_groups_back, cuts)
     policies = yield from at(TARGET, settings_of, names, ["cleanup.policy"])
+    compacted = {one: cut for one, cut in cuts.items() if "compact" in policies[one.topic]["cleanup.policy"]}
+    unproven = (yield from _unconfirmed_cuts(compacted, ends, codecs)) if can_compare else compacted
+    cuts = {**cuts, **unproven}
+    groups = yield from at(TARGET, _move_groups_back, cuts)
     # Compaction may have removed older values in favour of those that are cut off, so such a log is copied anew.
     offsets = {
-        place: 0
-        if ends[place] > cut.offset and "compact" in policies[place.topic]["cleanup.policy"]
-        else cut.offset
+        place: 0 if ends[place] > cut.offset and place in compacted else cut.offset
         for place, cut in cuts.items()
     }
-    unproven = {place: PartitionCut(0) for place in cuts if not (offsets[place] or are_confirmed)}
-    saved = yield from _save({**cuts, **unproven}, ends, codecs)
+    whole = {place: PartitionCut(0) for place in unproven if not offsets[place]}
+    saved = yield from _save({**cuts, **whole}, ends, codecs)
     for topic in topics:
         places = sorted(place for place in ends if place.topic == topic.name)
         topic.offsets = [offsets.get(place, -1) for place in places]
@@ -330,6 +354,18 @@ def _rewind(
         yield Patience(
             f"{waiting[0]} lacks a leader, or enough replicas in sync; the truncation goes on by itself"
         )
+
+
+def _unconfirmed_cuts(
+    cuts: Mapping[TopicPartition, PartitionCut], ends: Mapping[TopicPartition, int], codecs: Codecs
+) -> MirrorProcedure[dict[TopicPartition, PartitionCut]]:
+    """Return lower cuts for the compacted partitions whose records contradict their leader epochs."""
+    found = {}
+    for place, cut in cuts.items():
+        end = min(cut.offset, ends[place])
+        if end and (offset := (yield from first_unconfirmed(place, end, codecs))) >= 0:
+            found[place] = PartitionCut(offset)
+    return found
 
 
 def _need_coordinators() -> Steps[None]:

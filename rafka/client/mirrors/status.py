@@ -6,6 +6,7 @@ from typing import Final
 from rafka.client.errors import ClientError, Unanswered, Unsupported, check
 from rafka.client.network.discovery import fetch_metadata
 from rafka.client.network.topology import Topology
+from rafka.client.offsets import TopicPartition
 from rafka.client.script import PROBE_MS, RequestStep, Steps, call
 from rafka.core.api.alter_mirror_request import AlteredMirrorTopic, AlterMirrorRequest, MirrorSettingChange
 from rafka.core.api.alter_mirror_response import AlterMirrorResponse
@@ -42,6 +43,11 @@ class MirrorPartitionStatus:
         """The offsets that the source had, when it last answered, and that are not committed here."""
         is_known = min(self.end_offset, self.source_end_offset) >= 0
         return max(self.source_end_offset - self.end_offset, 0) if is_known else UNKNOWN
+
+    @property
+    def is_unchecked(self) -> bool:
+        """Whether it has yet to be compared with the source, and nothing is known to prevent that."""
+        return self.source_end_offset == UNKNOWN and not self.problem
 
     @property
     def cut_offset(self) -> int:
@@ -122,6 +128,11 @@ class MirrorStatus:
     def followed(self) -> list[tuple[MirrorTopicStatus, MirrorPartitionStatus]]:
         """The partitions that are being mirrored."""
         return [(topic, one) for topic in self.topics if topic.state == MIRRORING for one in topic.partitions]
+
+    @property
+    def followed_by_place(self) -> dict[TopicPartition, MirrorPartitionStatus]:
+        """The same, by their names and indexes."""
+        return {TopicPartition(topic.name, one.index): one for topic, one in self.followed}
 
     @property
     def problems(self) -> list[str]:

@@ -1,7 +1,7 @@
 """Reads a mirror's topics at both clusters, and compares the batches that both should have, byte for byte.
 
 Each cluster compacts by itself. So in a compacted topic, a record that only one has is a difference only if no later
-record of its key follows it, and if it is no tombstone.
+record of its key follows it. A tombstone is one only while the other cluster has a value of that key.
 """
 
 from collections import deque
@@ -157,6 +157,30 @@ def _compare_topic(
     return found
 
 
+def first_unconfirmed(place: TopicPartition, end: int, codecs: Codecs) -> MirrorProcedure[int]:
+    """Return an offset below `end` at which a compacted partition differs or cannot be compared; -1 if none.
+
+    If both sides have the same last batch, that is enough.
+    """
+    starts, stable, lasts = [], [], []
+    for side in (TARGET, SOURCE):
+        starts.append((yield from at(side, offsets_of, [place.topic], EARLIEST))[place])
+        stable.append((yield from at(side, offsets_of, [place.topic], LATEST, READ_COMMITTED))[place])
+    if (start := max(starts)) >= end:
+        return -1
+    for side in (TARGET, SOURCE):
+        lasts += [bytes(one.data) for one in (yield from at(side, read_from, place, end - 1, 0))[:1]]
+    if len(lasts) == 2 and lasts[0] == lasts[1]:
+        return -1
+    if min(stable) < end:
+        return min(stable)
+    cursors = _BatchCursor(TARGET, place, start, end), _BatchCursor(SOURCE, place, start, end)
+    try:
+        return (yield from _compacted(*cursors, (stable[0], stable[1]), codecs))[0]
+    except _Outrun:
+        return start
+
+
 def _base_of(batch: FetchedBatch | None) -> int:
     return INT64_MAX if batch is None else batch.header.base_offset
 
@@ -181,6 +205,8 @@ def _compacted(
 ) -> MirrorProcedure[tuple[int, str]]:
     lonely: dict[bytes | None, tuple[int, str]] = {}
     """The newest record of each key, if only one side has it."""
+    live = set[bytes | None](), set[bytes | None]()
+    """The keys that have a value at each side."""
     start = own.offset
     while True:
         batches = (yield from own.peek()), (yield from theirs.peek())
@@ -201,12 +227,21 @@ def _compacted(
             lonely.pop(row[0], None)
             if rows[0].get(offset, row) != row:
                 return offset, "the records differ"
-            if row[1] is not None and not (offset in rows[0] and offset in rows[1]):
+            holders = [keys for keys, some in zip(live, rows, strict=True) if offset in some]
+            for keys in holders:
+                (keys.discard if row[1] is None else keys.add)(row[0])
+            if len(holders) == 1 and any(row[0] in keys for keys in live):
                 lonely[row[0]] = offset, _ONLY[TARGET if offset in rows[0] else SOURCE]
     for cursor, end in zip((own, theirs), later_ends, strict=True):
         cursor.end = end
-        while lonely and (batch := (yield from cursor.peek())) is not None:
-            for row in batch.rows(codecs, start, INT64_MAX):
-                lonely.pop(row[0], None)
-            cursor.skip()
+        yield from _forget_overwritten(lonely, cursor, codecs)
     return min(lonely.values(), default=(-1, ""))
+
+
+def _forget_overwritten(
+    lonely: dict[bytes | None, tuple[int, str]], cursor: _BatchCursor, codecs: Codecs
+) -> MirrorProcedure[None]:
+    while lonely and (batch := (yield from cursor.peek())) is not None:
+        for row in batch.rows(codecs, 0, INT64_MAX):
+            lonely.pop(row[0], None)
+        cursor.skip()

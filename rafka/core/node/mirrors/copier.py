@@ -205,6 +205,11 @@ class PartitionCopier:
 
     # ---- checking the history ------------------------------------------------------------------------
 
+    @property
+    def is_checked(self) -> bool:
+        """Whether the histories have been compared since the last interruption."""
+        return self._checked_epoch is not None and self._check is None
+
     def interrupted(self) -> None:
         """Note that the source may have restarted since its last answer."""
         self._checked_epoch = None
@@ -225,6 +230,7 @@ class PartitionCopier:
             if pending.has_difference:
                 self.diverged(pending.start, now)
             elif not has_batch:
+                self._checked_epoch = self._asked_epoch
                 return records  # the session would not repeat this answer
         elif not pending.is_read:
             pending.read()
@@ -262,7 +268,8 @@ class PartitionCopier:
     def _may_pass_unproven(self, pending: HistoryCheck, first: Header, now: Now) -> bool:
         """Whether copying may go on without a proof: once that is on record, or after a rewind's own comparison."""
         partition, unproven = self.partition, (pending.offset, self._end)
-        if first.is_control and first.base_offset == self._end == self.rewound_to:
+        is_at_cut = first.base_offset < self._end or (first.is_control and first.base_offset == self._end)
+        if is_at_cut and self._end == self.rewound_to and partition.log.config.cleanup_compact:
             return True
         if fact(self.node.image, partition.topic, partition.index, MirrorFact.UNPROVEN) == unproven:
             return True

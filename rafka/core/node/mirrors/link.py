@@ -161,7 +161,7 @@ class MirrorLink:
                 copier.partition.topic.removeprefix(source.mirror.prefix), copier.source_id
             )
         if index >= len(topic.partitions):
-            return "the source has no such partition"
+            return f"the source has no such partition{IF_RESTORED}"
         found = topic.partitions[index]
         if found.leader_epoch >= copier.leader_epoch:  # a broker may report a former leader (KIP-320)
             copier.leader_id, copier.leader_epoch = found.leader_id, found.leader_epoch

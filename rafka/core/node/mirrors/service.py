@@ -122,7 +122,8 @@ class MirrorService:
         if partition is not None and partition.following is None:
             described.end_offset = partition.high_watermark
             if link is not None and (copier := link.copiers.get(partition)) is not None:
-                described.source_end_offset, described.problem = copier.source_end, copier.problem
+                described.problem = copier.problem
+                described.source_end_offset = copier.source_end if copier.is_checked or copier.problem else -1
                 described.lag_ms = max(now.mono - copier.caught_up_ns, 0) // MS
         return described
 

@@ -58,6 +58,8 @@ class TopicRounds(Rounds):
         self._count = 0
         self._compared: set[Uuid] = set()
         """The topics whose settings have been read since the last full round began."""
+        self._present: set[Uuid] = set()
+        """Those whose names were taken here in the last round."""
         self._prefixes: set[str] = set()
         """Those under which this cluster's topics appear at the source."""
         self._has_acls = False
@@ -86,8 +88,12 @@ class TopicRounds(Rounds):
         wanted = {name: one for name, one in source.topics.items() if self._is_wanted(name, one)}
         self._refusals = {name: why for name, why in self._refusals.items() if name in wanted or not name}
         self._frozen &= wanted.keys()
+        own, prefix = self.node.image.topics, source.mirror.prefix
+        present = {one.topic_id for name, one in wanted.items() if prefix + name in own}
+        self._compared -= self._present - present
+        self._present = present
         names = [name for name, one in wanted.items() if one.topic_id not in self._compared]
-        names.sort(key=lambda name: source.mirror.prefix + name in self.node.image.topics)
+        names.sort(key=lambda name: prefix + name in own)
         self._has_more = len(names) > TOPICS_A_ROUND
         resources = [
             DescribeConfigsResource(resource_type=TOPIC, resource_name=name, configuration_keys=None)
