@@ -235,7 +235,7 @@ class MirrorOracle:
     def ended(self, partition: Partition, disk: SimDisk, writer: PartitionHistory) -> None:
         """Check a replica at rest against the partition that takes the writes."""
         history, log = self.histories[partition.topic_id, partition.index], partition.log
-        if not is_same_place(history.newest, writer.newest):
+        if not end_alike(history, writer):
             raise Violation("MR2", f"{history} does not end with the last batch of {writer}")
         batches = {one.end: one for one in (*history.batches(), *writer.batches())}
         stored = list(stored_batches(log, disk, log.log_start_offset, history.end))
@@ -276,6 +276,12 @@ def _again(stored: StoredBatch, history: PartitionHistory) -> StoredBatch:
     """Return a batch as it was first committed, if a restore has brought it back."""
     known = history.ever.get(stored.end, ())
     return next((one for one in known if one.data == stored.data and one.before is stored.before), stored)
+
+
+def end_alike(one: PartitionHistory, other: PartitionHistory) -> bool:
+    """Whether two histories have the same last batch, or have deleted all their batches up to the same offset."""
+    are_empty = one.end == other.end and all(each.newest in each.deleted for each in (one, other))
+    return are_empty or is_same_place(one.newest, other.newest)
 
 
 def is_same_place(one: StoredBatch | None, other: StoredBatch | None) -> bool:

@@ -34,7 +34,7 @@ from rafka.sim.mirrors.clients import (
     ClusterApplications,
 )
 from rafka.sim.mirrors.knobs import STEP, STEPS
-from rafka.sim.mirrors.oracle import MirrorOracle, SeenReplicas, is_same_place
+from rafka.sim.mirrors.oracle import MirrorOracle, SeenReplicas, end_alike
 from rafka.sim.mirrors.site import MIRROR, OperatedCluster
 from rafka.sim.mirrors.steps import MirrorOperator
 from rafka.sim.oracles.ledger import Ledger, Violation
@@ -275,7 +275,7 @@ class MirrorRun:
             replicas = {one: [node.partitions.find(*place) for node in one.nodes()] for one in self._clusters}
             for one, own in replicas.items():
                 history = operator.history(one, place)
-                if history.end != last.end or not is_same_place(history.newest, last.newest):
+                if history.end != last.end or not end_alike(history, last):
                     return f"{history} ends at {history.end}, and not as {last} at {last.end}: {operator.problems(one)}"
                 source = operator.sources.get(one, one)
                 start = min((each.log.log_start_offset for each in replicas[source] if each), default=0)
