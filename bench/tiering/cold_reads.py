@@ -64,7 +64,7 @@ def usage(pid: str) -> tuple[float, int]:
 
 
 def fill(bootstrap: str, topic: str, partitions: int, each: int) -> None:
-    """Write records to each partition, and wait until none is in the broker's log."""
+    """Write records to each partition, and wait until none is in its log. One broker must lead them all."""
     admin = AdminClient({"bootstrap.servers": bootstrap})
     admin.create_topics([NewTopic(topic, partitions, config=TIERED)])[topic].result()
     producer, value = (
@@ -77,7 +77,9 @@ def fill(bootstrap: str, topic: str, partitions: int, each: int) -> None:
             producer.poll(0.01)
     producer.flush()
     request = offsets_request({Place(topic, index): EARLIEST_LOCAL for index in range(partitions)})
-    with BrokerConnection(bootstrap, 30) as wire:
+    known = admin.list_topics(topic)
+    leader = known.brokers[known.topics[topic].partitions[0].leader]
+    with BrokerConnection(f"{leader.host}:{leader.port}", 30) as wire:
         for _ in range(300):
             if all(
                 one.offset == each for one in wire.call(request, ListOffsetsResponse).topics[0].partitions
