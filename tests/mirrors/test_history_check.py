@@ -2,6 +2,7 @@
 
 import pytest
 
+from rafka.cli.mirror.output import show_rewound
 from rafka.client.errors import ClientError
 from rafka.client.mirrors.failover import fail_over, promote
 from rafka.client.mirrors.rewind import truncate
@@ -82,7 +83,8 @@ def test_a_reversal_saves_a_compacted_history_that_its_epoch_hides(written):
     own = [b"own %d" % at for at in range(written)]
     for one in own:
         east.write("t", (one, one))
-    assert follow_back(east, west).cuts == {FIRST: 2}
+    done = follow_back(east, west)
+    assert (done.cuts, done.saved_whole) == ({FIRST: 2}, [FIRST])
     east.has("t", 8)
     assert east.values("t.unmirrored")[-written:] == own
     assert differences(east, west) == []
@@ -110,11 +112,27 @@ def test_a_promotion_waits_for_the_check(monkeypatch):
         west.drive(promote("m"), east)
 
 
+def test_idle_and_empty_partitions_are_checked_after_a_pause():
+    east, west = mirrored()
+    east.admin("create_topic", "empty")
+    west.world.pass_time(3000)
+    pause(east, west)()
+    assert {one.name for one in west.drive(promote("m"), east).topics} == {"t", "empty"}
+
+
+def test_a_truncation_names_what_it_cannot_compare(capsys):
+    east, west = mirrored()
+    east.hosts[0].crash(power=False)
+    west.world.pass_time(500)
+    show_rewound("m", west.drive(truncate("m", CODECS)), as_json=False)
+    assert "t-0 could not be compared" in capsys.readouterr().err
+
+
 def test_one_truncation_is_enough_where_the_logs_part_before_the_sources_end():
     east, west = restored([[b"lost"], [b"lost too"]], configs=None)
     east.write("t", b"else")
-    act(west, MirrorAction.RESUME)
-    west.until(lambda: "replaced the offsets" in "".join(west.status().problems))
+    east.world.sites.connect("east", "west", round_trip_ms=100)
+    west.script(alter_mirror, "m", MirrorAction.RESUME)
     done = west.drive(truncate("m", CODECS))
     assert (done.cuts, done.saved) == ({FIRST: 2}, {"t.unmirrored": 2})
     west.has("t", 3)

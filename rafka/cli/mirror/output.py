@@ -89,6 +89,13 @@ def show_stopped(
 
 def show_rewound(name: str, done: Rewinding, *, as_json: bool) -> None:
     """Print the outcome of a reversal or truncation."""
+    warn(
+        f"{one}: all its records were saved, also those that the source has or has replaced"
+        for one in done.saved_whole
+    )
+    warn(
+        f"{one} could not be compared with the source: see `rafka mirror describe`" for one in done.uncompared
+    )
     if as_json:
         cuts = [
             {"topic": topic, "partition": index, "cut": offset}
@@ -99,6 +106,6 @@ def show_rewound(name: str, done: Rewinding, *, as_json: bool) -> None:
     topics = ", ".join(dict.fromkeys(place.topic for place in done.cuts))
     click.echo(f"following the source again: {topics}" if topics else "no partition had to be cut")
     for topic, count in done.saved.items():
-        click.echo(f"saved {count} records that the source lacks in {topic}")
+        click.echo(f"saved {count} records {'' if done.saved_whole else 'that the source lacks '}in {topic}")
     for group in done.groups:
         click.echo(f"moved the group {printable(group)} back to the cut")

@@ -4,7 +4,7 @@ Both first save those records in a topic of their own, and move the groups that 
 """
 
 from collections import Counter
-from collections.abc import Container, Mapping, Sequence
+from collections.abc import Mapping, Sequence
 from typing import Final
 from zlib import crc32
 
@@ -14,6 +14,7 @@ from rafka.client.errors import BrokerError, ClientError, check
 from rafka.client.group.requests import commit_request, offset_fetch_request, read_offsets
 from rafka.client.mirrors.failover import chosen
 from rafka.client.mirrors.procedure import (
+    POLL_MS,
     READ_COMMITTED,
     MirrorProcedure,
     MirrorSide,
@@ -63,12 +64,13 @@ from rafka.core.metadata.mirrors.model import SAVED_SUFFIX, MirrorAction, Mirror
 from rafka.core.metadata.topics.names import CONSUMER_OFFSETS, LENGTH_MAX
 from rafka.core.record.builder import Record, build_batch
 from rafka.core.record.compression import Codecs
-from rafka.core.shape import field, value
+from rafka.core.shape import evolve, field, value
 
 TARGET, SOURCE = MirrorSide.TARGET, MirrorSide.SOURCE
 SAVED_HEADER: Final = "rafka.unmirrored.from"
 """Has the partition and offset that a saved record had: `0:1234`."""
 TIMEOUT_MS: Final = 30_000
+COMPARISON_WAIT_MS: Final = 5_000
 BATCH_BYTES: Final = 1 << 20
 _OF_ONE_DIRECTION: Final = {*LOGIN_SETTINGS, SERVERS, SOURCE_CLUSTER, "replication.factor"}
 """The settings that a reversed mirror does not inherit."""
@@ -97,11 +99,17 @@ class Rewinding:
     cuts: dict[TopicPartition, int]
     saved: dict[str, int]
     groups: list[str]
+    saved_whole: list[TopicPartition] = field(factory=list)
+    """The partitions of which all records were saved, also those that the source has."""
+    uncompared: list[TopicPartition] = field(factory=list)
+    """Those that may need a cut too."""
 
     def then(self, later: "Rewinding") -> "Rewinding":
         """Return the outcome of this rewind and a later one."""
         saved, groups = Counter(self.saved) + Counter(later.saved), dict.fromkeys(self.groups + later.groups)
-        return Rewinding(self.cuts | later.cuts, dict(saved), list(groups))
+        return Rewinding(
+            self.cuts | later.cuts, dict(saved), list(groups), self.saved_whole + later.saved_whole
+        )
 
 
 def reverse(
@@ -270,29 +278,29 @@ def truncate(name: str, codecs: Codecs) -> MirrorProcedure[Rewinding]:
     The histories may part before the reported offset, which the next fetch shows, and then the cut is repeated. A log
     that is copied anew has nothing left to show it by, so all of it is saved.
     """
-    done, status = Rewinding({}, {}, []), (yield from status_of(name))
+    done, revision = Rewinding({}, {}, []), (yield from status_of(name)).revision
     while True:
-        cuts = {}
+        status, cuts = (yield from _once_compared(name, revision)), {}
         for place, one in status.followed_by_place.items():
-            if (found := one.facts.get(MirrorFact.DIVERGED)) and (place in done.cuts or not done.cuts):
+            if found := one.facts.get(MirrorFact.DIVERGED):
                 cuts[place] = PartitionCut(found[0], (yield from _open_at(place, found[0])))
         if not cuts:
-            return done
+            return evolve(done, uncompared=status.uncompared)
         topics = [AlteredMirrorTopic(name=one) for one in dict.fromkeys(place.topic for place in cuts)]
         done = done.then((yield from _rewind(name, topics, cuts, codecs, can_compare=False)))
-        status = yield from _once_checked(name, status.revision + 1, cuts)
+        revision = status.revision + 1
 
 
-def _once_checked(
-    name: str, revision: int, places: Container[TopicPartition]
-) -> MirrorProcedure[MirrorStatus]:
-    """Return a mirror's status once these partitions are compared with the source, or cannot be."""
+def _once_compared(name: str, revision: int) -> MirrorProcedure[MirrorStatus]:
+    """Return a mirror's status once a partition has diverged, or all are compared. The source may be away."""
+    left_ms = COMPARISON_WAIT_MS
     while True:
         status = yield from status_of(name, revision=revision)
-        waiting = [key for key, one in status.followed_by_place.items() if key in places and one.is_unchecked]
-        if not waiting or status.state != MIRRORING or status.own_problems:
+        has_diverged = any(MirrorFact.DIVERGED in one.facts for _, one in status.followed)
+        if has_diverged or not status.uncompared or status.state != MIRRORING or left_ms <= 0:
             return status
-        yield Patience(f"{waiting[0]} is cut, and is being compared with the source")
+        left_ms -= POLL_MS
+        yield Patience(f"{status.uncompared[0]} is being compared with the source")
 
 
 def _open_at(place: TopicPartition, cut: int) -> MirrorProcedure[dict[int, int]]:
@@ -350,7 +358,7 @@ def _rewind(
         followed = (yield from status_of(name, revision=revision)).followed
         waiting = [f"{topic.name}-{one.index}" for topic, one in followed if MirrorFact.REWIND in one.facts]
         if not waiting:
-            return Rewinding({place: cut.offset for place, cut in cuts.items()}, saved, groups)
+            return Rewinding({place: cut.offset for place, cut in cuts.items()}, saved, groups, list(whole))
         yield Patience(
             f"{waiting[0]} lacks a leader, or enough replicas in sync; the truncation goes on by itself"
         )

@@ -135,6 +135,15 @@ class MirrorStatus:
         return {TopicPartition(topic.name, one.index): one for topic, one in self.followed}
 
     @property
+    def uncompared(self) -> list[TopicPartition]:
+        """The partitions of which it is unknown whether the source still has their records."""
+        return [
+            place
+            for place, one in self.followed_by_place.items()
+            if (one.is_unchecked or one.error) and MirrorFact.DIVERGED not in one.facts
+        ]
+
+    @property
     def problems(self) -> list[str]:
         """All that keeps something from being copied. Partitions with the same problem share a line."""
         places: dict[str, list[str]] = {}

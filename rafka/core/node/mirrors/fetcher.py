@@ -61,7 +61,7 @@ class SourceFetcher:
         }
         if not asked:
             return
-        if any(key in self._told and (one.problem or one.source_end < 0) for key, one in asked.items()):
+        if any(key in self._told and (one.problem or not one.is_checked) for key, one in asked.items()):
             self._session_epoch, self._told = 0, {}  # the session would not repeat what it has said
         recent_ns = now.mono - WAIT_MS * MS
         is_hurried = any(
