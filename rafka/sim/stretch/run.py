@@ -118,6 +118,8 @@ class StretchRun(ReplicatedRun):
             world.sites.connect(*pair, round_trip_ms=self.knobs[ROUND_TRIP])
         self._limited = False
         """Whether any broker has ever had a limit on min.insync.racks."""
+        self._must_move = False
+        """Whether every partition with acknowledged records must get a leader in the site that is kept."""
         self._limit: str | None = None
         """The limit in the newest metadata."""
         return world
@@ -200,7 +202,7 @@ class StretchRun(ReplicatedRun):
         self.nemesis.budget.dead |= dict.fromkeys(self.sites[self._lost])
         self.site_faults.cut_power(self._lost)
         self.site_faults.restore_power(WITNESS)
-        was_limited = self._limited
+        self._must_move = not self._limited
         if not self._is_automatic:
             self._configure({RACK_LIMIT: "1"})
         super()._check_core_liveness()
@@ -208,12 +210,21 @@ class StretchRun(ReplicatedRun):
             self.ledger.count("SI2")
             state = self.monitor.replication.partition(key).state
             is_led = state is not None and state.leader in SITES[self._kept]
-            if not is_led and was_limited:
+            if not is_led and not self._must_move:
                 self.ledger.excuse("the site that went on alone under a limit is lost too", 1)
             elif (
                 state is None or not is_led or stored_end(self.world.hosts[state.leader - 1].disk, key) < end
             ):
                 raise Violation("SI2", f"{key}: no leader in the {self._kept} has the records below {end}")
+
+    def _unmet(self, core: list[Host]) -> list[str]:
+        """The site that is kept may look well only because it has yet to learn of the lost one's last elections."""
+        wrong = super()._unmet(core)
+        for key in self._promised if self._phase == "core" and self._must_move else ():
+            state = self.monitor.replication.partition(key).state
+            if state is not None and state.leader in SITES[self._lost]:
+                wrong.append(f"LV1: {key} is still led in the {self._lost}")
+        return wrong
 
     def _verify(self) -> None:
         self._phase = "verify"
