@@ -11,7 +11,7 @@ from rafka.core.node.mirrors.copier import PartitionCopier
 from rafka.core.record.batch import Header, patch
 from rafka.core.record.builder import Record, build_batch
 from rafka.sim.mirrors.history import PartitionHistory, StoredBatch, StoredRecord, stored_batches
-from rafka.sim.mirrors.oracle import COMPACTED_AWAY, PARTED_UNSEEN, MirrorOracle
+from rafka.sim.mirrors.oracle import COMPACTED_AWAY, PARTED_UNSEEN, MirrorOracle, end_alike
 from rafka.sim.oracles.ledger import Ledger, Violation
 from rafka.sim.profile import PROFILES
 from rafka.sim.run import run
@@ -29,6 +29,17 @@ def test_a_segment_is_read_while_the_cleaner_renames_it():
     disk = SimDisk.of({"0.log": bytes(build_batch([Record(b"k", b"v")], timestamp=0))})
     log = SimpleNamespace(segments=[SimpleNamespace(base_offset=0, file="0.log.swap")])
     assert [one.records for one in stored_batches(log, disk, 0, 1)] == [[(0, b"k", b"v")]]
+
+
+def test_two_histories_end_alike_only_once_both_have_deleted_their_different_batches():
+    histories = [PartitionHistory(name, "t-0", is_compacted=False) for name in ("east", "west")]
+    for one in histories:
+        data = bytes(build_batch([one.cluster.encode()], timestamp=0))
+        one.newest = StoredBatch(data, Header(data), [])
+    for one in histories:
+        assert not end_alike(*histories)
+        one.deleted.add(one.newest)
+    assert end_alike(*histories)
 
 
 def test_a_cluster_does_not_serve_once_a_node_is_told_to_stop():
