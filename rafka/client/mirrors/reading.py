@@ -13,7 +13,7 @@ FETCH_BYTES: Final = 8 << 20
 
 
 def read_from(
-    topology: Topology, place: TopicPartition, offset: int, isolation: int
+    topology: Topology, place: TopicPartition, offset: int, isolation: int, bytes_max: int = FETCH_BYTES
 ) -> Steps[list[FetchedBatch]]:
     """Return some batches from an offset below the partition's end on; none if the offset is outside its log.
 
@@ -23,10 +23,10 @@ def read_from(
         yield from partitions_of(topology, [place.topic])
     position = FetchPosition(place, topology.topic_id(place.topic), offset)
     try:
-        data = yield from fetch_partition(topology, position, FETCH_BYTES, isolation)
+        data = yield from fetch_partition(topology, position, bytes_max, isolation)
         batches = [] if data is None else batches_in(data.records, offset, data.aborted_transactions)
         if data is not None and not batches and isolation and offset < data.last_stable_offset:
-            return (yield from read_from(topology, place, offset, 0))
+            return (yield from read_from(topology, place, offset, 0, bytes_max))
         if data is not None and not batches:
             raise Unanswered(f"{place}: the leader does not show the offset {offset} yet")
     except ClientError:

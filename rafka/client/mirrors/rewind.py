@@ -30,7 +30,7 @@ from rafka.client.mirrors.procedure import (
 )
 from rafka.client.mirrors.reading import read_from
 from rafka.client.mirrors.status import MirrorStatus, MirrorTopicStatus, alter_mirror, describe_mirrors
-from rafka.client.mirrors.verify import first_unconfirmed
+from rafka.client.mirrors.verify import unconfirmed_offsets
 from rafka.client.network.discovery import fetch_metadata
 from rafka.client.network.topology import Topology
 from rafka.client.offsets import EARLIEST, LATEST, Position, TopicPartition
@@ -281,11 +281,11 @@ def truncate(name: str, codecs: Codecs) -> MirrorProcedure[Rewinding]:
     done, revision = Rewinding({}, {}, []), (yield from status_of(name)).revision
     while True:
         status, cuts = (yield from _once_compared(name, revision)), {}
-        for place, one in status.followed_by_place.items():
-            if found := one.facts.get(MirrorFact.DIVERGED):
-                cuts[place] = PartitionCut(found[0], (yield from _open_at(place, found[0])))
+        for place, offset in status.diverged.items():
+            if offset < done.cuts.get(place, INT64_MAX):
+                cuts[place] = PartitionCut(offset, (yield from _open_at(place, offset)))
         if not cuts:
-            return evolve(done, uncompared=status.uncompared)
+            return evolve(done, uncompared=[*status.diverged, *status.uncompared])
         topics = [AlteredMirrorTopic(name=one) for one in dict.fromkeys(place.topic for place in cuts)]
         done = done.then((yield from _rewind(name, topics, cuts, codecs, can_compare=False)))
         revision = status.revision + 1
@@ -296,8 +296,7 @@ def _once_compared(name: str, revision: int) -> MirrorProcedure[MirrorStatus]:
     left_ms = COMPARISON_WAIT_MS
     while True:
         status = yield from status_of(name, revision=revision)
-        has_diverged = any(MirrorFact.DIVERGED in one.facts for _, one in status.followed)
-        if has_diverged or not status.uncompared or status.state != MIRRORING or left_ms <= 0:
+        if status.diverged or not status.uncompared or status.state != MIRRORING or left_ms <= 0:
             return status
         left_ms -= POLL_MS
         yield Patience(f"{status.uncompared[0]} is being compared with the source")
@@ -368,12 +367,9 @@ def _unconfirmed_cuts(
     cuts: Mapping[TopicPartition, PartitionCut], ends: Mapping[TopicPartition, int], codecs: Codecs
 ) -> MirrorProcedure[dict[TopicPartition, PartitionCut]]:
     """Return lower cuts for the compacted partitions whose records contradict their leader epochs."""
-    found = {}
-    for place, cut in cuts.items():
-        end = min(cut.offset, ends[place])
-        if end and (offset := (yield from first_unconfirmed(place, end, codecs))) >= 0:
-            found[place] = PartitionCut(offset)
-    return found
+    shared = {place: min(cut.offset, ends[place]) for place, cut in cuts.items()}
+    found = yield from unconfirmed_offsets(shared, codecs)
+    return {place: PartitionCut(offset) for place, offset in found.items()}
 
 
 def _need_coordinators() -> Steps[None]:

@@ -135,6 +135,12 @@ class MirrorStatus:
         return {TopicPartition(topic.name, one.index): one for topic, one in self.followed}
 
     @property
+    def diverged(self) -> dict[TopicPartition, int]:
+        """The offsets from which the source has lost or replaced records."""
+        facts = ((place, one.facts.get(MirrorFact.DIVERGED)) for place, one in self.followed_by_place.items())
+        return {place: found[0] for place, found in facts if found}
+
+    @property
     def uncompared(self) -> list[TopicPartition]:
         """The partitions of which it is unknown whether the source still has their records."""
         return [

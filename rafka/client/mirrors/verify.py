@@ -1,11 +1,11 @@
 """Reads a mirror's topics at both clusters, and compares the batches that both should have, byte for byte.
 
 Each cluster compacts by itself. So in a compacted topic, a record that only one has is a difference only if no later
-record of its key follows it. A tombstone is one only while the other cluster has a value of that key.
+record of its key follows it. Such a tombstone counts only while the other cluster has a value of that key.
 """
 
 from collections import deque
-from collections.abc import Sequence
+from collections.abc import Mapping, Sequence
 
 from rafka.client.batches.fetch import FetchedBatch
 from rafka.client.mirrors.failover import chosen, need_source, orphans
@@ -157,26 +157,36 @@ def _compare_topic(
     return found
 
 
-def first_unconfirmed(place: TopicPartition, end: int, codecs: Codecs) -> MirrorProcedure[int]:
-    """Return an offset below `end` at which a compacted partition differs or cannot be compared; -1 if none.
+def unconfirmed_offsets(
+    ends: Mapping[TopicPartition, int], codecs: Codecs
+) -> MirrorProcedure[dict[TopicPartition, int]]:
+    """Return where compacted partitions differ below these ends, or cannot be compared."""
+    names, starts, stable, found = sorted({place.topic for place in ends}), [], [], {}
+    for side in (TARGET, SOURCE) if names else ():
+        starts.append((yield from at(side, offsets_of, names, EARLIEST)))
+        stable.append((yield from at(side, offsets_of, names, LATEST, READ_COMMITTED)))
+    for place, end in ends.items():
+        if (start := max(one.get(place, end) for one in starts)) < end:
+            offset = yield from _unconfirmed(place, start, end, (stable[0][place], stable[1][place]), codecs)
+            if offset >= 0:
+                found[place] = offset
+    return found
 
-    If both sides have the same last batch, that is enough.
-    """
-    starts, stable, lasts = [], [], []
+
+def _unconfirmed(
+    place: TopicPartition, start: int, end: int, stable: tuple[int, int], codecs: Codecs
+) -> MirrorProcedure[int]:
+    """Return -1 if both sides have the same last batch, or else the same records."""
+    lasts = []
     for side in (TARGET, SOURCE):
-        starts.append((yield from at(side, offsets_of, [place.topic], EARLIEST))[place])
-        stable.append((yield from at(side, offsets_of, [place.topic], LATEST, READ_COMMITTED))[place])
-    if (start := max(starts)) >= end:
-        return -1
-    for side in (TARGET, SOURCE):
-        lasts += [bytes(one.data) for one in (yield from at(side, read_from, place, end - 1, 0))[:1]]
+        lasts += [bytes(one.data) for one in (yield from at(side, read_from, place, end - 1, 0, 1))[:1]]
     if len(lasts) == 2 and lasts[0] == lasts[1]:
         return -1
     if min(stable) < end:
         return min(stable)
     cursors = _BatchCursor(TARGET, place, start, end), _BatchCursor(SOURCE, place, start, end)
     try:
-        return (yield from _compacted(*cursors, (stable[0], stable[1]), codecs))[0]
+        return (yield from _compacted(*cursors, stable, codecs))[0]
     except _Outrun:
         return start
 
