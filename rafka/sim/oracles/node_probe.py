@@ -70,9 +70,8 @@ class NodeProbe:
         for partition in self.node.partitions:
             is_shown = not partition.log.is_truncating
             if partition.log.is_offline:
-                # An offline log may be half open, but its leader keeps leading for a while.
-                key = key_of(partition.topic, partition.index)
-                is_shown = partition.leading is not None and key in self._seen
+                # Its leader keeps leading for a while. A log that was never scanned is only half open.
+                is_shown = partition.leading is not None and partition.log in self._scans
             if is_shown and self._watches(partition.topic) and not self.node.replicas.is_opening(partition):
                 yield partition
 
