@@ -37,6 +37,7 @@ Sources: KIP-101, KIP-279, KIP-595; Kafka's `AbstractFetcherThread`, `ReplicaFet
 """
 
 from rafka.core.errors import CorruptRecord
+from rafka.core.log.formats.producer_snapshot import snapshot_of
 from rafka.core.log.log import Log
 from rafka.core.log.segment import RELATIVE_OFFSET_MAX
 from rafka.core.record.batch import HEADER_BYTES, Batch, check, size_at
@@ -58,7 +59,7 @@ class TruncateTo:
 class RestartAt:
     """Empty the log and start it at `offset`; None: at the leader's log start offset.
 
-    producers: a snapshot of their state there, which the leader of a tiered log gives.
+    producers: a snapshot of their state there, without which the retry of a deleted batch would be stored again.
     """
 
     offset: int | None
@@ -138,8 +139,12 @@ class FollowerState:
         if asked != self.log.log_end_offset or not self.is_ready:
             return None
         if asked == self.log.log_start_offset < high_watermark and self._may_miss_marker():
-            return RestartAt(asked)
+            return self._restart_empty(asked)
         return self._append(records, high_watermark, log_start_offset, now)
+
+    def _restart_empty(self, offset: int) -> RestartAt:
+        """Restart an empty log at or below its start, with the producers that it knows."""
+        return RestartAt(offset, snapshot_of(self.log.producers.durable(offset)))
 
     def _may_miss_marker(self) -> bool:
         """Whether this empty log still has an open transaction. The leader takes it for a new log."""
@@ -168,7 +173,7 @@ class FollowerState:
         if batches and batches[0][1].base_offset < asked <= batches[0][1].last_offset:
             is_empty = log.log_start_offset == log.log_end_offset
             return (
-                RestartAt(batches[0][1].base_offset)
+                self._restart_empty(batches[0][1].base_offset)
                 if is_empty
                 else RejectResponse("a batch that is partly here")
             )

@@ -58,8 +58,6 @@ class _Partition:
     acked: int = 0
     """The end offset of the records acknowledged with acks=all."""
     read: dict[int, str] = attrs.field(factory=dict)
-    forgotten: int = 0
-    """The offset below which a leader has never had the batches, because they were deleted before it copied the log."""
     is_excused: bool = False
 
     def replica(self, node_id: int) -> TrackedReplica:
@@ -268,8 +266,6 @@ class ReplicationOracle:
         partition = self.partition(view.key)
         replica = partition.replica(node_id)
         former = replica.view if replica.is_up else None
-        if view.log_start > (0 if replica.view is None else replica.view.log_end):
-            replica.skipped_to = view.log_start
         replica.is_up = True
         replica.view = view
         replica.is_corrupt = not view.is_intact
@@ -283,7 +279,6 @@ class ReplicationOracle:
                 "IS7", f"{view.key}: {node_id} has committed {view.high_watermark} of {view.log_end}"
             )
         if view.role in (LEADER, SOLE):
-            partition.forgotten = max(partition.forgotten, replica.skipped_to)
             self._led(partition, node_id, view, former)
         elif former is not None and view.log_end < former.log_end:
             self._was_cut(partition, node_id)

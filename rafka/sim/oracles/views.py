@@ -111,8 +111,6 @@ class TrackedReplica:
     """The end of the records in its log that it has ever known to be committed."""
     gone_end: int = 0
     """The end of the committed records that the replica had before a loss."""
-    skipped_to: int = 0
-    """The offset at which its log last began anew. It knows no producer of an earlier batch."""
     checked: int = 0
     """The offset below which batches were compared with the committed ones since the node started."""
     batches: dict[int, BatchView] = attrs.field(factory=dict)

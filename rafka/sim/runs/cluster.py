@@ -35,7 +35,7 @@ from rafka.sim.clients.voter_replacement import VoterReplacer
 from rafka.sim.fault_profiles import DAMAGING
 from rafka.sim.knobs import SOON_MINUTES, Knobs
 from rafka.sim.oracles.journals import is_journal_file
-from rafka.sim.oracles.ledger import Ledger, PartitionLedger, Violation
+from rafka.sim.oracles.ledger import Ledger, Violation
 from rafka.sim.oracles.liveness import unmet, wrong_clocks
 from rafka.sim.oracles.metadata import MetadataOracle
 from rafka.sim.oracles.monitor import ClusterMonitor
@@ -78,13 +78,6 @@ class ClusterLedger(Ledger):
         if key in self.compacted:
             return self.has_lost_files or self.has_damage
         return super().may_lose(key) or self.replication.partition(key).is_excused
-
-    def may_repeat(self, book: PartitionLedger, offset: int) -> bool:
-        """Also allow the retry of a record that was deleted before a later leader copied the log."""
-        if offset < self.replication.partition(book.key).forgotten:
-            self.excuse("a retry of a deleted record", 1)
-            return True
-        return super().may_repeat(book, offset)
 
     def durable_end(self, book: object, wanted: int) -> int:
         """Skip the check: the replication oracle checks durability."""

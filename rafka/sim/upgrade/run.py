@@ -102,7 +102,7 @@ class _OutsideLedger(Ledger):
         return self.deletes or position < self.book(key).may_delete
 
     def may_repeat(self, book: PartitionLedger, offset: int) -> bool:
-        """Allow a retry where records are deleted: a replica that began behind them does not know their producer."""
+        """Allow a retry where records are deleted: with an earlier release, a restarted log forgets its producers."""
         if not self.deletes and offset >= book.may_delete:
             return False
         self.excuse("a retry of a deleted record", 1)

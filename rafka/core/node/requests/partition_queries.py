@@ -522,7 +522,7 @@ def _special(
     elif timestamp in (EARLIEST, EARLIEST_LOCAL):
         log = partition.log
         result.offset = log.earliest_offset if timestamp == EARLIEST else log.log_start_offset
-        if request.replica_id >= 0 and log.config.tiering is not None:
+        if request.replica_id >= 0 and timestamp == EARLIEST_LOCAL:
             result.producer_snapshot = snapshot_of(log.producers.durable(result.offset))
         result.leader_epoch = log.epochs.at(result.offset)
         if result.leader_epoch < 0 and result.offset == log.log_end_offset and not log.config.is_mirrored:

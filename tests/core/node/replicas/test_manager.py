@@ -2,6 +2,8 @@
 
 from random import Random
 
+import pytest
+
 from rafka.core.api.broker_registration_request import Listener
 from rafka.core.api.delete_records_request import (
     DeleteRecordsPartition,
@@ -338,17 +340,19 @@ def test_a_new_replica_begins_with_the_batch_in_which_the_leaders_log_starts() -
     assert cluster[3].values() == cluster[1].values()
 
 
-def test_only_a_replica_that_has_had_a_deleted_batch_knows_its_retry() -> None:
+@pytest.mark.parametrize("start", [1, 2, 3], ids=["between batches", "inside a batch", "at the end"])
+def test_every_replica_knows_the_retry_of_a_deleted_batch(start) -> None:
     cluster = Cluster()
     topic = cluster.topic("t", [1, 2])
     first = {"producer_id": 7, "producer_epoch": 0, "base_sequence": 0}
     assert Producer(cluster, 1).ask(topic, b"a", **first) == (ErrorCode.NONE, 0)
-    cluster[1].connect().send(deletion(1))
+    assert Producer(cluster, 1).ask(topic, b"b", b"c") == (ErrorCode.NONE, 1)
+    cluster[1].connect().send(deletion(start))
     cluster.wait(1_000)
-    for leader, offset in ((2, 0), (3, 1)):
+    for leader in (2, 3):
         cluster.reassign("t", 0, [leader])
         cluster.wait(10_000)
-        assert Producer(cluster, leader).ask(topic, b"a", **first) == (ErrorCode.NONE, offset)
+        assert Producer(cluster, leader).ask(topic, b"a", **first) == (ErrorCode.NONE, 0)
 
 
 def test_a_deletion_that_waits_for_a_replica_leaves_the_leader_at_rest() -> None:

@@ -14,6 +14,7 @@ from rafka.core.api.share_acknowledge_request import AcknowledgementBatch
 from rafka.core.effects import Reply
 from rafka.core.errors import ErrorCode
 from rafka.core.metadata.acls import CHANGES_MAX
+from rafka.core.node.requests.partition_queries import EARLIEST_LOCAL
 from rafka.core.record.builder import build_batch
 from rafka.core.recording.frozen import freeze, thaw
 from rafka.core.security.acl.model import AclFilter, AclPermission
@@ -156,6 +157,14 @@ def test_a_parked_incremental_fetch_loses_and_regains_its_topic(world):
     world.grant(READ)
     again = world.alice.ask(request_of("Fetch", 17, None, topics=(), session_id=session, session_epoch=2), 17)
     assert again.responses[0].partitions[0].records
+
+
+def test_only_a_broker_gets_the_producer_state_with_a_start_offset(world):
+    request = request_of("ListOffsets", 8, None)
+    request.replica_id = 2
+    request.topics[0].partitions[0].timestamp = EARLIEST_LOCAL
+    results = [one.ask(request, 8).topics[0].partitions[0] for one in (world.admin, world.alice)]
+    assert [(one.offset, bool(one.producer_snapshot)) for one in results] == [(0, True), (0, False)]
 
 
 def test_a_consumer_cannot_pose_as_a_follower(world):

@@ -127,6 +127,15 @@ def delete(access: RequestAccess, body: Any) -> Any:
     return body
 
 
+def hide_producers(access: RequestAccess, response: Any) -> Any:
+    """Give the producer state that comes with a log's start offset to brokers only."""
+    for topic in response.topics:
+        for result in topic.partitions:
+            if result.producer_snapshot and not access.holds(rights.CLUSTER_ACTION):
+                result.producer_snapshot = b""
+    return response
+
+
 def leader_epochs(access: RequestAccess, body: Any) -> Any:
     """Serve a follower for every topic, and a consumer for those that it may describe."""
 
