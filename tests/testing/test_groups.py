@@ -3,7 +3,7 @@
 from contextlib import closing
 
 import pytest
-from confluent_kafka import Consumer
+from confluent_kafka import Consumer, TopicPartition
 
 import rafka.testing
 from rafka.client import Admin, ShareConsumer
@@ -77,6 +77,24 @@ def test_the_fetches_of_another_group_with_the_same_client_id_do_not_count(kafka
             kafka.wait_for_assignment("two", 2, timeout_s=0)
     with pytest.raises(rafka.testing.WaitTimeout, match=r"no such group \(groups: .*two"):
         kafka.rebalance("too", timeout_s=0)
+
+
+def test_another_connections_fetches_do_not_count_for_a_member_that_has_not_taken_its_partition(kafka):
+    kafka.create_topic("untaken")
+    settings = {"bootstrap.servers": kafka.bootstrap, "group.id": "other", "fetch.wait.max.ms": 50}
+    with (
+        closing(Consumer(settings)) as other,
+        closing(Member(kafka, "untaken", "untaken", "consumer")) as member,
+    ):
+        other.assign([TopicPartition("untaken", 0, 0)])
+        for _ in attempts(60):
+            with pytest.raises(rafka.testing.WaitTimeout) as waited:
+                kafka.wait_for_assignment("untaken", timeout_s=0.2)
+            if "Reconciling" in str(waited.value):
+                break
+        waited.match("its state is Reconciling")
+        kafka.wait_for_assignment("untaken", poll=member.poll, timeout_s=60)
+        assert member.seen == ["assign"]
 
 
 def test_a_cooperative_group_is_not_assigned_while_a_partition_moves(kafka):

@@ -43,7 +43,7 @@ def sight(watch: ConsumerWatch, node: Node, _now: Now) -> NodeSighting:
     attended = set().union(*watch.attending.values())
     groups = {
         one.group_id: GroupSighting(
-            _classic_state(one) if isinstance(one, Group) else one.state,
+            _classic_state(one) if isinstance(one, Group) else _modern_state(one, one.state, watch),
             _members(one, node),
             isinstance(one, ShareGroup),
             one.group_id in attended,
@@ -109,6 +109,16 @@ def _classic_state(group: Group) -> str:
             if any(owned_by(one).difference(_decoded(one.assignment)) for one in group.members.values()):
                 return "Reconciling"
     return group.state.value
+
+
+def _modern_state(group: object, state: str, watch: ConsumerWatch) -> str:
+    """A consumer group is stable before its members know, and a former owner's last fetch could pass for theirs."""
+    if isinstance(group, ConsumerGroup) and state == "Stable":
+        for member_id in group.members:
+            owned = watch.owned.get((group.group_id, member_id))
+            if owned is not None and not owned.issuperset(group.assignment(member_id).assigned):
+                return "Reconciling"
+    return state
 
 
 def _members(group: object, node: Node) -> dict[str, tuple[str, list[TopicAndIndex]]] | None:

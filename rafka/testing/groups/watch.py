@@ -15,10 +15,11 @@ from rafka.core.api.fetch_request import FetchRequest
 from rafka.core.api.heartbeat_request import HeartbeatRequest
 from rafka.core.api.share_fetch_request import ShareFetchRequest
 from rafka.core.api.sync_group_request import SyncGroupRequest
+from rafka.core.coordinator.group.consumer.reconciliation import flattened
 from rafka.core.effects import Reply
 from rafka.core.events import Requested
 from rafka.core.metadata.image import Image
-from rafka.core.types import ConnId, MonoNs
+from rafka.core.types import ConnId, MonoNs, TopicIdPartition
 
 TopicAndIndex = tuple[str, int]
 COOPERATIVE = "cooperative-sticky"
@@ -41,12 +42,14 @@ class ConsumerWatch:
 
     attending: the groups whose members a connection serves. assigned_at: when a member last got an assignment.
     to_revoke: the cooperative groups that get no partitions until every member has given its own up.
+    owned: what each member of the consumer protocol has last acknowledged, by group and member id.
     """
 
     fetches: dict[ConnId, ConnectionFetches] = attrs.Factory(dict)
     attending: dict[ConnId, set[str]] = attrs.Factory(dict)
     assigned_at: dict[str, MonoNs] = attrs.Factory(dict)
     to_revoke: set[str] = attrs.Factory(set)
+    owned: dict[tuple[str, str], set[TopicIdPartition]] = attrs.Factory(dict)
 
     def requested(self, event: Requested, image: Image, now: MonoNs) -> None:
         """Take note of a client's request."""
@@ -69,6 +72,8 @@ class ConsumerWatch:
                 self.attending.setdefault(event.conn, set()).add(body.group_id)
                 if isinstance(body, SyncGroupRequest):
                     self.assigned_at[body.group_id] = now
+                elif isinstance(body, ConsumerGroupHeartbeatRequest) and body.topic_partitions is not None:
+                    self.owned[body.group_id, body.member_id] = set(flattened(body.topic_partitions))
             case _:
                 pass
 
