@@ -1,0 +1,16 @@
+"""Seeds of three nodes in which a replica is elected right after it has restarted or reopened its log."""
+
+import pytest
+
+from rafka.sim.profile import profile_of, with_nodes
+from rafka.sim.run import run
+
+SEEDS = [
+    pytest.param("sound-disks", 4300235, id="a log that ended at the leader's start knows a retry"),
+    pytest.param("protocol", 4300197, id="a log that failed to open is not taken for an empty one"),
+]
+
+
+@pytest.mark.parametrize(("profile", "seed"), SEEDS)
+def test_the_new_leader_keeps_the_guarantees(profile, seed):
+    assert run(seed, with_nodes(profile_of(profile), 3), time_ms=2500).violation == ""
