@@ -2,7 +2,7 @@
 
 import pytest
 
-from rafka.cli.mirror.output import show_rewound
+from rafka.cli.mirror.output import show_rewound, show_stopped
 from rafka.client.errors import ClientError
 from rafka.client.mirrors.failover import fail_over, promote
 from rafka.client.mirrors.rewind import truncate
@@ -231,3 +231,13 @@ def test_a_source_that_has_compacted_a_whole_epoch_away_and_forgotten_it_is_foll
     west.has("t", 6)
     assert (west.status().problems, differences(west, east)) == ([], [])
     assert "cannot confirm the records up to offset 1" in west.status().notices[0]
+
+
+def test_a_failover_says_which_of_its_records_the_source_had_replaced(capsys):
+    east, west = restored([[b"lost"]], configs=None)
+    east.write("t", b"else")
+    west.script(alter_mirror, "m", MirrorAction.RESUME)
+    west.until(lambda: west.status().diverged, 60_000)
+    show_stopped("m", west.drive(fail_over("m")), {}, as_json=True)
+    assert "t-0: the source had lost or replaced the offsets 2 to 2" in capsys.readouterr().err
+    assert west.values("t")[2] == b"lost"
