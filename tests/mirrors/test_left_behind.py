@@ -115,3 +115,19 @@ def test_a_source_whose_leader_epoch_has_gone_back_is_said_to_be_restored(monkey
     host.disk.hold(snapshot)
     east.serve()
     west.until(lambda: "restored from older files" in "".join(west.status().problems))
+
+
+def test_an_earlier_failback_does_not_hide_what_a_failover_leaves_behind():
+    east, west = mirrored()
+    west.drive(promote("m"), east)
+    follow_back(east, west)
+    east.drive(promote("m"), west)
+    assert failing(west, east) == failing(east, west) == []
+    follow_back(west, east)
+    west.has("t", east.range("t")[1])
+    act(west, MirrorAction.PAUSE)
+    east.write("t", b"never copied")
+    west.drive(fail_over("m"))
+    assert failing(west, east) == ["t-0"]
+    follow_back(east, west)
+    assert failing(west, east) == []

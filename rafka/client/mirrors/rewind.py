@@ -160,15 +160,11 @@ def reverse(
             name=one.name,
             source_topic_id=one.topic_id,
             origins=[source_id],
-            source_epoch=_failover_epoch(one),
+            source_epoch=one.failover_epoch,
         )
         for one in stopped
     ]
     return (yield from _rewind(name, rewound, cuts, codecs, can_compare=True))
-
-
-def _failover_epoch(topic: MirrorTopicStatus) -> int:
-    return topic.partitions[0].facts[MirrorFact.EPOCH][0]
 
 
 def _lower_cuts(
@@ -176,7 +172,7 @@ def _lower_cuts(
 ) -> MirrorProcedure[None]:
     """Move the cuts back to where the histories parted, if that was before the failover."""
     for one in stopped:
-        failover_epoch = _failover_epoch(one)
+        failover_epoch = one.failover_epoch
         for place in [place for place in cuts if place.topic == one.name and cuts[place].offset]:
             if 0 <= (shared := (yield from _shared_end(place, failover_epoch))) < cuts[place].offset:
                 cuts[place] = PartitionCut(shared, (yield from _open_at(place, shared)))
@@ -214,11 +210,8 @@ def _epoch_end(topology: Topology, place: TopicPartition, epoch: int) -> Steps[t
 
 
 def _outdates(own: MirrorTopicStatus, theirs: MirrorTopicStatus) -> bool:
-    """Whether a topic's own failover makes the cuts of the other cluster's void.
-
-    A failover's epoch exceeds all that the mirror has seen, and that of the failover which it has reversed.
-    """
-    own_epoch, their_epoch = _failover_epoch(own), _failover_epoch(theirs)
+    """Whether a topic's own failover makes the cuts of the other cluster's void."""
+    own_epoch, their_epoch = own.failover_epoch, theirs.failover_epoch
     pairs = zip(own.partitions, theirs.partitions, strict=False)
     return own_epoch >= their_epoch and any(one.cut_offset != other.cut_offset for one, other in pairs)
 

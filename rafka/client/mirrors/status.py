@@ -106,6 +106,11 @@ class MirrorTopicStatus:
     origins: tuple[str, ...]
     partitions: tuple[MirrorPartitionStatus, ...]
 
+    @property
+    def failover_epoch(self) -> int:
+        """Of a stopped topic. It exceeds all epochs that the mirror has seen, and that of a failover it reversed."""
+        return self.partitions[0].facts[MirrorFact.EPOCH][0]
+
 
 @value
 class MirrorStatus:

@@ -19,7 +19,7 @@ from rafka.client.mirrors.procedure import (
     status_of,
 )
 from rafka.client.mirrors.reading import read_from
-from rafka.client.mirrors.status import MirrorStatus, MirrorTopicStatus
+from rafka.client.mirrors.status import MirrorStatus, MirrorTopicStatus, describe_mirrors
 from rafka.client.network.discovery import fetch_metadata
 from rafka.client.offsets import EARLIEST, LATEST, TopicPartition
 from rafka.core.config.remote.mirror import TOPIC_PREFIX
@@ -123,12 +123,13 @@ def _compare_topic(
     topic: MirrorTopicStatus, source: str, codecs: Codecs
 ) -> MirrorProcedure[list[PartitionComparison]]:
     names, starts, ends, settings = {TARGET: topic.name, SOURCE: source}, {}, {}, {}
+    keys = ["cleanup.policy", MIRROR_SOURCE, MIRROR_STATE]
     for side, name in names.items():  # the source last, so that its end is never the older one
         ends[side] = yield from at(side, offsets_of, [name], LATEST, READ_COMMITTED)
         starts[side] = yield from at(side, offsets_of, [name], EARLIEST)
-        settings[side] = (yield from at(side, settings_of, [name], ["cleanup.policy", MIRROR_SOURCE]))[name]
+        settings[side] = (yield from at(side, settings_of, [name], keys))[name]
     is_compacted = any("compact" in one["cleanup.policy"] for one in settings.values())
-    is_reversed = settings[SOURCE].get(MIRROR_SOURCE) == topic.topic_id.hex()
+    is_reversed = yield from _is_reversed(topic, settings[SOURCE])
     source_end = yield from at(SOURCE, offsets_of, [source])
     found = []
     for one in topic.partitions:
@@ -155,6 +156,20 @@ def _compare_topic(
             if place.partition >= len(topic.partitions)
         )
     return found
+
+
+def _is_reversed(topic: MirrorTopicStatus, theirs: Mapping[str, str]) -> MirrorProcedure[bool]:
+    """Whether the source has followed a topic since its last failover. theirs: the source topic's settings."""
+    if topic.state != STOPPED or theirs.get(MIRROR_SOURCE) != topic.topic_id.hex():
+        return False
+    if theirs.get(MIRROR_STATE) != STOPPED:
+        return True
+    mirrors = yield from at(SOURCE, describe_mirrors)
+    return any(
+        one.topic_id == topic.source_topic_id and one.failover_epoch > topic.failover_epoch
+        for mirror in mirrors
+        for one in chosen(mirror, (), STOPPED)
+    )
 
 
 def unconfirmed_offsets(
