@@ -167,6 +167,15 @@ def test_only_a_broker_gets_the_producer_state_with_a_start_offset(world):
     assert [(one.offset, bool(one.producer_snapshot)) for one in results] == [(0, True), (0, False)]
 
 
+@pytest.mark.parametrize(("replica_id", "code"), [(2, ErrorCode.NONE), (-1, DENIED)])
+def test_cluster_action_lets_a_follower_find_the_start_of_any_log(world, replica_id, code):
+    request = request_of("ListOffsets", 8, None)
+    request.replica_id, request.topics[0].name = replica_id, "secret"
+    assert world.alice.ask(request, 8).topics[0].partitions[0].error_code == DENIED
+    world.grant(acl("alice", "Cluster.ClusterAction"))
+    assert world.alice.ask(request, 8).topics[0].partitions[0].error_code == code
+
+
 def test_a_consumer_cannot_pose_as_a_follower(world):
     request = request_of("Fetch", 12, None)
     request.replica_id = 2

@@ -54,7 +54,7 @@ _TABLE: Final = {
     "Produce": _rule(transactions.own_transaction, _each(rights.WRITE_TOPIC)),
     "Fetch": _rule(cluster.metadata_log),
     "ShareFetch ShareAcknowledge": _rule(_MEMBER),
-    "ListOffsets": _rule(_each(rights.DESCRIBE_TOPIC), after=[topics.hide_producers]),
+    "ListOffsets": _rule(topics.list_offsets, after=[topics.hide_producers]),
     "OffsetForLeaderEpoch": _rule(topics.leader_epochs),
     "DeleteRecords": _rule(_each(rights.DELETE_TOPIC)),
     "EraseRecords": _rule(topics.erase),

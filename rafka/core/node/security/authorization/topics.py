@@ -127,6 +127,13 @@ def delete(access: RequestAccess, body: Any) -> Any:
     return body
 
 
+def list_offsets(access: RequestAccess, body: Any) -> Any:
+    """Serve a follower for every topic, and a consumer for those that it may describe."""
+    if body.replica_id < 0:
+        return access.withhold(body, lambda topic: access.refusal(rights.DESCRIBE_TOPIC, topic))
+    return access.withhold(body, lambda topic: _replica_refusal(access, topic.name))
+
+
 def hide_producers(access: RequestAccess, response: Any) -> Any:
     """Give the producer state that comes with a log's start offset to brokers only."""
     for topic in response.topics:
@@ -138,12 +145,12 @@ def hide_producers(access: RequestAccess, response: Any) -> Any:
 
 def leader_epochs(access: RequestAccess, body: Any) -> Any:
     """Serve a follower for every topic, and a consumer for those that it may describe."""
+    return access.withhold(body, lambda topic: _replica_refusal(access, topic.topic))
 
-    def check(topic: Any) -> Refusal | None:
-        is_allowed = access.may_instead(rights.CLUSTER_ACTION, rights.DESCRIBE_TOPIC, topic.topic)
-        return None if is_allowed else rights.DESCRIBE_TOPIC.refusal
 
-    return access.withhold(body, check)
+def _replica_refusal(access: RequestAccess, topic: str) -> Refusal | None:
+    is_allowed = access.may_instead(rights.CLUSTER_ACTION, rights.DESCRIBE_TOPIC, topic)
+    return None if is_allowed else rights.DESCRIBE_TOPIC.refusal
 
 
 def erase(access: RequestAccess, body: Any) -> Any:
