@@ -8,6 +8,7 @@ from rafka.sim.run import run
 SEEDS = [
     pytest.param("sound-disks", 4300235, id="a log that ended at the leader's start knows a retry"),
     pytest.param("protocol", 4300197, id="a log that failed to open is not taken for an empty one"),
+    pytest.param("acls", 4400026, id="a move keeps a crashed replica while too few others are in sync"),
 ]
 
 

@@ -155,7 +155,11 @@ class PartitionChange:
             return
         if len(self.adding) < len(self.removing) and _without(replicas, isr):
             return  # a shrinking replica set must be entirely in sync
-        holders = _without((*self.isr, *self.partition.isr, *self.partition.elr), self.lost)
+        holders = (*self.isr, *self.partition.isr, *self.partition.elr)
+        if self.draft.compares_logs(self.partition):  # a replica that has only crashed can still be elected
+            holders = _without((*holders, *self._complete_elsewhere()), self.erased)
+        else:
+            holders = _without(holders, self.lost)
         is_enough = self.draft.is_enough(self.topic, isr, len(replicas))
         if not is_enough and any(one in self.removing for one in holders):
             return  # a leaving replica holds acknowledged records that too few others have

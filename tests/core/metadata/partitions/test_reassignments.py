@@ -196,6 +196,20 @@ def test_a_replica_stays_while_too_few_others_hold_acknowledged_records():
     assert shape(cluster) == ((4, 2, 3), (4, 3), (), ())
 
 
+def test_a_replica_that_has_crashed_stays_while_too_few_others_are_in_sync():
+    cluster = Cluster([1, 2, 3], elr=True)
+    cluster.topic("t", [1, 2], min_insync_replicas="2")
+    move(cluster, [3, 2])
+    alter(cluster, [1, 3])
+    cluster.fence(1)
+    before = cluster.broker(1).epoch
+    cluster.register(1)
+    assert cluster.broker(1).epoch > before
+    assert shape(cluster) == ((3, 2, 1), (3,), (3,), (1,)), "what is acknowledged is on two disks"
+    alter(cluster, [3, 2])
+    assert shape(cluster) == ((3, 2), (3, 2), (), ())
+
+
 def test_a_replica_that_lags_goes_though_too_few_are_in_sync():
     cluster = cluster_of(min_insync_replicas="3")
     alter(cluster, [1, 2])
