@@ -110,6 +110,8 @@ class PartitionHistory:
     """The offsets from which, as the metadata has reported, the source had another history."""
     deleted: set[StoredBatch] = attrs.field(factory=set)
     """The batches that a leader's log start offset has passed, since the last restore."""
+    parted_unseen: set[StoredBatch] = attrs.field(factory=set)
+    """The batches that it has appended to another history, where the source had deleted all before them."""
 
     def __str__(self) -> str:
         return f"{self.key} in the {self.cluster}"

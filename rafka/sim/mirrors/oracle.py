@@ -34,6 +34,8 @@ class MirrorOracle:
         self.compacted_away: set[tuple[str, int]] = set()
         """The partitions and offsets of all values of the keys for which COMPACTED_AWAY or UNCONFIRMED was needed."""
         self._given_up: list[tuple[PartitionHistory, StoredRecord]] = []
+        self._own_deletions: set[Partition] = set()
+        """The replicas that began to raise their log start before they copied, and have not finished."""
 
     def named(self, place: TopicPartition, cluster: str = "") -> list[PartitionHistory]:
         """Return the histories under a name, in one cluster or in all. A recreated topic comes last."""
@@ -56,6 +58,7 @@ class MirrorOracle:
                 log.log_start_offset,
                 node.image.offset,
                 partition.following is None,
+                partition in self._own_deletions and not log.start_checkpoint.updates,
             )
             if (
                 seen.get(partition) == state
@@ -94,12 +97,16 @@ class MirrorOracle:
         topic, index, log = partition.topic, partition.index, partition.log
         state = image.own_config(topic).get(MIRROR_STATE)
         source = self.histories.get((source_id(image, topic), index)) if state else None
-        # A pass of this cluster's own retention may end during the rewind that makes the topic a mirror.
+        # A pass of this cluster's own retention may outlast the rewind that makes the topic a mirror.
         is_copying = state == MIRRORING and not fact(image, topic, index, MirrorFact.REWIND)
-        if is_copying and log.log_start_offset > history.start:
+        if not is_copying and log.start_checkpoint.updates:
+            self._own_deletions.add(partition)
+        if is_copying and partition not in self._own_deletions and log.log_start_offset > history.start:
             self.ledger.count("MR3")
             if source is None or log.log_start_offset > source.start:
                 raise Violation("MR3", f"{history} starts at {log.log_start_offset}, after its source")
+        if not log.start_checkpoint.updates:
+            self._own_deletions.discard(partition)
         history.start = max(history.start, log.log_start_offset)
         history.skipped.add(fact(image, topic, index, MirrorFact.SKIPPED))
         history.revived.update(fact(image, topic, index, MirrorFact.REVIVED)[1:])
@@ -154,7 +161,8 @@ class MirrorOracle:
                 self._keep_unconfirmed(history, batch)
             elif not (self.has_forked and source and history.end == batch.header.base_offset):
                 raise Violation("MR2", f"the batch at {where} continues another history")
-            elif shared in source.deleted:
+            elif shared in source.deleted or batch in source.parted_unseen:
+                history.parted_unseen.add(batch)
                 self.ledger.excuse(PARTED_UNSEEN, 1)
             elif history.end not in history.revived or history.start < history.end:
                 raise Violation(

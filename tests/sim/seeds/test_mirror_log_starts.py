@@ -1,0 +1,16 @@
+"""Seeds in which a log start moves while a mirror's history changes."""
+
+import pytest
+
+from rafka.sim.profile import profile_of, with_nodes
+from rafka.sim.run import run
+
+SEEDS = [
+    pytest.param(4400056, id="a retention pass outlasts a reversal"),
+    pytest.param(4400124, id="a chain follows a source that has replaced and deleted its last records"),
+]
+
+
+@pytest.mark.parametrize("seed", SEEDS)
+def test_the_mirrors_end_like_their_source(seed):
+    assert run(seed, with_nodes(profile_of("mirrors"), 3), time_ms=2500).violation == ""
