@@ -113,12 +113,14 @@ def move(draft: Draft, topic: TopicImage, partition: PartitionImage, target: Rep
     isr = tuple(one for one in partition.isr if one in target or one not in partition.adding_replicas)
     count = len(_original(partition))
     needed: ReplicaIds = ()
-    if isr and (isr == partition.isr or draft.is_enough(topic, isr, count)):
+    crashed = partition.last_known_elr if draft.compares_logs(partition) else ()
+    holders = (*partition.isr, *partition.elr, *crashed)
+    if isr and (isr == holders or draft.is_enough(topic, isr, count)):
         change.isr = isr
     elif partition.leader == NO_LEADER:
         needed = partition.replicas  # the most complete replica is unknown
     else:
-        needed = (*partition.isr, *partition.elr)
+        needed = holders
     # An unwanted replica of the first move is dropped, unless too few others have its records.
     wanted = (*target, *_original(partition), *needed)
     replicas = tuple(one for one in partition.replicas if one in wanted)

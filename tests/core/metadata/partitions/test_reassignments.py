@@ -351,3 +351,18 @@ def test_a_second_move_keeps_adding_replicas_only_for_acknowledged_records():
     assert shape(cluster) == ((1, 5, 2, 3), (1, 3), (5,), (2, 3)), "4 had nothing yet"
     assert move(cluster, None) == 0
     assert shape(cluster) == ((1, 2, 3), (1, 3), (), ())
+
+
+@pytest.mark.parametrize("has_crashed", [False, True])
+def test_a_second_move_keeps_an_adding_replica_that_has_left_too_small_an_isr(has_crashed):
+    cluster = Cluster([1, 2, 3, 4, 5], elr=True)
+    cluster.topic("t", [1, 2], min_insync_replicas="2")
+    move(cluster, [3, 4])
+    alter(cluster, [1, 3])
+    cluster.fence(3)
+    if has_crashed:
+        cluster.register(3)
+    move(cluster, [1, 5])
+    assert shape(cluster) == ((1, 5, 2, 3), (1,), (5,), (2, 3)), "what is acknowledged is on 1 and 3"
+    alter(cluster, [1, 5])
+    assert shape(cluster) == ((1, 5), (1, 5), (), ())
