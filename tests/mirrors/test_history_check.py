@@ -239,5 +239,5 @@ def test_a_failover_says_which_of_its_records_the_source_had_replaced(capsys):
     west.script(alter_mirror, "m", MirrorAction.RESUME)
     west.until(lambda: west.status().diverged, 60_000)
     show_stopped("m", west.drive(fail_over("m")), {}, as_json=True)
-    assert "t-0: the source had lost or replaced the offsets 2 to 2" in capsys.readouterr().err
+    assert "t-0: the source has lost or replaced the offsets 2 to 2" in capsys.readouterr().err
     assert west.values("t")[2] == b"lost"

@@ -10,7 +10,6 @@ from rafka.client.mirrors.rewind import Rewinding
 from rafka.client.mirrors.status import MirrorPartitionStatus, MirrorStatus, MirrorTopicStatus
 from rafka.core.config.remote.mirror import SERVERS
 from rafka.core.config.topic import MIRRORING
-from rafka.core.metadata.mirrors.model import MirrorFact
 
 PARTITION_COLUMNS = ("topic", "partition", "state", "end", "source_end", "lag", "lag_seconds", "cut")
 
@@ -76,10 +75,9 @@ def show_stopped(
     columns = ("topic", "partition", "producer_id", "first_offset")
     warn(f"{topic}-{one.index}: {what}" for topic, one in places for what in one.notices)
     warn(
-        f"{topic}-{one.index}: the source had lost or replaced the offsets {found[0]} to {found[1] - 1}; "
-        "they stay here, and what it has written since was not copied"
+        f"{topic}-{one.index}: {one.divergence}; they stay here, and what it has written since was not copied"
         for topic, one in places
-        if (found := one.facts.get(MirrorFact.DIVERGED))
+        if one.divergence
     )
     if as_json:
         cuts = [{"topic": topic, "partition": one.index, "cut": one.cut_offset} for topic, one in places]

@@ -61,10 +61,15 @@ class MirrorPartitionStatus:
         return dict(zip(numbers[1::2], numbers[2::2], strict=False))
 
     @property
+    def divergence(self) -> str:
+        """Which of its records the source no longer has; empty if the histories agree."""
+        found = self.facts.get(MirrorFact.DIVERGED)
+        return f"the source has lost or replaced the offsets {found[0]} to {found[1] - 1}" if found else ""
+
+    @property
     def problem(self) -> str:
         """Why nothing is being copied; empty if all is well."""
-        if found := self.facts.get(MirrorFact.DIVERGED):
-            lost = f"the source has lost or replaced the offsets {found[0]} to {found[1] - 1}"
+        if lost := self.divergence:
             return f"{lost}: `rafka mirror resume --truncate` saves them, and follows the source again"
         return self.error
 

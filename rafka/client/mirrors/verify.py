@@ -28,6 +28,7 @@ from rafka.core.config.topic import MIRROR_SOURCE, MIRROR_STATE, MIRRORING, STOP
 from rafka.core.metadata.mirrors.model import Mirror
 from rafka.core.record.compression import Codecs
 from rafka.core.shape import field, mutable, value
+from rafka.core.types import Uuid
 
 TARGET, SOURCE = MirrorSide.TARGET, MirrorSide.SOURCE
 _ONLY = {TARGET: "only the mirror has it", SOURCE: "only the source has it"}
@@ -81,6 +82,7 @@ def verify(name: str, topics: Sequence[str], codecs: Codecs) -> MirrorProcedure[
     yield from need_source(status)
     found: list[PartitionComparison] = []
     gone = yield from orphans(status, chosen(status, topics))
+    failovers: dict[Uuid, int] = {}
     for topic in chosen(status, topics):
         if topic.name in gone:
             found.append(PartitionComparison(TopicPartition(topic.name, 0), 0, 0, 0, gone[topic.name]))
@@ -88,7 +90,7 @@ def verify(name: str, topics: Sequence[str], codecs: Codecs) -> MirrorProcedure[
         source = topic.name.removeprefix(status.settings.get(TOPIC_PREFIX, ""))
         while True:
             try:
-                found += yield from _compare_topic(topic, source, codecs)
+                found += yield from _compare_topic(topic, source, codecs, failovers)
                 break
             except _Outrun:
                 continue
@@ -120,7 +122,7 @@ def _topics_left_behind(status: MirrorStatus) -> MirrorProcedure[list[PartitionC
 
 
 def _compare_topic(
-    topic: MirrorTopicStatus, source: str, codecs: Codecs
+    topic: MirrorTopicStatus, source: str, codecs: Codecs, failovers: dict[Uuid, int]
 ) -> MirrorProcedure[list[PartitionComparison]]:
     names, starts, ends, settings = {TARGET: topic.name, SOURCE: source}, {}, {}, {}
     keys = ["cleanup.policy", MIRROR_SOURCE, MIRROR_STATE]
@@ -129,7 +131,7 @@ def _compare_topic(
         starts[side] = yield from at(side, offsets_of, [name], EARLIEST)
         settings[side] = (yield from at(side, settings_of, [name], keys))[name]
     is_compacted = any("compact" in one["cleanup.policy"] for one in settings.values())
-    is_reversed = yield from _is_reversed(topic, settings[SOURCE])
+    is_reversed = yield from _is_reversed(topic, settings[SOURCE], failovers)
     source_end = yield from at(SOURCE, offsets_of, [source])
     found = []
     for one in topic.partitions:
@@ -158,18 +160,21 @@ def _compare_topic(
     return found
 
 
-def _is_reversed(topic: MirrorTopicStatus, theirs: Mapping[str, str]) -> MirrorProcedure[bool]:
-    """Whether the source has followed a topic since its last failover. theirs: the source topic's settings."""
+def _is_reversed(
+    topic: MirrorTopicStatus, theirs: Mapping[str, str], failovers: dict[Uuid, int]
+) -> MirrorProcedure[bool]:
+    """Whether the source has followed a topic since its last failover.
+
+    failovers: caches the failover epochs of the source's stopped topics. theirs: the source topic's settings.
+    """
     if topic.state != STOPPED or theirs.get(MIRROR_SOURCE) != topic.topic_id.hex():
         return False
     if theirs.get(MIRROR_STATE) != STOPPED:
         return True
-    mirrors = yield from at(SOURCE, describe_mirrors)
-    return any(
-        one.topic_id == topic.source_topic_id and one.failover_epoch > topic.failover_epoch
-        for mirror in mirrors
-        for one in chosen(mirror, (), STOPPED)
-    )
+    if not failovers:
+        for mirror in (yield from at(SOURCE, describe_mirrors)):
+            failovers.update((one.topic_id, one.failover_epoch) for one in chosen(mirror, (), STOPPED))
+    return failovers.setdefault(topic.source_topic_id, -1) > topic.failover_epoch
 
 
 def unconfirmed_offsets(
