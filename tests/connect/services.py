@@ -86,6 +86,7 @@ class Service:
         self.environment = {
             "PATH": f"{self.prefix / 'bin'}:{os.defpath}",
             "HOME": str(self.folder),
+            "TMPDIR": str(self.folder),  # a starting MySQL or MariaDB deletes all temporary tables in it
             "LANG": "C.UTF-8",
         }
         self._user = {}
