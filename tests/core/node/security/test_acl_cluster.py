@@ -145,3 +145,16 @@ def test_a_broker_that_sends_heartbeats_but_misses_a_withdrawal_is_fenced(hosts)
         perform(fetch)
     fleet.until(lambda: not controller.image.brokers[2].fenced)
     assert not broker.image.acls.by_id
+
+
+def test_a_broker_that_falls_behind_again_before_its_first_request_applies_the_acls(hosts):
+    _, broker = hosts
+    assert not broker.answer(creation(acl("alice", "Cluster.Describe"))).results[0].error_code
+    broker.cluster.wait(1000)
+    broker.cluster.apart.add(broker.id)
+    broker.node.quorum.told_high_watermark += 1
+    assert not broker.node.quorum.is_current
+    codes = [
+        ask_as(broker, one, request_of("DescribeLogDirs", 4, None)).error_code for one in ("alice", "bob")
+    ]
+    assert codes == [ErrorCode.NONE, ErrorCode.CLUSTER_AUTHORIZATION_FAILED]

@@ -94,9 +94,13 @@ class AuthorizationStage:
         return (head.topic or head.topic_id) in grants.writable and _may_use(grants, head.transactional_id)
 
     def on_quorum(self, now: Now) -> None:
-        """Have plain produces checked again if the ACLs have changed."""
+        """Note when the image has caught up, and have plain produces checked again if the ACLs have changed."""
+        self._note_loaded()
         if self._cleared_at != self._acls.changed_at:
             self._end_clearance(now)
+
+    def _note_loaded(self) -> None:
+        self.policy.is_loaded = self.policy.is_loaded or self._quorum.is_current
 
     def _end_clearance(self, _now: Now) -> None:
         self._stages.cleared.clear()
@@ -117,7 +121,7 @@ class AuthorizationStage:
             and not self._may_lose_groups(client)
         ):
             return request
-        self.policy.is_loaded = self.policy.is_loaded or self._quorum.is_current
+        self._note_loaded()
         return self._authorize(RequestAccess(self.policy, request, client, now))
 
     def readmit(self, request: Requested, client: ClientIdentity, now: Now) -> Requested | None:
