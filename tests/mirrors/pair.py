@@ -51,13 +51,15 @@ class Site(OperatedCluster):
         return self.script(script)
 
     def transact(self, transactional_id, topic, value, end):
-        """Write a value in a transaction. end: "commit", "abort", or None to leave it open."""
+        """Write a value, or a list of them, in a transaction. end: "commit", "abort", or None to leave it open."""
 
         def user(machine, client):
             yield machine.transactions.ready(client.now)
             transaction = machine.transactions.begin()
-            yield (pending := machine.send(topic, value, client.now, partition=0))
-            pending.result()
+            values = value if isinstance(value, list) else [value]
+            for pending in [machine.send(topic, one, client.now, partition=0) for one in values]:
+                yield pending
+                pending.result()
             if end:
                 yield (pending := getattr(machine.transactions, end)(transaction))
                 assert (pending.error is None) == (end == "commit")

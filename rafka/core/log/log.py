@@ -104,6 +104,7 @@ class Log(LogState):
     time_left_ms = tiered.time_left_ms
     bytes_left = tiered.bytes_left
     delete_before = log_start.delete_before
+    forget_deleted_transactions = log_start.forget_deleted_transactions
     skip_to = log_start.skip_to
     truncate_to = truncation.truncate_to
     restart_at = truncation.restart_at

@@ -134,7 +134,22 @@ def _raise_start(log: LogState, offset: int) -> Script[None]:
         log.out.cuts += 1
         log.epochs.advance(offset)
         if log.transactions is not None:
+            forget_deleted_transactions(log)
             log.out.moved.append(log)  # the last stable offset may have risen with the start
+
+
+def forget_deleted_transactions(log: LogState) -> None:
+    """In a mirrored log, forget the open transactions that have no record left.
+
+    The source may have lost them before it deleted their offsets, and then no marker follows.
+    """
+    known, start = log.transactions, log.log_start_offset
+    if known is not None and log.config.is_mirrored:
+        known.open = {
+            producer: first
+            for producer, first in known.open.items()
+            if first >= start or log.producers.end_offset(producer) > start
+        }
 
 
 def _save_start(log: LogState, offset: int) -> Script[None]:

@@ -207,6 +207,14 @@ class Producers:
         batches = self._states[producer][1]
         return batches[-1][2] if batches else -1
 
+    def end_offset(self, producer: int) -> int:
+        """Return the offset after a producer's last batch; 0 if none is remembered."""
+        batches = self.batches_of(producer, self.epoch_of(producer))
+        if not batches:
+            return 0
+        first, last, base_offset = batches[-1]
+        return base_offset + (last - first) % SEQUENCES + 1
+
     def expire(self, before_ms: int, exempt: Iterable[int] = ()) -> None:
         """Expire producers idle since before `before_ms` (producer.id.expiration.ms), except during their writes."""
         if self._awaited:

@@ -8,6 +8,7 @@ from rafka.sim.run import run
 SEEDS = [
     pytest.param(4400056, id="a retention pass outlasts a reversal"),
     pytest.param(4400124, id="a chain follows a source that has replaced and deleted its last records"),
+    pytest.param(4500384, id="a truncation to the log start leaves no lost transaction open"),
 ]
 
 

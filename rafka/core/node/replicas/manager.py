@@ -197,6 +197,7 @@ class ReplicaManager:
             for offset in fact(self.image, topic.name, index, MirrorFact.REWIND):
                 if offset < partition.log.log_end_offset:
                     return self._rewind(partition, offset, now)
+            partition.log.forget_deleted_transactions()  # recovery and truncation bring them back
         if partition.log.config.is_diskless:
             return self._apply_diskless_role(partition, image, now)
         return self._apply_role(partition, image, now)
