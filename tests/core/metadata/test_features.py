@@ -176,18 +176,33 @@ def test_with_the_elr_the_minimum_is_no_brokers_and_always_set():
 @pytest.mark.parametrize(("kind", "name"), [(TOPIC, "t"), (BROKER, "")])
 def test_a_new_minimum_clears_the_elr(kind, name):
     cluster = Cluster([1, 2, 3], elr=True)
-    cluster.topic("t", [1, 2, 3], min_insync_replicas="3")
+    cluster.topic("t", [1, 2, 3])
     cluster.topic("u", [1, 2, 3], min_insync_replicas="3")
+    assert set_min_isr(cluster, kind, name, "3") == 0
     for topic in "tu":
         alter(cluster, [1, 2], topic=topic)
     epoch = cluster.partition("t").partition_epoch
     assert set_min_isr(cluster, kind, name, "2") == 0
     assert cluster.partition("t").partition_epoch == epoch + 1, "as Kafka's controllers and brokers count"
     assert set_min_isr(cluster, kind, name, "3") == 0
-    raised = kind == TOPIC  # the topic overrides the cluster's minimum
-    assert cluster.partition("t").partition_epoch == epoch + 1 + raised, "no replica was eligible"
+    assert cluster.partition("t").partition_epoch == epoch + 2, "no replica was eligible"
     assert cluster.partition("t").elr == ()
-    assert cluster.partition("u").elr == ((3,) if kind == TOPIC else ())
+    assert cluster.partition("u").elr == (3,), "its own minimum has not changed"
+
+
+@pytest.mark.parametrize("has_crashed", [False, True])
+@pytest.mark.parametrize(("before", "after"), ["22", "23", "32"])
+def test_a_partition_that_is_under_the_new_minimum_keeps_its_elr(before, after, has_crashed):
+    cluster = Cluster([1, 2, 3], elr=True)
+    cluster.topic("t", [1, 2, 3])
+    assert set_min_isr(cluster, BROKER, "", before) == 0
+    alter(cluster, [1])
+    if has_crashed:
+        cluster.fence(3)
+        cluster.register(3)
+    assert set_min_isr(cluster, TOPIC, "t", after) == 0
+    partition = cluster.partition("t")
+    assert (partition.elr, partition.last_known_elr) == (((2,), (3,)) if has_crashed else ((2, 3), ()))
 
 
 @pytest.mark.parametrize(("kind", "name"), [(TOPIC, "t"), (BROKER, "")])

@@ -7,8 +7,8 @@ their defaults, those that `node/config/dynamic.py` applies, and those of `confi
 An invalid broker setting gets INVALID_REQUEST, an invalid topic setting INVALID_CONFIG, as in Kafka.
 
 With ELR enabled, min.insync.replicas must be set cluster-wide and cannot be set for one broker. Changing it
-clears the ELRs, which were computed for the old minimum (KIP-966). Unlike in Kafka, leaderless partitions
-keep their ELR: its members could otherwise never lead again.
+clears the ELRs, which were computed for the old minimum (KIP-966). Unlike in Kafka, a partition that is under
+the new minimum keeps its ELR: its members could otherwise not lead again, and a reassignment would delete them.
 
 Source: `ConfigAdminManager`, `ConfigurationControlManager` and `ControllerConfigurationValidator` of Kafka
 4.4.
@@ -52,7 +52,7 @@ from rafka.core.metadata.configs.subscription_configs import subscription_checke
 from rafka.core.metadata.configs.topic_bounds import refusal_of_bounds
 from rafka.core.metadata.configs.topic_configs import checked, refused
 from rafka.core.metadata.decision import ControllerContext, ControllerResult, Refusal
-from rafka.core.metadata.image import BROKER, CLIENT_METRICS, GROUP, RECEIPT_FACTS, TOPIC, Image
+from rafka.core.metadata.image import BROKER, CLIENT_METRICS, GROUP, RECEIPT_FACTS, TOPIC, Image, TopicImage
 from rafka.core.metadata.opaque_records import ERASURE, config_key
 from rafka.core.metadata.tenants.admin import alter_tenant
 from rafka.core.metadata.tenants.limits import reserve_group_settings
@@ -271,38 +271,29 @@ def _with_elr(
             ErrorCode.INVALID_CONFIG,
             "Cluster-level min.insync.replicas cannot be removed while ELR is enabled.",
         )
-    return [
-        *records,
-        ClearElrRecord(topic_name=name if kind == TOPIC else ""),
-        *_leaderless_elrs(kind, name, context),
-        *_outdated_leaders(resource, minima[0], context),
-    ]
-
-
-def _outdated_leaders(
-    resource: Resource, minimum: ConfigRecord, context: ControllerContext
-) -> Iterator[Message]:
-    """Start new partition epochs where the minimum rises."""
-    image, (kind, name) = context.image, resource
-    after = int(minimum.value or topic_value(TOPIC_SETTINGS[_MIN_ISR], {}, image.layers())[0])
-    heirs = (one for one in image.topics.values() if _MIN_ISR not in image.own_config(one.name))
-    for topic in [image.topics[name]] if kind == TOPIC else heirs:
+    image = context.image
+    wanted = int(minima[0].value or topic_value(TOPIC_SETTINGS[_MIN_ISR], {}, image.layers())[0])
+    records = [*records, ClearElrRecord(topic_name=name if kind == TOPIC else "")]
+    for topic in [image.topics[name]] if kind == TOPIC else image.topics.values():
         before = image.log_config(topic.name).min_insync_replicas
+        after = wanted if kind == TOPIC or _MIN_ISR not in image.own_config(topic.name) else before
+        records += _kept_elrs(topic, after)
         if after > before:
-            yield from new_epochs(topic, before)
+            records += new_epochs(topic, before)
+    return records
 
 
-def _leaderless_elrs(kind: int, name: str, context: ControllerContext) -> Iterator[Message]:
-    """Restore the ELRs of leaderless partitions, which commit nothing and so stay valid under any minimum."""
-    for topic in context.image.topics.values():
-        for one in topic.partitions if kind == BROKER or topic.name == name else ():
-            if not one.isr and (one.elr or one.last_known_elr):
-                yield PartitionChangeRecord(
-                    partition_id=one.index,
-                    topic_id=topic.topic_id,
-                    eligible_leader_replicas=list(one.elr),
-                    last_known_elr=list(one.last_known_elr),
-                )
+def _kept_elrs(topic: TopicImage, minimum: int) -> Iterator[Message]:
+    """Restore the ELRs of the partitions that commit nothing under the new minimum."""
+    for one in topic.partitions:
+        needed = min(minimum, len(one.replicas) - len(one.adding_replicas))
+        if len(one.isr) < needed and (one.elr or one.last_known_elr):
+            yield PartitionChangeRecord(
+                partition_id=one.index,
+                topic_id=topic.topic_id,
+                eligible_leader_replicas=list(one.elr),
+                last_known_elr=list(one.last_known_elr),
+            )
 
 
 def _refusal_of_topic_name(name: str) -> Refusal | None:
