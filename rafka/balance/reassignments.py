@@ -258,6 +258,20 @@ def cancel(cluster: NetworkClient) -> Steps[list[Place]]:
     return list(moving)
 
 
+def weakened_by_cancelling(cluster: NetworkClient) -> Steps[list[Place]]:
+    """Return the moving partitions in which a new replica is in sync, and an original one is not."""
+    metadata = yield from described(cluster)
+    _, moving = yield from targets(metadata)
+    return [
+        place
+        for topic in metadata.topics
+        for one in topic.partitions
+        if (original := set(moving.get(place := (topic.name or "", one.partition_index), ())))
+        and original - set(one.isr_nodes)
+        and set(one.isr_nodes) - original
+    ]
+
+
 def elect() -> Steps[None]:
     """Run a preferred leader election for all partitions."""
     request = ElectLeadersRequest(election_type=PREFERRED, topic_partitions=None, timeout_ms=TIMEOUT_MS)

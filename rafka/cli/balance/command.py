@@ -199,10 +199,14 @@ def progress_text(work: "PlanExecutor", total: int, pace: "RateEstimate") -> str
 
 def cancel_moves(admin: "Admin", *, as_json: bool) -> None:
     """Cancel all ongoing reassignments and remove the throttle. Raises RafkaError."""
-    from rafka.balance.reassignments import cancel
+    from rafka.balance.reassignments import cancel, weakened_by_cancelling
     from rafka.balance.throttle import release
 
+    weakened = admin.perform(weakened_by_cancelling, "listing reassignments")
     places = admin.perform(cancel, "cancelling reassignments")
+    for topic, index in weakened:
+        lost = "has lost a new replica that was in sync, while an old one is not"
+        click.echo(f"warning: {topic}-{index} {lost}: `rafka health` tells whether it takes writes", err=True)
     admin.perform(release, "removing the throttle")
     if as_json:
         show_json({"cancelled": [{"topic": topic, "partition": index} for topic, index in places]})

@@ -421,6 +421,24 @@ def test_the_throttle_stays_while_another_call_goes_on_moving(scripted) -> None:
             assert bool(altered) is not bool(topics)
 
 
+def test_cancelling_warns_where_a_new_replica_had_taken_an_old_ones_place_in_the_isr(scripted) -> None:
+    told(scripted, *[(1, [1, 3, 2])] * 3)
+    partitions = scripted.answers["MetadataRequest"].topics[0].partitions
+    partitions[1].isr_nodes, partitions[2].isr_nodes = [1, 3], [1]
+    moving = [
+        OngoingPartitionReassignment(partition_index=index, replicas=[1, 3, 2], adding_replicas=[3])
+        for index in range(3)
+    ]
+    scripted.answers["ListPartitionReassignmentsRequest"].topics = [
+        OngoingTopicReassignment(name="t", partitions=moving)
+    ]
+    scripted.answers["AlterPartitionReassignmentsRequest"] = AlterPartitionReassignmentsResponse()
+    scripted.answers["IncrementalAlterConfigsRequest"] = IncrementalAlterConfigsResponse()
+    run = in_process("balance", "--cancel", "--bootstrap", scripted.bootstrap)
+    assert run.stdout == "took back 3 moves\n", run.stderr
+    assert [line.split()[:2] for line in run.stderr.splitlines()] == [["warning:", "t-1"]]
+
+
 def test_brokers_whose_disks_are_cordoned_get_nothing(scripted) -> None:
     told(scripted, (1, [1]), (1, [1]), (1, [1]), is_cordoned=True)
     assert planned(scripted) == []
