@@ -131,3 +131,21 @@ def test_an_earlier_failback_does_not_hide_what_a_failover_leaves_behind():
     assert failing(west, east) == ["t-0"]
     follow_back(east, west)
     assert failing(west, east) == []
+
+
+def test_verify_names_only_the_offsets_that_the_source_still_has():
+    east, west = mirrored()
+    west.drive(fail_over("m"))
+    east.write("t", b"deleted", b"left")
+    east.admin("delete_records", {FIRST: 3})
+    assert [one.left_behind for one in west.drive(verify("m", (), CODECS), east)] == [range(3, 4)]
+
+
+def test_verify_accepts_a_topic_that_a_reversal_has_copied_anew():
+    east, west = mirrored()
+    west.drive(fail_over("m"))
+    east.admin("delete_topic", "t")
+    assert failing(west, east) == ["t-0"]
+    follow_back(east, west)
+    east.has("t", west.write("t", b"new") + 1)
+    assert failing(west, east) == []

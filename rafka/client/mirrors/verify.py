@@ -14,6 +14,7 @@ from rafka.client.mirrors.procedure import (
     MirrorProcedure,
     MirrorSide,
     at,
+    existing_topics,
     offsets_of,
     settings_of,
     status_of,
@@ -82,6 +83,10 @@ def verify(name: str, topics: Sequence[str], codecs: Codecs) -> MirrorProcedure[
     yield from need_source(status)
     found: list[PartitionComparison] = []
     gone = yield from orphans(status, chosen(status, topics))
+    for one in (
+        yield from _copied_back([one for one in chosen(status, topics, STOPPED) if one.name in gone])
+    ):
+        del gone[one]
     failovers: dict[Uuid, int] = {}
     for topic in chosen(status, topics):
         if topic.name in gone:
@@ -97,6 +102,14 @@ def verify(name: str, topics: Sequence[str], codecs: Codecs) -> MirrorProcedure[
     if status.state == STOPPED and not topics:
         found += yield from _topics_left_behind(status)
     return found
+
+
+def _copied_back(topics: Sequence[MirrorTopicStatus]) -> MirrorProcedure[list[str]]:
+    """Return the names of those topics that the source has copied anew from this cluster, and follows."""
+    own = {one.name: {MIRROR_SOURCE: one.topic_id.hex(), MIRROR_STATE: MIRRORING} for one in topics}
+    names = list((yield from at(SOURCE, existing_topics, list(own)))) if own else []
+    settings = (yield from at(SOURCE, settings_of, names, [MIRROR_SOURCE, MIRROR_STATE])) if names else {}
+    return [one for one in names if settings[one] == own[one]]
 
 
 def _topics_left_behind(status: MirrorStatus) -> MirrorProcedure[list[PartitionComparison]]:
@@ -149,11 +162,17 @@ def _compare_topic(
         if not why and limit > source_end.get(theirs, 0):
             offset, why = source_end.get(theirs, 0), _ONLY[TARGET]
         is_left = (one.cut_offset >= 0 or topic.state == STOPPED) and not is_reversed
-        left = range(max(one.cut_offset, 0), source_end.get(theirs, 0)) if is_left else range(0)
+        first = max(one.cut_offset, starts[SOURCE].get(theirs, 0))
+        left = range(first, source_end.get(theirs, 0)) if is_left else range(0)
         found.append(PartitionComparison(own, start, end, offset, why, left))
     if topic.state != MIRRORING and not is_reversed:
         found += (
-            PartitionComparison(TopicPartition(topic.name, place.partition), 0, 0, left_behind=range(end))
+            PartitionComparison(
+                TopicPartition(topic.name, place.partition),
+                0,
+                0,
+                left_behind=range(starts[SOURCE].get(place, 0), end),
+            )
             for place, end in sorted(source_end.items())
             if place.partition >= len(topic.partitions)
         )
