@@ -185,9 +185,9 @@ def _resume(results_file: Path, job: Job) -> dict[int, Verdict]:
     """Read the saved verdicts, and prepare the file for appending."""
     found: dict[int, Verdict] = {}
     text = results_file.read_text("utf-8") if results_file.exists() else ""
-    for line in text.splitlines()[1:]:
-        fields = _parsed(line)
-        if fields is not None:  # the last line of an interrupted run may be cut off
+    for line in text.splitlines():
+        fields = _parsed(line)  # the last line of an interrupted run may be cut off
+        if fields is not None and "seed" in fields:  # campaigns that begin together each write a header
             found[fields["seed"]] = Verdict(**fields)
     results_file.parent.mkdir(parents=True, exist_ok=True)
     with results_file.open("a", encoding="utf-8") as file:
