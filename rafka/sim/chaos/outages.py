@@ -11,9 +11,10 @@ from collections.abc import Callable
 
 from rafka.core.node.restart.incarnations import INCARNATIONS
 from rafka.sim.chaos.nemesis import NEMESIS_MS, Nemesis
+from rafka.sim.oracles.journals import JournalReader, is_journal_file
 from rafka.sim.random_streams import RandomStream
 from rafka.sim.world.broker import METADATA
-from rafka.sim.world.disk import DiskCopy
+from rafka.sim.world.disk import DiskCopy, SimDisk
 from rafka.sim.world.host import Host
 from rafka.sim.world.process import MS
 
@@ -90,6 +91,8 @@ class Outages:
         present = host.disk.copy()
         older = {} if is_emptied else self._copies.get((host, host.disks), {})
         is_hidden = older.get(INCARNATIONS) == present.get(INCARNATIONS)
+        if is_hidden:  # logs of both copies are combined, and a journal fits only its own
+            older, present = _replayed(older), _replayed(present)
 
         def stays(name: str) -> bool:
             directory = name.partition("/")[0]
@@ -100,3 +103,14 @@ class Outages:
         files = {name: data for name, data in older.items() if not stays(name)}
         host.disk.hold(files | {name: data for name, data in present.items() if stays(name)})
         self._on_forget(host, is_hidden)
+
+
+def _replayed(copy: DiskCopy) -> DiskCopy:
+    """Return a disk's files with the journal's entries moved into their segments."""
+    disk = SimDisk()
+    disk.hold(copy)
+    reader, files = JournalReader(disk, durable=False), dict(copy)
+    for name in copy:
+        if (content := reader.content(name)) is not None:
+            files[name] = b"" if is_journal_file(name) else bytes(content)
+    return files

@@ -9,6 +9,8 @@ SEEDS = [
     pytest.param("sound-disks", 4300235, id="a log that ended at the leader's start knows a retry"),
     pytest.param("protocol", 4300197, id="a log that failed to open is not taken for an empty one"),
     pytest.param("acls", 4400026, id="a move keeps a crashed replica while too few others are in sync"),
+    pytest.param("acls", 4500051, id="a voter that has lost its leader serves its first client"),
+    pytest.param("outage", 4500055, id="an older disk's journal is not replayed into newer logs"),
 ]
 
 
