@@ -31,6 +31,8 @@ from rafka.core.types import NO_ANSWER, File
 
 NOT_COPIED = ErrorCode.REPLICA_NOT_AVAILABLE
 """The result of a truncation whose copy the disk did not take. The log is unchanged."""
+START_PASSED = ErrorCode.OFFSET_OUT_OF_RANGE
+"""The result of a truncation whose offset was deleted while it waited. The log is unchanged, and needs `restart_at`."""
 
 
 def truncate_to(

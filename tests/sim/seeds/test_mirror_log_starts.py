@@ -9,6 +9,7 @@ SEEDS = [
     pytest.param(4400056, id="a retention pass outlasts a reversal"),
     pytest.param(4400124, id="a chain follows a source that has replaced and deleted its last records"),
     pytest.param(4500384, id="a truncation to the log start leaves no lost transaction open"),
+    pytest.param(4500716, id="a retention pass deletes the offset to which a reversal is truncating"),
 ]
 
 

@@ -18,7 +18,7 @@ from zlib import crc32
 from rafka.core.config.log import TIER_HOLD
 from rafka.core.config.settings import Settings
 from rafka.core.log.log import Log
-from rafka.core.log.truncation import NOT_COPIED
+from rafka.core.log.truncation import NOT_COPIED, START_PASSED
 from rafka.core.machine import Address, CommitWaiter, Outbox, bind
 from rafka.core.metadata.image import Image, PartitionImage, TopicImage
 from rafka.core.metadata.nodes.directories import LOST
@@ -509,7 +509,7 @@ class ReplicaManager:
 
     def _truncated(self, truncation: Truncation, error: object, now: Now) -> None:
         partition = truncation.partition
-        if error is NOT_COPIED:
+        if error in (NOT_COPIED, START_PASSED):
             self.on_leadership(self._apply_deferred(partition, now), now)
             if partition in self._fetcher_of:
                 self._fetcher_of[partition].delay(partition, now)
