@@ -17,7 +17,7 @@ from rafka.core.log.formats.index import INDEX, TIME_INDEX
 from rafka.core.log.formats.producer_snapshot import SNAPSHOT, snapshot_of
 from rafka.core.log.recovery import recovery_point
 from rafka.core.log.state import LogState
-from rafka.core.script import Script
+from rafka.core.script import Script, until
 from rafka.core.types import NO_ANSWER, File, MonoNs, Now
 
 
@@ -35,10 +35,16 @@ def delete_before(log: LogState, offset: int, now: Now) -> Script[ErrorCode | No
         return None
     if offset > log.removable_offset:
         return ErrorCode.REQUEST_TIMED_OUT
-    refused = yield from _update(log, offset)
+    refused = yield from while_online(log, _update(log, offset))
     if refused is None:
         drop_segments(log, now)
     return refused
+
+
+def while_online(log: LogState, script: Script[ErrorCode | None]) -> Script[ErrorCode | None]:
+    """Run a script until the log goes offline. From then on the file names may belong to another log."""
+    refused = yield from until(lambda: log.is_offline, script)
+    return ErrorCode.KAFKA_STORAGE_ERROR if log.is_offline else refused
 
 
 def skip_to(log: LogState, offset: int) -> Script[bool]:

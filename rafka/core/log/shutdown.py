@@ -42,7 +42,7 @@ def close(log: LogState) -> Script[None]:
 def release(log: LogState) -> Script[None]:
     """Take the log offline and wait for its file operations, so that the directory can be opened again."""
     _retire(log)
-    while log.is_swapping or log.points.is_saving:
+    while log.is_swapping or log.points.is_saving or log.start_checkpoint.updates:
         yield SyncDir(log.directory)
     for segment in log.segments:
         if log.end_of(segment) >= log.written_offset:

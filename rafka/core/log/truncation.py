@@ -6,11 +6,9 @@ copies (`cut_files.py`). Source: Kafka's `UnifiedLog`.
 """
 
 from contextlib import suppress
-from typing import cast
 
 from rafka.core.effects import Sync, SyncDir, Truncate
 from rafka.core.errors import DISK_FULL, CorruptRecord, ErrorCode, StorageError
-from rafka.core.events import DiskEvent
 from rafka.core.log import cut_files, file_deletion, log_start
 from rafka.core.log.compaction import swap
 from rafka.core.log.directory import ensure, make
@@ -20,7 +18,6 @@ from rafka.core.log.formats.producer_snapshot import states_in
 from rafka.core.log.formats.txn_index import TXN_INDEX
 from rafka.core.log.producers import ProducerStateEntry
 from rafka.core.log.read import index_loader, offsets, search
-from rafka.core.log.read.segment_reader import Moved
 from rafka.core.log.recovery import recovery_point
 from rafka.core.log.recovery.producer_search import search_producers
 from rafka.core.log.segment import DERIVED_SUFFIXES, BatchLocation, file_name
@@ -49,7 +46,9 @@ def truncate_to(
     assert not log.in_flight
     log.is_truncating = True  # set before the first read, so that no other removal starts
     try:
-        return (yield from _while_online(log, _truncate_to(log, offset, copies, needs_copy=needs_copy)))
+        return (
+            yield from log_start.while_online(log, _truncate_to(log, offset, copies, needs_copy=needs_copy))
+        )
     finally:
         log.is_truncating = False
 
@@ -68,7 +67,9 @@ def restart_at(
     log.is_truncating = True
     retry_at, log.retry_at = log.retry_at, NEVER
     try:
-        refused = yield from _while_online(log, _restart(log, offset, copies, states_in(producers) or {}))
+        refused = yield from log_start.while_online(
+            log, _restart(log, offset, copies, states_in(producers) or {})
+        )
     except StorageError as error:
         return _go_offline(log, error)
     finally:
@@ -248,23 +249,6 @@ def _reset_cleaner_offset(log: LogState) -> Script[None]:
     log.first_dirty_offset = -1
     yield from file_deletion.remove(log, [CLEANED_UP_TO])
     ensure((yield SyncDir(log.directory)))
-
-
-def _while_online(log: LogState, script: Script[ErrorCode | None]) -> Script[ErrorCode | None]:
-    """Run a script until the log goes offline. From then on the file names may belong to another log."""
-    event: DiskEvent | None = None
-    while True:
-        try:
-            effect = next(script) if event is None else script.send(event)
-        except StopIteration as stop:
-            return cast("ErrorCode | None", stop.value)
-        except Moved:
-            assert log.is_offline, "only a shutdown changes a log during its truncation"
-            return ErrorCode.KAFKA_STORAGE_ERROR
-        if log.is_offline:
-            script.close()
-            return ErrorCode.KAFKA_STORAGE_ERROR
-        event = yield effect
 
 
 def _wait_for_segment_changes(log: LogState) -> Script[None]:

@@ -1,5 +1,6 @@
 """A log that copies another: batches as they are, gaps of compaction, restarts elsewhere, and epochs without records."""
 
+from itertools import count
 from random import Random
 
 import pytest
@@ -15,6 +16,7 @@ from rafka.core.replication.follower import FollowerState, TruncateTo
 from rafka.core.script import run
 from rafka.core.types import File, Uuid
 from rafka.sim.world.disk import SimDisk
+from tests.core.log.compaction.test_cleaner import history
 from tests.core.log.keyed import CODECS, Keyed
 from tests.core.log.test_log import World, small
 
@@ -168,6 +170,39 @@ def test_a_log_that_is_taken_away_while_it_is_cut_leaves_its_names_alone(cut, st
     assert not old.is_truncating
     assert world.values() == [b"x" * 150]
     assert not world.log.is_offline
+
+
+@pytest.mark.parametrize("work", ["trim", "compaction"])
+def test_work_that_outlasts_a_deleted_log_leaves_its_successor_alone(work) -> None:
+    for steps in count():
+        world = Keyed(small(file_delete_delay_ms=0))
+        history(world, rounds=4, keys=3)
+        world.clean()  # the next cleaning merges the small segments
+        world.elapse(1)
+        history(world, rounds=2, keys=3)
+        old = world.log
+        script = old.delete_before(old.log_end_offset, world.now) if work == "trim" else world.cleaning()
+        running = world.start(script)
+        for _ in range(steps):
+            world.step()
+        if running.finished:
+            break
+        world.collect()
+        slow, world.effects = world.effects, []
+        world.script(old.destroy())
+        world.log = Log(old.directory, world.out, world.config, (Uuid(b"another topic id"), 0))
+        world.script(world.log.recover())
+        # The operations on one file keep their order.
+        world.effects += [one for one in slow if one.file.endswith(".log")]
+        world.append((b"k", b"x"))
+        world.settle()
+        world.effects += [one for one in slow if not one.file.endswith(".log")]
+        world.settle()
+        assert running.finished
+        world.log = Log(old.directory, world.out, world.config, world.log.identity)
+        world.script(world.log.recover())
+        assert (world.log.log_start_offset, world.log.log_end_offset) == (0, 1), steps
+    assert steps > 3
 
 
 def test_a_write_that_comes_after_its_log_was_taken_away_leaves_nothing() -> None:

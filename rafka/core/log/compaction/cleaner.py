@@ -44,7 +44,7 @@ from rafka.core.record.batch import ENCRYPTED, HEADER_BYTES, Batch, Header, chec
 from rafka.core.record.compression import Codecs
 from rafka.core.record.encryption import DecryptionError, MissingKey
 from rafka.core.record.stream import CpuBudget, CpuSteps
-from rafka.core.script import Script, T
+from rafka.core.script import Script, T, until
 from rafka.core.shape import field, mutable, value
 from rafka.core.types import Buffer, File, WallMs
 
@@ -140,7 +140,8 @@ def clean(
     """
     found.log.erasure.is_rewriting = True
     try:
-        return (yield from _Cleaner(found, OffsetMap(map_bytes), codecs, wall_ms).run())
+        cleaner = _Cleaner(found, OffsetMap(map_bytes), codecs, wall_ms)
+        return (yield from until(lambda: found.log.is_offline, cleaner.run()))
     except CleaningAborted:
         return None
     except (CorruptRecord, DecryptionError, StorageError) as error:
