@@ -545,7 +545,8 @@ class ReplicatedRun(MultiHostRun):
             return
         first, *others = sound
         content = self._content(first.disk, state.key, start)
-        is_stuck = self._is_only_damaged(state)  # the followers end wherever they were when that happened
+        # The followers end wherever they were when that happened.
+        is_stuck = self._is_only_damaged(state) or self.ledger.is_unreadable(state.key)
         for host in others:
             own = self._content(host.disk, state.key, start)
             offsets = own.keys() & content.keys() if is_stuck else own.keys() | content.keys()

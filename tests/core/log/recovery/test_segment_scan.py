@@ -148,3 +148,18 @@ def test_a_producer_of_old_records_is_remembered_after_a_crash() -> None:
     world.log.producers.expire(WALL - DAY_MS)
     again = Header(build_batch([Record(b"k", b"v")], timestamp=0, **idempotent))
     assert world.log.producers.check(again) == Duplicate(0)
+
+
+def test_a_log_with_an_unreadable_chain_opens_once_that_is_removed():
+    """Only the chain tells synced batches from a torn tail, so recovery does not drop it by itself."""
+    world = Keyed()
+    for _ in range(3):
+        world.append((b"k", b"v" * 300))
+        world.settle()
+    chain = world.log.file(0, ".chain")
+    world.disk.inode(chain).bad.add(0)
+    world.crash()
+    assert world.log.is_offline
+    world.disk.perform(Unlink(chain))
+    world.crash()
+    assert world.read() == world.sent
