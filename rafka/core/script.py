@@ -66,17 +66,17 @@ class StartedScript(Generic[T]):
         return False
 
 
-def until(must_stop: Callable[[], bool], script: Script[T]) -> Script[T | None]:
-    """Run a script, but end it with None instead of its next step once `must_stop` holds."""
-    event: DiskEvent | None = None
+def until(must_stop: Callable[[], bool], script: Script[T], stopped: T | None = None) -> Script[T | None]:
+    """Run a script, but end it with `stopped` instead of its next step once `must_stop` holds."""
+    event: Any = None  # sending None starts the script
     try:
         while not must_stop():
             try:
-                effect = next(script) if event is None else script.send(event)
+                effect = script.send(event)
             except StopIteration as stop:
                 return cast("T", stop.value)
             event = yield effect
-        return None
+        return stopped
     finally:
         script.close()
 

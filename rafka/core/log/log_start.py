@@ -35,16 +35,11 @@ def delete_before(log: LogState, offset: int, now: Now) -> Script[ErrorCode | No
         return None
     if offset > log.removable_offset:
         return ErrorCode.REQUEST_TIMED_OUT
-    refused = yield from while_online(log, _update(log, offset))
+    # The file names of a log that is offline may belong to another one.
+    refused = yield from until(lambda: log.is_offline, _update(log, offset), ErrorCode.KAFKA_STORAGE_ERROR)
     if refused is None:
         drop_segments(log, now)
     return refused
-
-
-def while_online(log: LogState, script: Script[ErrorCode | None]) -> Script[ErrorCode | None]:
-    """Run a script until the log goes offline. From then on the file names may belong to another log."""
-    refused = yield from until(lambda: log.is_offline, script)
-    return ErrorCode.KAFKA_STORAGE_ERROR if log.is_offline else refused
 
 
 def skip_to(log: LogState, offset: int) -> Script[bool]:
@@ -103,15 +98,16 @@ def save_producers(log: LogState, offset: int) -> Script[None]:
     The snapshot may cover remaining batches too, since recovery applies those again. It covers no batch that a crash
     could lose: a retry of that batch would be acknowledged as a duplicate.
     """
-    first = log.segment_index(offset)
     # If all records are deleted, the next segment may start at `offset`, and recovery then drops the earlier ones.
     is_all = offset == log.durable_offset
-    base_offset = offset if is_all else log.segments[first].base_offset
-    if not is_all and first == 0:
-        return
-    if not is_all and log.points.snapshot[0] == base_offset:  # a link names it, so it stays as it is
-        ensure((yield Sync(log.file(base_offset, SNAPSHOT), NO_ANSWER)))
-        return
+    base_offset = offset
+    if not is_all:
+        if (first := log.segment_index(offset)) == 0:
+            return
+        base_offset = log.segments[first].base_offset
+        if log.points.snapshot[0] == base_offset:  # a link names it, so it stays as it is
+            ensure((yield Sync(log.file(base_offset, SNAPSHOT), NO_ANSWER)))
+            return
     states = log.producers.durable(max(offset, log.recoverable_offset()))
     if states:
         yield from replace(log.file(base_offset, SNAPSHOT), snapshot_of(states), log.attempt())

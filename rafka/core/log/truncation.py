@@ -23,7 +23,7 @@ from rafka.core.log.recovery.producer_search import search_producers
 from rafka.core.log.segment import DERIVED_SUFFIXES, BatchLocation, file_name
 from rafka.core.log.state import NEVER, LogState
 from rafka.core.record.batch import Header
-from rafka.core.script import Script
+from rafka.core.script import Script, until
 from rafka.core.types import NO_ANSWER, File
 
 NOT_COPIED = ErrorCode.REPLICA_NOT_AVAILABLE
@@ -46,9 +46,7 @@ def truncate_to(
     assert not log.in_flight
     log.is_truncating = True  # set before the first read, so that no other removal starts
     try:
-        return (
-            yield from log_start.while_online(log, _truncate_to(log, offset, copies, needs_copy=needs_copy))
-        )
+        return (yield from _while_online(log, _truncate_to(log, offset, copies, needs_copy=needs_copy)))
     finally:
         log.is_truncating = False
 
@@ -67,9 +65,7 @@ def restart_at(
     log.is_truncating = True
     retry_at, log.retry_at = log.retry_at, NEVER
     try:
-        refused = yield from log_start.while_online(
-            log, _restart(log, offset, copies, states_in(producers) or {})
-        )
+        refused = yield from _while_online(log, _restart(log, offset, copies, states_in(producers) or {}))
     except StorageError as error:
         return _go_offline(log, error)
     finally:
@@ -249,6 +245,11 @@ def _reset_cleaner_offset(log: LogState) -> Script[None]:
     log.first_dirty_offset = -1
     yield from file_deletion.remove(log, [CLEANED_UP_TO])
     ensure((yield SyncDir(log.directory)))
+
+
+def _while_online(log: LogState, script: Script[ErrorCode | None]) -> Script[ErrorCode | None]:
+    """Run a script until the log goes offline. From then on the file names may belong to another log."""
+    return until(lambda: log.is_offline, script, ErrorCode.KAFKA_STORAGE_ERROR)
 
 
 def _wait_for_segment_changes(log: LogState) -> Script[None]:
