@@ -10,6 +10,7 @@ SEEDS = [
     pytest.param(4400124, id="a chain follows a source that has replaced and deleted its last records"),
     pytest.param(4500384, id="a truncation to the log start leaves no lost transaction open"),
     pytest.param(4500716, id="a retention pass deletes the offset to which a reversal is truncating"),
+    pytest.param(4510297, id="the offsets that are looked up by name are those of a new topic"),
 ]
 
 

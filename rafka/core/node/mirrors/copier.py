@@ -81,6 +81,7 @@ class PartitionCopier:
     """The source's leader epoch in the last check; None after an interruption."""
     _parted: int = -1
     """The offset of a divergence that is not on record yet; -1 if none. A later answer may no longer show it."""
+    _is_parting_logged: bool = False
     _goal: tuple[int, int] | None = None
     """An end of the source that is not committed here yet, and when it was seen."""
 
@@ -167,10 +168,15 @@ class PartitionCopier:
         return False
 
     def out_of_range(self, start: int, end: int, now: Now) -> None:
-        """Take the source's start and end offsets, after it has refused the position."""
+        """Take the source's start and end offsets, after it has refused the position.
+
+        They were looked up by name and may be a new topic's, so they count once a fetch by id is answered.
+        """
         own_end = self.partition.log.log_end_offset
-        if end < max(own_end, self.source_start):
-            self.diverged(min(end, own_end), now)
+        if self._parted >= 0:
+            self.diverged(self._parted, now)
+        elif end < max(own_end, self.source_start):
+            self._parted, self.retry_at = min(end, own_end), 0
         elif start >= own_end and start > self.source_start:
             self.source_start, self.retry_at, self.problem = start, 0, ""
             self.wake(self)
@@ -195,11 +201,11 @@ class PartitionCopier:
     def diverged(self, offset: int, now: Now) -> None:
         """Report that the source no longer has the records from `offset` on. The recorded fact ends this copier."""
         log = self.partition.log
-        if self._parted < 0:
+        if not self._is_parting_logged:
             self.node.out.note(
                 "error", "mirror diverged", log=log.directory, offset=offset, end=log.log_end_offset
             )
-        self._parted = offset
+        self._parted, self._is_parting_logged = offset, True
         self.fail(f"the histories part at offset {offset}", now)
         self.reporter.report(self.partition, MirrorFact.DIVERGED, (offset, log.log_end_offset))
 
