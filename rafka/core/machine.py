@@ -182,6 +182,8 @@ class Outbox:
     last_token: int = 0
     cuts: int = 0
     """How often a log's start has risen or its end has fallen, which `moved` need not report."""
+    last_temporary: int = 0
+    """The number of the last temporary file. All logs share it, since a deleted one's write may come late."""
 
     def token(self, owner: Owner) -> Token:
         """Return a new token whose completion goes to `owner`."""

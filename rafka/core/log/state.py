@@ -229,7 +229,6 @@ class LogState:
         "has_directory": "Whether the directory exists durably.",
         "is_making_directory": "Whether its creation is in progress.",
         "has_durable_names": "Whether the directory entries that the previous process left were synced.",
-        "attempts": "The last number given to a temporary file.",
         "points": "Recovery points that are not saved yet.",
         "start_checkpoint": "The log start offset on disk.",
         "deletions": "Files that wait for file.delete.delay.ms; None until the first.",
@@ -300,7 +299,6 @@ class LogState:
         self.has_directory = False
         self.is_making_directory = False
         self.has_durable_names = False
-        self.attempts = 0
         self.points = RecoveryPoints()
         self.start_checkpoint = StartCheckpoint()
         self.deletions: FileDeletions | None = None
@@ -490,8 +488,8 @@ class LogState:
 
     def attempt(self) -> int:
         """Return a number that no other temporary file of this process has."""
-        self.attempts += 1
-        return self.attempts
+        self.out.last_temporary += 1
+        return self.out.last_temporary
 
     def hold_appends(self, *, is_held: bool) -> None:
         """Refuse appends as on a full disk, or accept them again; for example until a leader epoch is recorded."""

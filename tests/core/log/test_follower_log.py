@@ -205,6 +205,30 @@ def test_work_that_outlasts_a_deleted_log_leaves_its_successor_alone(work) -> No
     assert steps > 3
 
 
+def test_a_deleted_log_s_late_checkpoint_does_not_spoil_its_successor_s() -> None:
+    world = Keyed(LogConfig())
+    world.append(*[(b"k", b"x")] * 200)
+    world.settle()
+    old = world.log
+    world.start(old.delete_before(150, world.now))
+    world.collect()
+    while not any("log-start" in one.file for one in world.effects):
+        world.step()
+        world.collect()
+    slow, world.effects = world.effects, []
+    world.script(old.destroy())
+    world.log = Log(old.directory, world.out, world.config, (Uuid(b"another topic id"), 0))
+    world.script(world.log.recover())
+    world.append(*[(b"k", b"x")] * 5)
+    world.settle()
+    world.effects += slow
+    world.settle()
+    world.script(world.log.delete_before(3, world.now))
+    world.log = Log(old.directory, world.out, world.config, world.log.identity)
+    world.script(world.log.recover())
+    assert (world.log.log_start_offset, world.log.log_end_offset) == (3, 5)
+
+
 def test_a_write_that_comes_after_its_log_was_taken_away_leaves_nothing() -> None:
     """Simulation seed 21 of five nodes, profile storage: a slow disk, and a replica that left and came back."""
     world = World()
