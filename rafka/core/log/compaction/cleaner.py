@@ -145,7 +145,7 @@ def clean(
     except CleaningAborted:
         return None
     except (CorruptRecord, DecryptionError, StorageError) as error:
-        return None if found.log.is_offline else Uncleanable(error)
+        return Uncleanable(error)
     finally:
         found.log.erasure.is_rewriting = False
 
@@ -196,7 +196,7 @@ class _Cleaner:
         log.first_dirty_offset = end
         file, text = File(f"{log.directory}/{CLEANED_UP_TO}"), log_start_text(log.directory, end)
         yield from replace(file, text, log.attempt())
-        if log.first_dirty_offset != end and not log.is_offline:  # the log was truncated meanwhile
+        if log.first_dirty_offset != end:  # the log was truncated meanwhile
             ensure((yield Unlink(file)))
         return Cleaned(end, self._before, self._after)
 
@@ -272,7 +272,7 @@ class _Cleaner:
                 is_newest = end == self.log.log_end_offset and self.thinned is not None
                 yield from recovery_point.save_now(self.log, new, end, is_end=True, is_newest=is_newest)
         except (CleaningAborted, CorruptRecord, DecryptionError, StorageError):
-            if new.file.endswith(CLEANED) and not self.log.is_offline:
+            if new.file.endswith(CLEANED):
                 yield Unlink(new.file)  # if that fails, the next start removes it
             raise
         if not is_changed:

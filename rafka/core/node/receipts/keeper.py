@@ -16,7 +16,6 @@ from typing import Final, cast
 
 from rafka.core.config.log import RECEIPTS_HOLD, Hold
 from rafka.core.errors import CorruptRecord, ErrorCode, RafkaError, StorageError
-from rafka.core.events import DiskEvent
 from rafka.core.log.compaction.cleaner import survey
 from rafka.core.log.log import ON_LOOP_BYTES, HashedBatch, Log
 from rafka.core.log.state import NEVER
@@ -33,7 +32,7 @@ from rafka.core.receipts.tree import HashTree, TreeEntry
 from rafka.core.record.batch import Batch
 from rafka.core.record.compression import Codecs
 from rafka.core.replication.partition import Partition
-from rafka.core.script import Script, T, run
+from rafka.core.script import Script, T, run, until
 from rafka.core.shape import field, mutable, value
 from rafka.core.types import Now
 
@@ -437,14 +436,8 @@ class TreeKeeper:
 
 def guarded(log: Log, script: Script[T]) -> Script[T | RafkaError]:
     """Run a script, and return its failure as a result. It ends with its log, whose files may become another's."""
-    event: DiskEvent | None = None
-    while not log.is_offline:
-        try:
-            effect = next(script) if event is None else script.send(event)
-        except StopIteration as stop:
-            return cast("T", stop.value)
-        except (ProofRefusal, StorageError, CorruptRecord) as error:
-            return error
-        event = yield effect
-    script.close()
-    return ProofRefusal(ErrorCode.KAFKA_STORAGE_ERROR, "The log is offline.")
+    offline = ProofRefusal(ErrorCode.KAFKA_STORAGE_ERROR, "The log is offline.")
+    try:
+        return cast("T | RafkaError", (yield from until(lambda: log.is_offline, script, offline)))
+    except (ProofRefusal, StorageError, CorruptRecord) as error:
+        return error
