@@ -251,25 +251,25 @@ def reassign(
 
 def cancel(cluster: NetworkClient) -> Steps[list[Place]]:
     """Cancel all running reassignments and return their partitions."""
-    _, moving = yield from targets((yield from described(cluster)))
+    return list((yield from cancel_and_assess(cluster)))
+
+
+def cancel_and_assess(cluster: NetworkClient) -> Steps[dict[Place, bool]]:
+    """As `cancel`. Tell of each partition whether a new replica was in sync, while an original one was not."""
+    metadata = yield from described(cluster)
+    _, moving = yield from targets(metadata)
     if moving:
         fine = [ErrorCode.UNKNOWN_TOPIC_OR_PARTITION, ErrorCode.NO_REASSIGNMENT_IN_PROGRESS]
         yield from reassign(dict.fromkeys(moving), fine)
-    return list(moving)
-
-
-def weakened_by_cancelling(cluster: NetworkClient) -> Steps[list[Place]]:
-    """Return the moving partitions in which a new replica is in sync, and an original one is not."""
-    metadata = yield from described(cluster)
-    _, moving = yield from targets(metadata)
-    return [
+    weakened = {
         place
         for topic in metadata.topics
         for one in topic.partitions
         if (original := set(moving.get(place := (topic.name or "", one.partition_index), ())))
         and original - set(one.isr_nodes)
         and set(one.isr_nodes) - original
-    ]
+    }
+    return {place: place in weakened for place in moving}
 
 
 def elect() -> Steps[None]:

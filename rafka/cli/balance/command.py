@@ -199,12 +199,11 @@ def progress_text(work: "PlanExecutor", total: int, pace: "RateEstimate") -> str
 
 def cancel_moves(admin: "Admin", *, as_json: bool) -> None:
     """Cancel all ongoing reassignments and remove the throttle. Raises RafkaError."""
-    from rafka.balance.reassignments import cancel, weakened_by_cancelling
+    from rafka.balance.reassignments import cancel_and_assess
     from rafka.balance.throttle import release
 
-    weakened = admin.perform(weakened_by_cancelling, "listing reassignments")
-    places = admin.perform(cancel, "cancelling reassignments")
-    for topic, index in weakened:
+    places = admin.perform(cancel_and_assess, "cancelling reassignments")
+    for topic, index in filter(places.get, places):
         lost = "has lost a new replica that was in sync, while an old one is not"
         click.echo(f"warning: {topic}-{index} {lost}: `rafka health` tells whether it takes writes", err=True)
     admin.perform(release, "removing the throttle")
