@@ -9,8 +9,10 @@ from collections.abc import Collection, Iterable, Mapping
 
 from rafka.balance.layout import PlanBroker, PlanPartition
 from rafka.balance.planner import Move
-from rafka.client.errors import ClientError, Unsupported, check
+from rafka.client.errors import BrokerError, ClientError, Unsupported, check
 from rafka.client.network.network_client import NetworkClient
+from rafka.client.offsets import TopicPartition
+from rafka.client.reports.replication import eligible_leaders
 from rafka.client.script import RequestStep, Steps, call
 from rafka.core.api.alter_partition_reassignments_request import (
     AlterPartitionReassignmentsRequest,
@@ -232,6 +234,14 @@ def reassign(
 
     may_resize: False has the controller refuse a target with another number of replicas.
     """
+    for error in (yield from _alter(wanted, may_resize=may_resize)).values():
+        if error.code not in fine:
+            raise error
+
+
+def _alter(
+    wanted: Mapping[Place, ReplicaIds | None], *, may_resize: bool = True
+) -> Steps[dict[Place, BrokerError]]:
     topics: dict[str, ReassignableTopic] = {}
     for (name, index), replicas in wanted.items():
         one = ReassignablePartition(
@@ -243,33 +253,54 @@ def reassign(
     )
     answer = yield from call(request, AlterPartitionReassignmentsResponse)
     check(answer.error_code, "the moves", answer.error_message)
-    for topic in answer.responses:
-        for told in topic.partitions:
-            if told.error_code not in fine:
-                check(told.error_code, f"{topic.name}-{told.partition_index}", told.error_message)
+    return {
+        (topic.name, told.partition_index): BrokerError(
+            told.error_code, f"{topic.name}-{told.partition_index}", told.error_message
+        )
+        for topic in answer.responses
+        for told in topic.partitions
+        if told.error_code
+    }
+
+
+@value
+class Cancellation:
+    """weakened: the cancelled partitions that lose a complete replica, while an original one is not in sync."""
+
+    cancelled: list[Place]
+    weakened: list[Place]
+    refused: dict[Place, BrokerError]
 
 
 def cancel(cluster: NetworkClient) -> Steps[list[Place]]:
-    """Cancel all running reassignments and return their partitions."""
-    return list((yield from cancel_and_assess(cluster)))
+    """Cancel all running reassignments and return their partitions. Raises the first refusal."""
+    done = yield from cancel_each(cluster)
+    for error in done.refused.values():
+        raise error
+    return done.cancelled
 
 
-def cancel_and_assess(cluster: NetworkClient) -> Steps[dict[Place, bool]]:
-    """As `cancel`. Tell of each partition whether a new replica was in sync, while an original one was not."""
+def cancel_each(cluster: NetworkClient) -> Steps[Cancellation]:
+    """Cancel the running reassignments that can be cancelled."""
     metadata = yield from described(cluster)
     _, moving = yield from targets(metadata)
-    if moving:
-        fine = [ErrorCode.UNKNOWN_TOPIC_OR_PARTITION, ErrorCode.NO_REASSIGNMENT_IN_PROGRESS]
-        yield from reassign(dict.fromkeys(moving), fine)
-    weakened = {
-        place
+    in_sync = {
+        (topic.name or "", one.partition_index): set(one.isr_nodes)
         for topic in metadata.topics
         for one in topic.partitions
-        if (original := set(moving.get(place := (topic.name or "", one.partition_index), ())))
-        and original - set(one.isr_nodes)
-        and set(one.isr_nodes) - original
     }
-    return {place: place in weakened for place in moving}
+    short = [place for place in moving if place in in_sync and not in_sync[place].issuperset(moving[place])]
+    eligible = yield from eligible_leaders(sorted({topic for topic, _ in short}))
+    errors = (yield from _alter(dict.fromkeys(moving))) if moving else {}
+    weakened = [
+        place
+        for place in short
+        if place not in errors
+        and in_sync[place].union(eligible.get(TopicPartition(*place), ())).difference(moving[place])
+    ]
+    ended = ErrorCode.UNKNOWN_TOPIC_OR_PARTITION, ErrorCode.NO_REASSIGNMENT_IN_PROGRESS
+    refused = {place: error for place, error in errors.items() if error.code not in ended}
+    return Cancellation([place for place in moving if place not in errors], weakened, refused)
 
 
 def elect() -> Steps[None]:

@@ -199,15 +199,31 @@ def progress_text(work: "PlanExecutor", total: int, pace: "RateEstimate") -> str
 
 def cancel_moves(admin: "Admin", *, as_json: bool) -> None:
     """Cancel all ongoing reassignments and remove the throttle. Raises RafkaError."""
-    from rafka.balance.reassignments import cancel_and_assess
+    from rafka.balance.reassignments import cancel_each
     from rafka.balance.throttle import release
+    from rafka.core.errors import RafkaError
 
-    places = admin.perform(cancel_and_assess, "cancelling reassignments")
-    for topic, index in filter(places.get, places):
-        lost = "has lost a new replica that was in sync, while an old one is not"
-        click.echo(f"warning: {topic}-{index} {lost}: `rafka health` tells whether it takes writes", err=True)
-    admin.perform(release, "removing the throttle")
+    done = admin.perform(cancel_each, "cancelling reassignments")
+    for topic, index in done.weakened:
+        click.echo(
+            f"warning: {topic}-{index} has lost a complete new replica while an old one is not in sync, so some "
+            "records may have only one copy: `rafka health` tells whether it takes writes",
+            err=True,
+        )
+    if not done.refused:  # those moves go on
+        admin.perform(release, "removing the throttle")
     if as_json:
-        show_json({"cancelled": [{"topic": topic, "partition": index} for topic, index in places]})
+        lists = {"cancelled": done.cancelled, "weakened": done.weakened, "refused": list(done.refused)}
+        show_json(
+            {
+                key: [{"topic": topic, "partition": index} for topic, index in places]
+                for key, places in lists.items()
+                if places or key == "cancelled"
+            }
+        )
+    elif done.cancelled or done.refused:
+        click.echo(f"took back {len(done.cancelled)} moves")
     else:
-        click.echo(f"took back {len(places)} moves" if places else "nothing was under way")
+        click.echo("nothing was under way")
+    if done.refused:
+        raise RafkaError("these moves go on:\n" + "\n".join(map(str, done.refused.values())))

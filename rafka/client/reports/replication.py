@@ -69,7 +69,7 @@ def unhealthy_partitions(
                 suspects.append((place, one, replicas, lacks_racks))
     names = sorted({place.topic for place, *_ in suspects})
     configured = yield from min_in_sync(names if reads_settings else [])
-    eligible = yield from _eligible_leaders(names)
+    eligible = yield from eligible_leaders(names)
     found = []
     for place, one, replicas, lacks_racks in suspects:
         needed = min(configured.get(place.topic, 1), len(replicas))
@@ -112,7 +112,7 @@ def _problem(one: MetadataResponsePartition, enough: int, *, lacks_racks: bool) 
     return BELOW_MIN_RACKS if lacks_racks else UNDER_REPLICATED
 
 
-def _eligible_leaders(topics: Collection[str]) -> Steps[dict[TopicPartition, tuple[int, ...]]]:
+def eligible_leaders(topics: Collection[str]) -> Steps[dict[TopicPartition, tuple[int, ...]]]:
     """Return the eligible leader replicas (KIP-966) of the partitions that have any; none on an older broker."""
     found: dict[TopicPartition, tuple[int, ...]] = {}
     cursor: Cursor | None = None

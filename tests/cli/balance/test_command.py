@@ -23,7 +23,11 @@ from rafka.cli.terminal.progress import RateEstimate
 from rafka.client.blocking import Admin
 from rafka.client.errors import ClientError
 from rafka.core.api.alter_partition_reassignments_request import AlterPartitionReassignmentsRequest
-from rafka.core.api.alter_partition_reassignments_response import AlterPartitionReassignmentsResponse
+from rafka.core.api.alter_partition_reassignments_response import (
+    AlterPartitionReassignmentsResponse,
+    ReassignablePartitionResponse,
+    ReassignableTopicResponse,
+)
 from rafka.core.api.api_versions_request import ApiVersionsRequest
 from rafka.core.api.describe_cluster_response import DescribeClusterBroker, DescribeClusterResponse
 from rafka.core.api.describe_configs_response import (
@@ -36,6 +40,11 @@ from rafka.core.api.describe_log_dirs_response import (
     DescribeLogDirsResponse,
     DescribeLogDirsResult,
     DescribeLogDirsTopic,
+)
+from rafka.core.api.describe_topic_partitions_response import (
+    DescribeTopicPartitionsResponse,
+    DescribeTopicPartitionsResponsePartition,
+    DescribeTopicPartitionsResponseTopic,
 )
 from rafka.core.api.elect_leaders_response import ElectLeadersResponse
 from rafka.core.api.incremental_alter_configs_request import IncrementalAlterConfigsRequest
@@ -434,9 +443,22 @@ def test_cancelling_warns_where_a_new_replica_had_taken_an_old_ones_place_in_the
     ]
     scripted.answers["AlterPartitionReassignmentsRequest"] = AlterPartitionReassignmentsResponse()
     scripted.answers["IncrementalAlterConfigsRequest"] = IncrementalAlterConfigsResponse()
+    described = scripted.answers["DescribeTopicPartitionsRequest"] = DescribeTopicPartitionsResponse()
     run = in_process("balance", "--cancel", "--bootstrap", scripted.bootstrap)
     assert run.stdout == "took back 3 moves\n", run.stderr
     assert [line.split()[:2] for line in run.stderr.splitlines()] == [["warning:", "t-1"]]
+
+    eligible = DescribeTopicPartitionsResponsePartition(partition_index=2, eligible_leader_replicas=[3])
+    described.topics = [DescribeTopicPartitionsResponseTopic(name="t", partitions=[eligible])]
+    code = ErrorCode.INVALID_REPLICA_ASSIGNMENT
+    refusals = [ReassignablePartitionResponse(partition_index=index, error_code=code) for index in (0, 1)]
+    scripted.answers["AlterPartitionReassignmentsRequest"].responses = [
+        ReassignableTopicResponse(name="t", partitions=refusals)
+    ]
+    run = in_process("balance", "--cancel", "--json", "--bootstrap", scripted.bootstrap)
+    shown = {key: [one["partition"] for one in some] for key, some in json.loads(run.stdout).items()}
+    assert (run.returncode, shown) == (1, {"cancelled": [2], "weakened": [2], "refused": [0, 1]})
+    assert all(words in run.stderr for words in ("warning: t-2", "t-0", "t-1"))
 
 
 def test_brokers_whose_disks_are_cordoned_get_nothing(scripted) -> None:
