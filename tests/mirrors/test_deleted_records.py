@@ -9,7 +9,7 @@ from rafka.core.log.epochs import Epochs
 from rafka.core.metadata.mirrors.model import MirrorAction
 from rafka.core.node.mirrors.reports import FactReporter
 from rafka.core.node.quorum.restored_copy import RESTORED
-from tests.mirrors.pair import CODECS
+from tests.mirrors.pair import CODECS, sites
 from tests.mirrors.test_following import COMPACTED, FIRST, act, compact, mirrored
 
 pytestmark = pytest.mark.simulator
@@ -127,3 +127,41 @@ def test_a_divergence_stops_the_copying_before_it_is_on_record(monkeypatch):
         east.world.pass_time(3000)
         assert west.range("t") == (0, 3)
     west.until(lambda: "lost or replaced the offsets 2 to 2" in "".join(west.status().problems))
+
+
+def test_an_idle_source_that_has_records_again_is_reported_once():
+    east, west = mirrored()
+    backup = east.hosts[0].disk.copy()
+    east.admin("delete_records", {FIRST: 2})
+    west.until(lambda: starts(west) == [2])
+    restore(east, backup)
+    west.until(lambda: "the source has the offsets 0 to 1" in "".join(west.status().notices))
+    act(west, MirrorAction.PAUSE)
+    act(west, MirrorAction.RESUME)
+    assert not west.status().notices
+
+
+def test_a_deletion_that_ends_inside_the_first_uncopied_batch_is_reported():
+    east, west = mirrored()
+    act(west, MirrorAction.PAUSE)
+    east.write("t", b"deleted", b"deleted", b"kept")
+    east.admin("delete_records", {FIRST: 4})
+    act(west, MirrorAction.RESUME)
+    west.has("t", 5)
+    assert west.status().notices == ["t-0: the source deleted the offsets 2 to 3 before they were copied"]
+
+
+@pytest.mark.parametrize("nodes", [1, 3])
+def test_the_next_leader_of_an_empty_partition_reports_what_it_has_missed(nodes):
+    east, west = sites(1, nodes)
+    east.admin("create_topic", "t")
+    west.follow(east)
+    east.world.pass_time(3000)
+    act(west, MirrorAction.PAUSE)
+    west.leader("t").crash(power=False)
+    east.write("t", b"deleted", b"deleted")
+    east.admin("delete_records", {FIRST: east.write("t", b"kept")})
+    west.serve()
+    act(west, MirrorAction.RESUME)
+    west.has("t", 3)
+    assert west.status().notices == ["t-0: the source deleted the offsets 0 to 1 before they were copied"]

@@ -44,6 +44,7 @@ class PartitionCopier:
     source_start, source_end: the source's log start offset and high watermark, as last seen; the end is -1 at first.
     caught_up_ns: the last time at which the source had nothing that is not committed here.
     rewound_to: the end up to which a rewind has compared the histories; -1 if none has.
+    is_new: the log is yet to begin, so it misses nothing by starting where the source does.
     """
 
     node: NodeContext
@@ -53,6 +54,7 @@ class PartitionCopier:
     wake: Callable[["PartitionCopier"], None]
     caught_up_ns: int
     rewound_to: int = -1
+    is_new: bool = True
     leader_id: int = NO_NODE
     leader_epoch: int = NO_EPOCH
     source_start: int = 0
@@ -60,12 +62,12 @@ class PartitionCopier:
     problem: str = ""
     retry_at: int = 0
     appended_ns: int = 0
-    _is_new: bool = False
-    """Whether the log is yet to begin, so that it misses nothing by starting where the source does."""
     _whole_ns: int | None = None
     """A time after which the source has written all tombstones that this log lacks and needs; None if unknown."""
     _thinned_to: int = 0
     """The end of the offsets that have been reported for coming late."""
+    _revived_to: int = 0
+    """The end of the offsets that have been reported because the source has them again."""
     _is_trimming: bool = False
     _trim_at: int = 0
     _unread: memoryview | bytes = _NOTHING
@@ -88,7 +90,7 @@ class PartitionCopier:
     def __attrs_post_init__(self) -> None:
         log = self.partition.log
         log.epochs.truncate(log.log_end_offset)  # an epoch without records is this cluster's own
-        self._is_new = log.log_end_offset == 0
+        self.is_new = self.is_new and log.log_end_offset == 0
 
     # ---- fetching ------------------------------------------------------------------------------------
 
@@ -145,26 +147,32 @@ class PartitionCopier:
         if (continuing := self._checked(records, now)) is None:
             return
         records = continuing
-        if len(records) >= HEADER_BYTES and not self._is_revival_recorded(data.log_start_offset, asked, now):
+        if len(records) < HEADER_BYTES:
+            if asked > self._revived_to:
+                self._is_revival_recorded(data.log_start_offset, asked)
+        elif not self._is_revival_recorded(data.log_start_offset, asked):
+            self.retry_at = now.mono + BACKOFF_NS
             return
         self.problem = ""
-        self._is_new = self._is_new and asked > self._end
+        self.is_new = self.is_new and asked > self._end
         self._awaited = self._end
         if len(records) >= HEADER_BYTES:
             self._unread = memoryview(records)
             self._skip_to = min(asked, size_at(records, 0)[0])
+            if self._skip_to <= self._end < asked and not self.is_new:  # the source starts inside this batch
+                self._is_loss_recorded(self._end, asked)
         elif data.high_watermark == asked:
             self._skip_to = asked
 
-    def _is_revival_recorded(self, start: int, asked: int, now: Now) -> bool:
-        """Whether a fetch at `asked` has left no records of the source unchecked, or the metadata says so."""
+    def _is_revival_recorded(self, start: int, asked: int) -> bool:
+        """Report the source's records that a fetch at `asked` has left unchecked; False until that is on record."""
         partition = self.partition
         if not 0 <= start < asked <= max(partition.log.log_start_offset, self.source_start):
             return True
+        self._revived_to = asked
         if fact(self.node.image, partition.topic, partition.index, MirrorFact.REVIVED)[1:] == (asked,):
             return True
         self.reporter.report(partition, MirrorFact.REVIVED, (start, asked))
-        self.retry_at = now.mono + BACKOFF_NS
         return False
 
     def out_of_range(self, start: int, end: int, now: Now) -> None:
@@ -334,7 +342,7 @@ class PartitionCopier:
         if batches:
             self._notice_thinning(batches, now)
             self._append(batches, now)
-            self._is_new = False
+            self.is_new = False
         return share
 
     def _may_follow(self, header: Header, end: int, epoch: int, now: Now) -> bool:
@@ -391,17 +399,17 @@ class PartitionCopier:
     def _skip(self, now: Now) -> None:
         """Move the log's end towards the source's start, once the loss is on record."""
         log, end = self.partition.log, self._end
-        if not self._is_new and not self._is_loss_recorded(end, self.source_start):
+        if not self.is_new and not self._is_loss_recorded(end, self.source_start):
             return
         if log.log_start_offset < end and log.transactions is not None and log.transactions.open:
             return  # the marker would show their records as committed
         offset = min(self._skip_to - 1, end + RELATIVE_OFFSET_MAX)
-        level, name = ("info", "mirror begins") if self._is_new else ("error", "mirror skipped records")
+        level, name = ("info", "mirror begins") if self.is_new else ("error", "mirror skipped records")
         self.node.out.note(level, name, log=log.directory, offset=offset + 1, after=end)
         marker = memoryview(build_marker(PRODUCER_RESET, now.wall))
         patch(marker, offset, max(log.epochs.latest, 0))
         self._append([(marker, Header(marker))], now)
-        self._is_new = self._is_new and self._end < self._skip_to
+        self.is_new = self.is_new and self._end < self._skip_to
 
     def _is_loss_recorded(self, start: int, end: int) -> bool:
         """Report that some offsets were never copied, and return whether the metadata has their start."""

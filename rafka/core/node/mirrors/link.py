@@ -40,6 +40,8 @@ class MirrorLink:
         self._handovers: dict[Partition, Handover] = {}
         self._rewinds: dict[TopicIdPartition, int] = {}
         """The offset of each partition's last rewind under this leader."""
+        self._begun: set[TopicIdPartition] | None = None
+        """The partitions that an earlier copier may have followed, on any broker; None before the first image."""
         self._fetchers: dict[Address, SourceFetcher] = {}
         self._busy: dict[PartitionCopier, None] = {}
         """The copiers that have work besides fetching."""
@@ -59,6 +61,8 @@ class MirrorLink:
         """Forget a partition whose leader has changed."""
         self._handovers.pop(partition, None)
         if (copier := self.copiers.pop(partition, None)) is not None:
+            if self._begun is not None and not copier.is_new:
+                self._begun.add((partition.topic_id, partition.index))
             for fetcher in self._fetchers.values():
                 fetcher.copiers.pop((copier.source_id, partition.index), None)
 
@@ -93,6 +97,14 @@ class MirrorLink:
             metadata, groups = TopicRounds(node, self.source), GroupRounds(node, self.source, self._placed)
             self.rounds = metadata, groups, ErasureRounds(node, self.source)
         topics = topics_of(image, mirror.name, MIRRORING, STOPPING)
+        self._begun = {
+            (topic.topic_id, one.index)
+            for topic in topics
+            for one in topic.partitions
+            if self._begun is None
+            or (topic.topic_id, one.index) in self._begun
+            or one.leader not in (image.node_id, NO_NODE)
+        }
         copiers, handovers, self.copiers, self._handovers = self.copiers, self._handovers, {}, {}
         for topic in topics:
             for partition in (node.partitions.by_id(topic.topic_id) or {}).values():
@@ -119,11 +131,13 @@ class MirrorLink:
         now: Now,
     ) -> None:
         image, name, index = self.node.image, topic.name, partition.index
+        assert self._begun is not None
         is_stopping = image.own_config(name)[MIRROR_STATE] == STOPPING
         if is_stopping and fact(image, name, index, MirrorFact.CUT):
             return
         if rewind := fact(image, name, index, MirrorFact.REWIND):
             self._rewinds[topic.topic_id, index] = rewind[0]
+            self._begun.discard((topic.topic_id, index))
         if is_stopping or rewind:
             if handover is None or handover.leader_epoch != partition.leader_epoch:
                 handover = Handover(self.node, partition, self._reporter, partition.leader_epoch)
@@ -131,7 +145,14 @@ class MirrorLink:
         elif not fact(image, name, index, MirrorFact.DIVERGED):
             rewound_to = self._rewinds.get((topic.topic_id, index), -1)
             self.copiers[partition] = copier or PartitionCopier(
-                self.node, partition, source_id(image, name), self._reporter, self._wake, now.mono, rewound_to
+                self.node,
+                partition,
+                source_id(image, name),
+                self._reporter,
+                self._wake,
+                now.mono,
+                rewound_to,
+                is_new=(topic.topic_id, index) not in self._begun,
             )
 
     # ---- the source's metadata -----------------------------------------------------------------------

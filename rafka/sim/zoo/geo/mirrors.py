@@ -116,9 +116,9 @@ def _stays_behind_an_empty_source(plant: Plant) -> None:
 )
 def _skips_silently(plant: Plant) -> None:
     def skip(original: Any, copier: PartitionCopier, now: Any) -> None:
-        if not copier._is_new:
+        if not copier.is_new:
             plant.hit()
-        copier._is_new = True
+        copier.is_new = True
         original(copier, now)
 
     plant.patch(PartitionCopier, "_skip", skip)
