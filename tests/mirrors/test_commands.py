@@ -98,6 +98,21 @@ def test_a_consumer_goes_on_across_a_failover_and_back(operators, tmp_path):
     assert "only-the-brokers-know" not in east.said + west.said
 
 
+def test_a_failback_does_not_give_up_records_that_only_the_former_source_has_deleted(operators):
+    east, west = operators
+    for value in "abc":
+        east.broker.produce("orders", value)
+    west("mirror", "create", "dr", "--from-config", east.path)
+    west("mirror", "promote", "dr", "--from-config", east.path)
+    east("topic", "config", "orders", "--set", "read.only=false")
+    east("topic", "trim", "orders", "--keep", "1")
+    east("mirror", "reverse", "dr", "--from-config", west.path)
+    for command in ("verify", "promote"):
+        refusal = east("mirror", command, "dr", "--from-config", west.path, code=1).stderr
+        assert "the source has the offsets 0 to 1, which are deleted here" in refusal
+    east("mirror", "promote", "dr", "--from-config", west.path, "--force")
+
+
 def test_a_refused_login_is_shown_and_acls_follow_once_it_is_mended(operators, tmp_path):
     east, west = operators
     wrong = east.broker.client_settings() | {"sasl.password": "not-this-one"}

@@ -4,10 +4,11 @@ import pytest
 
 from rafka.cli.mirror.output import show_stopped
 from rafka.client.mirrors.failover import fail_over, promote
+from rafka.client.mirrors.starts import before_starts
 from rafka.client.mirrors.verify import verify
 from rafka.core.metadata.mirrors.model import MirrorAction
 from rafka.core.node.mirrors.source import SourceCluster
-from tests.mirrors.pair import CODECS, sites
+from tests.mirrors.pair import CODECS, WALL_MS, sites
 from tests.mirrors.test_following import COMPACTED, FIRST, act, differences, mirrored
 from tests.mirrors.test_reversal import follow_back
 
@@ -149,3 +150,24 @@ def test_verify_accepts_a_topic_that_a_reversal_has_copied_anew():
     follow_back(east, west)
     east.has("t", west.write("t", b"new") + 1)
     assert failing(west, east) == []
+    west.admin("create_topic", "later")
+    east.has("later", west.write("later", b"new") + 1)
+    east.drive(promote("m"), west)
+    assert failing(west, east) == []
+
+
+@pytest.mark.parametrize("policy", ["delete", "compact,delete"])
+def test_records_before_the_mirror_s_start_count_until_they_expire(policy):
+    east, west = sites(1, 1)
+    week_ms = 7 * 86_400_000
+    configs = {"cleanup.policy": policy, "retention.ms": str(week_ms)}
+    east.admin("create_topic", "t", configs=configs)
+    for at in range(3):
+        east.write("t", (b"%d" % at, b"value"), timestamp_ms=at)
+    west.follow(east)
+    west.has("t", 3)
+    west.drive(fail_over("m"))
+    east.admin("delete_records", {FIRST: 2})
+    follow_back(east, west)
+    found = [east.drive(before_starts("m", (), WALL_MS + week_ms + at), west) for at in range(4)]
+    assert found == [{FIRST: range(2)}, {FIRST: range(1, 2)}, {}, {}]

@@ -1,5 +1,6 @@
 """`rafka mirror`: topics that follow another cluster."""
 
+import time
 from collections.abc import Iterable
 
 import click
@@ -10,7 +11,7 @@ from rafka.cli.mirror.source import MirrorClusters, OtherCluster, clusters_of, s
 from rafka.cli.options import F, Seconds, read_pairs, with_broker
 from rafka.cli.terminal.output import show_json, show_listing
 from rafka.client.mirrors import failover as moves
-from rafka.client.mirrors import rewind
+from rafka.client.mirrors import rewind, starts
 from rafka.client.mirrors.procedure import MirrorProcedure, MirrorSide, Patience, at, status_of
 from rafka.client.mirrors.status import MirrorStatus, alter_mirror, describe_mirrors
 from rafka.client.mirrors.verify import verify as compare
@@ -280,7 +281,11 @@ def delete(*, name: str, has_topics: bool, bootstrap: str, as_json: bool) -> Non
     metavar="SECONDS",
     help="How long the topics of Apache Kafka must take no writes.",
 )
-@click.option("--force", is_flag=True, help="Promote even if the source's topics are read-only already.")
+@click.option(
+    "--force",
+    is_flag=True,
+    help="Promote even if the source's topics are read-only already, or have records that are deleted here.",
+)
 @click.option(
     "--listed-groups",
     is_flag=True,
@@ -308,6 +313,7 @@ def promote(  # noqa: PLR0913 – the options of a command
         find_source(clusters, name)
         if not force:
             clusters.run(moves.need_unfrozen(name, topics))
+            clusters.run(starts.need_same_starts(name, topics, int(time.time() * 1000)), timeout)
         procedure = moves.promote(name, topics, int(still_for * 1000), needs_all_groups=not listed_groups)
         done = clusters.run(procedure, timeout + still_for)
     show_stopped(name, done.topics, {"source_is_read_only": done.is_fenced}, as_json=as_json)
@@ -389,6 +395,13 @@ def verify(
     with clusters_of(bootstrap, source) as clusters:
         find_source(clusters, name)
         found = clusters.run(compare(name, topics, Compression()))
+        early = clusters.run(starts.before_starts(name, topics, int(time.time() * 1000)))
+    found = [
+        evolve(one, offset=early[one.place].start, difference=starts.missing_text(early[one.place]))
+        if one.place in early and not one.difference
+        else one
+        for one in found
+    ]
     found = [
         evolve(one, offset=one.left_behind.start, difference=_left_behind(one.left_behind))
         if one.left_behind and not one.difference

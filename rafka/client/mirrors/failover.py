@@ -33,6 +33,7 @@ from rafka.core.metadata.mirrors.model import GROUPS_UNSURE, MirrorAction, Mirro
 from rafka.core.shape import value
 
 TARGET, SOURCE = MirrorSide.TARGET, MirrorSide.SOURCE
+REPLACED = "the source has another topic"
 SourceEnds = dict[TopicPartition, int]
 """By this cluster's names."""
 
@@ -97,7 +98,7 @@ def orphans(status: MirrorStatus, topics: Sequence[MirrorTopicStatus]) -> Mirror
     names = {one.name.removeprefix(prefix): one for one in topics}
     found = yield from at(SOURCE, existing_topics, list(names))
     return {
-        one.name: "the source has another topic" if name in found else "the source has deleted the topic"
+        one.name: REPLACED if name in found else "the source has deleted the topic"
         for name, one in names.items()
         if name not in found or found[name].topic_id != one.source_topic_id
     }

@@ -8,7 +8,7 @@ from collections import deque
 from collections.abc import Mapping, Sequence
 
 from rafka.client.batches.fetch import FetchedBatch
-from rafka.client.mirrors.failover import chosen, need_source, orphans
+from rafka.client.mirrors.failover import REPLACED, chosen, need_source, orphans
 from rafka.client.mirrors.procedure import (
     READ_COMMITTED,
     MirrorProcedure,
@@ -29,7 +29,6 @@ from rafka.core.config.topic import MIRROR_SOURCE, MIRROR_STATE, MIRRORING, STOP
 from rafka.core.metadata.mirrors.model import Mirror
 from rafka.core.record.compression import Codecs
 from rafka.core.shape import field, mutable, value
-from rafka.core.types import Uuid
 
 TARGET, SOURCE = MirrorSide.TARGET, MirrorSide.SOURCE
 _ONLY = {TARGET: "only the mirror has it", SOURCE: "only the source has it"}
@@ -83,11 +82,10 @@ def verify(name: str, topics: Sequence[str], codecs: Codecs) -> MirrorProcedure[
     yield from need_source(status)
     found: list[PartitionComparison] = []
     gone = yield from orphans(status, chosen(status, topics))
-    for one in (
-        yield from _copied_back([one for one in chosen(status, topics, STOPPED) if one.name in gone])
-    ):
+    replaced = [one.name for one in chosen(status, topics, STOPPED) if gone.get(one.name) == REPLACED]
+    for one in () if status.settings.get(TOPIC_PREFIX) else (yield from _copied_back(replaced)):
         del gone[one]
-    failovers: dict[Uuid, int] = {}
+    failovers: dict[str, int] = {}
     for topic in chosen(status, topics):
         if topic.name in gone:
             found.append(PartitionComparison(TopicPartition(topic.name, 0), 0, 0, 0, gone[topic.name]))
@@ -104,12 +102,11 @@ def verify(name: str, topics: Sequence[str], codecs: Codecs) -> MirrorProcedure[
     return found
 
 
-def _copied_back(topics: Sequence[MirrorTopicStatus]) -> MirrorProcedure[list[str]]:
-    """Return the names of those topics that the source has copied anew from this cluster, and follows."""
-    own = {one.name: {MIRROR_SOURCE: one.topic_id.hex(), MIRROR_STATE: MIRRORING} for one in topics}
-    names = list((yield from at(SOURCE, existing_topics, list(own)))) if own else []
-    settings = (yield from at(SOURCE, settings_of, names, [MIRROR_SOURCE, MIRROR_STATE])) if names else {}
-    return [one for one in names if settings[one] == own[one]]
+def _copied_back(names: list[str]) -> MirrorProcedure[list[str]]:
+    """Return those of the source's topics that it has copied from this cluster's of the same name."""
+    own = (yield from at(TARGET, existing_topics, names)) if names else {}
+    settings = (yield from at(SOURCE, settings_of, own, [MIRROR_SOURCE])) if own else {}
+    return [name for name, one in own.items() if settings[name].get(MIRROR_SOURCE) == one.topic_id.hex()]
 
 
 def _topics_left_behind(status: MirrorStatus) -> MirrorProcedure[list[PartitionComparison]]:
@@ -120,9 +117,11 @@ def _topics_left_behind(status: MirrorStatus) -> MirrorProcedure[list[PartitionC
     if not (names := [one for one in listed if mirror.selects_topic(one) and mirror.prefix + one not in own]):
         return []
     settings = yield from at(SOURCE, settings_of, names, [MIRROR_STATE])
-    names = [
-        one for one in names if settings[one].get(MIRROR_STATE) != MIRRORING
-    ]  # those are written elsewhere
+    copies = {one for one in names if settings[one].get(MIRROR_STATE) == MIRRORING}
+    copies.update(
+        (yield from _copied_back([one for one in names if settings[one].get(MIRROR_STATE) == STOPPED]))
+    )
+    names = [one for one in names if one not in copies]
     starts = yield from at(SOURCE, offsets_of, names, EARLIEST)
     ends = yield from at(SOURCE, offsets_of, names)
     return [
@@ -135,7 +134,7 @@ def _topics_left_behind(status: MirrorStatus) -> MirrorProcedure[list[PartitionC
 
 
 def _compare_topic(
-    topic: MirrorTopicStatus, source: str, codecs: Codecs, failovers: dict[Uuid, int]
+    topic: MirrorTopicStatus, source: str, codecs: Codecs, failovers: dict[str, int]
 ) -> MirrorProcedure[list[PartitionComparison]]:
     names, starts, ends, settings = {TARGET: topic.name, SOURCE: source}, {}, {}, {}
     keys = ["cleanup.policy", MIRROR_SOURCE, MIRROR_STATE]
@@ -180,7 +179,7 @@ def _compare_topic(
 
 
 def _is_reversed(
-    topic: MirrorTopicStatus, theirs: Mapping[str, str], failovers: dict[Uuid, int]
+    topic: MirrorTopicStatus, theirs: Mapping[str, str], failovers: dict[str, int]
 ) -> MirrorProcedure[bool]:
     """Whether the source has followed a topic since its last failover.
 
@@ -192,8 +191,8 @@ def _is_reversed(
         return True
     if not failovers:
         for mirror in (yield from at(SOURCE, describe_mirrors)):
-            failovers.update((one.topic_id, one.failover_epoch) for one in chosen(mirror, (), STOPPED))
-    return failovers.setdefault(topic.source_topic_id, -1) > topic.failover_epoch
+            failovers.update((one.name, one.failover_epoch) for one in chosen(mirror, (), STOPPED))
+    return failovers.setdefault(topic.name, -1) > topic.failover_epoch
 
 
 def unconfirmed_offsets(
