@@ -106,6 +106,14 @@ def test_a_compiled_class_has_no_field_that_its_source_has_no_slot_for():
     subprocess.run([sys.executable, "-c", code], env=pure, input=json.dumps(fields), text=True, check=True)
 
 
+def test_no_compiled_class_keeps_its_dict_in_the_place_of_its_weak_references():
+    """The garbage collector would crash on an instance."""
+    modules = map(import_module, FINDER.modules)
+    classes = {one for module in modules for one in vars(module).values() if isinstance(one, type)}
+    assert any(issubclass(one, Exception) for one in classes)
+    assert [one for one in classes if one.__dictoffset__ == one.__weakrefoffset__ > 0] == []
+
+
 def test_the_recording_of_a_compiled_broker_replays_from_a_snapshot():
     words = "run --listen 127.0.0.1:0 --record flight --record-bytes 2000000 --set group.initial.rebalance.delay.ms=0"
     lines = "".join(f"{number:01000}\n" for number in range(800))

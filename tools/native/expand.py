@@ -5,6 +5,7 @@
     NAME = constant             Final, which makes it a C variable; likewise `A, B = 0, 1` and `A, B = range(2)`
     STRUCT.pack(a, b)           a C function for that format (`structs.py`)
     class without subclasses    final, which makes its methods direct calls
+    class A(SomeError)          an ordinary class, since mypyc would put its `__dict__` over the base's weak references
     x in (*a, *b)               the same with a call around the tuple, since mypyc crashes on it
     except A as e, B as e       a name for each, since mypyc would check every `e` against A
 
@@ -200,7 +201,7 @@ def _mark_class(cls: ast.ClassDef, subclassed: set[str], lines: list[str]) -> No
     above = min(one.lineno for one in [cls, *cls.decorator_list]) - 1
     if cls.name in INTERPRETED_BASES:
         _fill(above, f"@{SUPPORT}.mypyc_attr(allow_interpreted_subclasses=True)", lines)
-    elif "Protocol" in bases:
+    elif "Protocol" in bases or any(one.endswith("Error") for one in bases):
         _fill(above, f"@{SUPPORT}.mypyc_attr(native_class=False)", lines)
     elif cls.name not in subclassed:
         _fill(above, f"@{SUPPORT}.final", lines)
