@@ -25,6 +25,8 @@ class PeerAddresses:
     votes: dict[Token, tuple[Address, bool]] = field(factory=dict)
     """The address of each unanswered request for a vote, and whether it is a guess."""
     moves: Moves = field(factory=dict)
+    taken: set[Address] = field(factory=set)
+    """The addresses at which another node than the expected voter has last answered a request for a vote."""
 
     def begin(self, moves: Moves, voters: VoterSet, out: Outbox) -> None:
         """Take the stored moves. Remove their file once the voter set has caught up with it."""
@@ -59,7 +61,10 @@ class PeerAddresses:
                 self.learned[node_id] = address
             return [] if error in (ErrorCode.NONE, ErrorCode.FENCED_LEADER_EPOCH) else None
         if error not in (None, ErrorCode.INVALID_VOTER_KEY, ErrorCode.INCONSISTENT_CLUSTER_ID):
+            self.taken -= {address}
             return []
+        if address is not None and error is not None:
+            self.taken.add(address)
         self.learned.pop(node_id, None)  # the peer may have moved: use the voter set again
         return [] if address is None else self.elsewhere(address, voters, is_taken=error is not None)
 
@@ -67,10 +72,12 @@ class PeerAddresses:
         """Return the bootstrap servers that may be a voter which was not found at `tried`.
 
         is_taken: another node has answered there, so the voters may have exchanged their addresses. Otherwise those of
-        the other voters are left out, and a voter that is only down causes no further request.
+        the other voters are left out unless `taken`, so a voter that is only down causes no further request.
         """
         others = [] if is_taken else [self.of(one, voters) for one in voters.voters]
-        return [one for one in self.config.bootstrap if one != tried and one not in others]
+        return [
+            one for one in self.config.bootstrap if one != tried and (one in self.taken or one not in others)
+        ]
 
 
 def _stored(node_id: int, voters: VoterSet) -> Address | None:
