@@ -6,6 +6,9 @@ import confluent_kafka
 import pytest
 
 from rafka import testing
+from rafka.cli.mirror.source import clusters_of
+from rafka.cli.network.errors import Unavailable
+from rafka.client.mirrors.procedure import MirrorSide, at
 from rafka.core.config.properties import write_properties
 from tests.cli.command import CommandLine, in_process
 from tests.clients.support import until
@@ -98,7 +101,8 @@ def test_a_consumer_goes_on_across_a_failover_and_back(operators, tmp_path):
     assert "only-the-brokers-know" not in east.said + west.said
 
 
-def test_a_failback_does_not_give_up_records_that_only_the_former_source_has_deleted(operators):
+@pytest.mark.parametrize("remedy", ["give them up", "copy them"])
+def test_a_failback_does_not_give_up_records_that_only_the_former_source_has_deleted(operators, remedy):
     east, west = operators
     for value in "abc":
         east.broker.produce("orders", value)
@@ -110,7 +114,31 @@ def test_a_failback_does_not_give_up_records_that_only_the_former_source_has_del
     for command in ("verify", "promote"):
         refusal = east("mirror", command, "dr", "--from-config", west.path, code=1).stderr
         assert "the source has the offsets 0 to 1, which are deleted here" in refusal
-    east("mirror", "promote", "dr", "--from-config", west.path, "--force")
+    if remedy == "give them up":
+        east("mirror", "promote", "dr", "--from-config", west.path, "--force")
+        refusal = west("mirror", "reverse", "dr", "--from-config", east.path, code=1).stderr
+        assert "orders-0 (offsets 0 to 1)" in refusal
+        west("mirror", "reverse", "dr", "--from-config", east.path, "--force")
+        return
+    east("topic", "delete", "orders")
+    assert (
+        "does not follow orders" in east("mirror", "promote", "dr", "--from-config", west.path, code=1).stderr
+    )
+    east("mirror", "reverse", "dr", "--from-config", west.path)
+    east("mirror", "promote", "dr", "--from-config", west.path)
+    assert east.consume(3) == [b"a", b"b", b"c"]
+
+
+def test_the_timeout_also_ends_the_retries_of_a_step():
+    attempts = []
+
+    def script(topology):
+        attempts.append(topology)
+        assert len(attempts) == 1
+        raise Unavailable("no leader")
+
+    with testing.broker() as broker, clusters_of(broker.bootstrap) as clusters, pytest.raises(Unavailable):
+        clusters.run(at(MirrorSide.TARGET, script), timeout_s=0)
 
 
 def test_a_refused_login_is_shown_and_acls_follow_once_it_is_mended(operators, tmp_path):

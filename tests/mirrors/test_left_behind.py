@@ -4,7 +4,7 @@ import pytest
 
 from rafka.cli.mirror.output import show_stopped
 from rafka.client.mirrors.failover import fail_over, promote
-from rafka.client.mirrors.starts import before_starts
+from rafka.client.mirrors.omissions import before_starts
 from rafka.client.mirrors.verify import verify
 from rafka.core.metadata.mirrors.model import MirrorAction
 from rafka.core.node.mirrors.source import SourceCluster

@@ -11,7 +11,7 @@ from rafka.cli.mirror.source import MirrorClusters, OtherCluster, clusters_of, s
 from rafka.cli.options import F, Seconds, read_pairs, with_broker
 from rafka.cli.terminal.output import show_json, show_listing
 from rafka.client.mirrors import failover as moves
-from rafka.client.mirrors import rewind, starts
+from rafka.client.mirrors import omissions, rewind
 from rafka.client.mirrors.procedure import MirrorProcedure, MirrorSide, Patience, at, status_of
 from rafka.client.mirrors.status import MirrorStatus, alter_mirror, describe_mirrors
 from rafka.client.mirrors.verify import verify as compare
@@ -284,7 +284,7 @@ def delete(*, name: str, has_topics: bool, bootstrap: str, as_json: bool) -> Non
 @click.option(
     "--force",
     is_flag=True,
-    help="Promote even if the source's topics are read-only already, or have records that are deleted here.",
+    help="Promote even if the source's topics are read-only already, or it has records that will not be copied.",
 )
 @click.option(
     "--listed-groups",
@@ -312,8 +312,8 @@ def promote(  # noqa: PLR0913 – the options of a command
     with clusters_of(bootstrap, source) as clusters:
         find_source(clusters, name)
         if not force:
-            clusters.run(moves.need_unfrozen(name, topics))
-            clusters.run(starts.need_same_starts(name, topics, int(time.time() * 1000)), timeout)
+            clusters.run(moves.need_unfrozen(name, topics), timeout)
+            clusters.run(omissions.need_whole_copy(name, topics, int(time.time() * 1000)), timeout)
         procedure = moves.promote(name, topics, int(still_for * 1000), needs_all_groups=not listed_groups)
         done = clusters.run(procedure, timeout + still_for)
     show_stopped(name, done.topics, {"source_is_read_only": done.is_fenced}, as_json=as_json)
@@ -357,15 +357,19 @@ def failover(*, name: str, topics: tuple[str, ...], timeout: float, bootstrap: s
 @with_topics
 @with_source
 @with_mirror_settings
+@click.option(
+    "--force", is_flag=True, help="Also delete the unexpired records that the other cluster has deleted."
+)
 @with_timeout
 @with_broker
-def reverse(
+def reverse(  # noqa: PLR0913 – the options of a command
     *,
     name: str,
     topics: tuple[str, ...],
     source: OtherCluster,
     rate: str | None,
     pairs: tuple[str, ...],
+    force: bool,
     timeout: float,
     bootstrap: str,
     as_json: bool,
@@ -376,6 +380,8 @@ def reverse(
     """
     settings = source_settings(source) | _settings(rate, pairs)
     with clusters_of(bootstrap, source) as clusters:
+        if not force:
+            clusters.run(omissions.need_no_earlier_records(name, topics, int(time.time() * 1000)), timeout)
         done = clusters.run(rewind.reverse(name, settings, topics, Compression()), timeout)
     show_rewound(name, done, as_json=as_json)
 
@@ -395,9 +401,9 @@ def verify(
     with clusters_of(bootstrap, source) as clusters:
         find_source(clusters, name)
         found = clusters.run(compare(name, topics, Compression()))
-        early = clusters.run(starts.before_starts(name, topics, int(time.time() * 1000)))
+        early = clusters.run(omissions.before_starts(name, topics, int(time.time() * 1000)))
     found = [
-        evolve(one, offset=early[one.place].start, difference=starts.missing_text(early[one.place]))
+        evolve(one, offset=early[one.place].start, difference=omissions.missing_text(early[one.place]))
         if one.place in early and not one.difference
         else one
         for one in found

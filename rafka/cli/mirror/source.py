@@ -4,13 +4,15 @@ import sys
 import time
 from collections.abc import Iterator, Mapping
 from contextlib import ExitStack, contextmanager
+from functools import partial
 from typing import TYPE_CHECKING, NamedTuple, TypeVar
 
 import click
 
 from rafka.cli.network import credentials
 from rafka.cli.network.pool import ConnectionPool
-from rafka.cli.network.scripts import explained_errors, perform
+from rafka.cli.network.retry import at_most, persist
+from rafka.cli.network.scripts import explained_errors, run
 from rafka.cli.options import F, read_bootstrap, suggested
 from rafka.cli.settings.client import ClientFile, read_command_config
 from rafka.client.mirrors.procedure import MirrorProcedure, MirrorSide, Patience, Visit, drive
@@ -155,17 +157,22 @@ class MirrorClusters:
             time.sleep(step.ms / 1000)
 
         with explained_errors():
-            return drive(procedure, self._visit, wait)
+            return drive(procedure, partial(self._visit, timeout_s=timeout_s), wait)
 
     @_interruptible()
-    def _visit(self, visit: Visit) -> object:
+    def _visit(self, visit: Visit, timeout_s: float) -> object:
+        """Each step has the whole timeout for its retries, so that those which undo the work have time left."""
+
+        def perform(pool: ConnectionPool) -> object:
+            return persist(lambda: run(pool, visit.script), pool.learn, at_most(timeout_s))
+
         if visit.side is MirrorSide.TARGET:
-            return perform(self.target, visit.script)
+            return perform(self.target)
         try:
             with credentials.using(self.source.security):
                 if self._pool is None:
                     self._pool = self._stack.enter_context(ConnectionPool(self.source.servers, []))
-                return perform(self._pool, visit.script)
+                return perform(self._pool)
         except RafkaError as error:
             raise RafkaError(f"the cluster at {self.source.servers}: {error}") from error
 

@@ -91,7 +91,7 @@ class MirrorPartitionStatus:
         if found := self.facts.get(MirrorFact.REVIVED):
             yield (
                 f"the source has the offsets {found[0]} to {found[1] - 1}, which are deleted here; after a restore or "
-                "failover they are other records: while it is mirrored, delete the topic here to copy it anew"
+                "failover they may be other records: before a promotion, `rafka mirror verify` tells what to do"
             )
         if MirrorFact.OVERCOMPACTED in self.facts:
             yield (

@@ -109,12 +109,18 @@ def _copied_back(names: list[str]) -> MirrorProcedure[list[str]]:
     return [name for name, one in own.items() if settings[name].get(MIRROR_SOURCE) == one.topic_id.hex()]
 
 
-def _topics_left_behind(status: MirrorStatus) -> MirrorProcedure[list[PartitionComparison]]:
-    """Return the source's partitions with records, in topics that a stopped mirror selects and does not have."""
+def unmirrored_topics(status: MirrorStatus) -> MirrorProcedure[list[str]]:
+    """Return the source's topics that a mirror selects and does not have."""
     mirror, own = Mirror(status.name, status.settings), {one.name for one in status.topics}
     answer = yield from at(SOURCE, lambda topology: fetch_metadata(None, topology))
     listed = sorted(one.name for one in answer.topics if one.name and not one.is_internal)
-    if not (names := [one for one in listed if mirror.selects_topic(one) and mirror.prefix + one not in own]):
+    return [one for one in listed if mirror.selects_topic(one) and mirror.prefix + one not in own]
+
+
+def _topics_left_behind(status: MirrorStatus) -> MirrorProcedure[list[PartitionComparison]]:
+    """Return the source's partitions with records, in topics that a stopped mirror selects and does not have."""
+    prefix = status.settings.get(TOPIC_PREFIX, "")
+    if not (names := (yield from unmirrored_topics(status))):
         return []
     settings = yield from at(SOURCE, settings_of, names, [MIRROR_STATE])
     copies = {one for one in names if settings[one].get(MIRROR_STATE) == MIRRORING}
@@ -125,9 +131,7 @@ def _topics_left_behind(status: MirrorStatus) -> MirrorProcedure[list[PartitionC
     starts = yield from at(SOURCE, offsets_of, names, EARLIEST)
     ends = yield from at(SOURCE, offsets_of, names)
     return [
-        PartitionComparison(
-            TopicPartition(mirror.prefix + place.topic, place.partition), 0, 0, start, _NOT_MIRRORED
-        )
+        PartitionComparison(TopicPartition(prefix + place.topic, place.partition), 0, 0, start, _NOT_MIRRORED)
         for place, start in sorted(starts.items())
         if start < ends[place]
     ]
