@@ -159,6 +159,7 @@ class SimDisk:
         the `loss` kinds of faults.KINDS. names: whether unsynced directory changes can be undone.
         """
         former = {id(inode) for inode in self._durable.values()}
+        moved = self._in_renamed_directories()
         for name in sorted({*self.files, *self._durable}):
             if self.files.get(name, self) is not self._durable.get(name, self) and (
                 not names or rng.random() < 0.5
@@ -168,6 +169,7 @@ class SimDisk:
             if self._durable.get(name, self) is orphan and self.files.get(name, self) is not orphan:
                 del self._durable[name]
         self._orphans = {}
+        self._durable |= {name: inode for name, inode in moved.items() if _parent(name) in self._durable}
         self._keep_renamed(former)
         self.files = {n: i for n, i in self._durable.items() if _parent(n) in self._durable}
         self._durable = dict(self.files)
@@ -186,6 +188,15 @@ class SimDisk:
         self.files = {"": None}
         self._durable = {"": None}
         self._children, self._changed, self._orphans = {}, {}, {}
+
+    def _in_renamed_directories(self) -> dict[str, Inode]:
+        """Return the files that come back with their directory's old name, since its rename does not touch them."""
+        present = {id(inode) for inode in self.files.values()}
+        return {
+            name: inode
+            for name, inode in self._durable.items()
+            if inode is not None and id(inode) in present and _parent(name) not in self.files
+        }
 
     def _keep_renamed(self, former: set[int]) -> None:
         """Keep at least one of a renamed file's two names, as a journaling file system does."""

@@ -110,3 +110,13 @@ def test_a_failed_sync_is_not_made_good_by_the_next() -> None:  # fsyncgate
         return disk
 
     assert after_crashes(build) == {b""}
+
+
+def test_a_directory_whose_rename_is_undone_has_all_its_files():
+    found = set()
+    for seed in range(40):
+        disk = SimDisk.of({DIR: None, A: b"a", B: b"b"})
+        disk.perform(Rename(DIR, File("e"), T))
+        disk.crash(Random(seed))
+        found.add(tuple(name for name in (DIR, A, B) if name in disk.files))
+    assert found == {(), (DIR, A, B)}
