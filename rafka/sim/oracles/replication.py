@@ -266,6 +266,8 @@ class ReplicationOracle:
         partition = self.partition(view.key)
         replica = partition.replica(node_id)
         former = replica.view if replica.is_up else None
+        if former is None and not view.is_intact and view.log_end < replica.end:
+            _doubt(partition, replica, is_hidden=True)  # the damage came after `stopped`
         replica.is_up = True
         replica.view = view
         replica.is_corrupt = not view.is_intact
@@ -506,8 +508,13 @@ class ReplicationOracle:
 def _lose(partition: _Partition, node_id: int, *, is_hidden: bool = False) -> None:
     """Record that a replica may have lost some or all of its log."""
     replica = partition.replica(node_id)
+    replica.has_lost = True
+    _doubt(partition, replica, is_hidden=is_hidden)
+
+
+def _doubt(partition: _Partition, replica: TrackedReplica, *, is_hidden: bool) -> None:
     replica.gone_end = max(replica.gone_end, min(replica.end, partition.committed))
-    replica.has_lost = replica.is_doubtful = True
+    replica.is_doubtful = True
     replica.is_hidden = replica.is_hidden or is_hidden
 
 

@@ -11,6 +11,7 @@ SEEDS = [
     pytest.param("acls", 4400026, id="a move keeps a crashed replica while too few others are in sync"),
     pytest.param("acls", 4500051, id="a voter that has lost its leader serves its first client"),
     pytest.param("operator", 4630015, id="a voter is found at the stored address of a dead one"),
+    pytest.param("storage", 4640283, id="damage that looks like a torn write is a hidden loss"),
     pytest.param("outage", 4500055, id="an older disk's journal is not replayed into newer logs"),
     pytest.param("encryption", 4500012, id="the followers of a log that does not open keep their prefixes"),
     pytest.param("storage", 4500029, id="a deleted topic's retention leaves its successor's files alone"),
