@@ -183,7 +183,7 @@ class Outbox:
     cuts: int = 0
     """How often a log's start has risen or its end has fallen, which `moved` need not report."""
     last_temporary: int = 0
-    """The number of the last temporary file. All logs share it, since a deleted one's write may come late."""
+    """The highest number of a retired log's temporary files. New logs begin above it: its writes may come late."""
 
     def token(self, owner: Owner) -> Token:
         """Return a new token whose completion goes to `owner`."""

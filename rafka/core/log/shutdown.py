@@ -81,5 +81,6 @@ def _retire(log: LogState) -> None:
     """Stop serving and saving: the files are about to belong to another log."""
     log.go_offline()
     log.invalidate_lookups()
+    log.out.last_temporary = max(log.out.last_temporary, log.attempts)
     recovery_point.abandon(log, 0)
     log.out.alarms.clear(log.tick)

@@ -229,6 +229,7 @@ class LogState:
         "has_directory": "Whether the directory exists durably.",
         "is_making_directory": "Whether its creation is in progress.",
         "has_durable_names": "Whether the directory entries that the previous process left were synced.",
+        "attempts": "The last number given to a temporary file.",
         "points": "Recovery points that are not saved yet.",
         "start_checkpoint": "The log start offset on disk.",
         "deletions": "Files that wait for file.delete.delay.ms; None until the first.",
@@ -299,6 +300,7 @@ class LogState:
         self.has_directory = False
         self.is_making_directory = False
         self.has_durable_names = False
+        self.attempts = out.last_temporary
         self.points = RecoveryPoints()
         self.start_checkpoint = StartCheckpoint()
         self.deletions: FileDeletions | None = None
@@ -487,9 +489,9 @@ class LogState:
             known.coordinator_epochs = {key: one for key, one in epochs if self.producers.epoch_of(key) >= 0}
 
     def attempt(self) -> int:
-        """Return a number that no other temporary file of this process has."""
-        self.out.last_temporary += 1
-        return self.out.last_temporary
+        """Return a number that this process has given to no other temporary file of the directory."""
+        self.attempts += 1
+        return self.attempts
 
     def hold_appends(self, *, is_held: bool) -> None:
         """Refuse appends as on a full disk, or accept them again; for example until a leader epoch is recorded."""
