@@ -11,6 +11,7 @@ SEEDS = [
     pytest.param(4500384, id="a truncation to the log start leaves no lost transaction open"),
     pytest.param(4500716, id="a retention pass deletes the offset to which a reversal is truncating"),
     pytest.param(4510297, id="the offsets that are looked up by name are those of a new topic"),
+    pytest.param(4650904, id="the source is cut and copied anew while a check of the history waits"),
 ]
 
 

@@ -81,6 +81,8 @@ class PartitionCopier:
     """The source's leader epoch in the last fetch."""
     _checked_epoch: int | None = None
     """The source's leader epoch in the last check; None after an interruption."""
+    _begun_epoch: int | None = None
+    """The same for the fetch that began `_check`, which was the last to compare epochs."""
     _parted: int = -1
     """The offset of a divergence that is not on record yet; -1 if none. A later answer may no longer show it."""
     _is_parting_logged: bool = False
@@ -226,7 +228,7 @@ class PartitionCopier:
 
     def interrupted(self) -> None:
         """Note that the source may have restarted since its last answer."""
-        self._checked_epoch = None
+        self._checked_epoch = self._begun_epoch = None
 
     def _checked(self, records: Buffer, now: Now) -> Buffer | None:
         """Return those of the fetched records that continue this log; None while that is unknown."""
@@ -260,6 +262,7 @@ class PartitionCopier:
         log = self.partition.log
         start = max(log.log_start_offset, self.source_start)
         self._check = HistoryCheck(log, start, self._end, offset, self._own_batch_read)
+        self._begun_epoch = self._asked_epoch
         self._check.read()
 
     def _own_batch_read(self, now: Now) -> None:
@@ -274,6 +277,8 @@ class PartitionCopier:
             self.diverged(pending.offset, now)
         elif finding is HistoryFinding.UNDECIDED:
             self.problem = "its records are being compared with the source's"
+        elif finding is HistoryFinding.UNPROVEN and self._begun_epoch != self._asked_epoch:
+            self._check = self._checked_epoch = None  # only the epochs can tell, and they may have changed
         elif finding is HistoryFinding.SAME or self._may_pass_unproven(pending, first, now):
             self._check, self._checked_epoch = None, self._asked_epoch
             return records[first.size_bytes :] if first.base_offset < self._end else records
