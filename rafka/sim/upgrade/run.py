@@ -137,6 +137,8 @@ class ClusterUpgradeRun(_TwoReleases, ReplicatedRun):
         shared.await_convergence = self._await_convergence
         shared.has_former_leader = self._has_former_leader
         shared.has_former_coordinator = self._has_former_coordinator
+        if self.keyed is not None:  # with the previous release, replicas can miss expired tombstones
+            self.keyed.delete_retention_ms = 86_400_000
         self._await_health()
         Run._begin(self)  # noqa: SLF001 – without the oracles of the base
         self._await_health()
