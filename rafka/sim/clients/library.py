@@ -28,6 +28,7 @@ from rafka.core.record.compression import CODEC_NAMES
 from rafka.sim.clients.library_driver import LibraryClient, TimedWait, User, UserStep
 from rafka.sim.clients.scripted_client import Wait
 from rafka.sim.clients.shared_state import SharedState, WorkloadTopic
+from rafka.sim.oracles.committed_offsets import watch_offsets
 from rafka.sim.oracles.ledger import Violation, misplaced
 from rafka.sim.random_streams import RandomStream
 from rafka.sim.world.world import World
@@ -411,6 +412,9 @@ class LibraryMember(LibraryReader):
     ) -> None:
         super().__init__(name, shared, chance, world, consumer_settings(shared, chance, deliveries.group))
         self.deliveries = deliveries
+        member = self.machine._member  # noqa: SLF001
+        assert member is not None
+        watch_offsets(member, shared.ledger, shared.has_former_coordinator)
         self._is_new: set[TopicPartition] = set()
         """Partitions of which nothing was read since they were assigned."""
         if chance.fork("callbacks").happens(0.5):

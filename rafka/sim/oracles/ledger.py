@@ -459,6 +459,16 @@ class Ledger:
         self._instant += 1
         return self._instant
 
+    @property
+    def commit_keys(self) -> list[tuple[str, str]]:
+        """The groups and partitions for which a commit was attempted."""
+        return list(self._commits)
+
+    @property
+    def may_lose_commits(self) -> bool:
+        """Whether a fault may have taken acknowledged commits."""
+        return self._may_have_lost_groups()
+
     def _may_have_lost_groups(self) -> bool:
         return self._has_lost_commits or any(
             f.startswith(("__consumer_offsets", "__cluster")) or is_journal_file(f) for f in self.damaged

@@ -34,6 +34,7 @@ from rafka.sim.clients.library import FETCH_WAIT_MS, LibraryReader
 from rafka.sim.clients.voter_replacement import VoterReplacer
 from rafka.sim.fault_profiles import DAMAGING
 from rafka.sim.knobs import SOON_MINUTES, Knobs
+from rafka.sim.oracles.committed_offsets import check_coordinators
 from rafka.sim.oracles.journals import is_journal_file
 from rafka.sim.oracles.ledger import Ledger, Violation
 from rafka.sim.oracles.liveness import unmet, wrong_clocks
@@ -78,6 +79,11 @@ class ClusterLedger(Ledger):
         if key in self.compacted:
             return self.has_lost_files or self.has_damage
         return super().may_lose(key) or self.replication.partition(key).is_excused
+
+    @property
+    def may_lose_commits(self) -> bool:
+        """Whether any host has lost data: the replication oracle does not watch the offsets topic."""
+        return self.has_lost_files or self.has_damage
 
     def durable_end(self, book: object, wanted: int) -> int:
         """Skip the check: the replication oracle checks durability."""
@@ -482,6 +488,7 @@ class ReplicatedRun(MultiHostRun):
         reader = LibraryReader(name, self.shared, self.chance.fork(name), self.world, greedy)
         self.world.join(reader.client)
         self.world.run(limit_ms=SETTLE_MS, events_max=SETTLE_EVENTS)
+        check_coordinators(filter(None, map(self._node, self.world.hosts)), self.ledger)
         self._phase = "stop"
         for host in self.world.hosts:
             code = host.stop()
@@ -491,6 +498,7 @@ class ReplicatedRun(MultiHostRun):
         self.world.start()
         self._await_convergence()
         self._check_strays()
+        check_coordinators(filter(None, map(self._node, self.world.hosts)), self.ledger)
         for counts in (self.monitor.replication.counts, self.metadata.counts):
             for rule, times in counts.items():
                 self.ledger.count(rule, times)

@@ -281,12 +281,10 @@ def _early_arrival(plant: Plant) -> None:
 )
 def _serves_unfolded(plant: Plant) -> None:
     def lead(original: Any, groups: Any, partition: Any, now: Now) -> None:
-        original(groups, partition, now)
-        loading = groups._loading.pop(partition.index, None)
-        if loading is not None:
-            if partition.log.log_end_offset:
-                plant.hit()
-            groups.serve_empty(partition, now)
+        del original
+        if partition.log.log_end_offset:
+            plant.hit()
+        groups.serve_empty(partition, now)
 
     plant.patch(CoordinatorRuntime, "lead", lead)
 

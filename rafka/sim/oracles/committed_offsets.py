@@ -1,0 +1,49 @@
+"""Checks that acknowledged offset commits outlast their coordinator (GR3), without a request of its own."""
+
+from collections.abc import Callable, Iterable
+
+from rafka.client.group.coordinator import CoordinatorClient
+from rafka.client.offsets import Position, TopicPartition
+from rafka.client.script import Steps
+from rafka.core.coordinator.group.partitioner import OFFSETS_TOPIC, partition_for
+from rafka.core.node.node import Node
+from rafka.sim.oracles.ledger import Ledger
+
+Positions = dict[TopicPartition, Position]
+
+
+def watch_offsets(client: CoordinatorClient, ledger: Ledger, may_be_stale: Callable[[str], bool]) -> None:
+    """Show the ledger each attempt of a client to commit or fetch offsets: an unanswered one may take effect later.
+
+    may_be_stale: whether a deposed coordinator still serves a group.
+    """
+    group, commit, fetch = client.group_id, client._commit_once, client._committed_once  # noqa: SLF001
+
+    def watched_commit(left: Positions, member_id: str, generation: int) -> Steps[None]:
+        attempts = ledger.commits(group, {str(place): one.offset for place, one in left.items()}, generation)
+        yield from commit(left, member_id, generation)
+        if not ledger.may_lose_commits:
+            ledger.committed(attempts)
+
+    def watched_fetch(places: list[TopicPartition]) -> Steps[Positions]:
+        since, was_stale = ledger.instant(), may_be_stale(group)
+        found = yield from fetch(places)
+        if not (was_stale or may_be_stale(group) or ledger.may_lose_commits):
+            for place in places:
+                ledger.fetched(group, str(place), found[place].offset if place in found else -1, since)
+        return found
+
+    vars(client).update(_commit_once=watched_commit, _committed_once=watched_fetch)
+
+
+def check_coordinators(nodes: Iterable[Node], ledger: Ledger) -> None:
+    """Check the offsets that the coordinators of a cluster at rest have loaded. Raises: Violation."""
+    for node in nodes:
+        log = node.image.topic(OFFSETS_TOPIC)
+        if log is None or ledger.may_lose_commits:
+            continue
+        for group, key in ledger.commit_keys:
+            if (shard := node.groups.shards.get(partition_for(group, len(log.partitions)))) is not None:
+                topic, _, index = key.rpartition("-")
+                found = shard.offsets.find(group, (topic, int(index)))
+                ledger.fetched(group, key, -1 if found is None else found.offset, ledger.instant())
