@@ -115,12 +115,20 @@ def test_a_failback_does_not_give_up_records_that_only_the_former_source_has_del
         refusal = east("mirror", command, "dr", "--from-config", west.path, code=1).stderr
         assert "the source has the offsets 0 to 1, which are deleted here" in refusal
     if remedy == "give them up":
-        east("mirror", "promote", "dr", "--from-config", west.path, "--force")
+        west("topic", "config", "orders", "--set", "read.only=true")
+        for force in ([], ["--force"]):
+            said = east(
+                "mirror", "promote", "dr", "--from-config", west.path, *force, code=int(not force)
+            ).stderr
+            assert "already read-only" in said
+            assert "offsets 0 to 1" in said
         refusal = west("mirror", "reverse", "dr", "--from-config", east.path, code=1).stderr
         assert "orders-0 (offsets 0 to 1)" in refusal
-        west("mirror", "reverse", "dr", "--from-config", east.path, "--force")
+        warning = west("mirror", "reverse", "dr", "--from-config", east.path, "--force").stderr
+        assert "orders-0 (offsets 0 to 1)" in warning
         return
     east("topic", "delete", "orders")
+    assert "follows only after" in east("mirror", "verify", "dr", "--from-config", west.path, code=1).stderr
     assert (
         "does not follow orders" in east("mirror", "promote", "dr", "--from-config", west.path, code=1).stderr
     )

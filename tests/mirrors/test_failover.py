@@ -167,3 +167,15 @@ def test_a_promotion_from_kafka_names_the_producers_right_after_its_long_wait(mo
 
     west.drive(watched(), east)
     assert waits[1] == "t-0 still takes writes at the source: stop its producers"
+
+
+def test_a_promotion_that_loses_its_source_names_the_topics_that_stay_read_only(monkeypatch):
+    def unreachable(*_):
+        raise ClientError("cannot connect")
+
+    east, west = mirrored()
+    monkeypatch.setattr("rafka.client.mirrors.failover._drain", unreachable)
+    monkeypatch.setattr("rafka.client.mirrors.failover.set_read_only", unreachable)
+    with pytest.raises(ClientError, match=r"cannot connect\..* read-only at the source: t\."):
+        west.drive(promote("m"), east)
+    assert east.write("t", b"refused") == ErrorCode.POLICY_VIOLATION

@@ -10,7 +10,7 @@ from rafka.client.mirrors.rewind import reverse
 from rafka.client.mirrors.status import alter_mirror
 from rafka.client.mirrors.verify import verify
 from rafka.core.log.epochs import Epochs
-from rafka.core.metadata.mirrors.model import MirrorAction
+from rafka.core.metadata.mirrors.model import UNREVERSED, MirrorAction
 from rafka.core.node.quorum.restored_copy import RESTORED
 from tests.mirrors.pair import CODECS, cut, sites
 from tests.mirrors.test_following import COMPACTED, FIRST, act, compact, mirrored
@@ -18,9 +18,32 @@ from tests.mirrors.test_following import COMPACTED, FIRST, act, compact, mirrore
 pytestmark = pytest.mark.simulator
 
 
-def follow_back(former, successor):
+def follow_back(former, successor, topics=()):
     settings = {"bootstrap.servers": ",".join(successor.servers), "refresh.interval.ms": "200"}
-    return former.drive(reverse("m", settings, (), CODECS), successor)
+    return former.drive(reverse("m", settings, topics, CODECS), successor)
+
+
+def test_a_whole_reversal_after_a_partial_one_takes_new_topics():
+    east, west = mirrored()
+    west.drive(fail_over("m"))
+    west.admin("create_topic", "new")
+    west.write("new", b"west")
+    follow_back(east, west, ["t"])
+    follow_back(east, west)
+    east.drive(promote("m"), west)
+    assert east.values("new") == [b"west"]
+
+
+def test_a_topic_that_is_deleted_in_a_reversed_mirror_is_reported_until_it_follows_again():
+    east, west = mirrored()
+    west.drive(fail_over("m"))
+    follow_back(east, west)
+    east.admin("delete_topic", "t")
+    east.until(lambda: f"t: {UNREVERSED}" in east.status().notices)
+    follow_back(east, west)
+    east.until(lambda: not east.status().notices)
+    east.has("t", west.range("t")[1])
+    assert east.values("t") == [b"one", b"two"]
 
 
 def test_the_first_reversal_is_refused_once_the_writes_have_moved_back():

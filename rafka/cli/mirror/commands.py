@@ -14,7 +14,9 @@ from rafka.client.mirrors import failover as moves
 from rafka.client.mirrors import omissions, rewind
 from rafka.client.mirrors.procedure import MirrorProcedure, MirrorSide, Patience, at, status_of
 from rafka.client.mirrors.status import MirrorStatus, alter_mirror, describe_mirrors
+from rafka.client.mirrors.verify import PartitionComparison
 from rafka.client.mirrors.verify import verify as compare
+from rafka.client.offsets import TopicPartition
 from rafka.core.config.remote.mirror import (
     COPIES_ACLS,
     COPIES_MIRRORED,
@@ -25,7 +27,7 @@ from rafka.core.config.remote.mirror import (
 )
 from rafka.core.config.setting import entries
 from rafka.core.errors import RafkaError
-from rafka.core.metadata.mirrors.model import MirrorAction
+from rafka.core.metadata.mirrors.model import UNREVERSED, MirrorAction
 from rafka.core.regex.pattern import Pattern
 from rafka.core.shape import evolve
 from rafka.formats.units import counted, without_unit
@@ -82,6 +84,19 @@ def _report(status: MirrorStatus, verb: str, *, as_json: bool) -> None:
         return
     click.echo(f"{verb} mirror {status.name}: {counted(len(status.topics), 'topic')}")
     warn(status.own_problems)
+
+
+def _checked(checks: Iterable[MirrorProcedure[None]], *, force: bool) -> MirrorProcedure[None]:
+    """Refuse with the reasons of all checks, since --force overrides them together. With it, warn of each."""
+    reasons = []
+    for check in checks:
+        try:
+            yield from check
+        except moves.NeedsForce as refusal:
+            reasons.append(str(refusal))
+    if reasons and not force:
+        raise RafkaError(". Also, ".join(reasons))
+    warn([f"--force overrides this refusal: {one}" for one in reasons])
 
 
 def _unmatched(status: MirrorStatus) -> list[str]:
@@ -307,13 +322,16 @@ def promote(  # noqa: PLR0913 – the options of a command
 ) -> None:
     """Make the source's topics read-only, wait until NAME has copied everything, and let its topics take writes.
 
-    Apache Kafka has no read-only topics: stop its producers first. If the command gives up, nothing has changed.
+    Apache Kafka has no read-only topics: stop its producers first. If the command gives up, it undoes its work.
     """
     with clusters_of(bootstrap, source) as clusters:
         find_source(clusters, name)
-        if not force:
-            clusters.run(moves.need_unfrozen(name, topics), timeout)
-            clusters.run(omissions.need_whole_copy(name, topics, int(time.time() * 1000)), timeout)
+        checks = (
+            moves.need_unfrozen(name, topics),
+            omissions.need_whole_copy(name, topics, int(time.time() * 1000)),
+            omissions.need_all_topics(name, topics),
+        )
+        clusters.run(_checked(checks, force=force), timeout)
         procedure = moves.promote(name, topics, int(still_for * 1000), needs_all_groups=not listed_groups)
         done = clusters.run(procedure, timeout + still_for)
     show_stopped(name, done.topics, {"source_is_read_only": done.is_fenced}, as_json=as_json)
@@ -380,8 +398,8 @@ def reverse(  # noqa: PLR0913 – the options of a command
     """
     settings = source_settings(source) | _settings(rate, pairs)
     with clusters_of(bootstrap, source) as clusters:
-        if not force:
-            clusters.run(omissions.need_no_earlier_records(name, topics, int(time.time() * 1000)), timeout)
+        check = omissions.need_no_earlier_records(name, topics, int(time.time() * 1000))
+        clusters.run(_checked([check], force=force), timeout)
         done = clusters.run(rewind.reverse(name, settings, topics, Compression()), timeout)
     show_rewound(name, done, as_json=as_json)
 
@@ -402,6 +420,8 @@ def verify(
         find_source(clusters, name)
         found = clusters.run(compare(name, topics, Compression()))
         early = clusters.run(omissions.before_starts(name, topics, int(time.time() * 1000)))
+        unreversed = [] if topics else clusters.run(omissions.unreversed(name))
+    found += [PartitionComparison(TopicPartition(one, 0), 0, 0, 0, UNREVERSED) for one in unreversed]
     found = [
         evolve(one, offset=early[one.place].start, difference=omissions.missing_text(early[one.place]))
         if one.place in early and not one.difference

@@ -38,6 +38,10 @@ SourceEnds = dict[TopicPartition, int]
 """By this cluster's names."""
 
 
+class NeedsForce(ClientError):
+    """A refusal that the operator may override."""
+
+
 @value
 class Promotion:
     """is_fenced: the source's topics are read-only now. missed: the offsets that the source has taken since."""
@@ -136,9 +140,9 @@ def promote(
             status, ends = yield from _drain(status, topics, 0 if is_fenced else still_ms)
         if needs_all_groups:
             _need_all_groups(status)
-    except RafkaError:
+    except RafkaError as error:
         if frozen:
-            yield from at(SOURCE, set_read_only, dict.fromkeys(frozen, False))
+            yield from _unfreeze(frozen, error)
         raise
     promoted = yield from fail_over(name, topics)
     cuts = {
@@ -151,6 +155,16 @@ def promote(
         place: range(cuts.get(place, 0), end) for place, end in later.items() if end > cuts.get(place, 0)
     }
     return Promotion(promoted, is_fenced, missed)
+
+
+def _unfreeze(topics: list[str], cause: RafkaError) -> MirrorProcedure[None]:
+    try:
+        yield from at(SOURCE, set_read_only, dict.fromkeys(topics, False))
+    except RafkaError as error:
+        raise ClientError(
+            f"{cause}. Nothing was promoted, and these topics may still be read-only at the source: "
+            f"{', '.join(topics)}. Set {READ_ONLY}=false there, promote again with --force, or fail over"
+        ) from error
 
 
 def _need_health(status: MirrorStatus, topics: Sequence[str]) -> None:
@@ -186,7 +200,7 @@ def need_unfrozen(name: str, topics: Sequence[str] = ()) -> MirrorProcedure[None
     existing = yield from at(SOURCE, existing_topics, names)
     settings = (yield from at(SOURCE, settings_of, existing, [READ_ONLY])) if existing else {}
     if frozen := [topic for topic, own in settings.items() if own.get(READ_ONLY) == "true"]:
-        raise ClientError(
+        raise NeedsForce(
             f"{frozen[0]} is already read-only at the source. If another mirror was promoted, two clusters would "
             "take writes: run `rafka mirror reverse` at the source first. Otherwise pass --force"
         )

@@ -5,8 +5,7 @@ Expired records do not count: between a failover and its reversal, each cluster 
 
 from collections.abc import Mapping, Sequence
 
-from rafka.client.errors import ClientError
-from rafka.client.mirrors.failover import chosen, need_source, orphans
+from rafka.client.mirrors.failover import NeedsForce, chosen, need_source, orphans
 from rafka.client.mirrors.procedure import (
     MirrorProcedure,
     MirrorSide,
@@ -72,18 +71,22 @@ def missing_text(offsets: range) -> str:
 
 
 def need_whole_copy(name: str, topics: Sequence[str], now_ms: int) -> MirrorProcedure[None]:
-    """Raise ClientError if a promotion would leave records or topics behind."""
+    """Raise NeedsForce if a promotion would leave records behind."""
     if found := (yield from before_starts(name, topics, now_ms)):
         more = f" (`rafka mirror verify` names all {len(found)} partitions)" if len(found) > 1 else ""
-        raise ClientError(f"{min(found)}: {missing_text(found[min(found)])}; --force gives them up{more}")
-    if not topics and (left := (yield from _unreversed(name))):
-        raise ClientError(
+        raise NeedsForce(f"{min(found)}: {missing_text(found[min(found)])}; --force gives them up{more}")
+
+
+def need_all_topics(name: str, topics: Sequence[str]) -> MirrorProcedure[None]:
+    """Raise NeedsForce if the promotion of a whole mirror would leave topics behind."""
+    if not topics and (left := (yield from unreversed(name))):
+        raise NeedsForce(
             f"this cluster does not follow {', '.join(left)}, which the source has taken over from it: "
             "run `rafka mirror reverse` here again, or pass --force to promote the other topics"
         )
 
 
-def _unreversed(name: str) -> MirrorProcedure[list[str]]:
+def unreversed(name: str) -> MirrorProcedure[list[str]]:
     """Return the selected topics that have failed over from this cluster to the source, and are not followed."""
     status = yield from status_of(name)
     if status.state != MIRRORING or status.settings.get(TOPIC_PREFIX):
@@ -101,7 +104,7 @@ def _unreversed(name: str) -> MirrorProcedure[list[str]]:
 
 
 def need_no_earlier_records(name: str, topics: Sequence[str], now_ms: int) -> MirrorProcedure[None]:
-    """Raise ClientError if a reversal would delete records here, because the other cluster's logs start later."""
+    """Raise NeedsForce if a reversal would delete records here, because the other cluster's logs start later."""
     stopped = chosen((yield from status_of(name, SOURCE)), topics, STOPPED)
     own = (yield from at(TARGET, existing_topics, [one.name for one in stopped])) if stopped else {}
     states = (yield from at(TARGET, settings_of, own, [MIRROR_STATE])) if own else {}
@@ -118,7 +121,7 @@ def need_no_earlier_records(name: str, topics: Sequence[str], now_ms: int) -> Mi
         places = ", ".join(
             f"{place} (offsets {some[0]} to {some[-1]})" for place, some in sorted(found.items())
         )
-        raise ClientError(
+        raise NeedsForce(
             f"the other cluster has deleted records that this one still has, and would delete too: {places}. "
             "Copy those that you need, and pass --force"
         )

@@ -72,6 +72,7 @@ SAVED_HEADER: Final = "rafka.unmirrored.from"
 TIMEOUT_MS: Final = 30_000
 COMPARISON_WAIT_MS: Final = 5_000
 BATCH_BYTES: Final = 1 << 20
+_INCLUDE: Final = "topics.include"
 _OF_ONE_DIRECTION: Final = {*LOGIN_SETTINGS, SERVERS, SOURCE_CLUSTER, "replication.factor"}
 """The settings that a reversed mirror does not inherit."""
 
@@ -140,17 +141,19 @@ def reverse(
         if one.name in taken_over and _outdates(taken_over[one.name], one):
             raise ClientError(
                 f"{one.name} has taken over here since it failed over to the other cluster, "
-                "so this cluster has the later history"
+                "so this cluster has the later history: reverse it there, or name the other topics with --topic"
             )
     cuts = yield from _cuts_of(stopped, own_id)
     wanted = {**settings, SOURCE_CLUSTER: source_id}
+    is_whole = not topics and theirs.state == STOPPED
     if existing:
+        if is_whole and existing[0].settings.get(_INCLUDE) == "":  # as a partial reversal has left it
+            wanted.setdefault(_INCLUDE, theirs.settings.get(_INCLUDE))
         yield from at(TARGET, alter_mirror, name, MirrorAction.ALTER, wanted)
     else:
-        is_whole = not topics and theirs.state == STOPPED
         keys = MIRROR_SETTINGS.keys() - _OF_ONE_DIRECTION
         inherited = {key: text for key, text in theirs.settings.items() if key in keys}
-        inherited |= {} if is_whole else {"topics.include": ""}
+        inherited |= {} if is_whole else {_INCLUDE: ""}
         yield from at(TARGET, alter_mirror, name, MirrorAction.CREATE, inherited | wanted)
     if stopped:
         yield from freeze(TARGET, [one.name for one in stopped], [])

@@ -44,6 +44,7 @@ STATE: Final = "state"
 REVISION: Final = "revision"
 SAVED_SUFFIX: Final = ".unmirrored"
 """Ends the name of a topic with the records that a rewind has cut off. Each cluster has its own, unmirrored."""
+UNREVERSED: Final = "the source has taken this topic over: it follows only after `rafka mirror reverse` here"
 GROUPS_UNSURE: Final = (
     "groups whose coordinator is down would be left out unnoticed: "
     "let the mirror's login describe the topic __consumer_offsets at the source"

@@ -38,7 +38,7 @@ from rafka.core.errors import ConfigError, ErrorCode, code_of
 from rafka.core.message import Message
 from rafka.core.metadata.image import TOPIC
 from rafka.core.metadata.mirrors.acls import followed_acls, is_echoed
-from rafka.core.metadata.mirrors.model import is_epoch_due, source_id
+from rafka.core.metadata.mirrors.model import UNREVERSED, is_epoch_due, source_id
 from rafka.core.node.context import NodeContext
 from rafka.core.node.mirrors.rounds import FULL_EVERY, Receiver, Rounds, StageOutcomes
 from rafka.core.node.mirrors.source import SourceCluster, all_topics
@@ -68,6 +68,8 @@ class TopicRounds(Rounds):
         """By the source's name of a topic; "" for the ACLs."""
         self._frozen: set[str] = set()
         """The mirrored topics that are read-only at the source, by its names."""
+        self._unreversed: set[str] = set()
+        """The topics that have failed over from this cluster to the source, and are not followed."""
 
     def first_stage(self, now: Now) -> None:
         """Ask for the source's topics."""
@@ -88,6 +90,9 @@ class TopicRounds(Rounds):
         wanted = {name: one for name, one in source.topics.items() if self._is_wanted(name, one)}
         self._refusals = {name: why for name, why in self._refusals.items() if name in wanted or not name}
         self._frozen &= wanted.keys()
+        self._unreversed = {
+            name for name in self._unreversed if name in wanted and not self._is_followed(name, wanted[name])
+        }
         own, prefix = self.node.image.topics, source.mirror.prefix
         present = {one.topic_id for name, one in wanted.items() if prefix + name in own}
         self._compared -= self._present - present
@@ -159,6 +164,7 @@ class TopicRounds(Rounds):
             return None
         self._compared.add(topic.topic_id)
         self._refusals.pop(name, None)
+        self._unreversed.discard(name)
         if result.error_code:
             self._refusals[name] = f"the source does not show its settings: {code_of(result.error_code).name}"
             return None
@@ -173,6 +179,9 @@ class TopicRounds(Rounds):
         elif source.own_id in origins and not self._is_independent(theirs):
             starts = (at for at in range(1, len(name)) if name[at:] in image.topics)
             self._prefixes.update(name[:at] for at in starts)
+            marks = theirs.get(MIRROR_NAME), theirs.get(MIRROR_STATE), origins[-1]
+            if marks == (source.mirror.name, STOPPED, source.own_id) and not source.mirror.prefix:
+                self._unreversed.add(name)
             return None
         elif theirs.get(MIRROR_STATE) == MIRRORING and not source.mirror.copies_mirrored:
             return None
@@ -244,6 +253,7 @@ class TopicRounds(Rounds):
             "`rafka mirror reverse` at the source"
             for name in sorted(self._frozen)
         ]
+        self.notices += [f"{name}: {UNREVERSED}" for name in sorted(self._unreversed)]
         self.finish(now, has_more=self._has_more, refusals=refusals)
 
 
