@@ -25,6 +25,7 @@ from rafka.client.producer.machine import ProducerMachine
 from rafka.client.reports.descriptions import TopicDescription
 from rafka.client.settings import LATEST, ClientSettings, ConsumerSettings, ProducerSettings
 from rafka.core.record.compression import CODEC_NAMES
+from rafka.sim.clients.deliveries import GroupDeliveries
 from rafka.sim.clients.library_driver import LibraryClient, TimedWait, User, UserStep
 from rafka.sim.clients.scripted_client import Wait
 from rafka.sim.clients.shared_state import SharedState, WorkloadTopic
@@ -381,27 +382,6 @@ def consumer_settings(
         fetch_max_bytes=knobs.fetch_bytes,
         max_partition_fetch_bytes=knobs.partition_fetch_bytes,
     )
-
-
-@attrs.define(eq=False)
-class GroupDeliveries:
-    """The offsets delivered to all past and present members of one group, by partition."""
-
-    group: str
-    given: dict[str, set[int]] = attrs.field(factory=dict)
-
-    def missing(self, shared: SharedState, key: str, before: int) -> list[int]:
-        """Return the acknowledged offsets below `before` that no member received, unless their loss is permitted."""
-        ledger = shared.ledger
-        if ledger.may_lose(key) or ledger.deletes or ledger.book(key).may_delete:
-            return []
-        given = self.given.get(key, set())
-        return [offset for offset in ledger.book(key).acked if offset < before and offset not in given]
-
-    def is_through(self, shared: SharedState) -> bool:
-        """Return whether the group has received all required records."""
-        keys = [topic.key(n) for topic in shared.topics.values() for n in range(topic.partitions)]
-        return all(shared.ledger.is_unreadable(key) or not self.missing(shared, key, 1 << 62) for key in keys)
 
 
 class LibraryMember(LibraryReader):

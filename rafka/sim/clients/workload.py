@@ -11,9 +11,9 @@ from rafka.core.types import Uuid
 from rafka.sim.clients.admin import RecordDeleter, ScriptedAdmin
 from rafka.sim.clients.compaction import CompactedTopic, KeyedProducer, KeyedReader
 from rafka.sim.clients.consumer import ScriptedConsumer
+from rafka.sim.clients.deliveries import GroupDeliveries
 from rafka.sim.clients.group_member import ScriptedMember
 from rafka.sim.clients.library import (
-    GroupDeliveries,
     LibraryAdmin,
     LibraryMember,
     LibraryProducer,

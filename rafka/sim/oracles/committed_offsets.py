@@ -2,14 +2,13 @@
 
 from collections.abc import Callable, Iterable
 
+from rafka.client.consumer.position_lookup import Positions
 from rafka.client.group.coordinator import CoordinatorClient
-from rafka.client.offsets import Position, TopicPartition
+from rafka.client.offsets import TopicPartition
 from rafka.client.script import Steps
 from rafka.core.coordinator.group.partitioner import OFFSETS_TOPIC, partition_for
 from rafka.core.node.node import Node
 from rafka.sim.oracles.ledger import Ledger
-
-Positions = dict[TopicPartition, Position]
 
 
 def watch_offsets(client: CoordinatorClient, ledger: Ledger, may_be_stale: Callable[[str], bool]) -> None:

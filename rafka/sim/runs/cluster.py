@@ -5,7 +5,7 @@ follow leaders. The ledger records the clients' responses. The oracles (`oracles
 turn of a node, after every crash, and while a core of hosts must make progress alone.
 """
 
-from collections.abc import Collection, Iterable, Iterator
+from collections.abc import Iterable, Iterator
 from zlib import crc32
 
 import attrs
@@ -34,6 +34,7 @@ from rafka.sim.clients.library import FETCH_WAIT_MS, LibraryReader
 from rafka.sim.clients.voter_replacement import VoterReplacer
 from rafka.sim.fault_profiles import DAMAGING
 from rafka.sim.knobs import SOON_MINUTES, Knobs
+from rafka.sim.oracles.cluster_ledger import ClusterLedger, has_damaged
 from rafka.sim.oracles.committed_offsets import check_coordinators
 from rafka.sim.oracles.journals import is_journal_file
 from rafka.sim.oracles.ledger import Ledger, Violation
@@ -62,69 +63,6 @@ CATCH_UP_MS = 15_000
 BATCHWISE_BYTES = 1000
 SLOW_NS = 5 * MS
 """A follower gets extra time if its fetches are below BATCHWISE_BYTES, or its segments are and a disk is this slow."""
-
-
-class ClusterLedger(Ledger):
-    """The ledger of a cluster. It checks acknowledgements against the disks of all nodes."""
-
-    replication: ReplicationOracle
-    hosts: list[Host]
-    compacted: Collection[str] = ()
-    """The partitions of the compacted topic, which the replication oracle does not watch."""
-    has_lost_files = False
-    """Whether a disk was replaced or put back, or the power has failed with flush=os."""
-
-    def may_lose(self, key: str) -> bool:
-        """Return whether a partition is allowed to have lost records."""
-        if key in self.compacted:
-            return self.has_lost_files or self.has_damage
-        return super().may_lose(key) or self.replication.partition(key).is_excused
-
-    @property
-    def may_lose_commits(self) -> bool:
-        """Whether any host has lost data: the replication oracle does not watch the offsets topic."""
-        return self.has_lost_files or self.has_damage
-
-    def durable_end(self, book: object, wanted: int) -> int:
-        """Skip the check: the replication oracle checks durability."""
-        del book
-        return wanted
-
-    @property
-    def has_damage(self) -> bool:
-        """Whether a fault has corrupted a file on any host."""
-        return any(host.damaged for host in self.hosts)
-
-    def may_be_corrupt(self, key: str) -> bool:
-        """Return whether a replica of a partition is corrupt. A client that retries gets the data from another."""
-        return any(_has_damaged(host, key) for host in self.hosts)
-
-    def is_unreadable(self, key: str) -> bool:
-        """Return whether the only complete replica is corrupt. It leads if its log opens (docs/guarantees.md)."""
-        partition = self.replication.partition(key)
-        state = partition.state
-        if state is not None and state.leader < 0:
-            end = self.book(key).acked_end
-            complete = [one for one in self.hosts if partition.replica(one.number).end >= end]
-            return bool(complete) and all(_has_damaged(one, key) for one in complete)
-        if state is None or state.isr != (state.leader,):
-            return False
-        view = partition.replica(state.leader).view
-        return view is not None and not view.is_intact
-
-    def acknowledged(self, key: str, values: list[str], base_offset: int, producer: str) -> None:
-        """Check an acknowledgement."""
-        if self.may_lose(key):
-            self.count("acknowledged, and may be lost", len(values))
-            return
-        super().acknowledged(key, values, base_offset, producer)
-        self.replication.acknowledged(key, base_offset + len(values))
-
-    def read(self, key: str, asked: int, records: list[tuple[int, str]], log_start: int) -> None:
-        """Check records that a consumer has read."""
-        super().read(key, asked, records, log_start)
-        for offset, value in records:
-            self.replication.consumed(key, offset, value)
 
 
 class MonitoredBroker(CheckedBroker):
@@ -291,7 +229,7 @@ class ReplicatedRun(MultiHostRun):
             topic.key(index) for topic in self.shared.topics.values() for index in range(topic.partitions)
         ]
         # The surviving end of a corrupted log is unknown.
-        sound = [key for key in keys if not _has_damaged(host, key)]
+        sound = [key for key in keys if not has_damaged(host, key)]
         self.monitor.stopped(
             host.number, host.disk, sound, [key for key in keys if key in lied or key not in sound]
         )
@@ -467,7 +405,7 @@ class ReplicatedRun(MultiHostRun):
 
     def _is_only_damaged(self, state: PartitionView) -> bool:
         """Return whether the log of a leader without followers is corrupted, so that none can catch up."""
-        damaged = [host.number for host in self.world.hosts if _has_damaged(host, state.key)]
+        damaged = [host.number for host in self.world.hosts if has_damaged(host, state.key)]
         for number in state.replicas:
             self.monitor.replication.partition(state.key).replica(number).is_corrupt = number in damaged
         return state.leader in damaged and state.isr == (state.leader,)
@@ -536,7 +474,7 @@ class ReplicatedRun(MultiHostRun):
                 topic, _, index = directory.rpartition("-")
                 found = node.image.topic(topic) if index.isdecimal() else None
                 places = () if found is None else found.partitions[int(index)].replicas
-                if index.isdecimal() and host.number not in places and not _has_damaged(host, directory):
+                if index.isdecimal() and host.number not in places and not has_damaged(host, directory):
                     yield f"{host.name} keeps the stray replica {directory}"
 
     def _compare(self, state: PartitionView) -> None:
@@ -547,7 +485,7 @@ class ReplicatedRun(MultiHostRun):
             return
         views = self.monitor.replication.partition(state.key).replicas.values()
         start = max(one.view.log_start for one in views if one.view and one.node_id in state.replicas)
-        sound = [host for host in hosts if not _has_damaged(host, state.key)]
+        sound = [host for host in hosts if not has_damaged(host, state.key)]
         if not sound:
             self.ledger.excuse("on no disk that is well", 1)
             return
@@ -581,10 +519,6 @@ class ReplicatedRun(MultiHostRun):
 
 def _offset(image: Image) -> int:
     return image.offset
-
-
-def _has_damaged(host: Host, key: str) -> bool:
-    return any(file.startswith(f"{key}/") for file in host.damaged)
 
 
 def _is_partition_file(file: str) -> bool:

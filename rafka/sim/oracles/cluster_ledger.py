@@ -1,0 +1,75 @@
+"""The ledger of a cluster, and the losses that it allows."""
+
+from collections.abc import Collection
+
+from rafka.sim.oracles.ledger import Ledger
+from rafka.sim.oracles.replication import ReplicationOracle
+from rafka.sim.world.host import Host
+
+
+class ClusterLedger(Ledger):
+    """The ledger of a cluster. It checks acknowledgements against the disks of all nodes."""
+
+    replication: ReplicationOracle
+    hosts: list[Host]
+    compacted: Collection[str] = ()
+    """The partitions of the compacted topic, which the replication oracle does not watch."""
+    has_lost_files = False
+    """Whether a disk was replaced or put back, or the power has failed with flush=os."""
+
+    def may_lose(self, key: str) -> bool:
+        """Return whether a partition is allowed to have lost records."""
+        if key in self.compacted:
+            return self.has_lost_files or self.has_damage
+        return super().may_lose(key) or self.replication.partition(key).is_excused
+
+    @property
+    def may_lose_commits(self) -> bool:
+        """Whether any host has lost data: the replication oracle does not watch the offsets topic."""
+        return self.has_lost_files or self.has_damage
+
+    def durable_end(self, book: object, wanted: int) -> int:
+        """Skip the check: the replication oracle checks durability."""
+        del book
+        return wanted
+
+    @property
+    def has_damage(self) -> bool:
+        """Whether a fault has corrupted a file on any host."""
+        return any(host.damaged for host in self.hosts)
+
+    def may_be_corrupt(self, key: str) -> bool:
+        """Return whether a replica of a partition is corrupt. A client that retries gets the data from another."""
+        return any(has_damaged(host, key) for host in self.hosts)
+
+    def is_unreadable(self, key: str) -> bool:
+        """Return whether the only complete replica is corrupt. It leads if its log opens (docs/guarantees.md)."""
+        partition = self.replication.partition(key)
+        state = partition.state
+        if state is not None and state.leader < 0:
+            end = self.book(key).acked_end
+            complete = [one for one in self.hosts if partition.replica(one.number).end >= end]
+            return bool(complete) and all(has_damaged(one, key) for one in complete)
+        if state is None or state.isr != (state.leader,):
+            return False
+        view = partition.replica(state.leader).view
+        return view is not None and not view.is_intact
+
+    def acknowledged(self, key: str, values: list[str], base_offset: int, producer: str) -> None:
+        """Check an acknowledgement."""
+        if self.may_lose(key):
+            self.count("acknowledged, and may be lost", len(values))
+            return
+        super().acknowledged(key, values, base_offset, producer)
+        self.replication.acknowledged(key, base_offset + len(values))
+
+    def read(self, key: str, asked: int, records: list[tuple[int, str]], log_start: int) -> None:
+        """Check records that a consumer has read."""
+        super().read(key, asked, records, log_start)
+        for offset, value in records:
+            self.replication.consumed(key, offset, value)
+
+
+def has_damaged(host: Host, key: str) -> bool:
+    """Return whether a fault has corrupted a file of a host's replica."""
+    return any(file.startswith(f"{key}/") for file in host.damaged)
