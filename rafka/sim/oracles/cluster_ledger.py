@@ -43,13 +43,14 @@ class ClusterLedger(Ledger):
         return any(has_damaged(host, key) for host in self.hosts)
 
     def is_unreadable(self, key: str) -> bool:
-        """Return whether the only complete replica is corrupt. It leads if its log opens (docs/guarantees.md)."""
+        """Return whether the only complete or eligible replica is corrupt (docs/guarantees.md)."""
         partition = self.replication.partition(key)
         state = partition.state
         if state is not None and state.leader < 0:
             end = self.book(key).acked_end
             complete = [one for one in self.hosts if partition.replica(one.number).end >= end]
-            return bool(complete) and all(has_damaged(one, key) for one in complete)
+            eligible = [one for one in self.hosts if one.number in state.elr]
+            return any(some and all(has_damaged(one, key) for one in some) for some in (complete, eligible))
         if state is None or state.isr != (state.leader,):
             return False
         view = partition.replica(state.leader).view

@@ -384,6 +384,7 @@ class ReplicatedRun(MultiHostRun):
         fenced = frozenset(one.node_id for one in newest.image.brokers.values() if one.fenced)
         numbers = frozenset(host.number for host in core)
         states = [one for one in self._states(newest) if not self._is_only_damaged(one)]
+        states = [one for one in states if not self._cannot_open(one, core)]
         wrong = unmet(numbers, states, views, fenced, leaders, self._ends, self.monitor.replication.can_lead)
         is_behind = self._phase == "core" and any(one.startswith("LV3") for one in wrong)
         if is_behind and self.world.time_ns > self._catch_up_ns:
@@ -409,6 +410,18 @@ class ReplicatedRun(MultiHostRun):
         for number in state.replicas:
             self.monitor.replication.partition(state.key).replica(number).is_corrupt = number in damaged
         return state.leader in damaged and state.isr == (state.leader,)
+
+    def _cannot_open(self, state: PartitionView, core: list[Host]) -> bool:
+        """Return whether every log that may take the lead in a core is corrupted and offline (docs/guarantees.md)."""
+        eligible = [host for host in core if host.number in state.elr]
+        if state.leader >= 0 or not eligible:
+            return False
+        topic, _, index = state.key.rpartition("-")
+        for host in eligible:
+            partition = self.monitor.probes[host.number].node.partitions.find(topic, int(index))
+            if not has_damaged(host, state.key) or partition is None or not partition.log.is_offline:
+                return False
+        return not self.monitor.replication.can_lead(state, frozenset(host.number for host in core))
 
     def _states(self, node: Node) -> Iterator[PartitionView]:
         for topic in node.image.topics.values():
