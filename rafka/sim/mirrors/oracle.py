@@ -287,9 +287,13 @@ def _again(stored: StoredBatch, history: PartitionHistory) -> StoredBatch:
 
 
 def end_alike(one: PartitionHistory, other: PartitionHistory) -> bool:
-    """Whether two histories have the same last batch, or have deleted all their batches up to the same offset."""
-    are_empty = one.end == other.end and all(each.newest in each.deleted for each in (one, other))
-    return are_empty or is_same_place(one.newest, other.newest)
+    """Whether two histories have the same last batch, or have deleted all their batches up to the same offset.
+
+    The other may still have its batches if the first has reported that it lacks them.
+    """
+    is_empty = one.end == other.end and one.newest in one.deleted
+    is_explained = other.newest in other.deleted or one.end in one.revived
+    return (is_empty and is_explained) or is_same_place(one.newest, other.newest)
 
 
 def is_same_place(one: StoredBatch | None, other: StoredBatch | None) -> bool:

@@ -12,6 +12,7 @@ SEEDS = [
     pytest.param(4500716, id="a retention pass deletes the offset to which a reversal is truncating"),
     pytest.param(4510297, id="the offsets that are looked up by name are those of a new topic"),
     pytest.param(4650904, id="the source is cut and copied anew while a check of the history waits"),
+    pytest.param(4720860, id="an emptied mirror reports the other history that ends where it does"),
 ]
 
 
