@@ -56,6 +56,10 @@ class Now:
         return Now(mono, WallMs(self.wall + (mono - self.mono) // 1_000_000))
 
 
+SLICE_FAILED = "a file to be sent is"
+"""How the reason of a `Disconnected` begins if a `FileSlice` could not be sent."""
+
+
 class FileSlice:
     """Bytes that stay on disk; the driver moves them into a socket (sendfile) without the core seeing them.
 

@@ -15,7 +15,7 @@ MODULES = {
     "core/node": "broker_client context hooks log_events node partition_events partitions purgatory",
     "core/node/receipts": "keeper prover",
     "core/node/replicas": "alter_partition fetcher manager",
-    "core/node/requests": "delayed_fetch fetch fetch_results produce produce_fast_path",
+    "core/node/requests": "delayed_fetch fetch fetch_results produce produce_fast_path repeated_fetches",
     "core/node/routing": "produce_messages router",
     "core/node/transactions": "markers verifier writes",
     "core/node/validation": "acceptance backlog division sampler validator",

@@ -276,6 +276,7 @@ class Node:
                 self.router.connected(event.conn, client)
                 self.services.connected(event.conn, client, now)
             case Disconnected():
+                self.fetches.repeats.disconnected(event.conn, event.reason)
                 self._disconnected(event.conn, now)
             case Listening():
                 self.out.owners.pop(event.token, None)

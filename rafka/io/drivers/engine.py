@@ -41,7 +41,7 @@ from rafka.core.effects import (
 )
 from rafka.core.events import Connected, Dialled, Disconnected, Event, Filled, Received, Terminated
 from rafka.core.machine import Machine
-from rafka.core.types import Piece
+from rafka.core.types import SLICE_FAILED, Piece
 from rafka.io.clock import now as read_clock
 from rafka.io.drivers.acceptor import ACCEPTS_A_TURN, Acceptor
 from rafka.io.drivers.connector import Connector, failure_of
@@ -415,7 +415,7 @@ class Engine:
 
     def _slice_failed(self, conn: SocketConnection, why: str) -> None:
         self.log_output(Note("error", "slice not sent", {"conn": conn.id, "why": why}))
-        self._end(conn, f"a file to be sent is {why}")
+        self._end(conn, f"{SLICE_FAILED} {why}")
 
     # ---- the end of a connection --------------------------------------------------------------------
 

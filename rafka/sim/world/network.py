@@ -14,7 +14,7 @@ from collections.abc import Callable, Sequence
 from typing import Any, Protocol
 
 from rafka.core.events import Filled, NetEvent, Received
-from rafka.core.types import Buffer, ConnId, FileSlice, Piece
+from rafka.core.types import SLICE_FAILED, Buffer, ConnId, FileSlice, Piece
 from rafka.sim.faults import FaultSchedule, Source, no_faults
 from rafka.sim.random_streams import RandomStream
 from rafka.sim.world.disk import Inode, SimDisk
@@ -161,7 +161,7 @@ class SimConnection:
         for piece in pieces:
             part = self._network.opened(piece)
             if part is None:
-                self.end("a file to be sent is not there")
+                self.end(f"{SLICE_FAILED} not there")
                 return
             if part.end > part.position:
                 self._down.append(part)
@@ -307,7 +307,7 @@ class SimConnection:
             first = self._down[0]
             if not first.is_whole:
                 self._network.slices_missed += 1
-                self.end("a file to be sent is shorter than the slice, or cannot be read")
+                self.end(f"{SLICE_FAILED} shorter than the slice, or cannot be read")
                 return
             count = min(left, first.end - first.position)
             out.append(first.take(count))

@@ -14,6 +14,7 @@ SEEDS = [
     pytest.param("storage", 4640283, id="damage that looks like a torn write is a hidden loss"),
     pytest.param("outage", 4500055, id="an older disk's journal is not replayed into newer logs"),
     pytest.param("encryption", 4500012, id="the followers of a log that does not open keep their prefixes"),
+    pytest.param("storage", 4720052, id="only a consumer reads the leader's short file, on new connections"),
     pytest.param("storage", 4500029, id="a deleted topic's retention leaves its successor's files alone"),
     pytest.param(
         "storage", 4500081, id="no replica leads in place of the only complete one, which cannot be read"

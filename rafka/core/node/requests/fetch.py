@@ -61,6 +61,7 @@ from rafka.core.node.requests.fetch_results import (
 )
 from rafka.core.node.requests.leader_hints import HINTED, LeaderHints
 from rafka.core.node.requests.loaded_replies import LOADED_BYTES_MAX, LoadedReplies
+from rafka.core.node.requests.repeated_fetches import RepeatedFetches
 from rafka.core.replication.fetch_session import FetchSessions, SessionEntry, SessionKey
 from rafka.core.replication.partition import NO_NODE, Partition
 from rafka.core.replication.throttle import Throttle
@@ -110,8 +111,7 @@ class FetchHandler:
     """By follower id: the time until which its fetches wait at most SOON_NS."""
     _of_conn: dict[ConnId, dict[DelayedFetch, None]] = field(factory=dict)
     """Fetches without an answer, by connection, so that none outlives it."""
-    _last_given: dict[int, dict[SessionKey, int]] = field(factory=dict)
-    """The offset of the last records returned, by connection (or ~id of a follower) and partition."""
+    repeats: RepeatedFetches = field(factory=RepeatedFetches)
 
     def __attrs_post_init__(self) -> None:
         self.throttle = Throttle(self.hints.image.node_id)
@@ -203,7 +203,6 @@ class FetchHandler:
 
     def disconnected(self, conn: ConnId) -> None:
         """Forget the fetches of a connection that has ended."""
-        self._last_given.pop(conn, None)
         for fetch in self._of_conn.pop(conn, {}):
             self._divided.pop(fetch, None)
             for lookup in fetch.lookups.values():
@@ -526,15 +525,9 @@ class FetchHandler:
         """Count the records served. A repeated fetch may mean corrupt data, so the log verifies that range."""
         assert row.partition is not None
         log = row.partition.log
-        # Followers are tracked by id, because corrupt data may have closed their connection.
-        reader = fetch.conn if fetch.replica_id < 0 else ~fetch.replica_id
-        given = self._last_given.get(reader)
-        if given is None:
-            given = self._last_given[reader] = {}
         key, offset = row.entry.key, row.entry.wanted.fetch_offset
-        if given.get(key) == offset:
+        if self.repeats.is_repeat(fetch.conn, fetch.replica_id, key, offset):
             log.verify(offset, row.size_bytes, now)
-        given[key] = offset
         if fetch.replica_id < 0:
             log.traffic.fetched_bytes += row.size_bytes
         else:

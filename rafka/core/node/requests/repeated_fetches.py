@@ -1,0 +1,40 @@
+"""Notices readers that ask for the same records again, which may mean that those are corrupt or unreadable."""
+
+from typing import Final
+
+from rafka.core.replication.fetch_session import SessionKey
+from rafka.core.shape import field, mutable
+from rafka.core.types import SLICE_FAILED, ConnId
+
+UNSENT_MAX: Final = 10_000
+
+
+@mutable
+class RepeatedFetches:
+    """The records that each reader was given last."""
+
+    last: dict[int, dict[SessionKey, int]] = field(factory=dict)
+    """Their offsets, by connection (or ~id of a follower) and partition."""
+    unsent: set[tuple[SessionKey, int]] = field(factory=set)
+    """Those of connections that an unreadable file has ended. The consumer retries on a new one."""
+
+    def is_repeat(self, conn: ConnId, replica_id: int, key: SessionKey, offset: int) -> bool:
+        """Note that records are being served, and return whether that is a retry."""
+        # Followers are tracked by id, because corrupt data may have closed their connection.
+        reader = conn if replica_id < 0 else ~replica_id
+        given = self.last.get(reader)
+        if given is None:
+            given = self.last[reader] = {}
+        previous, given[key] = given.get(key), offset
+        if self.unsent and (key, offset) in self.unsent:
+            self.unsent.remove((key, offset))
+            return True
+        return previous == offset
+
+    def disconnected(self, conn: ConnId, reason: str) -> None:
+        """Forget a connection, but for what it may not have received."""
+        given = self.last.pop(conn, None)
+        if given and reason.startswith(SLICE_FAILED):
+            if len(self.unsent) > UNSENT_MAX:
+                self.unsent.clear()  # a consumer that is still stuck fails again
+            self.unsent.update(given.items())
