@@ -55,6 +55,7 @@ def _name_not_waited_for(plant: Plant) -> None:
     "LO1",
     "LO2",
     "LO5",
+    faults=("disk.eio-sync",),
 )
 def _retries_sync(plant: Plant) -> None:
     def fail(original: Any, log: Any, event: Any, now: Now) -> None:
