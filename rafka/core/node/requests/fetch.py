@@ -526,8 +526,14 @@ class FetchHandler:
         assert row.partition is not None
         log = row.partition.log
         key, offset = row.entry.key, row.entry.wanted.fetch_offset
-        if self.repeats.is_repeat(fetch.conn, fetch.replica_id, key, offset):
+        # Followers are tracked by id, because corrupt data may have closed their connection.
+        repeats, reader = self.repeats, fetch.conn if fetch.replica_id < 0 else ~fetch.replica_id
+        if (given := repeats.last.get(reader)) is None:
+            given = repeats.last[reader] = {}
+        if given.get(key) == offset or (repeats.unsent and (key, offset) in repeats.unsent):
+            repeats.unsent.discard((key, offset))
             log.verify(offset, row.size_bytes, now)
+        given[key] = offset
         if fetch.replica_id < 0:
             log.traffic.fetched_bytes += row.size_bytes
         else:

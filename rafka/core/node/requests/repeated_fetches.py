@@ -18,19 +18,6 @@ class RepeatedFetches:
     unsent: set[tuple[SessionKey, int]] = field(factory=set)
     """Those of connections that an unreadable file has ended. The consumer retries on a new one."""
 
-    def is_repeat(self, conn: ConnId, replica_id: int, key: SessionKey, offset: int) -> bool:
-        """Note that records are being served, and return whether that is a retry."""
-        # Followers are tracked by id, because corrupt data may have closed their connection.
-        reader = conn if replica_id < 0 else ~replica_id
-        given = self.last.get(reader)
-        if given is None:
-            given = self.last[reader] = {}
-        previous, given[key] = given.get(key), offset
-        if self.unsent and (key, offset) in self.unsent:
-            self.unsent.remove((key, offset))
-            return True
-        return previous == offset
-
     def disconnected(self, conn: ConnId, reason: str) -> None:
         """Forget a connection, but for what it may not have received."""
         given = self.last.pop(conn, None)
