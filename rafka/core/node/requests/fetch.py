@@ -528,7 +528,9 @@ class FetchHandler:
         key, offset = row.entry.key, row.entry.wanted.fetch_offset
         # Followers are tracked by id, because corrupt data may have closed their connection.
         repeats, reader = self.repeats, fetch.conn if fetch.replica_id < 0 else ~fetch.replica_id
-        if (given := repeats.last.get(reader)) is None:
+        try:
+            given = repeats.last[reader]
+        except KeyError:
             given = repeats.last[reader] = {}
         if given.get(key) == offset or (repeats.unsent and (key, offset) in repeats.unsent):
             repeats.unsent.discard((key, offset))
