@@ -19,9 +19,9 @@ from rafka.client.mirrors.procedure import (
 from rafka.client.mirrors.verify import unmirrored_topics
 from rafka.client.offsets import EARLIEST, TopicPartition
 from rafka.core.config.remote.mirror import TOPIC_PREFIX
-from rafka.core.config.setting import entries
 from rafka.core.config.topic import MIRROR_NAME, MIRROR_ORIGINS, MIRROR_STATE, MIRRORING, STOPPED
 from rafka.core.grouping import grouped
+from rafka.core.metadata.mirrors.model import has_failed_over
 
 TARGET, SOURCE = MirrorSide.TARGET, MirrorSide.SOURCE
 OffsetRanges = dict[TopicPartition, range]
@@ -95,12 +95,7 @@ def unreversed(name: str) -> MirrorProcedure[list[str]]:
         return []
     own_id = yield from at(TARGET, cluster_id)
     settings = yield from at(SOURCE, settings_of, names, [MIRROR_NAME, MIRROR_STATE, MIRROR_ORIGINS])
-    return [
-        topic
-        for topic, marks in settings.items()
-        if (marks.get(MIRROR_NAME), marks.get(MIRROR_STATE)) == (name, STOPPED)
-        and own_id in entries(marks.get(MIRROR_ORIGINS, ""))[-1:]
-    ]
+    return [topic for topic, marks in settings.items() if has_failed_over(marks, name, own_id)]
 
 
 def need_no_earlier_records(name: str, topics: Sequence[str], now_ms: int) -> MirrorProcedure[None]:

@@ -28,6 +28,7 @@ from rafka.core.config.topic import (
     MIRROR_SOURCE,
     MIRROR_STATE,
     MIRRORING,
+    STOPPED,
     TOPIC_SETTINGS,
 )
 from rafka.core.metadata.image import TOPIC, Image, TopicImage
@@ -174,6 +175,12 @@ def topics_of(image: Image, mirror: str, *states: str) -> list[TopicImage]:
         for name, own in sorted(image.topic_configs.items())
         if own.get(MIRROR_NAME) == mirror and own.get(MIRROR_STATE) in states
     ]
+
+
+def has_failed_over(settings: Mapping[str, str], mirror: str, from_cluster: str) -> bool:
+    """Return whether a topic with these settings came from that cluster by that mirror, and has stopped following."""
+    is_stopped = settings.get(MIRROR_NAME) == mirror and settings.get(MIRROR_STATE) == STOPPED
+    return is_stopped and from_cluster in entries(settings.get(MIRROR_ORIGINS, ""))[-1:]
 
 
 def source_id(image: Image, topic: str) -> Uuid:

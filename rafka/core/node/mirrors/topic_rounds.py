@@ -38,7 +38,7 @@ from rafka.core.errors import ConfigError, ErrorCode, code_of
 from rafka.core.message import Message
 from rafka.core.metadata.image import TOPIC
 from rafka.core.metadata.mirrors.acls import followed_acls, is_echoed
-from rafka.core.metadata.mirrors.model import UNREVERSED, is_epoch_due, source_id
+from rafka.core.metadata.mirrors.model import UNREVERSED, has_failed_over, is_epoch_due, source_id
 from rafka.core.node.context import NodeContext
 from rafka.core.node.mirrors.rounds import FULL_EVERY, Receiver, Rounds, StageOutcomes
 from rafka.core.node.mirrors.source import SourceCluster, all_topics
@@ -179,8 +179,7 @@ class TopicRounds(Rounds):
         elif source.own_id in origins and not self._is_independent(theirs):
             starts = (at for at in range(1, len(name)) if name[at:] in image.topics)
             self._prefixes.update(name[:at] for at in starts)
-            marks = theirs.get(MIRROR_NAME), theirs.get(MIRROR_STATE), origins[-1]
-            if marks == (source.mirror.name, STOPPED, source.own_id) and not source.mirror.prefix:
+            if has_failed_over(theirs, source.mirror.name, source.own_id) and not source.mirror.prefix:
                 self._unreversed.add(name)
             return None
         elif theirs.get(MIRROR_STATE) == MIRRORING and not source.mirror.copies_mirrored:
