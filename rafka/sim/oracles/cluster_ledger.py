@@ -2,6 +2,7 @@
 
 from collections.abc import Collection
 
+from rafka.sim.oracles.holders import holders
 from rafka.sim.oracles.ledger import Ledger
 from rafka.sim.oracles.replication import ReplicationOracle
 from rafka.sim.world.host import Host
@@ -43,14 +44,15 @@ class ClusterLedger(Ledger):
         return any(has_damaged(host, key) for host in self.hosts)
 
     def is_unreadable(self, key: str) -> bool:
-        """Return whether the only complete or eligible replica is corrupt (docs/guarantees.md)."""
+        """Return whether only corrupt replicas are sure to have every committed record (docs/guarantees.md)."""
         partition = self.replication.partition(key)
         state = partition.state
         if state is not None and state.leader < 0:
             end = self.book(key).acked_end
-            complete = [one for one in self.hosts if partition.replica(one.number).end >= end]
-            eligible = [one for one in self.hosts if one.number in state.elr]
-            return any(some and all(has_damaged(one, key) for one in some) for some in (complete, eligible))
+            damaged = {one.number for one in self.hosts if has_damaged(one, key)}
+            held = holders(partition.replicas.values(), state)
+            complete = {one.node_id for one in held if one.end >= end and not one.has_new_disk}
+            return complete <= damaged and any(one.node_id in damaged for one in held)
         if state is None or state.isr != (state.leader,):
             return False
         view = partition.replica(state.leader).view

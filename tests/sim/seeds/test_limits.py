@@ -8,6 +8,7 @@ from rafka.sim.run import run
 SEEDS = [
     pytest.param("encryption", 99009189, id="the only replica in sync is corrupt"),
     pytest.param("storage", 4710212, id="the only eligible replica cannot be opened"),
+    pytest.param("storage", 4800029, id="only an unreadable log has the last committed records"),
     pytest.param("beyond-budget", 99005150, id="every disk has lost a compacted partition"),
     pytest.param("native", 99016030, id="producers are faster than a follower", marks=pytest.mark.long),
 ]
