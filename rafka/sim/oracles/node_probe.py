@@ -5,7 +5,7 @@ partition states after metadata changes, and scans batches from its last positio
 """
 
 from bisect import bisect_right
-from collections.abc import Callable, Collection, Iterator
+from collections.abc import Callable, Collection, Iterable, Iterator
 
 import attrs
 
@@ -65,19 +65,21 @@ class NodeProbe:
 
     def shown(self) -> Iterator[Partition]:
         """Yield every replica that can be inspected; none while logs are being opened."""
-        if self.node.startup.stage not in OPENED:
-            return
-        for partition in self.node.partitions:
-            is_shown = not partition.log.is_truncating
-            if partition.log.is_offline:
-                # Its leader keeps leading for a while. A log that was never scanned is only half open.
-                is_shown = partition.leading is not None and partition.log in self._scans
-            if is_shown and self._watches(partition.topic) and not self.node.replicas.is_opening(partition):
-                yield partition
+        return filter(self._is_shown, self._replicas())
+
+    def _replicas(self) -> Iterable[Partition]:
+        return self.node.partitions if self.node.startup.stage in OPENED else ()
+
+    def _is_shown(self, partition: Partition) -> bool:
+        is_shown = not partition.log.is_truncating
+        if partition.log.is_offline:
+            # Its leader keeps leading for a while. A log that was never scanned is only half open.
+            is_shown = partition.leading is not None and partition.log in self._scans
+        return is_shown and self._watches(partition.topic) and not self.node.replicas.is_opening(partition)
 
     def views(self) -> Iterator[ReplicaView]:
         """Return the replicas that have changed since the last call, with the new batches of their files."""
-        for partition in self.shown():
+        for partition in self._replicas():
             log, leading = partition.log, partition.leading
             isr = None if leading is None else leading.isr
             now = (
@@ -91,10 +93,9 @@ class NodeProbe:
                 log.log_start_offset,
                 isr and (isr.partition_epoch, isr.pending),
             )
-            key = key_of(partition.topic, partition.index)
-            before = self._seen.get(key)
-            if before != now:
-                self._seen[key] = now
+            before = self._seen.get(log.directory)
+            if before != now and self._is_shown(partition):
+                self._seen[log.directory] = now
                 view = self.view(partition, tuple(self._new_batches(log)))
                 is_cut = isinstance(before, tuple) and before[0] is log and before[2] > log.log_end_offset
                 if is_cut and partition.following is not None and not self._has_copy(log):
@@ -111,8 +112,11 @@ class NodeProbe:
 
     def failing(self) -> list[str]:
         """Return the partitions whose logs refuse writes, or were found corrupt."""
-        logs = ((one, one.log) for one in self.node.partitions if self._watches(one.topic))
-        return [key_of(one.topic, one.index) for one, log in logs if log.failed is not None or log.is_damaged]
+        return [
+            key_of(one.topic, one.index)
+            for one in self.node.partitions
+            if (one.log.failed is not None or one.log.is_damaged) and self._watches(one.topic)
+        ]
 
     @property
     def is_unnoted(self) -> bool:
@@ -124,8 +128,11 @@ class NodeProbe:
 
     def led(self) -> list[str]:
         """Return the partitions that the node leads, with a log that works."""
-        leading = [one for one in self.shown() if one.leading is not None and not one.log.is_offline]
-        return [key_of(one.topic, one.index) for one in leading]
+        return [
+            key_of(one.topic, one.index)
+            for one in self._replicas()
+            if one.leading is not None and not one.log.is_offline and self._is_shown(one)
+        ]
 
     def coordinator_epochs(self) -> list[int]:
         """Return the leader epoch of each partition of the offsets topic, in the node's image."""
