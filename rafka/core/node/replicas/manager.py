@@ -86,7 +86,8 @@ class ReplicaManager:
     _renewing: dict[tuple[Uuid, int], Log | None] = field(factory=dict)
     """Replicas whose old log may still write to its files, with that log unless its files are being deleted."""
     _synced: dict[tuple[Uuid, int], int] = field(factory=dict)
-    """The durable offsets of failed logs, until they are open again. Corruption below one is not a torn tail."""
+    """The durable offsets of failed logs, until they are open again. Corruption below one is not a torn tail,
+    even with flush=os: the broker has not restarted, so the controller still counts on those records."""
     _leads: list[dict[str, object]] = field(factory=list)
     """The partitions that this node began to lead in this turn, for the log output."""
     _isr_check: Sweep[Partition] = field(init=False)
@@ -261,8 +262,7 @@ class ReplicaManager:
         """Reopen a failed log as at start-up. is_copied: delete it first, and replicate it from the leader."""
         key, log = (partition.topic_id, partition.index), partition.log
         self._renewed[key] = MonoNs(now.mono + RENEW_NS)
-        if log.config.flush_fsync or log.is_damaged:  # with flush=os, a failed sync may tear any tail
-            self._synced.setdefault(key, log.durable_offset)
+        self._synced.setdefault(key, log.durable_offset)
         self.out.note(
             "warning", "replica begun anew" if is_copied else "replica opened again", log=log.directory
         )

@@ -221,9 +221,10 @@ def test_a_follower_takes_what_is_sound_before_the_damage():
 
 
 @pytest.mark.pure
-def test_a_log_that_is_opened_again_does_not_take_damage_for_a_torn_tail():
+@pytest.mark.parametrize("flush", ["fsync", "os"])
+def test_a_log_that_is_opened_again_does_not_take_damage_for_a_torn_tail(flush):
     cluster = Cluster()
-    topic = cluster.topic("t", [1, 2], min_insync_replicas="2")
+    topic = cluster.topic("t", [1, 2], min_insync_replicas="2", flush=flush)
     for value in (b"a", b"b", b"c"):
         assert Producer(cluster, 1).ask(topic, value * 50)[0] == ErrorCode.NONE
     Sick(cluster, 2)
