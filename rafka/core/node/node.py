@@ -276,8 +276,7 @@ class Node:
                 self.router.connected(event.conn, client)
                 self.services.connected(event.conn, client, now)
             case Disconnected():
-                self.fetches.repeats.disconnected(event.conn, event.reason)
-                self._disconnected(event.conn, now)
+                self._disconnected(event.conn, event.reason, now)
             case Listening():
                 self.out.owners.pop(event.token, None)
                 self.startup.listening(event, now)
@@ -289,13 +288,13 @@ class Node:
             case _:
                 raise AssertionError(f"not an event of a node: {event!r}")
 
-    def _disconnected(self, conn: ConnId, now: Now) -> None:
+    def _disconnected(self, conn: ConnId, reason: str, now: Now) -> None:
         """Drop a connection's waiting requests and sessions."""
         self.router.disconnected(conn)
         if self.router.bulk is not None:
             self.router.bulk.disconnected(conn, now)
         self.produces.backlog.disconnected(conn)
-        self.fetches.disconnected(conn)
+        self.fetches.disconnected(conn, reason)
         for hook in self.hooks.on_disconnected:
             hook(conn, now)
         self.quorum.disconnected(conn)

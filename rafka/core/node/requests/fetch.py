@@ -201,8 +201,9 @@ class FetchHandler:
         self._unpark(fetch)
         self._try_complete(fetch, now)
 
-    def disconnected(self, conn: ConnId) -> None:
+    def disconnected(self, conn: ConnId, reason: str) -> None:
         """Forget the fetches of a connection that has ended."""
+        self.repeats.disconnected(conn, reason)
         for fetch in self._of_conn.pop(conn, {}):
             self._divided.pop(fetch, None)
             for lookup in fetch.lookups.values():
