@@ -5,6 +5,7 @@ from collections.abc import Collection
 from rafka.sim.oracles.holders import holders
 from rafka.sim.oracles.ledger import Ledger
 from rafka.sim.oracles.replication import ReplicationOracle
+from rafka.sim.oracles.views import PartitionView
 from rafka.sim.world.host import Host
 
 
@@ -41,19 +42,26 @@ class ClusterLedger(Ledger):
 
     def may_be_corrupt(self, key: str) -> bool:
         """Return whether a replica of a partition is corrupt. A client that retries gets the data from another."""
-        return any(has_damaged(host, key) for host in self.hosts)
+        return bool(self.corrupt_nodes(key))
+
+    def corrupt_nodes(self, key: str) -> set[int]:
+        """Return the nodes on which a fault has corrupted a file of a partition."""
+        return {host.number for host in self.hosts if has_damaged(host, key)}
+
+    def has_corrupt_leader(self, state: PartitionView) -> bool:
+        """Return whether the only replica in sync has a corrupt file, so that no other may be able to catch up."""
+        return state.isr == (state.leader,) and state.leader in self.corrupt_nodes(state.key)
 
     def is_unreadable(self, key: str) -> bool:
         """Return whether only corrupt replicas are sure to have every committed record (docs/guarantees.md)."""
         partition = self.replication.partition(key)
         state = partition.state
         if state is not None and state.leader < 0:
-            end = self.book(key).acked_end
-            damaged = {one.number for one in self.hosts if has_damaged(one, key)}
+            end, corrupt = self.book(key).acked_end, self.corrupt_nodes(key)
             held = holders(partition.replicas.values(), state)
             complete = {one.node_id for one in held if one.end >= end and not one.has_new_disk}
-            return complete <= damaged and any(one.node_id in damaged for one in held)
-        if state is None or state.isr != (state.leader,):
+            return complete <= corrupt and any(one.node_id in corrupt for one in held)
+        if state is None or not self.has_corrupt_leader(state):
             return False
         view = partition.replica(state.leader).view
         return view is not None and not view.is_intact

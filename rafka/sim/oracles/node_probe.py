@@ -118,6 +118,12 @@ class NodeProbe:
             if (one.log.failed is not None or one.log.is_damaged) and self._watches(one.topic)
         ]
 
+    def is_offline(self, key: str) -> bool:
+        """Return whether the node has a partition's log, and cannot use it."""
+        topic, _, index = key.rpartition("-")
+        partition = self.node.partitions.find(topic, int(index))
+        return partition is not None and partition.log.is_offline
+
     @property
     def is_unnoted(self) -> bool:
         """Whether the node has started although its disk has refused to take note of that."""

@@ -383,8 +383,7 @@ class ReplicatedRun(MultiHostRun):
         leaders = self._quorum_leaders()
         fenced = frozenset(one.node_id for one in newest.image.brokers.values() if one.fenced)
         numbers = frozenset(host.number for host in core)
-        states = [one for one in self._states(newest) if not self._is_only_damaged(one)]
-        states = [one for one in states if not self._cannot_open(one, core)]
+        states = [one for one in self._states(newest) if self._can_be_served(one, numbers)]
         wrong = unmet(numbers, states, views, fenced, leaders, self._ends, self.monitor.replication.can_lead)
         is_behind = self._phase == "core" and any(one.startswith("LV3") for one in wrong)
         if is_behind and self.world.time_ns > self._catch_up_ns:
@@ -404,24 +403,18 @@ class ReplicatedRun(MultiHostRun):
             taken[number] = clocks[number] + probe.node.member.clock.correction_ms
         return wrong_clocks(clocks, taken)
 
-    def _is_only_damaged(self, state: PartitionView) -> bool:
-        """Return whether the log of a leader without followers is corrupted, so that none can catch up."""
-        damaged = [host.number for host in self.world.hosts if has_damaged(host, state.key)]
+    def _can_be_served(self, state: PartitionView, core: frozenset[int]) -> bool:
+        """Return whether corruption leaves a core a way to serve a partition (docs/guarantees.md)."""
+        corrupt = self._ledger.corrupt_nodes(state.key)
         for number in state.replicas:
-            self.monitor.replication.partition(state.key).replica(number).is_corrupt = number in damaged
-        return state.leader in damaged and state.isr == (state.leader,)
-
-    def _cannot_open(self, state: PartitionView, core: list[Host]) -> bool:
-        """Return whether every log that may take the lead in a core is corrupted and offline (docs/guarantees.md)."""
-        eligible = [host for host in core if host.number in state.elr]
+            self.monitor.replication.partition(state.key).replica(number).is_corrupt = number in corrupt
+        eligible = core.intersection(state.elr)
         if state.leader >= 0 or not eligible:
-            return False
-        topic, _, index = state.key.rpartition("-")
-        for host in eligible:
-            partition = self.monitor.probes[host.number].node.partitions.find(topic, int(index))
-            if not has_damaged(host, state.key) or partition is None or not partition.log.is_offline:
-                return False
-        return not self.monitor.replication.can_lead(state, frozenset(host.number for host in core))
+            return not self._ledger.has_corrupt_leader(state)
+        may_open = any(
+            one not in corrupt or not self.monitor.probes[one].is_offline(state.key) for one in eligible
+        )
+        return may_open or self.monitor.replication.can_lead(state, core)
 
     def _states(self, node: Node) -> Iterator[PartitionView]:
         for topic in node.image.topics.values():
@@ -505,7 +498,7 @@ class ReplicatedRun(MultiHostRun):
         first, *others = sound
         content = self._content(first.disk, state.key, start)
         # The followers end wherever they were when that happened.
-        is_stuck = self._is_only_damaged(state) or self.ledger.is_unreadable(state.key)
+        is_stuck = self._ledger.has_corrupt_leader(state) or self.ledger.is_unreadable(state.key)
         for host in others:
             own = self._content(host.disk, state.key, start)
             offsets = own.keys() & content.keys() if is_stuck else own.keys() | content.keys()
