@@ -160,7 +160,8 @@ def verify(
 def repair(path: Path, *, cut: bool, keep_in: Path | None, as_json: bool) -> None:
     """Recover a partition directory as a starting broker does: truncate a torn tail and rebuild missing indexes.
 
-    Damage in acknowledged records is removed only by --cut, which loses every record from there on.
+    Damage in acknowledged records is removed only by --cut, which loses every record from there on. If only the
+    oldest segments are missing, it lets the log begin at the first one that is left.
 
     After a crash, acknowledged records that their segments lack are written there first. If PATH is a data directory,
     that is all: Apache Kafka and older versions can then open it.
@@ -188,7 +189,8 @@ def repair(path: Path, *, cut: bool, keep_in: Path | None, as_json: bool) -> Non
                 show_findings(report.findings)
                 raise RafkaError(
                     f"{path} is damaged in acknowledged records: restore it from a replica or a backup, or discard "
-                    "all records from the damage on with --cut --keep-in DIR"
+                    "all records from the damage on with --cut --keep-in DIR; if only the oldest segments are missing, "
+                    "that keeps the others"
                 )
             assert keep_in is not None
             shutil.copytree(path, keep_in / path.name)
@@ -318,10 +320,14 @@ def replay(data_dir: Path) -> None:
 
 
 def cut_at_damage(path: Path, report: "LogReport") -> None:
-    """Truncate the log at the first damage, and delete all later segments."""
+    """Truncate the log at the first damage, and delete all later segments. Give up missing ones before the first."""
+    from rafka.core.log.formats.checkpoint import LOG_START, log_start_text
     from rafka.core.log.recovery.inspection import DAMAGE
+    from rafka.core.types import File
 
     damaged = {Path(finding.file).name.split(".")[0] for finding in report.findings if finding.kind == DAMAGE}
+    if LOG_START in damaged:
+        (path / LOG_START).write_bytes(log_start_text(File(path.name), report.segments[0].base_offset))
     doomed = False
     for segment in report.segments:
         stem = segment.file.split(".")[0]

@@ -124,6 +124,20 @@ def test_a_torn_tail_is_a_notice_and_repaired(data: Path) -> None:
     assert last.read_bytes() == whole
 
 
+def test_missing_first_segments_are_damage_and_given_up_alone(data: Path, tmp_path: Path) -> None:
+    first, *others = segments_of(data)
+    kept = [one.read_bytes() for one in others]
+    first.unlink()
+    verified = ran("verify", data / "orders-0")
+    assert verified.exit_code == 1
+    assert f"offsets 0 to {int(others[0].stem)} are missing" in verified.output
+    assert ran("repair", data / "orders-0").exit_code == 1
+    result = ran("repair", data / "orders-0", "--cut", "--keep-in", tmp_path / "kept")
+    assert result.exit_code == 0, result.output
+    assert [one.read_bytes() for one in segments_of(data)] == kept
+    assert ran("verify", data / "orders-0", "--deep").exit_code == 0
+
+
 def test_damage_is_given_up_only_when_told_to(data: Path, tmp_path: Path) -> None:
     victim = segments_of(data)[1]
     content = bytearray(victim.read_bytes())

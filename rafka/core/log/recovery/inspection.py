@@ -26,6 +26,7 @@ from rafka.core.log.formats.checkpoint import EPOCHS, LOG_START, epochs_in, log_
 from rafka.core.log.formats.index import INDEX, OFFSET_ENTRY_BYTES, TIME_ENTRY_BYTES, TIME_INDEX, is_sound
 from rafka.core.log.formats.producer_snapshot import SNAPSHOT, crc_of, states_in, transactions_in
 from rafka.core.log.formats.txn_index import TXN_INDEX
+from rafka.core.log.recovery.first_segment import missing_before
 from rafka.core.log.recovery.segment_scan import scan
 from rafka.core.log.segment import SUFFIX, Segment, base_offset_of, file_name
 from rafka.core.record.batch import Header
@@ -126,6 +127,8 @@ class _Inspector:
         bases = sorted(base for name in self.sizes if (base := base_offset_of(name)) is not None)
         for base in bases:
             yield from self._segment(base, is_last=base == bases[-1])
+            if base == bases[0]:
+                yield from self._start(base)
         yield from self._snapshots()
         yield from self._checkpoints()
 
@@ -144,6 +147,11 @@ class _Inspector:
         else:
             self.report.topic_id = topic_id
             self._seed = seed_of(topic_id, partition)
+
+    def _start(self, base: int) -> Script[None]:
+        start = log_start_in((yield from self._content(LOG_START))) if LOG_START in self.sizes else None
+        if missing := missing_before(base, self._last_link, start, self.sizes):
+            self._found(DAMAGE, LOG_START, -1, missing)
 
     # ---- one segment -------------------------------------------------------------------------------
 

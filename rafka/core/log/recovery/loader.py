@@ -72,6 +72,7 @@ from rafka.core.log.formats.txn_index import TXN_INDEX
 from rafka.core.log.producers import ProducerStateEntry
 from rafka.core.log.read import index_loader
 from rafka.core.log.recovery import recovery_point, transaction_files
+from rafka.core.log.recovery.first_segment import missing_before
 from rafka.core.log.recovery.segment_scan import make_durable, make_name_durable, scan
 from rafka.core.log.segment import DERIVED_SUFFIXES, SUFFIX, Segment, base_offset_of, file_name
 from rafka.core.log.state import NEVER, LogState
@@ -182,6 +183,7 @@ class _LogLoader:
         cleaned_up_to = yield from self._offset_in(CLEANED_UP_TO, sizes)
         log.first_dirty_offset = -1 if cleaned_up_to is None else cleaned_up_to
         log.removals.load((yield from self._offset_in(REMOVED_UP_TO, sizes)), log.first_dirty_offset)
+        yield from self._check_start(sizes, start)
         bases = yield from self._bases(sizes, start)
         if not bases and start is None:
             yield from self._read_erasure(sizes)
@@ -189,8 +191,6 @@ class _LogLoader:
         log.mark_directory_created()
         if start is not None and bases[:1] != [start]:  # only the checkpoint records this start offset
             yield from file_deletion.sync_names(log)
-        if start is not None and bases and bases[0] > start:
-            raise CorruptRecord(0, f"offsets {start} to {bases[0]} are missing")
         yield from self._read_all(bases, sizes, start or 0)
         if start is not None and start > log.log_end_offset:  # all deleted, or flush=os lost the tail
             states = yield from self._snapshot_of(start, sizes, None)
@@ -256,6 +256,13 @@ class _LogLoader:
         if offset is None:
             self.log.out.note("warning", "checkpoint ignored", file=file)
         return offset
+
+    def _check_start(self, sizes: dict[str, int], start: int | None) -> Script[None]:
+        """Raise CorruptRecord if the oldest segments are missing."""
+        first = min((base for base in map(base_offset_of, sizes) if base is not None), default=0)
+        link = (yield from self._read_last_link(first, sizes)).link if first and start is None else None
+        if missing := missing_before(first, link, start, sizes):
+            raise CorruptRecord(0, missing)
 
     def _bases(self, sizes: dict[str, int], start: int | None) -> Script[list[int]]:
         """Return the base offsets in order, and remove the files whose deletion a crash interrupted."""

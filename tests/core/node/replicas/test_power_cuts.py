@@ -65,10 +65,10 @@ class Site(Fleet):
     def state(self):
         return max((host.image for host in self.up()), key=lambda one: one.offset).topic("t").partitions[0]
 
-    def write(self, count=1):
+    def write(self, count=1, value=b"record"):
         leader = self.hosts[self.state.leader]
         for _ in range(count):
-            answer = leader.answer(produced(leader.image.topic("t"), b"record", timeout_ms=4_000))
+            answer = leader.answer(produced(leader.image.topic("t"), value, timeout_ms=4_000))
             assert answer.responses[0].partition_responses[0].error_code == 0
 
     def replica(self, node_id):
@@ -442,3 +442,15 @@ def test_a_shortened_replica_does_not_succeed_a_leader_that_it_has_not_caught_up
     site.cut_power(4)
     site.wait(20_000)
     assert site.state.leader == -1
+
+
+def test_a_replica_without_its_first_segment_is_copied_and_the_others_keep_theirs():
+    site = Site(segment_bytes=str(1 << 20))
+    site.write(3, bytes(600_000))
+    site.wait(1_000)
+    assert len(site.replica(1).log.segments) == 3
+    site.cut_power(1)
+    site.put_back(1, {name: data for name, data in site.files(1).items() if name != SEGMENT})
+    site.start(1)
+    site.until(lambda: site.notes(1, "replica begun anew") and len(site.state.isr) == 3)
+    assert [site.replica(one).log.log_start_offset for one in (1, 2, 3)] == [0, 0, 0]

@@ -1,0 +1,25 @@
+"""Tells whether a log has lost its oldest segments.
+
+The log start offset is checkpointed before a segment below it is deleted. So a log without that file begins at 0, or
+was written by Kafka, which keeps the offset elsewhere. The checksum chain tells the two apart. Without this check a
+replica would begin later, and as a leader make its followers delete the records that it lacks.
+"""
+
+from collections.abc import Collection
+
+from rafka.core.log.formats.chain import BEGINS_ANEW, CHAIN, ChainLink
+from rafka.core.log.formats.checkpoint import LOG_START
+from rafka.core.log.segment import base_offset_of
+
+
+def missing_before(base: int, link: ChainLink | None, start: int | None, names: Collection[str]) -> str:
+    """Describe the records that are missing before the first segment; "" if none are known to be.
+
+    link: any of that segment; start: the checkpointed log start offset; names: the files of the directory.
+    """
+    if start is None and base > 0 and LOG_START not in names:
+        chains = (base_offset_of(name, CHAIN) for name in names)
+        is_continued = link is not None and not link.flags & BEGINS_ANEW
+        if is_continued or any(one is not None and one < base for one in chains):
+            start = 0
+    return f"offsets {start} to {base} are missing" if start is not None and base > start else ""
