@@ -80,10 +80,10 @@ def make(directory: File, topic_id: Uuid) -> Script[Failed | None]:
     return None
 
 
-def belongs_to(directory: File, entries: Iterable[Entry], topic_id: Uuid) -> Script[bool]:
-    """Return whether the directory belongs to `topic_id`. A directory without a topic id matches every topic."""
+def belongs_to(directory: File, entries: Iterable[Entry], topic_id: Uuid) -> Script[bool | None]:
+    """Return whether the directory belongs to `topic_id`; None if it has no topic id."""
     found = yield from owner_of(directory, entries)
-    return found in (topic_id, None, ZERO_UUID)
+    return None if found is None else found in (topic_id, ZERO_UUID)
 
 
 def owner_of(directory: File, entries: Iterable[Entry]) -> Script[Uuid | None]:

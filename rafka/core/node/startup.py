@@ -52,6 +52,7 @@ from rafka.core.node.coordinators.table import Coordinators
 from rafka.core.node.partitions import Partitions, directory_of
 from rafka.core.node.quorum.config import BOOTSTRAP_FILE
 from rafka.core.node.quorum.config import DIRECTORY as METADATA_DIRECTORY
+from rafka.core.node.replicas.manager import is_spare
 from rafka.core.node.requests.controller import ControllerRuntime
 from rafka.core.node.restart.clean_shutdown import NO_EPOCH, take_clean_shutdown
 from rafka.core.node.restart.epochs import LeaderEpochs
@@ -283,7 +284,7 @@ class Startup:
         image = self.control.image
         # As the image is now: a topic may be deleted while the logs are being opened.
         known = {**dict.fromkeys(one.topic_id for one in image.changes.deleted), **image.topics_by_id}
-        stored = []
+        stored, spare = [], set()
         for topic in image.topics.values():
             config = image.log_config(topic.name)
             for index, placed in enumerate(topic.partitions):
@@ -295,8 +296,10 @@ class Startup:
                 if directory in directories:
                     del directories[directory]
                     stored.append(partition.log)
+                    if is_spare(placed, image.node_id):
+                        spare.add(partition.log)
         restored, self._restored = self._restored, {}
-        self._pool.add_each(log.recover(known, restored=restored) for log in stored)
+        self._pool.add_each(log.recover(known, restored=restored, is_spare=log in spare) for log in stored)
         for doomed in deleted:
             del directories[doomed]
             self._pool.add(self._clear(doomed))

@@ -574,7 +574,7 @@ def _reads_ended_segments(plant: Plant) -> None:
 )
 def _takes_old_files(plant: Plant) -> None:
     def belongs_to(original: Any, directory: Any, entries: Any, topic_id: Any) -> Any:
-        if not (yield from original(directory, entries, topic_id)):
+        if (yield from original(directory, entries, topic_id)) is False:
             plant.hit()
         return True
 

@@ -2,9 +2,13 @@
 
 from random import Random
 
+import pytest
+
 from rafka.core.api.delete_topics_request import DeleteTopicsRequest, DeleteTopicState
 from rafka.core.effects import MakeDir, SyncDir, Unlink, Write
+from rafka.core.events import Terminated
 from rafka.core.log.directory import IDENTITY, identity_text
+from rafka.core.log.formats.chain import CHAIN, decode, encode, seed
 from rafka.core.node.startup import Stage
 from rafka.core.raft.voters import ReplicaKey, Voter, VoterSet
 from rafka.core.types import ZERO_UUID, File, Uuid
@@ -184,3 +188,26 @@ def test_what_lies_in_a_directory_of_no_topic_does_not_come_into_the_topic_that_
     assert bytes(world.disk.files[File(FIRST.format(aside))].data) == b"".join(old)
     world.restart(Random(1))
     assert world.node.partitions.find("t", 0).log.log_end_offset == 1
+
+
+@pytest.mark.parametrize("is_own", [True, False])
+def test_the_chain_decides_about_an_only_replica_without_a_topic_id(is_own) -> None:
+    topic = Topic()
+    topic.write(b"old")
+    world = topic.world
+    world.server.handle(Terminated("SIGTERM"), world.now)
+    world.run()
+    if not is_own:
+        name = FIRST.format("t-0").replace(".log", CHAIN)
+        links = decode(bytes(world.disk.files[name].data), seed(topic.id, 0), 0)
+        put(
+            world,
+            "t-0",
+            name.partition("/")[2],
+            b"".join(encode(one, seed(ZERO_UUID, 0), 0) for one in links),
+        )
+    world.disk.perform(Unlink(File(f"t-0/{IDENTITY}")))
+    world.restart()
+    log = world.node.partitions.find("t", 0).log
+    assert (log.is_damaged, log.log_end_offset) == ((False, 1) if is_own else (True, 0))
+    assert b"old" in world.disk.files[FIRST.format("t-0")].data

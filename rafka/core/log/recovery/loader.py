@@ -111,6 +111,8 @@ def recover(
     known: Container[Uuid | None] | None = None,
     synced: int = 0,
     restored: dict[File, range] | None = None,
+    *,
+    is_spare: bool = False,
 ) -> Script[None]:
     """Open the log: check the batches after the recovery point, truncate a torn tail, and sync the rest.
 
@@ -119,9 +121,10 @@ def recover(
     synced: an offset below which no write was torn, because this process has seen the log reach it.
     restored: bytes of segments that this process has just written and synced, which need neither again. Those
     of this log are taken out.
+    is_spare: other replicas have all committed records, so a directory that names no topic becomes a stray too.
     """
     try:
-        yield from _LogLoader(log, synced, restored or {}).load(known)
+        yield from _LogLoader(log, synced, restored or {}).load(known, is_spare=is_spare)
     except (CorruptRecord, StorageError) as error:
         log.go_offline()
         log.is_damaged = True
@@ -161,12 +164,12 @@ class _LogLoader:
         self._modified_ms: dict[str, int] = {}
         """The modification time of each file before this recovery."""
 
-    def load(self, known: Container[Uuid | None] | None) -> Script[None]:
+    def load(self, known: Container[Uuid | None] | None, *, is_spare: bool) -> Script[None]:
         log = self.log
         entries = yield from entries_of(log.directory)
         if entries is None:
             return
-        if not (yield from self._is_ours(entries)):
+        if not (yield from self._is_ours(entries, is_spare=is_spare)):
             yield from self._free_name(entries, known)
             return
         if not log.leave_journal():
@@ -228,14 +231,18 @@ class _LogLoader:
         """Free the directory's name, which another topic had."""
         log = self.log
         owner = yield from owner_of(log.directory, entries)
-        if owner is None or known is None or owner in known:
+        if known is None or owner in known:
             yield from discard(log.directory, log.identity[0])
         else:
-            aside = yield from put_aside(log.directory, owner)
+            aside = yield from put_aside(log.directory, owner or log.identity[0])
             log.out.note("warning", "log put aside", log=log.directory, directory=aside)
 
-    def _is_ours(self, entries: Sequence[Entry]) -> Script[bool]:
-        """Return whether the directory belongs to this topic, by a valid link or else by `partition.metadata`."""
+    def _is_ours(self, entries: Sequence[Entry], *, is_spare: bool) -> Script[bool]:
+        """Return whether the directory belongs to this topic, by a valid link or else by `partition.metadata`.
+
+        Records that neither accounts for may be of a deleted topic, so they are taken only if they may be needed.
+        """
+        log, has_links = self.log, False
         for entry in reversed(entries):
             base = base_offset_of(entry.name, CHAIN)
             if base is not None:
@@ -245,8 +252,16 @@ class _LogLoader:
                 if found.link is not None:
                     self._proof = found
                     return True
+                has_links = entry.size >= LINK_BYTES
                 break
-        return (yield from belongs_to(self.log.directory, entries, self.log.identity[0]))
+        is_ours = yield from belongs_to(log.directory, entries, log.identity[0])
+        if is_ours is not None:
+            return is_ours
+        if is_spare:
+            return not any(one.size and one.name.endswith(SUFFIX) for one in entries)
+        if has_links and log.identity[0] != ZERO_UUID:
+            raise CorruptRecord(0, f"no {IDENTITY} names a topic, and the checksums are not of this one")
+        return True
 
     def _offset_in(self, name: str, sizes: dict[str, int]) -> Script[int | None]:
         if name not in sizes:

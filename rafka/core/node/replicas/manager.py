@@ -242,12 +242,6 @@ class ReplicaManager:
             run(script, self.out, bind(self._truncated, Truncation(partition, is_restart=is_restart)))
         return [LeadershipChange(partition, is_leader=False, waiters=waiters)] if was_leader else []
 
-    def _can_discard(self, image: PartitionImage) -> bool:
-        """Whether a corrupt log can be discarded, because another broker leads and no election needs this one."""
-        me = self.image.node_id
-        is_needed = me in (*image.isr, *image.elr, *image.last_known_elr)
-        return not is_needed and image.leader not in (me, NO_NODE)
-
     def _may_renew(self, partition: Partition, now: Now) -> bool:
         """Whether a replica may be reopened now. Attempts are spaced out, because the disk may be faulty."""
         not_before = self._renewed.get((partition.topic_id, partition.index), now.mono)
@@ -294,7 +288,7 @@ class ReplicaManager:
         if me not in image.isr and _is_outdated(partition) and image.leader_epoch == partition.leader_epoch:
             self.out.note("warning", "tombstones or markers missed", log=partition.log.directory)
             return self._renew(partition, now, is_copied=True)
-        is_copied = partition.log.is_damaged and self._can_discard(image)
+        is_copied = partition.log.is_damaged and is_spare(image, me)
         is_due = is_copied or (partition.log.is_offline and image.leader != me)
         if is_due and self._may_renew(partition, now):
             return self._renew(partition, now, is_copied=is_copied)
@@ -552,6 +546,12 @@ class ReplicaManager:
         if self._led and not self._is_looking:
             self._is_looking = True
             self.out.alarms.set(self._check_lag, MonoNs(now.mono + self.brokers.lag_max_ns // 2))
+
+
+def is_spare(image: PartitionImage, node_id: int) -> bool:
+    """Whether a replica can be discarded, because another broker leads and no election needs it."""
+    is_needed = node_id in (*image.isr, *image.elr, *image.last_known_elr)
+    return not is_needed and image.leader not in (node_id, NO_NODE)
 
 
 def _has_failed(partition: Partition) -> bool:

@@ -11,6 +11,7 @@ from rafka.core.api.create_topics_request import (
     CreatableTopicConfig,
     CreateTopicsRequest,
 )
+from rafka.core.api.delete_topics_request import DeleteTopicsRequest, DeleteTopicState
 from rafka.core.api.describe_log_dirs_request import DescribeLogDirsRequest
 from rafka.core.api.elect_leaders_request import ElectLeadersRequest
 from rafka.core.events import Terminated
@@ -46,6 +47,9 @@ class Site(Fleet):
         for one in ids:
             self.add(one, voters=self.first_voters)
         self.serve()
+        self.create(replicas, **configs)
+
+    def create(self, replicas, **configs):
         topic = CreatableTopic(
             name="t",
             num_partitions=-1,
@@ -454,3 +458,29 @@ def test_a_replica_without_its_first_segment_is_copied_and_the_others_keep_their
     site.start(1)
     site.until(lambda: site.notes(1, "replica begun anew") and len(site.state.isr) == 3)
     assert [site.replica(one).log.log_start_offset for one in (1, 2, 3)] == [0, 0, 0]
+
+
+def recreated_without(site, node_id, replicas, identity):
+    """Delete and create the topic while a node is down whose directory has lost its topic id."""
+    files = site.files(node_id) | {f"t-0/{IDENTITY}": identity}
+    site.put_back(
+        node_id, {name: data for name, data in files.items() if data is not None or "/" not in name}
+    )
+    site.wait(15_000)
+    deletion = DeleteTopicsRequest(topics=[DeleteTopicState(name="t")], timeout_ms=9_000)
+    assert not site.hosts[1].answer(deletion).responses[0].error_code
+    site.create(replicas)
+
+
+@pytest.mark.parametrize("identity", [None, b"", b"version: 0\ntopic_id: xx\n"])
+def test_a_topic_does_not_take_its_predecessors_records_from_a_directory_without_an_id(identity):
+    site = Site()
+    site.write(3, b"old")
+    site.cut_power(3)
+    recreated_without(site, 3, (1, 2, 3), identity)
+    site.write(3, b"new")
+    site.start(3)
+    site.until(lambda: len(site.state.isr) == 3)
+    assert site.files(3)[SEGMENT] == site.files(1)[SEGMENT]
+    (note,) = site.notes(3, "log put aside")
+    assert b"old" in site.files(3)[SEGMENT.replace("t-0", note["directory"])]
