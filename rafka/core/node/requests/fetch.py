@@ -53,6 +53,7 @@ from rafka.core.node.requests.fetch_results import (
     aborted_transactions,
     empty_partition,
     fetch_response,
+    offset_refusal,
     records_size,
     refused_partition,
     show_remote_start,
@@ -346,7 +347,9 @@ class FetchHandler:
     ) -> PartitionData:
         """Return the records below `end`; -1 stands for the end at the isolation level."""
         log = partition.log
-        refusal = _refusal(partition, wanted) if end < 0 else None  # `_copy` has checked a follower's fetch
+        refusal = (
+            offset_refusal(partition, wanted) if end < 0 else None
+        )  # `_copy` has checked a follower's fetch
         if refusal is None and partition.following is not None and not _may_read(fetch, partition):
             refusal = ErrorCode.NOT_LEADER_OR_FOLLOWER
         if refusal is not None:
@@ -429,7 +432,7 @@ class FetchHandler:
                 return with_diverging_epoch(empty_partition(partition, wanted), diverging_epoch)
             if partition.is_unproven(wanted.last_fetched_epoch, wanted.fetch_offset):
                 refusal = ErrorCode.OFFSET_OUT_OF_RANGE
-        refusal = refusal or _refusal(partition, wanted)
+        refusal = refusal or offset_refusal(partition, wanted)
         if refusal is not None:
             return refused_partition(wanted.partition, refusal)
         if wanted.fetch_offset < max(leading.high_watermark, partition.log.removals.offset):
@@ -578,19 +581,6 @@ class FetchHandler:
             fetches.pop(fetch, None)
             if not fetches:
                 del self._of_conn[fetch.conn]
-
-
-def _refusal(partition: Partition, wanted: FetchPartition) -> ErrorCode | None:
-    log = partition.log
-    refusal = partition.epoch_refusal(wanted.current_leader_epoch)
-    if refusal is not None:
-        return refusal
-    if log.is_offline and wanted.fetch_offset >= partition.high_watermark:
-        return ErrorCode.KAFKA_STORAGE_ERROR
-    if log.log_start_offset <= wanted.fetch_offset <= log.log_end_offset:
-        return None
-    # Only the leader knows the valid range. OFFSET_OUT_OF_RANGE would make a consumer reset its position.
-    return ErrorCode.OFFSET_OUT_OF_RANGE if partition.following is None else ErrorCode.NOT_LEADER_OR_FOLLOWER
 
 
 def _may_read(fetch: DelayedFetch, partition: Partition) -> bool:

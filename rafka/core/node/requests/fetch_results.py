@@ -80,6 +80,20 @@ def with_diverging_epoch(data: PartitionData, diverging_epoch: tuple[int, int] |
     return data
 
 
+def offset_refusal(partition: Partition, wanted: FetchPartition) -> ErrorCode | None:
+    """Return the error for a fetch with the wrong epoch, or of an offset that cannot be read here."""
+    log = partition.log
+    refusal = partition.epoch_refusal(wanted.current_leader_epoch)
+    if refusal is not None:
+        return refusal
+    if log.is_offline and wanted.fetch_offset >= partition.high_watermark:
+        return ErrorCode.KAFKA_STORAGE_ERROR
+    if log.log_start_offset <= wanted.fetch_offset <= log.log_end_offset:
+        return None
+    # Only the leader knows the valid range. OFFSET_OUT_OF_RANGE would make a consumer reset its position.
+    return ErrorCode.OFFSET_OUT_OF_RANGE if partition.following is None else ErrorCode.NOT_LEADER_OR_FOLLOWER
+
+
 def refused_partition(index: int, code: ErrorCode) -> PartitionData:
     """Return a partition's error."""
     data = PartitionData(partition_index=index, error_code=code, high_watermark=-1, records=b"")
