@@ -43,7 +43,7 @@ from rafka.core.api.metadata_response import (
 from rafka.core.errors import ErrorCode
 from rafka.core.metadata.features import RELEASE, RELEASE_FEATURE
 from tests.cli import process
-from tests.cli.test_quorum import described, state
+from tests.cli.test_quorum import NEW, described, state
 
 
 class Cluster:
@@ -309,6 +309,24 @@ def test_a_disk_that_has_failed_under_a_broker_that_runs(cluster):
     cluster.offline = {("orders", 0): [2]}
     said = "broker 2 cannot use the disk of 1 replica (orders-0): see its log output\n"
     assert cluster.ask(code=1) == said
+
+
+def test_an_offline_replica_without_a_leader_may_be_on_a_new_disk(cluster):
+    cluster.partitions, cluster.eligible = [("a", 0, -1, [])], {("a", 0): []}
+    cluster.offline = {("a", 0): [2]}
+    assert "(a-0): see its log output, unless the disk is new" in cluster.ask(code=1)
+
+
+def test_a_replica_on_a_full_disk_is_not_waited_for(cluster):
+    cluster.partitions, cluster.eligible = [("a", 0, 1, [1, 2])], {("a", 0): []}
+    cluster.directory.usable_bytes = 0
+    assert "not in sync (a-0): free space on broker 3\n" in cluster.ask(code=1)
+
+
+def test_a_silent_voter_that_runs_as_an_observer_is_to_be_replaced(cluster):
+    voters = [state(1, fetched=10_000), state(2, fetched=1), state(3, fetched=10_000)]
+    cluster.scripted.answers["DescribeQuorumRequest"] = described(voters, [state(2, NEW, fetched=10_000)])
+    assert "so run `rafka quorum remove 2` and `rafka quorum add 2`" in cluster.ask(code=1)
 
 
 def test_a_broker_unreachable_at_its_advertised_address(cluster, closed_address):

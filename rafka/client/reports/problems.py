@@ -3,7 +3,7 @@
 from collections.abc import Callable, Collection, Iterable, Iterator, Sequence
 
 from rafka.client.reports.health import ClusterHealth
-from rafka.client.reports.quorum import tolerance_text
+from rafka.client.reports.quorum import QuorumStatus, tolerance_text
 from rafka.client.reports.receipts import ReceiptIncident
 from rafka.client.reports.replication import (
     BELOW_MIN,
@@ -43,7 +43,7 @@ def problems(found: ClusterHealth) -> Iterator[str]:
     if not found.has_controller:
         yield "no controller leads: start a majority of the controllers; the lines below may be out of date"
     if found.quorum is not None and found.quorum.silent:
-        yield f"{tolerance_text(found.quorum)}: start stopped voters, or `rafka quorum remove` lost ones"
+        yield f"{tolerance_text(found.quorum)}: {_restore_voters(found.quorum)}"
     if found.quorum is not None and (late := found.quorum.late):
         yield f"{_nodes('voter', late)} behind with the metadata: wait before you stop another"
     if found.down:
@@ -57,9 +57,7 @@ def problems(found: ClusterHealth) -> Iterator[str]:
             "are sent: check the process, the network and advertised.listeners"
         )
     yield from _disk_lines(found)
-    for node, names in found.offline_replicas.items():
-        what = f"{_count(len(names), 'replica')} ({_some(names)})"
-        yield f"broker {node} cannot use the disk of {what}: see its log output"
+    yield from _offline_lines(found)
     if places := _shortened(found, is_final=False):
         yield (
             f"a replica has lost committed records ({places}): start the other replicas on their own disks, so that "
@@ -104,6 +102,25 @@ def _disk_lines(found: ClusterHealth) -> Iterator[str]:
     for one in found.faults.full_disks:
         what = f"the disk of broker {one.broker} is full ({one.usable_bytes // 1024} KiB free in {one.directory})"
         yield f"{what}: {SPACE_REMEDY}"
+
+
+def _offline_lines(found: ClusterHealth) -> Iterator[str]:
+    """Name the offline replicas of running brokers. The metadata does not tell a failed disk from a replaced one."""
+    leaderless = {(one.topic, one.partition) for one in found.unhealthy if one.problem == LEADERLESS}
+    for node, names in found.offline_replicas.items():
+        what = f"broker {node} cannot use the disk of {_count(len(names), 'replica')} ({_some(names)})"
+        if leaderless.isdisjoint(names):
+            yield f"{what}: see its log output"
+        else:
+            yield f"{what}: see its log output, unless the disk is new: it then waits for a leader to copy from"
+
+
+def _restore_voters(quorum: QuorumStatus) -> str:
+    """Return the remedy for silent voters. One that runs as an observer has a new disk."""
+    for node in quorum.silent:
+        if (observer := quorum.observer(node)) is not None and not observer.is_silent:
+            return f"node {node} runs on a new disk, so run `rafka quorum remove {node}` and `rafka quorum add {node}`"
+    return "start stopped voters, or `rafka quorum remove` lost ones"
 
 
 def _limit_lines(found: ClusterHealth) -> Iterator[str]:
@@ -185,6 +202,8 @@ def _lead(unhealthy: Sequence[UnhealthyPartition], found: ClusterHealth) -> str:
     fit = {node for one in unhealthy for node in one.eligible or one.in_sync or one.replicas}
     if away := fit.intersection([*found.down, *found.unreachable]):
         start = f"start {_names('broker', sorted(away))} on the old disk; if that is lost"
+        if all(len(one.replicas) == 1 for one in unhealthy):
+            return f"{start}, so are the records: start it on a new one, and set unclean.leader.election.enable=true"
         if found.compares_logs:
             return (
                 f"{start}, on a new one, and the longest log is elected; "
@@ -202,6 +221,8 @@ def _catch_up(unhealthy: Sequence[UnhealthyPartition], found: ClusterHealth) -> 
     missing = {node for one in unhealthy for node in one.replicas if node not in one.in_sync}
     if away := missing.intersection([*found.down, *found.unreachable]):
         return f"start {_names('broker', sorted(away))}"
+    if full := missing.intersection(one.broker for one in found.faults.full_disks):
+        return f"free space on {_names('broker', sorted(full))}"
     return f"wait, {_nodes('broker', sorted(missing))} catching up"
 
 
