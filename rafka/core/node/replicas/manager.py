@@ -40,6 +40,7 @@ CHECKPOINT_NS = 50_000_000
 """How often a failed replica asks whether the journal has let go of it."""
 RENEW_NS = 10_000_000_000
 """The interval between attempts to reopen a failed log."""
+UNCLEAN = "no replica was known to be complete: acknowledged records from this offset on may be lost"
 MS = 1_000_000
 ISR_CHECK_NS = 2_000
 """The estimated CPU time of looking for the lagging followers of one partition."""
@@ -321,6 +322,9 @@ class ReplicaManager:
             if was_led:
                 return []
             self._leads.append({"log": partition.log.directory, "epoch": epoch})
+            if image.leader_recovery_state == RECOVERING:
+                end = partition.log.log_end_offset
+                self.out.note("warning", "elected uncleanly", **self._leads[-1], end=end, reason=UNCLEAN)
             return [] if was_leader else [LeadershipChange(partition, is_leader=True, waiters=[])]
         leader = image.leader if image.leader != me else NO_NODE
         self._led.pop(partition, None)

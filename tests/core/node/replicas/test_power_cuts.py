@@ -484,3 +484,17 @@ def test_a_topic_does_not_take_its_predecessors_records_from_a_directory_without
     assert site.files(3)[SEGMENT] == site.files(1)[SEGMENT]
     (note,) = site.notes(3, "log put aside")
     assert b"old" in site.files(3)[SEGMENT.replace("t-0", note["directory"])]
+
+
+def test_a_stale_replica_that_leads_for_want_of_another_says_what_may_be_lost():
+    site = Site(replicas=(1, 2), min_insync_replicas="1")
+    site.write()
+    site.cut_power(2)
+    site.until(lambda: site.state.isr == (1,))
+    site.write()
+    site.cut_power(1)
+    site.put_back(1, {})
+    site.start(1, 2)
+    site.until(lambda: site.serves(1))
+    (note,) = site.notes(2, "elected uncleanly")
+    assert (note["log"], note["end"]) == ("t-0", 1)
