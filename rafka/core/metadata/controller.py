@@ -100,6 +100,7 @@ _HANDLERS: Final[dict[str, Callable[[Any, ControllerContext], ControllerResult] 
 }
 _NEED_SESSIONS: Final = ("BrokerRegistration", "BrokerHeartbeat")
 """The handlers that also take the broker sessions and the time."""
+_CONFIGURE: Final = ("AlterConfigs", "IncrementalAlterConfigs")
 
 
 @mutable
@@ -227,6 +228,8 @@ class Controller:
         self.wanted += answer.wanted
         if answer.records and not self.is_active:
             answer = self._defer_to_active(answer, context)
+        if answer.records and APIS[event.api_key].name in _CONFIGURE and _allows_unclean(answer.records):
+            self._unclean_at = now.mono  # its operator is waiting for a leader
         return Decision(answer.records, [Reply(event.conn, event.correlation, answer.body)])
 
     def tick(self, now: Now) -> Decision[Message] | None:
@@ -345,3 +348,11 @@ def _imported(module: str, name: str) -> Callable[..., ControllerResult]:
     """Return a handler of this package, imported now if it is not yet."""
     handler: Callable[..., ControllerResult] = getattr(import_module(f"{__package__}.{module}"), name)
     return handler
+
+
+def _allows_unclean(records: Sequence[Message]) -> bool:
+    """Whether records may allow unclean elections that were not."""
+    from rafka.core.metadata.draft import UNCLEAN_ELECTION
+    from rafka.core.stored.config_record import ConfigRecord
+
+    return any(isinstance(one, ConfigRecord) and one.name == UNCLEAN_ELECTION for one in records)

@@ -29,12 +29,14 @@ from rafka.core.metadata.image import (
     changed_broker,
     changed_partition,
 )
-from rafka.core.metadata.nodes.directories import directory_for_new, is_online
+from rafka.core.metadata.nodes.directories import directory_for_new, is_online, is_reserved
 from rafka.core.shape import field, mutable
 from rafka.core.stored.broker_registration_change_record import BrokerRegistrationChangeRecord
 from rafka.core.stored.config_record import ConfigRecord
 from rafka.core.stored.partition_change_record import PartitionChangeRecord
 from rafka.core.types import ReplicaIds, Uuid
+
+UNCLEAN_ELECTION = "unclean.leader.election.enable"
 
 
 @mutable
@@ -110,6 +112,13 @@ class Draft:
         broker = self.broker(node_id)
         return broker is not None and broker.is_active and is_online(directory, broker)
 
+    def has_new_disk(self, node_id: int, partition: PartitionImage) -> bool:
+        """Whether a replica's directory was replaced. Followers must not copy its empty log."""
+        broker, directory = self.broker(node_id), partition.directory_of(node_id)
+        if broker is None or not broker.directories or is_reserved(directory):
+            return False
+        return directory not in broker.directories
+
     def directory_for_new(self, node_id: int) -> Uuid:
         """Return the directory of a new replica on a broker."""
         return directory_for_new(self.broker(node_id))
@@ -133,7 +142,7 @@ class Draft:
 
     def allows_unclean(self, topic: TopicImage) -> bool:
         """Whether a replica that is not in sync may lead when no other can."""
-        return self._setting(topic, "unclean.leader.election.enable") == "true"
+        return self._setting(topic, UNCLEAN_ELECTION) == "true"
 
     def min_isr(self, topic: TopicImage, replica_count: int) -> int:
         """Return min.insync.replicas, capped at `replica_count`.

@@ -4,7 +4,8 @@ A replica in a directory that has failed meanwhile leaves the ISR.
 
 A replica on a replaced disk is empty. While the partition is leaderless, its assignment is refused: in an
 online directory it could be elected, as the last ISR member or uncleanly, and the other replicas would
-truncate their data. ElectLeaders elects it if no other replica is available. Kafka elects it at once.
+truncate their data. ElectLeaders elects it if no other replica is available, and so does a topic that allows unclean
+elections once the disks of all its replicas were replaced. Kafka elects it at once.
 
 Source: `ReplicationControlManager.handleAssignReplicasToDirs` of Kafka 4.4.
 """
@@ -24,7 +25,7 @@ from rafka.core.metadata.draft import Draft
 from rafka.core.metadata.image import NO_LEADER, BrokerImage, PartitionImage
 from rafka.core.metadata.nodes.broker_transitions import change_of
 from rafka.core.metadata.nodes.directories import is_online, is_reserved
-from rafka.core.metadata.partitions.partition_change import PartitionChange
+from rafka.core.metadata.partitions.partition_change import ElectionType, PartitionChange
 from rafka.core.types import Uuid
 
 
@@ -66,10 +67,14 @@ def _assigned(topic_id: Uuid, index: int, directory: Uuid, broker: BrokerImage, 
     partition = draft.partition(topic, index)
     if broker.node_id not in partition.replicas:
         return ErrorCode.NOT_LEADER_OR_FOLLOWER
-    if _has_lost_everything(broker, partition):
+    is_gone = all(draft.has_new_disk(one, partition) for one in partition.replicas)
+    begins_anew = is_gone and draft.allows_unclean(topic)
+    if _has_lost_everything(broker, partition) and not begins_anew:
         return ErrorCode.ELIGIBLE_LEADERS_NOT_AVAILABLE
     if is_online(directory, broker):
-        change = PartitionChange(draft, topic, partition)
+        change = PartitionChange(
+            draft, topic, partition, ElectionType.UNCLEAN if begins_anew else ElectionType.ONLINE
+        )
     else:
         change = change_of(draft, topic, partition, leaves=broker.node_id)
     change.directories = {broker.node_id: directory}

@@ -48,7 +48,7 @@ from rafka.core.metadata.image import (
     PartitionImage,
     TopicImage,
 )
-from rafka.core.metadata.nodes.directories import LOST, is_reserved
+from rafka.core.metadata.nodes.directories import LOST
 from rafka.core.metadata.partitions.reassignment_throttle import unthrottle
 from rafka.core.shape import field, mutable
 from rafka.core.stored.partition_change_record import PartitionChangeRecord
@@ -143,7 +143,9 @@ class PartitionChange:
         else:
             self.replicas = self.isr = (leader,)
             self.directories = {leader: directory}
-        if leader != before.leader or (leader != NO_LEADER and self._has_new_disk(leader)):
+        if leader != before.leader or (
+            leader != NO_LEADER and self.draft.has_new_disk(leader, self.partition)
+        ):
             self._leader = leader
 
     def _complete_reassignment(self) -> None:
@@ -228,18 +230,17 @@ class PartitionChange:
     def _last_leader(self) -> int:
         """Return the last leader if ISR and ELR are empty and it may lead again."""
         known = self.partition.last_known_elr
-        if not self.draft.has_elr or self.isr or self._elr or len(known) != 1 or self._has_new_disk(known[0]):
+        if (
+            not self.draft.has_elr
+            or self.isr
+            or self._elr
+            or len(known) != 1
+            or self.draft.has_new_disk(known[0], self.partition)
+        ):
             return NO_LEADER
         if self.draft.compares_logs(self.partition):
             return NO_LEADER
         return known[0] if known[0] in self.replicas and self._may_lead(known[0]) else NO_LEADER
-
-    def _has_new_disk(self, node_id: int) -> bool:
-        """Whether a replica's directory was replaced. Followers must not copy its empty log."""
-        broker, directory = self.draft.broker(node_id), self.partition.directory_of(node_id)
-        if broker is None or not broker.directories or is_reserved(directory):
-            return False
-        return directory not in broker.directories
 
     # ---- the record ------------------------------------------------------------------------------
 
@@ -284,7 +285,11 @@ class PartitionChange:
             return (before,)
         if self._leader == UNCHANGED_LEADER and before == NO_LEADER and not (known or self.isr):
             return self.partition.isr[:1]  # the last ISR member from before ELR was enabled
-        return () if self._leader >= 0 else tuple(one for one in known if not self._has_new_disk(one))
+        return (
+            ()
+            if self._leader >= 0
+            else tuple(one for one in known if not self.draft.has_new_disk(one, self.partition))
+        )
 
     def _complete_elsewhere(self) -> ReplicaIds:
         """Return the replicas outside the ISR and the ELR without which nothing can have been committed."""

@@ -160,3 +160,17 @@ def test_without_the_elr_the_last_in_sync_does_not_lead_with_a_new_disk_either()
     elect(cluster, kind=UNCLEAN)
     assert assign(cluster, new, (None, 0)) == (0, [0])
     assert (cluster.partition("t").leader, cluster.partition("t").directory_of(1)) == (2, new)
+
+
+@pytest.mark.parametrize("allows_unclean", ["true", "false"])
+@pytest.mark.parametrize(("replicas", "replaced"), [([1], [1]), ([1, 2], [1]), ([1, 2], [1, 2])])
+def test_a_topic_that_allows_it_begins_anew_once_all_its_disks_are_new(replicas, replaced, allows_unclean):
+    cluster = Cluster([1, 2], elr=True)
+    cluster.topic("t", replicas, unclean_leader_election_enable=allows_unclean)
+    cluster.fence(2)
+    cluster.fence(1)
+    for node_id in replaced:
+        cluster.register(node_id, log_dirs=[directory_of(node_id, 7)])
+        cluster.heartbeat(node_id)
+    assign(cluster, directory_of(1, 7), (None, 0))
+    assert cluster.partition("t").leader == (1 if allows_unclean == "true" and replaced == replicas else -1)

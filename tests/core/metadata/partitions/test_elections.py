@@ -187,16 +187,15 @@ def test_many_elections_are_held_a_part_at_a_time(monkeypatch):
     assert [p.leader for p in cluster.image.topic("t").partitions] == [1, 1, 2]
 
 
-def test_an_unclean_election_that_was_allowed_later_is_held_when_the_controller_looks():
-    cluster = Cluster([1, 2, 3], **{"unclean.leader.election.interval.ms": "60000"})
+def test_an_unclean_election_that_was_allowed_later_does_not_wait_for_the_interval():
+    cluster = Cluster([1, 2, 3])
     cluster.topic("t", [1, 2])
     alter(cluster, [1])
     cluster.fence(1)
     step = AlterableConfig(name="unclean.leader.election.enable", config_operation=0, value="true")
     resource = AlterConfigsResource(resource_type=TOPIC, resource_name="t", configs=[step])
     cluster.ask(IncrementalAlterConfigsRequest(resources=[resource]))
-    assert cluster.partition("t").leader == -1
-    wait(cluster, 66)
+    cluster.tick()
     assert cluster.partition("t").leader == 2
 
 
