@@ -8,7 +8,8 @@
     IS4   a leader counts every member of the ISR in the metadata that it uses
     IS5   every member of the ISR or ELR has all records that were ever committed
     IS6   logs are identical below the high watermark
-    IS7   a high watermark is within the log, never falls under one leader, and needs enough in sync or all replicas
+    IS7   a high watermark is within the log, never falls under one leader, and needs enough in sync or that
+          it has reached all replicas
     IS8   a consumed record is committed, and never changes
     IS9   an acknowledged record is on the required number of disks, and always on at least one
     IS12  leader epochs start at rising offsets that match the batches; a leader knows the start of its own epoch
@@ -340,6 +341,7 @@ class ReplicationOracle:
             if found is not None:
                 _lose(partition, node_id, is_hidden=is_hidden)
                 found.has_new_disk, found.is_corrupt = found.has_new_disk or is_new, False
+                found.dropped |= {batch.end: batch for batch in found.batches.values()}
                 found.view, found.is_up, found.batches, found.checked = None, False, {}, 0
                 self._excuse_if_all_lost(partition)
                 self._check_copies(partition)
@@ -382,7 +384,8 @@ class ReplicationOracle:
         # replica of which it has not heard, and need not: that one is in sync only after it has fetched the records.
         assigned = map(partition.replica, state.replicas)
         replicas = (one for one in assigned if one.added_in <= former.partition_epoch)
-        is_everywhere = all(one.has_lost or one.end >= view.high_watermark for one in replicas)
+        leader = partition.replica(node_id)
+        is_everywhere = all(one.has_lost or one.has_reached(view.high_watermark, leader) for one in replicas)
         has_enough = state.is_enough(view.isr) or state.is_enough(former.isr)
         if view.role == LEADER and not has_enough and not is_everywhere:
             raise Violation(
@@ -413,8 +416,9 @@ class ReplicationOracle:
                 replica.checked = min(replica.checked, batch.base)
                 known[batch.base] = batch
         gone = [base for base, batch in known.items() if batch.end > view.log_end or base < view.log_start]
-        for base in gone:
-            del known[base]
+        for batch in map(known.pop, gone):
+            if batch.end > view.log_end:
+                replica.dropped[batch.end] = batch
         replica.checked = min(replica.checked, view.log_end)
 
     def _check_committed_batches(

@@ -115,6 +115,8 @@ class TrackedReplica:
     """The offset below which batches were compared with the committed ones since the node started."""
     batches: dict[int, BatchView] = attrs.field(factory=dict)
     """The replica's batches, by base offset."""
+    dropped: dict[int, BatchView] = attrs.field(factory=dict)
+    """Those that it has cut off, or lost with its log or its disk, by end offset."""
 
     @property
     def end(self) -> int:
@@ -122,3 +124,10 @@ class TrackedReplica:
         if self.view is None:
             return 0
         return self.view.log_end if self.is_up else self.view.durable_end
+
+    def has_reached(self, end: int, leader: "TrackedReplica") -> bool:
+        """Return whether the replica has a leader's records below an offset, or had them.
+
+        One that no election needs may lose its disk or discard a failed log after its leader has counted it.
+        """
+        return self.end >= end or (end in self.dropped and self.dropped[end] in leader.batches.values())

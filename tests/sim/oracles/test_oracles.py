@@ -1,5 +1,7 @@
 """Each oracle accepts a correct history, and names the single defect of an incorrect one."""
 
+from contextlib import nullcontext
+
 import attrs
 import pytest
 
@@ -240,6 +242,23 @@ def test_is7_a_leader_waits_for_an_added_replica_only_once_it_knows_of_it() -> N
     alone["partition_epoch"] = 2
     scenario.lead(4, 2, **alone)
     with breaks("IS7", "with only"):
+        scenario.lead(4, 4, **alone)
+
+
+@pytest.mark.parametrize("is_replaced", [True, False])
+@pytest.mark.parametrize("has_fetched", [True, False])
+def test_a_replica_that_has_lost_records_counts_only_if_they_were_the_leaders(
+    has_fetched, is_replaced
+) -> None:
+    alone = {"isr": frozenset({1})}
+    scenario = (
+        Scenario(isr=(1,)).lead(4, 0, **alone).follow(3, 4, batches=batches(4, crc=7 if has_fetched else 99))
+    )
+    if is_replaced:
+        scenario.oracle.replaced(3)
+        scenario.oracle.registered(3)
+    scenario.follow(3, 0).follow(2, 4)
+    with nullcontext() if has_fetched else breaks("IS7", "with only"):
         scenario.lead(4, 4, **alone)
 
 

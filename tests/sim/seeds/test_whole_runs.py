@@ -24,6 +24,8 @@ SEEDS = [
     pytest.param("beyond-budget", 103005276, 2500, id="a start fails while the broker is told to stop"),
     pytest.param("space", 103021076, 2500, id="uncommitted records fill the leader's disk"),
     pytest.param("storage", 6040185, 2500, id="an eligible replica with flush=os rots while it is reopened"),
+    pytest.param("storage", 6040333, 2500, id="a follower discards its log after its leader has counted it"),
+    pytest.param("storage", 6040548, 2500, id="a follower loses its disk after its leader has counted it"),
     pytest.param("topologies", 103024244, 2500, id="an idle task hears late", marks=pytest.mark.long),
 ]
 
