@@ -81,7 +81,7 @@ class BatchFetcher(Generic[R]):
     def _is_full(self, reader: R) -> bool:
         raise NotImplementedError
 
-    def _out_of_range(self, reader: R, now: Now) -> None:
+    def _out_of_range(self, reader: R, leader_epoch: int, now: Now) -> None:
         raise NotImplementedError
 
     def _retry(self, reader: R, now: Now) -> None:
@@ -116,7 +116,7 @@ class BatchFetcher(Generic[R]):
 
     def _take(self, reader: R, data: PartitionData, leader_epoch: int, now: Now) -> None:
         if data.error_code == ErrorCode.OFFSET_OUT_OF_RANGE:
-            self._out_of_range(reader, now)
+            self._out_of_range(reader, leader_epoch, now)
         elif data.error_code in RETRIABLE:
             self._retry(reader, now)
         elif data.error_code:

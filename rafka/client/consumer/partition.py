@@ -39,6 +39,8 @@ class AssignedPartition(BatchReader):
         """Whether the look-up skips the committed offset, after a seek or an offset out of range."""
         self.fallback: Position | None = None
         """The position to take instead of `auto_offset_reset` if the group has no offset."""
+        self.refused: tuple[Position, int] | None = None
+        """The position that the look-up replaces, and the epoch of the leader that called it out of range."""
         self.high_watermark = -1
         """The high watermark of the last fetch response; -1 before the first."""
         self._may_rewind = may_rewind
@@ -52,10 +54,15 @@ class AssignedPartition(BatchReader):
         """Set the position, and end a look-up."""
         super().seek(offset, leader_epoch)
         self.version += 1
-        self.safe, self.committed, self.reset = offset, UNKNOWN, None
+        self.safe, self.committed, self.reset, self.refused = offset, UNKNOWN, None, None
 
-    def found(self, position: Position) -> None:
-        """Take the result of a look-up, during which the application may have committed."""
+    def found(self, position: Position, leader_epoch: int) -> None:
+        """Take the result of a look-up, during which the application may have committed.
+
+        If the leader has changed meanwhile, a refused position is tried again: the new one may have deleted less.
+        """
+        if self.refused is not None and 0 <= self.refused[1] < leader_epoch:
+            position = self.refused[0]
         committed = self.committed
         self.seek(*position)
         self.committed, self.failures = committed, 0
@@ -130,8 +137,10 @@ class ConsumerFetcher(BatchFetcher[AssignedPartition]):
     def _is_full(self, reader: AssignedPartition) -> bool:
         return reader.buffered_records >= self._records_max
 
-    def _out_of_range(self, reader: AssignedPartition, now: Now) -> None:
+    def _out_of_range(self, reader: AssignedPartition, leader_epoch: int, now: Now) -> None:
         if reader.has_records:
             back_off(reader, self._cluster, now)  # the application reads them first
         else:
+            refused = reader.at(reader.position), leader_epoch
             reader.clear_position(None, ignores_committed=True)
+            reader.refused = refused

@@ -87,7 +87,7 @@ class PositionLookup:
             if state.version != version:
                 continue
             if state.place in found:
-                state.found(found[state.place])
+                state.found(found[state.place], self._cluster.topology.epoch(*state.place))
                 continue
             back_off(state, self._cluster, now)
             if error is not None and not isinstance(error, TimedOut) and not is_retriable(error):

@@ -169,6 +169,27 @@ def test_an_offset_out_of_range_is_reset_and_not_to_what_was_committed():
         strict.poll(net.now)
 
 
+@pytest.mark.parametrize(("start", "expected"), [(0, [1, 2]), (2, [2])])
+def test_a_reset_does_not_go_back_to_what_a_new_leader_has_not_deleted_yet(start, expected):
+    cluster = Cluster({"t": 1}, nodes=(1, 2))
+    for value in (b"a", b"b", b"c"):
+        write(cluster, T0, value)
+    log, listed = cluster.logs[T0], cluster.on_list_offsets
+    log.leader, log.start = 1, 3
+
+    def after_an_election(node, request):
+        if log.leader == 1:
+            log.elect(log.end)
+            log.leader, log.start = 2, start
+        return listed(node, request)
+
+    cluster.on_list_offsets = after_an_election
+    machine, net = reading(cluster)
+    machine.assign([T0])
+    machine.seek(T0, 1)
+    assert [r.offset for r in poll(net, len(expected))] == expected
+
+
 def test_what_was_fetched_is_read_before_an_offset_out_of_range_is_reset():
     cluster = Cluster({"t": 1})
     write(cluster, T0, b"a", b"b", b"c")

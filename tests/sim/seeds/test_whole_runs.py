@@ -26,6 +26,7 @@ SEEDS = [
     pytest.param("storage", 6040185, 2500, id="an eligible replica with flush=os rots while it is reopened"),
     pytest.param("storage", 6040333, 2500, id="a follower discards its log after its leader has counted it"),
     pytest.param("storage", 6040548, 2500, id="a follower loses its disk after its leader has counted it"),
+    pytest.param("outage", 6070373, 2500, id="a reader is reset by a new leader that has deleted less"),
     pytest.param("topologies", 103024244, 2500, id="an idle task hears late", marks=pytest.mark.long),
 ]
 

@@ -158,7 +158,7 @@ class FeedFetcher(BatchFetcher[PartitionFeed]):
     def _is_full(self, reader: PartitionFeed) -> bool:
         return reader.buffered_bytes >= self._share
 
-    def _out_of_range(self, reader: PartitionFeed, now: Now) -> None:  # noqa: ARG002
+    def _out_of_range(self, reader: PartitionFeed, leader_epoch: int, now: Now) -> None:  # noqa: ARG002
         reader.break_reason = f"{reader.place} has no offset {reader.next_fetch}"
 
     def _take(self, reader: PartitionFeed, data: PartitionData, leader_epoch: int, now: Now) -> None:
