@@ -143,7 +143,7 @@ def _early_expansion(plant: Plant) -> None:
     "LV",
     "IS6",
     "IS3",
-    faults=DEAF,
+    faults=(*DEAF, "node.deaf"),
 )
 def _same_leader(plant: Plant) -> None:
     blind: dict[Any, None] = {}
