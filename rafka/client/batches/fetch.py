@@ -95,11 +95,15 @@ def fetch_results(
 
 
 def batches_in(
-    content: object, offset: int, aborted: Iterable[AbortedTransaction] | None = None
+    content: object,
+    offset: int,
+    aborted: Iterable[AbortedTransaction] | None = None,
+    high_watermark: int = -1,
 ) -> list[FetchedBatch]:
     """Return the whole batches of the `records` fetched at an offset. Raises CorruptRecord if its batch is damaged.
 
-    A later damaged batch ends the list, so that the next fetch begins at the damage.
+    A later damaged batch ends the list, so that the next fetch begins at the damage. No CRC covers a batch's offset,
+    so one that jumps past the response's high watermark counts as damaged too.
     """
     assert isinstance(content, bytes | bytearray | memoryview | None), "what is received is one buffer"
     data = memoryview(bytes(content or b""))  # a view would keep the whole response alive
@@ -107,12 +111,26 @@ def batches_in(
     try:
         while len(data) >= batch.LENGTH_OVERHEAD and (size := batch.size_at(data, 0)[1]) <= len(data):
             header = batch.check(data)
+            if 0 < high_watermark <= header.base_offset:
+                _check_continues(header, _end_of(batches, offset))
             batches.append(FetchedBatch(header, data[:size], hidden.skips(header)))
             data = data[size:]
     except CorruptRecord:
-        if not batches or batches[-1].header.last_offset < offset:
+        if _end_of(batches, offset) <= offset:
             raise
     return batches
+
+
+def _end_of(batches: list[FetchedBatch], offset: int) -> int:
+    return batches[-1].header.last_offset + 1 if batches else offset
+
+
+def _check_continues(header: batch.Header, end: int) -> None:
+    """Refuse a gap before a batch past the high watermark. Without one, the watermark may just be stale."""
+    if header.base_offset > end:
+        raise CorruptRecord(
+            0, f"offset {header.base_offset} follows {end - 1}, and is past the high watermark"
+        )
 
 
 def fetch_partition(

@@ -190,7 +190,9 @@ class BatchReader:
     def add(self, data: PartitionData, leader_epoch: int = -1) -> None:
         """Buffer a leader's response to a fetch at `next_fetch`. Raises ClientError if it begins with damage."""
         try:
-            batches = batches_in(data.records, self.next_fetch, data.aborted_transactions)
+            batches = batches_in(
+                data.records, self.next_fetch, data.aborted_transactions, data.high_watermark
+            )
         except CorruptRecord as error:
             raise ClientError(f"{self.place} at {self.next_fetch}: {error}") from error
         for one in batches:

@@ -24,7 +24,11 @@ def read_from(
     position = FetchPosition(place, topology.topic_id(place.topic), offset)
     try:
         data = yield from fetch_partition(topology, position, bytes_max, isolation)
-        batches = [] if data is None else batches_in(data.records, offset, data.aborted_transactions)
+        batches = (
+            []
+            if data is None
+            else batches_in(data.records, offset, data.aborted_transactions, data.high_watermark)
+        )
         if data is not None and not batches and isolation and offset < data.last_stable_offset:
             return (yield from read_from(topology, place, offset, 0, bytes_max))
         if data is not None and not batches:

@@ -18,7 +18,11 @@ def fetch_batches(
     """Return the batches from an offset on: at least one, unless the offset is outside the log or at its end."""
     at = FetchPosition(place, topology.topic_id(place.topic), offset)
     found = yield from fetch_partition(topology, at, bytes_max, isolation)
-    return [] if found is None else batches_in(found.records, offset, found.aborted_transactions)
+    return (
+        []
+        if found is None
+        else batches_in(found.records, offset, found.aborted_transactions, found.high_watermark)
+    )
 
 
 def next_record(
