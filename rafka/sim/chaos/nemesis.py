@@ -129,8 +129,8 @@ class Nemesis:
                 process.turn_factor = 1
                 for wire in process.network.wires.values():
                     wire.quality.remove_limits()
-                    if isinstance(wire, HostConnection) and isinstance(wire.peer, HostConnection):
-                        wire.peer.quality.remove_limits()
+                    if isinstance(wire, HostConnection):
+                        wire.far_quality.remove_limits()
         for host in self._hosts:
             if host not in hosts and self.budget.is_faulty(host):
                 self._keep_faulty(host)

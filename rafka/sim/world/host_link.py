@@ -32,13 +32,24 @@ class NoPeer:
 class HostConnection(SimConnection):
     """One end of a connection between hosts. entity: the name of this end's host."""
 
-    __slots__ = ("entity", "host", "is_blocked", "is_established", "is_stopped", "port", "reason")
+    __slots__ = (
+        "entity",
+        "far_quality",
+        "host",
+        "is_blocked",
+        "is_established",
+        "is_stopped",
+        "port",
+        "reason",
+    )
 
     def __init__(self, conn: ConnId, network: Network, quality: Quality, host: ProcessHost, to: str) -> None:
         super().__init__(conn, NoPeer(to), network, quality)
         self.mark = (host.number << 24 | abs(conn)) & 0x7FFF_FFFF | 0x8000_0000
         self.host = host
         self.entity = host.name
+        self.far_quality = quality
+        """That of the other end, which is drawn before that end exists."""
         self.is_established = False
         self.is_blocked = False
         """Whether sending waits, because the peer's receive buffer is full or a fault has stopped this end."""

@@ -39,11 +39,10 @@ class LinkCut:
 
 @attrs.define(eq=False)
 class _DialAttempt:
-    """A connection being set up. far: the quality of the accepting end; tries: the unanswered attempts so far."""
+    """A connection being set up. tries: the unanswered attempts so far."""
 
     process: SimProcess
     wire: HostConnection
-    far: Quality
     host: Host | None
     port: int
     tries: int = 0
@@ -147,9 +146,9 @@ class Links:
         sites, own = self._world.sites, process.host.name
         near.down.route, far.down.route = sites.route(own, name), sites.route(name, own)
         wire = HostConnection(conn, process.network, near, process.host, name)
-        wire.port = address[1]
+        wire.port, wire.far_quality = address[1], far
         process.network.admit(wire)
-        attempt = _DialAttempt(process, wire, far, host, address[1])
+        attempt = _DialAttempt(process, wire, host, address[1])
         self._later(self._delay_ns(process, name), self._on_syn if quality is not None else _refuse, attempt)
 
     def _on_syn(self, one: _DialAttempt) -> None:
@@ -172,7 +171,8 @@ class Links:
         world = self._world
         world.conns += 1
         caller = one.process.host
-        far = HostConnection(ConnId(world.conns), process.network, one.far, host, caller.name)
+        far = HostConnection(ConnId(world.conns), process.network, one.wire.far_quality, host, caller.name)
+        far.far_quality = one.wire.quality
         process.admit(far, f"{caller.address}:{50_000 - one.wire.conn % 10_000}", one.port)
         self._later(self._delay_ns(process, caller.name), self._on_syn_ack, (one, far))
 

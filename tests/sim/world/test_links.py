@@ -5,7 +5,9 @@ import pytest
 from rafka.core.effects import Close, Dial, Fill, Pause, Resume, Send, SyncDir, Unread, Write
 from rafka.core.events import Connected, Dialled, Disconnected, Filled
 from rafka.core.types import ConnId, File, FileSlice
+from rafka.sim.chaos.nemesis import Nemesis
 from rafka.sim.faults import HEAVY
+from rafka.sim.random_streams import RandomStream
 from rafka.sim.world.host_link import WINDOW_BYTES
 from tests.sim.world.scripted_machine import DIALLED, PORT, ScriptedWorld
 
@@ -213,6 +215,18 @@ def test_dialling_over_a_cut_waits_and_then_succeeds_or_has_failed() -> None:
     assert stage.puppet(1).heard_of(Dialled) == [Dialled(ConnId(-1))]
     stage.pass_time(9000)
     assert reasons(stage.puppet(1), -2) == ["nobody answers"]
+
+
+def test_healing_reaches_both_ends_of_a_connection_that_is_being_dialled() -> None:
+    stage = ScriptedWorld(kinds={"net.slow": HEAVY})
+    stage.book.quiet = False
+    stage.links.cut([("node-1", "node-2")])
+    stage.tell(1, *[Dial(ConnId(-number), stage.address(2), PORT) for number in range(1, 60)], ms=100)
+    assert any(wire.outbound.pace for wire in stage.hosts[0].process.network.wires.values())
+    Nemesis(stage, RandomStream(1)).heal()
+    stage.pass_time(1500)
+    accepted = stage.hosts[1].process.network.wires.values()
+    assert [wire.outbound.pace for wire in accepted] == [0] * 59
 
 
 def test_a_crash_behind_a_cut_is_learnt_of_when_that_is_healed() -> None:
