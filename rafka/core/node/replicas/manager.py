@@ -285,24 +285,24 @@ class ReplicaManager:
 
     def _apply_role(self, partition: Partition, image: PartitionImage, now: Now) -> list[LeadershipChange]:
         """Give a partition the role that the image assigns."""
-        me = self.image.node_id
+        me, log = self.image.node_id, partition.log
         if me not in image.isr and _is_outdated(partition) and image.leader_epoch == partition.leader_epoch:
-            self.out.note("warning", "tombstones or markers missed", log=partition.log.directory)
+            self.out.note("warning", "tombstones or markers missed", log=log.directory)
             return self._renew(partition, now, is_copied=True)
-        is_copied = partition.log.is_damaged and is_spare(image, me)
-        is_due = is_copied or (partition.log.is_offline and image.leader != me)
+        is_copied = log.is_damaged and is_spare(image, me)
+        is_due = is_copied or (log.is_offline and image.leader != me)
         if is_due and self._may_renew(partition, now):
             return self._renew(partition, now, is_copied=is_copied)
-        if partition.log.is_damaged and me in image.last_known_elr and image.leader != NO_NODE:
+        if log.is_damaged and me in image.last_known_elr and image.leader != NO_NODE:
             # Once it is reported offline it is no candidate, and can be copied.
-            self.out.moved.append(partition.log)
+            self.out.moved.append(log)
         was_leader = partition.following is None
         epoch = max(image.leader_epoch, partition.leader_epoch)
         if image.replicas == (me,):
             self._assign_fetcher(partition)
             self._led.pop(partition, None)
             if partition.role is not None:
-                self.out.moved.append(partition.log)  # commits no longer wait for followers
+                self.out.moved.append(log)  # commits no longer wait for followers
             partition.become_sole(epoch)
             return [] if was_leader else [LeadershipChange(partition, is_leader=True, waiters=[])]
         if image.leader == me and image.leader_epoch == epoch and self._is_registered:
@@ -310,20 +310,20 @@ class ReplicaManager:
             isr.is_confirmed = not image.last_known_elr
             was_led = partition in self._led
             partition.become_leader(epoch, isr, image.replicas, self.brokers, now)
-            if partition.leading is not None:
-                partition.leading.set_offline(_offline_replicas(image))
-                partition.leading.set_adding(image.adding_replicas, image.partition_epoch)
+            if (leading := partition.leading) is not None:
+                leading.set_offline(_offline_replicas(image))
+                leading.set_adding(image.adding_replicas, image.partition_epoch)
                 candidates = (*image.isr, *image.elr, *image.last_known_elr)
-                partition.leading.set_candidates(candidates, image.partition_epoch)
+                leading.set_candidates(candidates, image.partition_epoch)
             self._led[partition] = None
             self._assign_fetcher(partition)
-            self.out.moved.append(partition.log)
+            self.out.moved.append(log)
             self._schedule_isr_check(now)
             if was_led:
                 return []
-            self._leads.append({"log": partition.log.directory, "epoch": epoch})
+            self._leads.append({"log": log.directory, "epoch": epoch})
             if image.leader_recovery_state == RECOVERING:
-                end = partition.log.log_end_offset
+                end = log.log_end_offset
                 self.out.note("warning", "elected uncleanly", **self._leads[-1], end=end, reason=UNCLEAN)
             return [] if was_leader else [LeadershipChange(partition, is_leader=True, waiters=[])]
         leader = image.leader if image.leader != me else NO_NODE

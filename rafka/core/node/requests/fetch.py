@@ -347,9 +347,7 @@ class FetchHandler:
     ) -> PartitionData:
         """Return the records below `end`; -1 stands for the end at the isolation level."""
         log = partition.log
-        refusal = (
-            offset_refusal(partition, wanted) if end < 0 else None
-        )  # `_copy` has checked a follower's fetch
+        refusal = offset_refusal(partition, wanted) if end < 0 else None  # `_copy` has checked a follower's
         if refusal is None and partition.following is not None and not _may_read(fetch, partition):
             refusal = ErrorCode.NOT_LEADER_OR_FOLLOWER
         if refusal is not None:
