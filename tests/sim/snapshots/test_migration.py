@@ -11,7 +11,7 @@ from types import SimpleNamespace
 import pytest
 
 from rafka.core.config.security.secret import Secret
-from rafka.core.effects import Send, Write
+from rafka.core.effects import Note, Send, Write
 from rafka.core.metadata.features import RELEASE
 from rafka.core.metadata.nodes import releases
 from rafka.core.node.requests.fetch import FetchHandler
@@ -46,6 +46,7 @@ CHANGED_RESPONSES = {
     ),
 }
 """The responses whose bytes were changed on purpose since the release."""
+NEW_NOTES = ("elected uncleanly",)
 
 
 def sends_other_requests(broker):
@@ -164,9 +165,10 @@ def test_a_replay_continues_with_the_recorded_effects_but_for_deliberate_changes
     for segment in segments:
         replay = Replay(Chain([segment]))
         changed_connections.clear()
-        for turn, effects in replay.turns():
+        for turn, issued in replay.turns():
             if sends_other_requests(replay.broker):
                 break
+            effects = [one for one in issued if not (isinstance(one, Note) and one.name in NEW_NOTES)]
             place = f"{segment.path}, turn {turn.number}: mend the migration, or list the change in this test"
             assert (len(effects), len(replay.chance.draws)) == (len(turn.sums), 0), place
             for effect, ours, recorded in zip(effects, digests(effects), turn.sums, strict=True):
