@@ -195,6 +195,7 @@ def test_an_unclean_election_that_was_allowed_later_does_not_wait_for_the_interv
     step = AlterableConfig(name="unclean.leader.election.enable", config_operation=0, value="true")
     resource = AlterConfigsResource(resource_type=TOPIC, resource_name="t", configs=[step])
     cluster.ask(IncrementalAlterConfigsRequest(resources=[resource]))
+    assert cluster.partition("t").leader == -1
     cluster.tick()
     assert cluster.partition("t").leader == 2
 
