@@ -187,8 +187,9 @@ def test_many_elections_are_held_a_part_at_a_time(monkeypatch):
     assert [p.leader for p in cluster.image.topic("t").partitions] == [1, 1, 2]
 
 
-def test_an_unclean_election_that_was_allowed_later_does_not_wait_for_the_interval():
-    cluster = Cluster([1, 2, 3])
+def allowed_later(**settings):
+    """A partition that lost its only replica in sync before unclean elections were allowed."""
+    cluster = Cluster([1, 2, 3], **settings)
     cluster.topic("t", [1, 2])
     alter(cluster, [1])
     cluster.fence(1)
@@ -196,7 +197,22 @@ def test_an_unclean_election_that_was_allowed_later_does_not_wait_for_the_interv
     resource = AlterConfigsResource(resource_type=TOPIC, resource_name="t", configs=[step])
     cluster.ask(IncrementalAlterConfigsRequest(resources=[resource]))
     assert cluster.partition("t").leader == -1
+    return cluster
+
+
+def test_an_unclean_election_that_was_allowed_later_does_not_wait_for_the_interval():
+    cluster = allowed_later()
     cluster.tick()
+    assert cluster.partition("t").leader == 2
+
+
+def test_a_new_controller_holds_the_unclean_election_that_was_left_after_the_interval():
+    cluster = allowed_later(**{"unclean.leader.election.interval.ms": "60000"})
+    cluster.controller.resign(-1)
+    cluster.controller.activate(cluster.now)
+    wait(cluster, 57)
+    assert cluster.partition("t").leader == -1
+    wait(cluster, 6)
     assert cluster.partition("t").leader == 2
 
 
