@@ -218,12 +218,12 @@ class StretchRun(ReplicatedRun):
                 raise Violation("SI2", f"{key}: no leader in the {self._kept} has the records below {end}")
 
     def _unmet(self, core: list[Host]) -> list[str]:
-        """The site that is kept may look well only because it has yet to learn of the lost one's last elections."""
+        """The kept site may look well before it has learnt of the lost one's last elections, or held its own."""
         wrong = super()._unmet(core)
         for key in self._promised if self._phase == "core" and self._must_move else ():
             state = self.monitor.replication.partition(key).state
-            if state is not None and state.leader in SITES[self._lost]:
-                wrong.append(f"LV1: {key} is still led in the {self._lost}")
+            if state is not None and state.leader not in SITES[self._kept]:
+                wrong.append(f"LV1: {key} has no leader in the {self._kept}")
         return wrong
 
     def _verify(self) -> None:
