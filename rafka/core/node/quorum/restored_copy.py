@@ -5,8 +5,9 @@ on a copy appends them before its first decision. Any other node only waits for 
 that accepted it has appended them, or it is no copy, and then only this node went back and the metadata lost nothing.
 
 Copies that were taken while all nodes were stopped agree on each broker's last epoch. A broker whose clean shutdown
-names another is refused, so that an old copy does not lead and make the newer ones cut their logs. An operator who
-has no better copies deletes that file, and the broker then counts as crashed.
+names another is refused, so that an old copy does not lead and make the newer ones cut their logs, unless it made that
+last registration and stopped before the answer. An operator who has no better copies deletes that file, and the broker
+then counts as crashed.
 """
 
 from typing import Final
@@ -74,6 +75,7 @@ class RestoredCopy:
             or known.epoch >= image.restored_offset
             or known.epoch == stopped_in
             or known.incarnation_id == request.incarnation_id
+            or (0 <= stopped_in < known.epoch and known.incarnation_id in request.earlier_incarnations)
         ):
             return True
         if self._doubted.get(node_id) != request.incarnation_id:

@@ -241,6 +241,18 @@ def test_one_copied_node_of_a_running_cluster_fences_no_producer():
     assert host.image.first_producer_id == 0
 
 
+def test_a_broker_that_stopped_before_it_learnt_its_last_epoch_is_admitted():
+    fleet = with_topic(apart())
+    controller, host = fleet.up()
+    stop(fleet, host)
+    earlier_marker = files_of(host)[CLEAN_SHUTDOWN]
+    start(fleet, {host: None})
+    stop(fleet, host, controller)
+    boot(fleet, {controller: backup_of(controller), host: backup_of(host) | {CLEAN_SHUTDOWN: earlier_marker}})
+    fleet.wait(30_000)
+    assert (inconsistent(fleet), host.stage) == ({}, Stage.SERVING)
+
+
 def test_copies_from_different_times_are_refused_until_the_operator_accepts_them():
     fleet = with_topic(combined())
     backups = {}
