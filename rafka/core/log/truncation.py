@@ -20,7 +20,7 @@ from rafka.core.log.producers import ProducerStateEntry
 from rafka.core.log.read import index_loader, offsets, search
 from rafka.core.log.recovery import recovery_point
 from rafka.core.log.recovery.producer_search import search_producers
-from rafka.core.log.segment import DERIVED_SUFFIXES, BatchLocation, file_name
+from rafka.core.log.segment import DERIVED_SUFFIXES, BatchLocation, Segment, file_name
 from rafka.core.log.state import NEVER, LogState
 from rafka.core.record.batch import Header
 from rafka.core.script import Script, until
@@ -130,7 +130,8 @@ def _truncate(log: LogState, location: BatchLocation, offset: int, copies: str |
     idle = _idle_producers(log, end)
     yield from _reopen_transactions(log, end)
     if kept:
-        yield from index_loader.load(log, log.segments[kept - 1], with_times=True)
+        yield from _load_between_saves(log, log.segments[kept - 1])
+        recovery_point.abandon(log, end)  # a rebuild of the indexes may have left a point unsaved
     log.points.snapshot = (UNKNOWN, 0)
     gone = log.segments[kept:]
     log.keep_segments(kept)
@@ -158,6 +159,14 @@ def _truncate(log: LogState, location: BatchLocation, offset: int, copies: str |
     else:
         with suppress(StorageError):  # as in a save, a full disk does not fail the truncation
             yield from log_start.save_producers(log, end)
+
+
+def _load_between_saves(log: LogState, segment: Segment) -> Script[None]:
+    """Load all of a segment's indexes, and return while no save runs that cannot be cancelled."""
+    yield from index_loader.load(log, segment, with_times=True)
+    while recovery_point.is_busy(log):
+        yield from recovery_point.wait_for_save(log)
+        yield from index_loader.load(log, segment, with_times=True)  # a save evicts what it has written
 
 
 def _restart(

@@ -1,5 +1,6 @@
 """A log that copies another: batches as they are, gaps of compaction, restarts elsewhere, and epochs without records."""
 
+import errno
 from itertools import count
 from random import Random
 
@@ -294,6 +295,26 @@ def test_a_mark_that_waits_is_saved_though_the_indexes_are_made_anew_meanwhile(m
     world.reopen()
     assert world.log.log_end_offset == 4
     assert world.values()[3] == b"new"
+
+
+def test_a_truncation_discards_the_point_of_indexes_that_it_rebuilt_and_could_not_save() -> None:
+    world = World(small())
+    values = [bytes([number]) * 20 for number in range(5)]
+    for value in values:
+        world.append(value)
+        world.settle()
+    world.script(world.log.close())
+    world.reopen()
+    assert world.log.segments[1].base_offset > 1
+    world.disk.files["orders-0/00000000000000000000.timeindex"].data[:] = b""
+    world.disk.fail("write", errno.EIO)
+    assert world.script(world.log.truncate_to(1)) is None
+    assert [note.name for note in world.notes][-2:] == ["indexes made anew", "indexes not saved"]
+    world.append(b"new")
+    world.settle()
+    world.script(world.log.close())
+    world.reopen()
+    assert world.values() == [values[0], b"new"]
 
 
 def test_a_log_remembers_the_epoch_of_the_last_record_that_it_let_go() -> None:

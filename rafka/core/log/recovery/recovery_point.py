@@ -145,9 +145,14 @@ def save_all(log: LogState, *, durably: bool = True) -> Script[None]:
         log.points.is_saving = False
 
 
+def is_busy(log: LogState) -> bool:
+    """Return whether a script is saving, other than the background save, which can be cancelled."""
+    return log.points.is_saving and log.points.background is None
+
+
 def wait_for_save(log: LogState) -> Script[None]:
-    """Wait until no script is saving, except the background save, which can be cancelled."""
-    while log.points.is_saving and log.points.background is None:
+    """Wait until no save runs that cannot be cancelled."""
+    while is_busy(log):
         yield SyncDir(log.directory)
 
 
