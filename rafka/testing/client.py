@@ -173,7 +173,9 @@ def read(
         batches = bytes(data.records or b"")  # type: ignore[arg-type]  # received records are one buffer
         if not batches:
             break
-        found, offset = records_from(memoryview(batches), offset, codecs, data.aborted_transactions)
+        found, offset = records_from(
+            memoryview(batches), offset, codecs, data.aborted_transactions, data.high_watermark
+        )
         records += found
     return records
 

@@ -8,16 +8,20 @@ from rafka.core.record.compression import Codecs
 
 
 def records_from(
-    data: memoryview, offset: int, codecs: Codecs, aborted: list[AbortedTransaction] | None = None
+    data: memoryview,
+    offset: int,
+    codecs: Codecs,
+    aborted: list[AbortedTransaction] | None = None,
+    high_watermark: int = -1,
 ) -> tuple[list[Record], int]:
     """Return the records from `offset` on, and the next fetch offset, which is `offset` without a whole batch.
 
     Raises CorruptRecord if the first batch is damaged. At a later damaged batch the earlier records are returned, so
-    the next fetch begins at the damage. aborted: the transactions to leave out.
+    the next fetch begins at the damage. aborted: the transactions to leave out. high_watermark: as in `batches_in`.
     """
     records: list[Record] = []
     asked = offset
-    for batch in batches_in(data, offset, aborted):
+    for batch in batches_in(data, offset, aborted, high_watermark):
         try:
             found = [] if batch.is_hidden else records_of(batch.data, codecs)
         except CorruptRecord:

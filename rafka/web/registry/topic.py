@@ -161,7 +161,7 @@ class SchemasTopic:
         data = found.records or b""
         assert isinstance(data, bytes | bytearray | memoryview), "a response arrives as one buffer"
         try:
-            records, after = records_from(memoryview(data), offset, Compression())
+            records, after = records_from(memoryview(data), offset, Compression(), None, found.high_watermark)
         except CorruptRecord as error:
             raise ClientError(f"{self.name} is damaged at offset {offset}: {error}") from error
         if after == offset < found.high_watermark:

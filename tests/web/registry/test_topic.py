@@ -5,9 +5,10 @@ from random import Random
 import pytest
 
 from rafka.client.batches import writer
-from rafka.client.errors import Unanswered
+from rafka.client.errors import ClientError, Unanswered
 from rafka.client.network.topology import Topology
 from rafka.client.script import Sleep
+from rafka.core.api.fetch_response import FetchResponse
 from rafka.core.record.builder import build_batch
 from rafka.schemas.content import SchemaContent
 from rafka.web.registry import changes, topic
@@ -68,6 +69,30 @@ def test_the_race_is_lost_without_the_producer_ids(monkeypatch):
     )
     with pytest.raises(AssertionError, match="stored"):
         race(0)
+
+
+def flipped(answer):
+    """Flip a high bit of the first offset in a Fetch response, as the leader's disk may."""
+    if isinstance(answer, FetchResponse) and (data := answer.responses[0].partitions[0]).records:
+        data.records = b"\x01" + bytes(data.records)[1:]
+    return answer
+
+
+def test_a_schema_at_a_flipped_offset_is_not_taken_for_the_end_of_the_topic():
+    world, script = World(), instance("a", Random(0), {})
+
+    def ask(step):
+        if isinstance(step, list):
+            return [ask(one) for one in step]
+        return None if isinstance(step, Sleep) else flipped(world.connect().ask(step.request))
+
+    def finish():
+        step = next(script)
+        while True:
+            step = script.send(ask(step))
+
+    with pytest.raises(ClientError, match="_schemas is damaged at offset 0"):
+        finish()
 
 
 def test_a_removed_id_stays_used_after_compaction():
