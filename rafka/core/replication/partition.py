@@ -310,6 +310,15 @@ class Partition:
             return ErrorCode.OFFSET_OUT_OF_RANGE
         return (epoch, end) if epoch < last_epoch or end < offset else None
 
+    def consumer_diverging_epoch(self, last_epoch: int, offset: int) -> tuple[int, int] | ErrorCode | None:
+        """Like `diverging_epoch`, but a leader also knows the epochs since its last record, as Kafka's does."""
+        latest, end = self.log.latest_epoch, self.log.log_end_offset
+        if self.following is not None or not latest < last_epoch <= self.leader_epoch:
+            return self.diverging_epoch(last_epoch, offset)
+        if latest >= 0 and last_epoch < self.leader_epoch:
+            return latest, end
+        return (last_epoch, end) if end < offset else None
+
     def is_unproven(self, last_epoch: int, offset: int) -> bool:
         """Whether a follower's log ends where this log starts, in an epoch that this log cannot verify.
 

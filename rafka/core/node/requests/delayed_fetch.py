@@ -108,7 +108,7 @@ class DelayedFetch:
                 taken.is_doubtful = taken.is_doubtful or not leading.may_have_successor(now)
                 return refused_partition(wanted.partition, ErrorCode.NOT_LEADER_OR_FOLLOWER)
         epoch = wanted.last_fetched_epoch
-        found = partition.diverging_epoch(epoch, wanted.fetch_offset) if epoch >= 0 else None
+        found = partition.consumer_diverging_epoch(epoch, wanted.fetch_offset) if epoch >= 0 else None
         return with_diverging_epoch(
             empty_partition(partition, wanted), found or ErrorCode.OFFSET_OUT_OF_RANGE
         )

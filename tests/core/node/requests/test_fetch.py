@@ -312,6 +312,29 @@ def test_a_reader_whose_log_parts_from_ours_is_told_where():  # KIP-595
     assert asked(50, 6).error_code == asked(50, -1).error_code == ErrorCode.OFFSET_OUT_OF_RANGE
 
 
+@pytest.mark.parametrize(
+    ("written", "offset", "epoch", "expected"),
+    [  # as Apache Kafka 4.4 answers: the error, and the diverging epoch with its end
+        (2, 50, 5, (0, 0, 2)),
+        (2, 1, 5, (0, 0, 2)),
+        (2, 50, 6, (0, 6, 2)),
+        (2, 2, 6, (0, -1, -1)),
+        (2, 50, 7, (ErrorCode.OFFSET_OUT_OF_RANGE, -1, -1)),
+        (0, 2, 0, (0, 0, 0)),
+        (0, 0, 3, (0, -1, -1)),
+    ],
+)
+def test_a_leader_that_has_not_written_yet_tells_a_reader_where_they_part(written, offset, epoch, expected):
+    topic = Topic()
+    for _ in range(written):
+        topic.write(b"a")
+    topic.world.node.partitions.find("t", 0).leader_epoch = 6
+    want = topic.want((0, offset))
+    want.topics[0].partitions[0].last_fetched_epoch = epoch
+    (row,) = rows(topic.reader.ask(want))
+    assert (row.error_code, row.diverging_epoch.epoch, row.diverging_epoch.end_offset) == expected
+
+
 def test_everything_is_still_there_after_a_restart():
     topic = Topic(segment_bytes=str(1 << 20))
     for n in range(30):
