@@ -85,8 +85,8 @@ def init_directory(
 ) -> TlsDirectory:
     """Create whatever is missing of an authority, a server certificate and client certificates.
 
-    A certificate is replaced if it lacks one of the hosts, if it expires within 30 days, or with `renew`. Files
-    that another authority has issued are never replaced. Raises: RafkaError.
+    A certificate is replaced if it lacks one of the hosts, if it expires within 30 days or is revoked, or with
+    `renew`. Files that another authority has issued are never replaced. Raises: RafkaError.
     """
     files = TlsDirectory(Path(directory).absolute())
     for name in clients:
@@ -121,6 +121,7 @@ def _missing_files(
         contents[files.ca_key] = as_pem(authority)
     if not files.ca.exists():
         contents[files.ca] = authority.chain[0].public_bytes(Encoding.PEM)
+    revoked = {one.serial_number for one in _revoked_in(files.crl)}
     for name, hosts in wanted.items():
         path, known = files.client(name), []
         if (pair := _existing(path)) is not None:
@@ -128,7 +129,8 @@ def _missing_files(
             if old.issuer != authority.chain[0].subject:
                 raise RafkaError(f"{path} is from another authority; remove it, or choose another directory")
             known = hosts_of(old)
-            if not renew and set(hosts) <= set(known) and old.not_valid_after_utc > _now() + _RENEWAL:
+            is_usable = old.not_valid_after_utc > _now() + _RENEWAL and old.serial_number not in revoked
+            if not renew and set(hosts) <= set(known) and is_usable:
                 continue
         contents[path] = as_pem(issue(authority, f"CN={name}", [*known, *hosts], days))
     return contents

@@ -5,6 +5,7 @@ TeletexString or a star in a PrintableString.
 Source: RFC 5280, section 4.1.
 """
 
+from collections.abc import Iterator
 from contextlib import suppress
 from datetime import datetime
 from ipaddress import ip_address
@@ -16,7 +17,10 @@ _UTC_TIME: Final = 0x17
 _EXTENSIONS: Final = 0xA3
 _DNS_NAME: Final = 0x82
 _IP_ADDRESS: Final = 0x87
+_KEY_IDENTIFIER: Final = 0x80
+_SUBJECT_KEY: Final = "2.5.29.14"
 _ALTERNATIVE_NAMES: Final = "2.5.29.17"
+_AUTHORITY_KEY: Final = "2.5.29.35"
 
 
 class Certificate(NamedTuple):
@@ -49,13 +53,28 @@ def hosts_in(certificate: Certificate) -> set[str]:
     """Return the host names and addresses of a certificate's subjectAltName, as far as it can be read."""
     hosts = set()
     with suppress(ValueError):
-        signed = first_element(first_element(certificate.encoded).content)
-        lists = [first_element(one.content) for one in signed.parts if one.tag == _EXTENSIONS]
-        for kind, *_, content in (one.parts for extensions in lists for one in extensions.parts):
-            names = first_element(content.content).parts if kind.oid == _ALTERNATIVE_NAMES else []
+        for names in (one.parts for one in _extensions(certificate, _ALTERNATIVE_NAMES)):
             hosts |= {one.content.decode("latin-1").lower() for one in names if one.tag == _DNS_NAME}
             hosts |= {str(ip_address(one.content)) for one in names if one.tag == _IP_ADDRESS}
     return hosts
+
+
+def key_id_of(certificate: Certificate) -> bytes:
+    """Return the identifier of a certificate's key; empty if it has none that can be read."""
+    with suppress(ValueError):
+        return b"".join(one.content for one in _extensions(certificate, _SUBJECT_KEY))
+    return b""
+
+
+def issuer_key_id_of(certificate: Certificate) -> bytes:
+    """Return the identifier of the key that signed a certificate; empty if it has none that can be read."""
+    with suppress(ValueError):
+        fields = (field for one in _extensions(certificate, _AUTHORITY_KEY) for field in one.parts)
+        if found := b"".join(one.content for one in fields if one.tag == _KEY_IDENTIFIER):
+            return found
+    return (
+        key_id_of(certificate) if certificate.issuer == certificate.name else b""
+    )  # a root need not name it
 
 
 def comparable(name: Element) -> str:
@@ -63,6 +82,15 @@ def comparable(name: Element) -> str:
     attributes = [one.parts for names in name.parts for one in names.parts]
     texts = [(kind.oid, content.text or content.encoded.hex()) for kind, content in attributes]
     return repr([(kind, text.casefold().split()) for kind, text in texts])
+
+
+def _extensions(certificate: Certificate, oid: str) -> Iterator[Element]:
+    """Yield the values of a certificate's extensions of one kind. Raises ValueError."""
+    signed = first_element(first_element(certificate.encoded).content)
+    lists = [first_element(one.content) for one in signed.parts if one.tag == _EXTENSIONS]
+    for kind, *_, content in (one.parts for extensions in lists for one in extensions.parts):
+        if kind.oid == oid:
+            yield first_element(content.content)
 
 
 def _seconds(time: Element) -> float:

@@ -17,12 +17,14 @@ from cryptography.hazmat.primitives.serialization import load_der_public_key
 
 from rafka.core.errors import RafkaError
 from rafka.tls.asn1 import SEQUENCE, elements, first_element
-from rafka.tls.certificates import Certificate, comparable, read_certificate
+from rafka.tls.certificates import Certificate, comparable, issuer_key_id_of, key_id_of, read_certificate
 from rafka.tls.names import name_text
 from rafka.tls.stores import StoreContent, pem_contents
 
 _DER: Final = 2
 """`_ssl.ENCODING_DER`."""
+_OID_TAG: Final = b"\x06"
+"""Every list in DER has this byte, and no text has it."""
 
 
 class CertificateId(NamedTuple):
@@ -36,22 +38,38 @@ class PeerChain(NamedTuple):
     """A peer's certificates, its own first. end: when the first of them expires, in epoch seconds."""
 
     ids: tuple[CertificateId, ...]
+    issuer_key_ids: tuple[bytes, ...]
     end: float
+
+    def relies_on(self, authority: Certificate) -> bool:
+        """Whether a certificate is in the chain, or has issued one in it. Key ids tell apart issuers of one name."""
+        return any(
+            one == id_of(authority)
+            or (one.issuer == authority.name and (not key_id or key_id_of(authority) in (key_id, b"")))
+            for one, key_id in zip(self.ids, self.issuer_key_ids, strict=True)
+        )
 
 
 class RevocationList(NamedTuple):
     """issuer: `comparable`; authority: the same for showing. issued, due: its two dates, in epoch seconds.
 
     scope: its issuing distribution point, which tells apart the lists into which an authority splits its revocations.
+    number: its CRL number, or 0.
     """
 
     issuer: str
     scope: bytes
     authority: str
     issued: float
+    number: int
     due: float
     is_verified: bool
     revoked: frozenset[CertificateId]
+
+    @property
+    def version(self) -> tuple[float, int]:
+        """Larger for a newer list of the same issuer and scope."""
+        return self.issued, self.number
 
 
 class RevocationLists:
@@ -64,20 +82,18 @@ class RevocationLists:
     def __init__(
         self, store: StoreContent, authorities: Sequence[Certificate], old: "RevocationLists | None" = None
     ) -> None:
-        self.store = store
+        self.store, self.authorities = store, authorities
         self.lists = [_read_list(store, one, authorities) for one in _encoded_lists(store)]
         if not any(one.is_verified for one in self.lists):
             why = f"is from {self.lists[0].authority}, which is no authority of the trust store or the key store"
             raise store.error(why, "name another list, or add that certificate to the trust store")
-        self._authorities = {one.name for one in authorities}
+        self._names = {one.name for one in authorities}
         self.kept = [] if old is None else self._missing_from(old)
-        applied = sorted([*self.lists, *self.kept], key=lambda one: one.issued)
+        applied = sorted([*self.lists, *self.kept], key=lambda one: one.version)
         self._revoked = frozenset[CertificateId]().union(*(one.revoked for one in applied))
         self._applied = applied
         self._newest = {(one.issuer, one.scope): one for one in applied}
-        self._withdrawn = self._authorities - {
-            one.name for one in authorities if id_of(one) not in self._revoked
-        }
+        self._withdrawn = self._names - {one.name for one in authorities if id_of(one) not in self._revoked}
 
     @property
     def count(self) -> int:
@@ -91,19 +107,19 @@ class RevocationLists:
 
     def _missing_from(self, old: "RevocationLists") -> list[RevocationList]:
         """Return the old lists that must stay. Raises ConfigError for an older list, or none of a trusted authority."""
-        issued = {
-            (one.issuer, one.scope): one.issued for one in sorted(self.lists, key=lambda one: one.issued)
+        versions = {
+            (one.issuer, one.scope): one.version for one in sorted(self.lists, key=lambda one: one.version)
         }
         issuers = {one.issuer for one in self.lists}
         missing = []
         for one in old._applied:  # noqa: SLF001 – of the same class
-            if one.issuer not in issuers and one.issuer in self._authorities:
+            if one.issuer not in issuers and one.issuer in self._names:
                 raise self.store.error(f"no longer has a list of {one.authority}", "a restart takes it")
-            if issued.get((one.issuer, one.scope), one.issued) < one.issued:
+            if versions.get((one.issuer, one.scope), one.version) < one.version:
                 why = f"has an older list of {one.authority} than the one in use"
                 raise self.store.error(why, "a restart takes it")
-            is_retired = one.is_verified and one.issuer not in self._authorities
-            if one.revoked and (one.issuer, one.scope) not in issued and not is_retired:
+            is_retired = one.is_verified and one.issuer not in self._names
+            if one.revoked and (one.issuer, one.scope) not in versions and not is_retired:
                 missing.append(one)
         return missing
 
@@ -141,7 +157,8 @@ def peer_chain_of(session: ssl.SSLObject) -> PeerChain | None:
     except ValueError:
         raise RafkaError("the certificate is malformed") from None
     # An unverified chain may have an expired issuer that nobody needs.
-    return PeerChain(tuple(map(id_of, found)), min(one.end for one in (found if verified else found[:1])))
+    end = min(one.end for one in (found if verified else found[:1]))
+    return PeerChain(tuple(map(id_of, found)), tuple(map(issuer_key_id_of, found)), end)
 
 
 def _encoded_lists(store: StoreContent) -> list[bytes]:
@@ -150,6 +167,10 @@ def _encoded_lists(store: StoreContent) -> list[bytes]:
         found = [one.encoded for one in elements(store.data) if one.tag == SEQUENCE]
     if sum(map(len, found)) != len(store.data):
         found = pem_contents(store, (b"X509 CRL",))
+        if found and _OID_TAG in store.data:
+            raise store.error(
+                "mixes PEM and DER", "convert each list in DER: openssl crl -inform DER -in FILE"
+            )
     if not found:
         raise store.error("has no complete revocation list in PEM or DER" if store.data else "is empty")
     return found
@@ -162,20 +183,22 @@ def _read_list(store: StoreContent, encoded: bytes, authorities: Sequence[Certif
         issuer, authority = comparable(name), name_text(name)
         revoked = frozenset(CertificateId(issuer, one.serial_number) for one in parsed)
         is_partial = any(map(_is_unsupported, parsed.extensions))
-        points = (
-            one.value for one in parsed.extensions if isinstance(one.value, x509.IssuingDistributionPoint)
+        values = [one.value for one in parsed.extensions]
+        scope = b"".join(
+            one.public_bytes() for one in values if isinstance(one, x509.IssuingDistributionPoint)
         )
-        scope = b"".join(one.public_bytes() for one in points)
+        number = next((one.crl_number for one in values if isinstance(one, x509.CRLNumber)), 0)
     except (ValueError, x509.InvalidVersion, x509.DuplicateExtension, x509.UnsupportedGeneralNameType):
         raise store.error("has a damaged revocation list, or is something else") from None
     if is_partial:
         raise store.error("delta lists and indirect lists are not supported", "use the authority's full list")
     signers = [one for one in authorities if one.name == issuer]
     if signers and not any(_is_signed(parsed, one) for one in signers):
-        raise store.error(f"has a list that names {authority} and lacks its signature")
+        hint = "if a former key of that authority signed it, remove the list"
+        raise store.error(f"has a list that names {authority} and lacks its signature", hint)
     due = (parsed.next_update_utc or parsed.last_update_utc).timestamp()  # RFC 5280 requires nextUpdate
     issued = parsed.last_update_utc.timestamp()
-    return RevocationList(issuer, scope, authority, issued, due, bool(signers), revoked)
+    return RevocationList(issuer, scope, authority, issued, number, due, bool(signers), revoked)
 
 
 def _is_unsupported(extension: "x509.Extension[x509.ExtensionType]") -> bool:

@@ -50,8 +50,8 @@ def init(
 ) -> None:
     """Write an authority, certificates and settings files to DIRECTORY, by default ./tls.
 
-    Run it again to add hosts or clients. The authority and the settings files stay, and a certificate that expires
-    within 30 days is replaced.
+    Run it again to add hosts or clients. The authority and the settings files stay, and a certificate that is
+    revoked or expires within 30 days is replaced.
     """
     import shlex
     from pathlib import Path

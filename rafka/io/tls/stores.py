@@ -32,6 +32,7 @@ from rafka.tls.trials import EXPIRED, CertificateTrial, failure_between, verify_
 from rafka.tls.validity import Validity, validity_of
 
 DAY_S: Final = 86_400
+CLOCK_SKEW_S: Final = 3600
 WARNING_DAYS: Final = 30
 SHOWN_MAX: Final = 5
 """The most names in one line of the log."""
@@ -51,10 +52,14 @@ class ListenerContexts(NamedTuple):
         """The listener's own certificate and its issuers."""
         return [] if self.validity is None else self.validity.path
 
+    @property
+    def authorities(self) -> list[Certificate]:
+        """The certificates that may have signed a revocation list."""
+        return [*self.trusted, *self.path[1:]]
+
     def trusts(self, chain: PeerChain) -> bool:
         """Whether the trust store has a certificate of a chain, or an issuer of one."""
-        issuers = {one.issuer for one in chain.ids}
-        return any(one.name in issuers or id_of(one) in chain.ids for one in self.trusted)
+        return any(map(chain.relies_on, self.trusted))
 
 
 class ListenerStores:
@@ -254,7 +259,10 @@ class ListenerStores:
             return
         store, before = read_store(CRL_LOCATION, self._properties[CRL_LOCATION]), self._seen_lists
         self._seen_lists = store
-        if store == self.lists.store or store != before:
+        if (store, self.contexts.authorities) == (
+            self.lists.store,
+            self.lists.authorities,
+        ) or store != before:
             return
         lists = self._lists_of(store)
         self._use_lists(lists)
@@ -263,7 +271,12 @@ class ListenerStores:
         yield from self._doubts_about_lists()
 
     def _lists_of(self, store: StoreContent) -> RevocationLists:
-        return RevocationLists(store, [*self.contexts.trusted, *self.contexts.path[1:]], self.lists)
+        lists = RevocationLists(store, self.contexts.authorities, self.lists)
+        for one in lists.lists:
+            if one.issued > wall_s() + CLOCK_SKEW_S:  # every later list would count as older
+                why = f"has a list of {one.authority} that is dated in the future"
+                raise store.error(why, "check the clocks of this host and of the authority")
+        return lists
 
     def _use_lists(self, lists: RevocationLists) -> None:
         self.lists = lists

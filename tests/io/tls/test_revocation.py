@@ -1,6 +1,7 @@
 """Whom a listener's revocation lists exclude, and what it does about a list that is wrong."""
 
 import contextlib
+import functools
 import json
 import ssl
 import time
@@ -23,6 +24,7 @@ from tests.tls.support import (
     SERVER,
     authority_under,
     certificate_text,
+    day,
     inline,
     revocation_list,
 )
@@ -32,12 +34,16 @@ ISSUING = authority_under(AUTHORITY, "CN=issuing")
 CAROL = issue(ISSUING, "CN=carol")
 STRANGER = new_authority()
 IMPOSTOR = authority_under(STRANGER, AUTHORITY.chain[0].subject.rfc4514_string())
+FORMER = authority_under(AUTHORITY, AUTHORITY.chain[0].subject.rfc4514_string())
+FORMER = authority_under(FORMER, FORMER.chain[0].subject.rfc4514_string(), key=FORMER.key)  # self-signed
 WITHOUT_ALICE = revocation_list(AUTHORITY, ALICE)
 WRONG = {
     "is empty": b"",
     "no complete revocation list": b"<html>Not Found</html>",
     "no complete revocation list in PEM or DER": revocation_list(AUTHORITY, encoding=Encoding.DER)[:-9],
     "incomplete PEM block": WITHOUT_ALICE[:-40],
+    "mixes PEM and DER": revocation_list(AUTHORITY) + revocation_list(AUTHORITY, BOB, encoding=Encoding.DER),
+    "dated in the future": revocation_list(AUTHORITY, days=(365, 372)),
     "or is something else": AUTHORITY.chain[0].public_bytes(Encoding.DER),
     "no authority of the trust store": revocation_list(STRANGER),
     "lacks its signature": revocation_list(IMPOSTOR),
@@ -139,6 +145,14 @@ def test_a_revocation_is_undone_only_by_a_newer_list(content, why, tmp_path):
     assert admitted(listener) == "alice carol"
 
 
+def test_of_two_lists_of_one_second_the_number_tells_which_is_older(tmp_path, monkeypatch):
+    monkeypatch.setattr("tests.tls.support.day", functools.cache(day))
+    listener = listener_with(tmp_path, revocation_list(AUTHORITY, ALICE, extension=x509.CRLNumber(2)))
+    (tmp_path / "crl").write_bytes(revocation_list(AUTHORITY, extension=x509.CRLNumber(1)))
+    assert "an older list" in logged(listener)["revocation lists not reloaded"]["why"]
+    assert admitted(listener) == "bob carol"
+
+
 def test_an_overdue_list_still_applies_and_is_reported_daily(tmp_path):
     listener = listener_with(tmp_path, revocation_list(AUTHORITY, ALICE, days=(-9, -2)))
     assert admitted(listener) == "bob carol"
@@ -192,6 +206,7 @@ def test_the_development_authority_revokes_its_own_certificates_and_forgets_none
     sessions = [connected(client_context(files.client_settings(name)), listener)[1] for name in names]
     assert [bool(listener.refusal_of(listener.chain_of(one))) for one in sessions] == [True, True, False]
     assert logged(listener) == {}
+    assert init_directory(files.path, clients=["a", "c"]).written == (files.client("a"),)
 
 
 def part(number, *revoked, days=(-1, 7)):
@@ -237,18 +252,33 @@ def test_an_open_connection_ends_when_its_certificate_expires(tmp_path, monkeypa
     assert ["has expired" in listener.refusal_of(one) for one in chains] == [True, False]
 
 
-def test_an_open_connection_ends_when_its_authority_is_no_longer_trusted(tmp_path):
-    (tmp_path / "crl").write_bytes(WITHOUT_ALICE)
-    (tmp_path / "node").write_bytes(as_pem(SERVER))
-    (tmp_path / "trust").write_text(certificate_text(AUTHORITY, STRANGER))
+def listener_with_trust_file(directory, content, other):
+    (directory / "crl").write_bytes(content)
+    (directory / "node").write_bytes(as_pem(SERVER))
+    (directory / "trust").write_text(certificate_text(AUTHORITY, other))
     files = {"keystore": "node", "truststore": "trust", "crl": "crl"}
-    given = {f"ssl.{kind}.location": str(tmp_path / name) for kind, name in files.items()}
-    listener = TlsListener(
+    given = {f"ssl.{kind}.location": str(directory / name) for kind, name in files.items()}
+    return TlsListener(
         Settings.from_pairs(given | {"ssl.client.auth": "required"}), "SSL", accepts=True, dials=False
     )
-    clients = client_of(issue(STRANGER, "CN=guest")), client_of(CAROL, ISSUING)
+
+
+def test_a_trust_store_with_which_the_lists_would_stop_the_next_start_is_reported(tmp_path):
+    listener = listener_with_trust_file(tmp_path, WITHOUT_ALICE + revocation_list(FORMER), FORMER)
+    (tmp_path / "trust").write_text(certificate_text(AUTHORITY))
+    assert "remove the list" in logged(listener)["revocation lists not reloaded"]["why"]
+    assert admitted(listener) == "bob carol"
+    (tmp_path / "crl").write_bytes(revocation_list(AUTHORITY, BOB))
+    assert list(logged(listener)) == ["revocation lists reloaded"]
+    assert admitted(listener) == "alice carol"
+
+
+@pytest.mark.parametrize("other", [STRANGER, FORMER], ids=["of another name", "of the same name"])
+def test_an_open_connection_ends_when_its_authority_is_no_longer_trusted(other, tmp_path):
+    listener = listener_with_trust_file(tmp_path, WITHOUT_ALICE, other)
+    clients = client_of(issue(other, "CN=guest")), client_of(CAROL, ISSUING)
     chains = [listener.chain_of(connected(one, listener)[1]) for one in clients]
-    for trusted, ended in (([AUTHORITY], [True, False]), ([AUTHORITY, STRANGER], [False, False])):
+    for trusted, ended in (([AUTHORITY], [True, False]), ([AUTHORITY, other], [False, False])):
         (tmp_path / "trust").write_text(certificate_text(*trusted))
         assert "certificates reloaded" in logged(listener)
         assert listener.recheck(time.time())
