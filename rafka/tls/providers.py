@@ -44,6 +44,8 @@ class _Provider:
         limit = own.get(self._limit_key)
         self._pattern = self._compiled(limit) if self._kind == _ENVIRONMENT else None
         self._roots = [self._root(one) for one in entries(limit or "")] if self._pattern is None else []
+        if self._pattern is None and limit and not self._roots:
+            raise ConfigError(self._limit_key, limit, "names no path", "remove it to allow all")
         self._files: dict[str, dict[str, str]] = {}
 
     def value_of(self, path: str, key: str) -> str:

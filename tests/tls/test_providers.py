@@ -83,6 +83,7 @@ def test_a_reference_that_leads_nowhere_or_too_far_is_refused(reference, why, tm
         ("file.class", "com.example.Vault", "one of Kafka's own"),
         ("file.param.allowed.path", "/", "it has config.providers.file.param.allowed.paths"),
         ("file.param.allowed.paths", "in", "absolute"),
+        ("file.param.allowed.paths", ",", "names no path"),
         ("env.param.allowlist.pattern", "(", "no regular expression"),
         ("fille.class", "x", "did you mean file"),
     ],
