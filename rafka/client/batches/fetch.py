@@ -37,12 +37,16 @@ class FetchLimits(NamedTuple):
 
 
 class FetchPosition(NamedTuple):
-    """Where to fetch a partition. leader_epoch: the one that the leader must have; -1 for any."""
+    """Where to fetch a partition.
+
+    leader_epoch: the one that the leader must have; last_epoch: the one that the record before must have. -1 for any.
+    """
 
     place: TopicPartition
     topic_id: Uuid
     offset: int
     leader_epoch: int = -1
+    last_epoch: int = -1
 
 
 @value
@@ -62,11 +66,12 @@ class FetchedBatch:
 def fetch_request(positions: Iterable[FetchPosition], limits: FetchLimits) -> FetchRequest:
     """Return the request for one leader. Only the first partition with records may exceed its limit."""
     topics: dict[str, FetchTopic] = {}
-    for (name, index), topic_id, offset, leader_epoch in positions:
+    for (name, index), topic_id, offset, leader_epoch, last_epoch in positions:
         wanted = FetchPartition(
             partition=index,
             current_leader_epoch=leader_epoch,
             fetch_offset=offset,
+            last_fetched_epoch=last_epoch,
             partition_max_bytes=limits.partition_bytes,
         )
         topics.setdefault(name, FetchTopic(topic=name, topic_id=topic_id)).partitions.append(wanted)
@@ -136,7 +141,7 @@ def _check_continues(header: batch.Header, end: int) -> None:
 def fetch_partition(
     topology: Topology, at: FetchPosition, bytes_max: int, isolation: int = 0
 ) -> Steps[PartitionData | None]:
-    """Fetch one partition without waiting for records; None if the offset is outside its log."""
+    """Fetch one partition without waiting for records; None if the position is not in its log."""
     leader = topology.leader(*at.place)
     if leader not in topology.addresses:
         raise Unanswered(f"{at.place} has no leader now")
@@ -144,7 +149,7 @@ def fetch_partition(
     response = yield from call(request, FetchResponse, node=leader)
     check(response.error_code, str(at.place))
     for _, data in fetch_results([at], response):
-        if data.error_code == ErrorCode.OFFSET_OUT_OF_RANGE:
+        if data.error_code == ErrorCode.OFFSET_OUT_OF_RANGE or data.diverging_epoch.end_offset >= 0:
             return None
         check(data.error_code, str(at.place))
         return data

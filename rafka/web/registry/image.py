@@ -27,12 +27,13 @@ _GLOBAL = in_context(GLOBAL_CONTEXT)
 
 @attrs.define
 class RegistryImage:
-    """end: the offset of the next record. max_ids: by context.
+    """end: the offset of the next record. last_epoch: the leader epoch of the one before. max_ids: by context.
 
     `configs` and `modes` are by scope: a subject, a context as in `:.name:`, or None for the default context.
     """
 
     end: int = 0
+    last_epoch: int = -1
     max_ids: dict[str, int] = attrs.Factory(dict)
     subjects: dict[str, dict[int, SubjectVersion]] = attrs.Factory(dict)
     configs: dict[str | None, JsonObject] = attrs.Factory(dict)
@@ -41,6 +42,8 @@ class RegistryImage:
     """Those besides the default. One stays after its last subject, until it is deleted."""
     _by_identity: dict[tuple[str, int] | str, dict[tuple[str, int], SubjectVersion]] = attrs.Factory(dict)
     """The versions of each id in a context, and of each guid."""
+    _keys: dict[str, set[bytes]] = attrs.Factory(dict)
+    """The stored keys of each entry. Other registries may spell one differently."""
 
     def apply(self, record: Record) -> str | None:
         """Apply a record, or return the reason that it is skipped."""
@@ -50,7 +53,21 @@ class RegistryImage:
             self._apply(key, optional(key, "subject", str), value)
         except (ValueError, HttpError) as error:
             return str(error)
+        keys = self._keys.setdefault(entry := _entry_of(key), set())
+        (keys.discard if value is None else keys.add)(record.key or b"")
+        if not keys:
+            del self._keys[entry]
         return None
+
+    def with_all_tombstones(self, records: list[Record]) -> list[Record]:
+        """Repeat each tombstone for the other spellings of its key, which compaction would keep."""
+        found = []
+        for record in records:
+            found.append(record)
+            if record.value is None:
+                keys = self._keys.get(_entry_of(json_object(load_json(record.key or b""), "The key")), ())
+                found += [Record(key, None) for key in sorted(keys) if key != record.key]
+        return found
 
     def versions(self, subject: str, *, deleted: bool = False) -> list[SubjectVersion]:
         """Return a subject's versions, oldest first. deleted: include the soft-deleted."""
@@ -167,6 +184,10 @@ class RegistryImage:
             del self._by_identity[identity][subject, version]
             if not self._by_identity[identity]:
                 del self._by_identity[identity]
+
+
+def _entry_of(key: JsonObject) -> str:
+    return repr([key.get(name) for name in ("keytype", "subject", "version", "context")])
 
 
 def _scopes(scope: str | None) -> tuple[str | None, ...]:

@@ -67,6 +67,7 @@ class RegistryStore:
                 records, result = await decide(image)
                 if not records:
                     return result
+                records = image.with_all_tombstones(records)
                 if image.end == end and await self._append(caller, topic_id, end, records):
                     await self.load(caller)
                     return result

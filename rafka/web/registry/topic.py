@@ -11,20 +11,19 @@ from typing import TypeVar
 import attrs
 
 from rafka.client.admin import REQUEST_MS, TOPIC
-from rafka.client.batches.fetch import FetchPosition, fetch_partition
+from rafka.client.batches.fetch import FetchPosition, batches_in, fetch_partition
 from rafka.client.batches.writer import BatchWriter
-from rafka.client.consumer.completed_fetch import records_from
 from rafka.client.errors import BrokerError, ClientError, Unanswered, check
 from rafka.client.network.discovery import fetch_metadata
 from rafka.client.network.topology import Topology
-from rafka.client.offsets import EARLIEST, TopicPartition, ask_leaders
+from rafka.client.offsets import EARLIEST, Position, TopicPartition, ask_leaders
 from rafka.client.script import Steps, call, persist
 from rafka.core.api.create_topics_request import CreatableTopic, CreatableTopicConfig, CreateTopicsRequest
 from rafka.core.api.create_topics_response import CreateTopicsResponse
 from rafka.core.api.describe_configs_request import DescribeConfigsRequest, DescribeConfigsResource
 from rafka.core.api.describe_configs_response import DescribeConfigsResponse
 from rafka.core.errors import CorruptRecord, ErrorCode
-from rafka.core.record.builder import Record
+from rafka.core.record.builder import Record, records_of
 from rafka.core.types import Uuid
 from rafka.net.compression import Compression
 from rafka.web.registry.image import RegistryImage
@@ -35,6 +34,9 @@ PRODUCER_BASE = 1 << 62
 FETCH_BYTES = 1 << 20
 RELOAD_AFTER_MS = 3_600_000
 """An image that was not read for this long is loaded anew, because compaction may have removed tombstones."""
+_IDS_REUSED = (
+    "the ids of lost schemas may be given to others; import them again before new ones are registered"
+)
 _TAKEN = (ErrorCode.OUT_OF_ORDER_SEQUENCE_NUMBER, ErrorCode.DUPLICATE_SEQUENCE_NUMBER)
 
 
@@ -60,11 +62,13 @@ class SchemasTopic:
                 self._images.setdefault(topic_id, (RegistryImage(start), wall_ms))
             image = self._images[topic_id][0]
             while True:
-                records, after, end = yield from self._fetch(topology, topic_id, image.end)
+                at = Position(image.end, image.last_epoch)
+                records, after, end = yield from self._fetch(topology, topic_id, at)
                 for record in records:
                     if record.offset >= image.end and (reason := image.apply(record)):
                         self.warn(f"{self.name}: the record at offset {record.offset} is skipped: {reason}")
-                image.end = max(image.end, after)  # another script may be ahead
+                if after.offset > image.end:  # another script may be ahead
+                    image.end, image.last_epoch = after.offset, after.leader_epoch
                 if image.end >= end:
                     self._images[topic_id] = image, wall_ms
                     return topic_id, image
@@ -88,8 +92,8 @@ class SchemasTopic:
             elif isinstance(outcome, ClientError):
                 raise outcome
             # A duplicate is acknowledged too, so only the log tells whose batch is there.
-            stored, after, _ = yield from self._fetch(topology, topic_id, end)
-            if after == end:
+            stored, after, _ = yield from self._fetch(topology, topic_id, Position(end))
+            if after.offset <= end:
                 raise Unanswered(f"{self.name}: offset {end} is not committed yet")
             return [(one.key, one.value) for one in stored[: len(records)]] == [
                 (one.key, one.value) for one in records
@@ -110,9 +114,12 @@ class SchemasTopic:
         return persist(once)
 
     def _find_or_create(self, topology: Topology) -> Steps[None]:
+        known = set(topology.topics)
         metadata = yield from fetch_metadata([self.name], topology)
         code = metadata.topics[0].error_code
         if code == ErrorCode.UNKNOWN_TOPIC_OR_PARTITION and metadata.brokers:
+            if self.name in known:
+                self.warn(f"{self.name} was deleted, and is created again: {_IDS_REUSED}")
             replicas = min(3, len(metadata.brokers))
             settings = {
                 "cleanup.policy": "compact",
@@ -149,21 +156,30 @@ class SchemasTopic:
         found, errors = yield from ask_leaders(topology, {place: EARLIEST})
         if errors:
             raise errors[0]
-        return found[place].offset
+        if start := found[place].offset:
+            self.warn(f"the records of {self.name} before offset {start} are deleted: {_IDS_REUSED}")
+        return start
 
-    def _fetch(self, topology: Topology, topic_id: Uuid, offset: int) -> Steps[tuple[list[Record], int, int]]:
-        """Return records, the offset after them, and the high watermark."""
-        at = FetchPosition(TopicPartition(self.name, 0), topic_id, offset)
-        found = yield from fetch_partition(topology, at, FETCH_BYTES)
+    def _fetch(
+        self, topology: Topology, topic_id: Uuid, at: Position
+    ) -> Steps[tuple[list[Record], Position, int]]:
+        """Return records, the position after them, and the high watermark."""
+        offset, codecs = at.offset, Compression()
+        wanted = FetchPosition(TopicPartition(self.name, 0), topic_id, offset, last_epoch=at.leader_epoch)
+        found = yield from fetch_partition(topology, wanted, FETCH_BYTES)
         if found is None:
-            self._images.pop(topic_id, None)
+            if self._images.pop(topic_id, None):
+                self.warn(f"{self.name} no longer has the record before offset {offset}: reading it anew")
             raise Unanswered(f"{self.name} was truncated")
-        data = found.records or b""
-        assert isinstance(data, bytes | bytearray | memoryview), "a response arrives as one buffer"
         try:
-            records, after = records_from(memoryview(data), offset, Compression(), None, found.high_watermark)
+            batches = batches_in(found.records, offset, None, found.high_watermark)
+            records = [
+                record for one in batches if not one.is_hidden for record in records_of(one.data, codecs)
+            ]
         except CorruptRecord as error:
             raise ClientError(f"{self.name} is damaged at offset {offset}: {error}") from error
-        if after == offset < found.high_watermark:
+        if batches:
+            at = Position(batches[-1].header.last_offset + 1, batches[-1].header.leader_epoch)
+        if at.offset <= offset < found.high_watermark:
             raise Unanswered(f"{self.name}: the broker sends no records from offset {offset}")
-        return records, after, found.high_watermark
+        return [one for one in records if one.offset >= offset], at, found.high_watermark

@@ -1,6 +1,7 @@
 """The conditional append, against a broker in memory: any order of requests, lost and late ones, and crashes."""
 
 from random import Random
+from types import SimpleNamespace
 
 import pytest
 
@@ -8,12 +9,14 @@ from rafka.client.batches import writer
 from rafka.client.errors import ClientError, Unanswered
 from rafka.client.network.topology import Topology
 from rafka.client.script import Sleep
+from rafka.core.api.delete_topics_request import DeleteTopicsRequest, DeleteTopicState
 from rafka.core.api.fetch_response import FetchResponse
-from rafka.core.record.builder import build_batch
+from rafka.core.record.builder import Record, build_batch
 from rafka.schemas.content import SchemaContent
 from rafka.web.registry import changes, topic
 from rafka.web.registry.image import RegistryImage
 from rafka.web.registry.records import SubjectVersion, max_id_record
+from tests.core.node.quorum.test_restored_copy import backup_of, put_back
 from tests.core.node.world import WALL_MS, World
 
 
@@ -79,20 +82,93 @@ def flipped(answer):
 
 
 def test_a_schema_at_a_flipped_offset_is_not_taken_for_the_end_of_the_topic():
-    world, script = World(), instance("a", Random(0), {})
+    with pytest.raises(ClientError, match="_schemas is damaged at offset 0"):
+        completed(World(), instance("a", Random(0), {}), flipped)
 
+
+def completed(world, script, changed=lambda answer: answer):
     def ask(step):
         if isinstance(step, list):
             return [ask(one) for one in step]
-        return None if isinstance(step, Sleep) else flipped(world.connect().ask(step.request))
+        return world.wait(100) if isinstance(step, Sleep) else changed(world.connect().ask(step.request))
 
-    def finish():
+    try:
         step = next(script)
         while True:
             step = script.send(ask(step))
+    except StopIteration as end:
+        return end.value
 
-    with pytest.raises(ClientError, match="_schemas is damaged at offset 0"):
-        finish()
+
+class Instance:
+    def __init__(self, world):
+        self.world, self.warnings, self.topology = world, [], Topology()
+        self.log = topic.SchemasTopic("_schemas", self.warnings.append)
+
+    def register(self, *subjects):
+        """Return the id of each subject, once these are among them."""
+        for subject in (*subjects, None):
+            topic_id, image = completed(self.world, self.log.read(self.topology, WALL_MS))
+            if subject:
+                new = SubjectVersion(subject, 1, image.max_id(".") + 1, SchemaContent("AVRO", subject))
+                appending = self.log.append(self.topology, topic_id, image.end, [new.record()], WALL_MS)
+                assert completed(self.world, appending)
+        return {name: versions[1].schema_id for name, versions in image.subjects.items()}
+
+
+@pytest.mark.parametrize("later", ["", "x", "xy"])
+def test_an_instance_that_outlives_a_restore_reads_the_topic_anew(later):
+    world = World()
+    old = Instance(world)
+    old.register("kept")
+    backup = backup_of(world)
+    old.register("lost")
+    put_back(world, backup)
+    expected = Instance(world).register(*later)
+    assert list(expected) == ["kept", *later]
+    assert old.register() == expected
+    assert old.warnings == ["_schemas no longer has the record before offset 2: reading it anew"]
+
+
+def test_a_restart_of_the_broker_is_not_taken_for_a_restore():
+    world = World()
+    one = Instance(world)
+    one.register("a")
+    world.restart()
+    assert (one.register("b"), one.warnings) == ({"a": 1, "b": 2}, [])
+
+
+def test_an_instance_warns_that_the_topic_was_deleted():
+    world = World()
+    one = Instance(world)
+    one.register("a")
+    world.connect().ask(DeleteTopicsRequest(topics=[DeleteTopicState(name="_schemas")], timeout_ms=1000))
+    assert one.register() == {}
+    assert [text.partition(":")[0] for text in one.warnings] == ["_schemas was deleted, and is created again"]
+
+
+def test_an_instance_warns_that_the_oldest_records_were_deleted(monkeypatch):
+    def starts_at_1(_, wanted):
+        yield Sleep(0)
+        return {place: SimpleNamespace(offset=1) for place in wanted}, []
+
+    world = World()
+    Instance(world).register("a", "b")
+    monkeypatch.setattr(topic, "ask_leaders", starts_at_1)
+    one = Instance(world)
+    assert one.register() == {"b": 2}
+    assert "before offset 1 are deleted" in one.warnings[0]
+
+
+def test_a_schema_under_another_spelling_of_its_key_stays_removed_after_compaction():
+    image, one = RegistryImage(), SubjectVersion("s", 1, 9, SchemaContent("AVRO", '"int"'))
+    stored = Record(b'{"subject":"s","version":1,"magic":0,"keytype":"SCHEMA"}', one.record().value)
+    image.apply(stored)
+    records = image.with_all_tombstones([one.tombstone()])
+    assert [(each.key, each.value) for each in records] == [(one.tombstone().key, None), (stored.key, None)]
+    for record in records:
+        image.apply(record)
+    assert image.with_all_tombstones(records[:1]) == records[:1]
 
 
 def test_a_removed_id_stays_used_after_compaction():

@@ -54,6 +54,8 @@ class SchemaIdReader:
     """The id of each version, by a digest of its subject and number."""
     _offset: int = -1
     """The next offset to read; -1 while the start of the log is unknown."""
+    _epoch: int = -1
+    """The leader epoch in which the log was read. Another leader may have other records at the same offsets."""
     _end: int = 0
     _is_wanted: bool = False
 
@@ -84,6 +86,8 @@ class SchemaIdReader:
 
     def _list_offset(self) -> None:
         leader, epoch = self._leader()
+        if epoch != self._epoch:
+            self._offset, self._epoch = -1, epoch
         time = _EARLIEST if self._offset < 0 else _LATEST
         wanted = ListOffsetsPartition(partition_index=0, current_leader_epoch=epoch, timestamp=time)
         topics = [ListOffsetsTopic(name=self.topic, partitions=[wanted])]

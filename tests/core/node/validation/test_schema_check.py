@@ -57,6 +57,21 @@ def test_an_id_counts_from_its_registration_until_its_last_version_is_removed(le
     assert codes(cluster, 7) == [ErrorCode.INVALID_RECORD]
 
 
+def test_an_id_counts_that_an_unclean_leader_has_stored_at_offsets_already_read():
+    cluster = Cluster()
+    cluster.topic("t", [1], **CHECKED)
+    cluster.topic("_schemas", [2, 3], unclean_leader_election_enable="true", min_insync_replicas="1")
+    cluster.stop(3)
+    cluster.wait(30_000, step=1000)
+    produce(cluster, "_schemas", entry(1, 7))
+    assert codes(cluster, 7) == [0]
+    cluster.stop(2)
+    cluster.start(3)
+    cluster.wait(30_000, step=1000)
+    assert [one.base_offset for one in produce(cluster, "_schemas", entry(1, 8))] == [0]
+    assert codes(cluster, 8, 7) == [0, ErrorCode.INVALID_RECORD]
+
+
 @pytest.mark.parametrize("codec", [0, ZSTD])
 @pytest.mark.pure
 def test_each_refused_record_is_named(codec):
