@@ -1,6 +1,9 @@
 """What a test reads of a log directly, from answers that a real broker gives seldom."""
 
+import pytest
+
 from rafka.core.api.fetch_response import FetchableTopicResponse, FetchResponse, PartitionData
+from rafka.core.errors import CorruptRecord
 from rafka.core.record.batch import HEADER_BYTES, LENGTH_OVERHEAD, patch
 from rafka.core.record.builder import Record, build_batch
 from rafka.core.record.crc32c import crc32c
@@ -32,3 +35,11 @@ def test_a_batch_that_compaction_has_emptied_is_passed_over(monkeypatch) -> None
     monkeypatch.setattr(client, "ask", ask)
     (record,) = client.read(client.LeaderEndpoint(1, 0, "t", bytes(16), 0), 0, 4)
     assert (record.key, record.value) == (b"k", b"v")
+
+
+def test_an_offset_past_the_high_watermark_is_not_taken_for_the_end(monkeypatch) -> None:
+    flipped = bytes(build_batch([Record(b"k", b"v")], timestamp=1, base_offset=1 << 40))
+    topic = FetchableTopicResponse(partitions=[PartitionData(high_watermark=4, records=flipped)])
+    monkeypatch.setattr(client, "ask", lambda *_: [FetchResponse(responses=[topic])])
+    with pytest.raises(CorruptRecord, match="past the high watermark"):
+        client.read(client.LeaderEndpoint(1, 0, "t", bytes(16), 0), 0, 4)

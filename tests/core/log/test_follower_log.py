@@ -317,6 +317,31 @@ def test_a_truncation_discards_the_point_of_indexes_that_it_rebuilt_and_could_no
     assert world.values() == [values[0], b"new"]
 
 
+@pytest.mark.parametrize("seed", range(40))
+def test_a_truncation_waits_for_the_save_of_a_search_that_has_rebuilt_the_indexes(seed) -> None:
+    world = World(small())
+    values = [bytes([number]) * 20 for number in range(5)]
+    for value in values:
+        world.append(value)
+        world.settle()
+    world.script(world.log.close())
+    world.reopen()
+    world.disk.files["orders-0/00000000000000000000.timeindex"].data[:] = b""
+    run(world.log.offset_for_timestamp(5, CODECS), world.out, None)
+    cut, chance = run(world.log.truncate_to(1), world.out, None), Random(seed)
+    while not cut.finished:
+        world.collect()
+        chance.shuffle(world.effects)
+        world.step()
+    world.settle()
+    assert (cut.finished, cut.result) == (True, None)
+    world.append(b"new")
+    world.settle()
+    world.script(world.log.close())
+    world.reopen()
+    assert world.values() == [values[0], b"new"]
+
+
 def test_a_log_remembers_the_epoch_of_the_last_record_that_it_let_go() -> None:
     world = World(small())
     for epoch in (1, 2, 3):
