@@ -94,6 +94,14 @@ class BackupOracle:
         """Return the listed points that were cut after a moment."""
         return [one for one in self.catalogue().points if self._cut_after.get(one, -1) >= moment]
 
+    def points_dated_since(self, moment: int) -> list[PointId]:
+        """Return the listed points that are dated no earlier than one that was cut after a moment.
+
+        Of a chain's first point the store shows only that it was cut after the marker, which may be long before.
+        """
+        time_ms = min(one.time_ms for one, cut_after in self._cut_after.items() if cut_after >= moment)
+        return [one for one in self.catalogue().points if one.time_ms >= time_ms]
+
     def perform(self, script: Script[T], disk: SimDisk | None = None) -> T:
         """Run a script at once and without faults. Raises BackupError."""
         try:

@@ -190,7 +190,7 @@ class BackupRun(RestoreRun):
         hosts, chance = self.world.hosts, self.chance.fork("restore")
         for point in self._backups.catalogue().points:
             self._backups.restore(point, 1, [1])
-        usable: list[PointId] = self._backups.points_since(moment)
+        usable: list[PointId] = self._backups.points_since(moment) or self._backups.points_dated_since(moment)
         if not usable:
             raise Violation("BK5", "expiry has left no recent restore point")
         point, brokers = chance.one_of(*usable), [host.number for host in hosts]

@@ -30,6 +30,7 @@ SEEDS = [
     pytest.param("storage", 6040772, 2500, id="a high bit of an offset flips before a consumer reads it"),
     pytest.param("restore", 6232398, 2500, id="a restored broker stops while it registers"),
     pytest.param("receipts", 6202413, 2500, id="a truncation cannot save the indexes that it rebuilt"),
+    pytest.param("backup", 6303189, 2500, id="a clock jumps, and only a new chain's first point is left"),
     pytest.param("topologies", 103024244, 2500, id="an idle task hears late", marks=pytest.mark.long),
 ]
 
