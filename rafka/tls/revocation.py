@@ -88,6 +88,7 @@ class RevocationLists:
             why = f"is from {self.lists[0].authority}, which is no authority of the trust store or the key store"
             raise store.error(why, "name another list, or add that certificate to the trust store")
         self._names = {one.name for one in authorities}
+        self._retired: set[str] = set() if old is None else (old._retired | old._names) - self._names  # noqa: SLF001
         self.kept = [] if old is None else self._missing_from(old)
         applied = sorted([*self.lists, *self.kept], key=lambda one: one.version)
         self._revoked = frozenset[CertificateId]().union(*(one.revoked for one in applied))
@@ -118,8 +119,7 @@ class RevocationLists:
             if versions.get((one.issuer, one.scope), one.version) < one.version:
                 why = f"has an older list of {one.authority} than the one in use"
                 raise self.store.error(why, "a restart takes it")
-            is_retired = one.is_verified and one.issuer not in self._names
-            if one.revoked and (one.issuer, one.scope) not in versions and not is_retired:
+            if one.revoked and (one.issuer, one.scope) not in versions and one.issuer not in self._retired:
                 missing.append(one)
         return missing
 

@@ -259,10 +259,8 @@ class ListenerStores:
             return
         store, before = read_store(CRL_LOCATION, self._properties[CRL_LOCATION]), self._seen_lists
         self._seen_lists = store
-        if (store, self.contexts.authorities) == (
-            self.lists.store,
-            self.lists.authorities,
-        ) or store != before:
+        is_current = store == self.lists.store and self.contexts.authorities == self.lists.authorities
+        if is_current or store != before:
             return
         lists = self._lists_of(store)
         self._use_lists(lists)

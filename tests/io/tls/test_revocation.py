@@ -273,6 +273,15 @@ def test_a_trust_store_with_which_the_lists_would_stop_the_next_start_is_reporte
     assert admitted(listener) == "alice carol"
 
 
+def test_the_list_of_a_retired_authority_may_leave_after_it(tmp_path):
+    retired = revocation_list(STRANGER, issue(STRANGER, "CN=guest"))
+    listener = listener_with_trust_file(tmp_path, WITHOUT_ALICE + retired, STRANGER)
+    (tmp_path / "trust").write_text(certificate_text(AUTHORITY))
+    assert "revocation list not verified" in logged(listener)
+    (tmp_path / "crl").write_bytes(WITHOUT_ALICE)
+    assert list(logged(listener)) == ["revocation lists reloaded"]
+
+
 @pytest.mark.parametrize("other", [STRANGER, FORMER], ids=["of another name", "of the same name"])
 def test_an_open_connection_ends_when_its_authority_is_no_longer_trusted(other, tmp_path):
     listener = listener_with_trust_file(tmp_path, WITHOUT_ALICE, other)
