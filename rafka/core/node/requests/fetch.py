@@ -361,11 +361,9 @@ class FetchHandler:
         if fetch.request.isolation_level == READ_COMMITTED:
             data.aborted_transactions = []
         if end < 0 and wanted.last_fetched_epoch >= 0:
-            diverging_epoch = partition.consumer_diverging_epoch(
-                wanted.last_fetched_epoch, wanted.fetch_offset
-            )
-            if diverging_epoch is not None:
-                return with_diverging_epoch(data, diverging_epoch)
+            diverging = partition.consumer_diverging_epoch(wanted.last_fetched_epoch, wanted.fetch_offset)
+            if diverging is not None:
+                return with_diverging_epoch(data, diverging)
         if end < 0:
             end = data.high_watermark if data.aborted_transactions is None else data.last_stable_offset
             if self.nearest is not None:
