@@ -43,6 +43,8 @@ class IsrProposal:
     leader_epoch: int
     partition_epoch: int
     """The epoch of the ISR that the proposal replaces."""
+    confirms: bool = True
+    """Whether it met the minimum when it was made. A smaller ISR is confirmed anew if the minimum is lowered."""
 
     @property
     def members(self) -> tuple[int, ...]:
@@ -68,10 +70,10 @@ class Isr:
             return self.members
         return tuple(dict.fromkeys((*self.members, *self.pending.members)))
 
-    def propose(self, isr: tuple[tuple[int, int], ...], leader_epoch: int) -> None:
+    def propose(self, isr: tuple[tuple[int, int], ...], leader_epoch: int, *, confirms: bool = True) -> None:
         """Propose another ISR. No change may be pending."""
         assert self.pending is None, "one change at a time"
-        self.pending = IsrProposal(isr, leader_epoch, self.partition_epoch)
+        self.pending = IsrProposal(isr, leader_epoch, self.partition_epoch, confirms)
         self.unsent = True
 
     def learned(self, members: tuple[int, ...], partition_epoch: int, recovery: int = RECOVERED) -> bool:
@@ -87,7 +89,7 @@ class Isr:
         if self.pending is not proposal or partition_epoch < self.partition_epoch:
             return False
         self.members, self.partition_epoch, self.recovery = members, partition_epoch, RECOVERED
-        self.pending, self.unsent, self.is_confirmed = None, False, True
+        self.pending, self.unsent, self.is_confirmed = None, False, proposal.confirms
         return True
 
     def refused(self, proposal: IsrProposal, code: ErrorCode) -> None:

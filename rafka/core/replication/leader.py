@@ -236,9 +236,12 @@ class LeaderState:
     @property
     def spans_racks(self) -> bool:
         """Whether the ISR is in min.insync.racks racks, capped at the number of replicas."""
+        return self._spans_racks(self.isr.members)
+
+    def _spans_racks(self, members: Iterable[int]) -> bool:
         needed = min(self.log.config.min_insync_racks, len(self.copies) + 1 - len(self.adding))
         racks = self.brokers.racks
-        return needed <= 1 or len({racks[one] for one in self.isr.members if one in racks}) >= needed
+        return needed <= 1 or len({racks[one] for one in members if one in racks}) >= needed
 
     @property
     def is_caught_up(self) -> bool:
@@ -390,7 +393,10 @@ class LeaderState:
     def _propose(self, members: list[int]) -> None:
         epochs = {node: copy.broker_epoch for node, copy in self.copies.items()}
         epochs[self.brokers.node_id] = self.brokers.alive.get(self.brokers.node_id, UNKNOWN)
-        self.isr.propose(tuple((node, epochs[node]) for node in members), self.leader_epoch)
+        confirms = len(members) >= self.min_in_sync and self._spans_racks(members)
+        self.isr.propose(
+            tuple((node, epochs[node]) for node in members), self.leader_epoch, confirms=confirms
+        )
 
     def check(self) -> None:
         """Assert the invariants."""

@@ -31,6 +31,7 @@ SEEDS = [
     pytest.param("restore", 6232398, 2500, id="a restored broker stops while it registers"),
     pytest.param("receipts", 6202413, 2500, id="a truncation cannot save the indexes that it rebuilt"),
     pytest.param("backup", 6303189, 2500, id="a clock jumps, and only a new chain's first point is left"),
+    pytest.param("stretch", 6253013, 2500, id="a limit on racks makes an unconfirmed ISR enough"),
     pytest.param("topologies", 103024244, 2500, id="an idle task hears late", marks=pytest.mark.long),
 ]
 
