@@ -16,7 +16,7 @@ A diskless partition has no followers. The object store takes their place, as `S
 Sources: KIP-497, KIP-903, KIP-966; Kafka's `Partition`, `Replica`.
 """
 
-from collections.abc import Callable, Iterable
+from collections.abc import Callable, Iterable, Sequence
 
 from rafka.core.errors import ErrorCode
 from rafka.core.log.log import Log
@@ -322,7 +322,7 @@ class LeaderState:
         has_enough = self.has_enough
         if has_enough and not self.isr.is_confirmed:
             if self.isr.pending is None:
-                self._propose(list(self.isr.members))
+                self._propose(self.isr.members, is_known_enough=True)
             return False
         reached = self.log.durable_offset if self.stored is None else self.stored.end_offset
         if reached <= self.high_watermark:
@@ -355,7 +355,7 @@ class LeaderState:
             self._propose([node for node in self.isr.members if node not in lagging])
             return True
         if self.isr.recovery == RECOVERING:
-            self._propose(list(self.isr.members))
+            self._propose(self.isr.members)
             return True
         return self.advance()
 
@@ -390,13 +390,12 @@ class LeaderState:
         self._propose([*self.isr.members, copy.node_id])
         return True
 
-    def _propose(self, members: list[int]) -> None:
-        epochs = {node: copy.broker_epoch for node, copy in self.copies.items()}
-        epochs[self.brokers.node_id] = self.brokers.alive.get(self.brokers.node_id, UNKNOWN)
-        confirms = len(members) >= self.min_in_sync and self._spans_racks(members)
-        self.isr.propose(
-            tuple((node, epochs[node]) for node in members), self.leader_epoch, confirms=confirms
-        )
+    def _propose(self, members: Sequence[int], *, is_known_enough: bool = False) -> None:
+        me, copies = self.brokers.node_id, self.copies
+        own = self.brokers.alive.get(me, UNKNOWN)
+        isr = tuple([(node, own if node == me else copies[node].broker_epoch) for node in members])
+        confirms = is_known_enough or (len(members) >= self.min_in_sync and self._spans_racks(members))
+        self.isr.propose(isr, self.leader_epoch, confirms=confirms)
 
     def check(self) -> None:
         """Assert the invariants."""
