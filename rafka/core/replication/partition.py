@@ -305,19 +305,18 @@ class Partition:
         Return the largest local epoch up to `last_epoch` and its end offset. None: the fetcher's log is a prefix of
         this one. OFFSET_OUT_OF_RANGE: this log has no such epoch. Source: KIP-595.
         """
-        epoch, end = self.log.epoch_end(last_epoch)
-        if epoch < 0:
-            return ErrorCode.OFFSET_OUT_OF_RANGE
-        return (epoch, end) if epoch < last_epoch or end < offset else None
+        return _divergence(self.log.epoch_end(last_epoch), last_epoch, offset)
 
     def consumer_diverging_epoch(self, last_epoch: int, offset: int) -> tuple[int, int] | ErrorCode | None:
-        """Like `diverging_epoch`, but a leader also knows the epochs since its last record, as Kafka's does."""
-        latest, end = self.log.latest_epoch, self.log.log_end_offset
-        if self.following is not None or not latest < last_epoch <= self.leader_epoch:
-            return self.diverging_epoch(last_epoch, offset)
-        if latest >= 0 and last_epoch < self.leader_epoch:
-            return latest, end
-        return (last_epoch, end) if end < offset else None
+        """Like `diverging_epoch`, for a consumer, which may have an epoch without records from ListOffsets."""
+        return _divergence(self.epoch_end(last_epoch), last_epoch, offset)
+
+    def epoch_end(self, epoch: int) -> tuple[int, int]:
+        """Like `Log.epoch_end`, but a leader also knows the epochs since its last record, as Kafka's does."""
+        latest = self.log.latest_epoch
+        if self.following is not None or not latest < epoch <= self.leader_epoch:
+            return self.log.epoch_end(epoch)
+        return (latest if latest >= 0 and epoch < self.leader_epoch else epoch), self.log.log_end_offset
 
     def is_unproven(self, last_epoch: int, offset: int) -> bool:
         """Whether a follower's log ends where this log starts, in an epoch that this log cannot verify.
@@ -399,3 +398,10 @@ class Partition:
         if self.following is not None:
             assert not len(self.acks)
             assert not len(self.kept)
+
+
+def _divergence(found: tuple[int, int], last_epoch: int, offset: int) -> tuple[int, int] | ErrorCode | None:
+    epoch, end = found
+    if epoch < 0:
+        return ErrorCode.OFFSET_OUT_OF_RANGE
+    return found if epoch < last_epoch or end < offset else None

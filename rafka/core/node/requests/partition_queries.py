@@ -547,16 +547,12 @@ def _epoch_end(
     refusal = _no_end(partition) or partition.epoch_refusal(wanted.current_leader_epoch)
     if refusal is not None:
         return EpochEndOffset(partition=wanted.partition, error_code=refusal)
-    latest = partition.log.latest_epoch
     if wanted.leader_epoch == partition.leader_epoch:
         # A sole replica reports its durable end: a crash may give the offsets above it to other records.
         end = partition.high_watermark if partition.leading is None else partition.log.log_end_offset
         epoch = wanted.leader_epoch
-    elif latest < wanted.leader_epoch < partition.leader_epoch:
-        # The epoch has no records, but ListOffsets may have named it. It ends where the latest epoch ends.
-        epoch, end = (wanted.leader_epoch if latest < 0 else latest), partition.high_watermark
     else:
-        epoch, end = partition.log.epoch_end(wanted.leader_epoch)
+        epoch, end = partition.epoch_end(wanted.leader_epoch)
     return EpochEndOffset(partition=wanted.partition, leader_epoch=epoch, end_offset=end)
 
 
