@@ -43,7 +43,7 @@ class IsrProposal:
     leader_epoch: int
     partition_epoch: int
     """The epoch of the ISR that the proposal replaces."""
-    confirms: bool = True
+    confirms: bool = False
     """Whether it met the minimum when it was made. A smaller ISR is confirmed anew if the minimum is lowered."""
 
     @property
@@ -70,7 +70,7 @@ class Isr:
             return self.members
         return tuple(dict.fromkeys((*self.members, *self.pending.members)))
 
-    def propose(self, isr: tuple[tuple[int, int], ...], leader_epoch: int, *, confirms: bool = True) -> None:
+    def propose(self, isr: tuple[tuple[int, int], ...], leader_epoch: int, *, confirms: bool = False) -> None:
         """Propose another ISR. No change may be pending."""
         assert self.pending is None, "one change at a time"
         self.pending = IsrProposal(isr, leader_epoch, self.partition_epoch, confirms)

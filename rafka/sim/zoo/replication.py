@@ -378,7 +378,9 @@ def _other_retry(plant: Plant) -> None:
         original(isr, proposal)
         if isr.pending is proposal:
             plant.hit()
-            isr.pending = IsrProposal(proposal.isr[:1], proposal.leader_epoch, proposal.partition_epoch)
+            isr.pending = IsrProposal(
+                proposal.isr[:1], proposal.leader_epoch, proposal.partition_epoch, confirms=True
+            )
 
     plant.patch(Isr, "unanswered", unanswered)
 
