@@ -1,6 +1,9 @@
 """The records of one partition in a fetch response, for a caller that keeps no reader."""
 
-from rafka.client.batches.fetch import batches_in
+from collections.abc import Iterable
+
+from rafka.client.batches.fetch import FetchedBatch, batches_in
+from rafka.client.offsets import Position
 from rafka.core.api.fetch_response import AbortedTransaction
 from rafka.core.errors import CorruptRecord
 from rafka.core.record.builder import Record, records_of
@@ -19,15 +22,24 @@ def records_from(
     Raises CorruptRecord if the first batch is damaged. At a later damaged batch the earlier records are returned, so
     the next fetch begins at the damage. aborted: the transactions to leave out. high_watermark: as in `batches_in`.
     """
+    records, after = records_in(batches_in(data, offset, aborted, high_watermark), Position(offset), codecs)
+    return records, after.offset
+
+
+def records_in(
+    batches: Iterable[FetchedBatch], at: Position, codecs: Codecs
+) -> tuple[list[Record], Position]:
+    """Like `records_from`, for a caller that also tracks the leader epoch."""
     records: list[Record] = []
-    asked = offset
-    for batch in batches_in(data, offset, aborted, high_watermark):
+    after = at
+    for batch in batches:
         try:
             found = [] if batch.is_hidden else records_of(batch.data, codecs)
         except CorruptRecord:
-            if offset == asked:
+            if after is at:
                 raise
             break
-        records += (record for record in found if record.offset >= offset)
-        offset = max(offset, batch.header.last_offset + 1)
-    return records, offset
+        records += (record for record in found if record.offset >= after.offset)
+        if batch.header.last_offset >= after.offset:
+            after = Position(batch.header.last_offset + 1, batch.header.leader_epoch)
+    return records, after

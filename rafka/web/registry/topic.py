@@ -13,6 +13,7 @@ import attrs
 from rafka.client.admin import REQUEST_MS, TOPIC
 from rafka.client.batches.fetch import FetchPosition, batches_in, fetch_partition
 from rafka.client.batches.writer import BatchWriter
+from rafka.client.consumer.completed_fetch import records_in
 from rafka.client.errors import BrokerError, ClientError, Unanswered, check
 from rafka.client.network.discovery import fetch_metadata
 from rafka.client.network.topology import Topology
@@ -23,7 +24,7 @@ from rafka.core.api.create_topics_response import CreateTopicsResponse
 from rafka.core.api.describe_configs_request import DescribeConfigsRequest, DescribeConfigsResource
 from rafka.core.api.describe_configs_response import DescribeConfigsResponse
 from rafka.core.errors import CorruptRecord, ErrorCode
-from rafka.core.record.builder import Record, records_of
+from rafka.core.record.builder import Record
 from rafka.core.types import Uuid
 from rafka.net.compression import Compression
 from rafka.web.registry.image import RegistryImage
@@ -164,7 +165,7 @@ class SchemasTopic:
         self, topology: Topology, topic_id: Uuid, at: Position
     ) -> Steps[tuple[list[Record], Position, int]]:
         """Return records, the position after them, and the high watermark."""
-        offset, codecs = at.offset, Compression()
+        offset = at.offset
         wanted = FetchPosition(TopicPartition(self.name, 0), topic_id, offset, last_epoch=at.leader_epoch)
         found = yield from fetch_partition(topology, wanted, FETCH_BYTES)
         if found is None:
@@ -173,13 +174,9 @@ class SchemasTopic:
             raise Unanswered(f"{self.name} was truncated")
         try:
             batches = batches_in(found.records, offset, None, found.high_watermark)
-            records = [
-                record for one in batches if not one.is_hidden for record in records_of(one.data, codecs)
-            ]
+            records, after = records_in(batches, at, Compression())
         except CorruptRecord as error:
             raise ClientError(f"{self.name} is damaged at offset {offset}: {error}") from error
-        if batches:
-            at = Position(batches[-1].header.last_offset + 1, batches[-1].header.leader_epoch)
-        if at.offset <= offset < found.high_watermark:
+        if after.offset <= offset < found.high_watermark:
             raise Unanswered(f"{self.name}: the broker sends no records from offset {offset}")
-        return [one for one in records if one.offset >= offset], at, found.high_watermark
+        return records, after, found.high_watermark
