@@ -159,8 +159,11 @@ def revoke(files: TlsDirectory, certificates: Sequence[Path]) -> int:
 
 
 def _revoked_in(path: Path) -> list[x509.RevokedCertificate]:
+    if not path.exists():
+        return []
+    data = path.read_bytes()
     try:
-        return list(x509.load_pem_x509_crl(path.read_bytes())) if path.exists() else []
+        return list(x509.load_pem_x509_crl(data) if b"-----BEGIN" in data else x509.load_der_x509_crl(data))
     except ValueError:
         raise RafkaError(f"{path} is damaged: restore it, or remove it and revoke all again") from None
 

@@ -72,9 +72,8 @@ def issuer_key_id_of(certificate: Certificate) -> bytes:
         fields = (field for one in _extensions(certificate, _AUTHORITY_KEY) for field in one.parts)
         if found := b"".join(one.content for one in fields if one.tag == _KEY_IDENTIFIER):
             return found
-    return (
-        key_id_of(certificate) if certificate.issuer == certificate.name else b""
-    )  # a root need not name it
+    # A root need not name its own key.
+    return key_id_of(certificate) if certificate.issuer == certificate.name else b""
 
 
 def comparable(name: Element) -> str:
