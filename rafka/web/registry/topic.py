@@ -59,7 +59,8 @@ class SchemasTopic:
                 key: one for key, one in self._images.items() if wall_ms - one[1] < RELOAD_AFTER_MS
             }
             if topic_id not in self._images:
-                start = yield from self._checked_start(topology)
+                yield from self._check_topic(topology)
+                start = yield from self._start(topology)
                 self._images.setdefault(topic_id, (RegistryImage(start), wall_ms))
             image = self._images[topic_id][0]
             while True:
@@ -86,6 +87,7 @@ class SchemasTopic:
         def once() -> Steps[bool]:
             if topology.topic_id(self.name) != topic_id:
                 return False
+            yield from self._check_topic(topology)
             outcome = (yield from writer.send(topology, batches, REQUEST_MS, lane="append"))[place]
             if isinstance(outcome, BrokerError):
                 if outcome.code not in _TAKEN:
@@ -139,20 +141,22 @@ class SchemasTopic:
                 check(result.error_code, f"creating {self.name}", result.error_message)
         check(code, self.name)
 
-    def _checked_start(self, topology: Topology) -> Steps[int]:
-        """Refuse a topic that would lose or reorder schemas, and return its first offset."""
+    def _check_topic(self, topology: Topology) -> Steps[None]:
+        """Refuse a topic that would lose or reorder schemas."""
         if len(topology.topics[self.name].leaders) > 1:
             raise ClientError(f"{self.name} has several partitions: use a topic with one")
         resource = DescribeConfigsResource(
             resource_type=TOPIC, resource_name=self.name, configuration_keys=["cleanup.policy"]
         )
         response = yield from call(DescribeConfigsRequest(resources=[resource]), DescribeConfigsResponse)
-        if any(
-            "delete" in (one.value or "") for one in response.results[0].configs
-        ):  # none without the permission
+        policies = response.results[0].configs  # none without the permission
+        if any("delete" in (one.value or "") for one in policies):
             raise ClientError(
                 f"retention would delete the schemas in {self.name}: set its cleanup.policy to compact"
             )
+
+    def _start(self, topology: Topology) -> Steps[int]:
+        """Return the topic's first offset, and warn if records are deleted."""
         place = TopicPartition(self.name, 0)
         found, errors = yield from ask_leaders(topology, {place: EARLIEST})
         if errors:

@@ -11,6 +11,7 @@ from confluent_kafka.serialization import SerializationContext
 from google.longrunning.operations_proto_pb2 import OperationInfo
 
 import rafka.testing
+from rafka.client import Admin
 from rafka.core.errors import RafkaError
 from rafka.web.clients import ClusterAccess
 from rafka.web.registry import store
@@ -193,6 +194,18 @@ def test_a_topic_that_would_lose_schemas_is_refused(broker, partitions, policy, 
     broker.create_topic(policy, partitions, cleanup_policy=policy)
     with pytest.raises(RafkaError, match=advice), registry(broker, policy):
         pass
+
+
+def test_no_schema_is_written_once_retention_would_delete_it(broker):
+    broker.create_topic("altered", cleanup_policy="compact")
+    with registry(broker, "altered") as http, Admin(broker.bootstrap) as admin:
+        first = ok(register(http, "a", '"int"'))
+        admin.alter_configs("altered", {"cleanup.policy": "compact,delete"})
+        assert "set its cleanup.policy to compact" in register(http, "b", '"long"').text
+        assert ok(http.get("/subjects")) == ["a"]
+        assert ok(register(http, "a", '"int"')) == first
+        admin.alter_configs("altered", {"cleanup.policy": "compact"})
+        assert ok(register(http, "b", '"long"'))["id"] == first["id"] + 1
 
 
 def test_known_schemas_are_served_while_the_broker_is_down(broker, http, subject, monkeypatch):
