@@ -207,6 +207,8 @@ def test_the_development_authority_revokes_its_own_certificates_and_forgets_none
     assert [bool(listener.refusal_of(listener.chain_of(one))) for one in sessions] == [True, True, False]
     assert logged(listener) == {}
     assert init_directory(files.path, clients=["a", "c"]).written == (files.client("a"),)
+    files.crl.write_bytes(x509.load_pem_x509_crl(files.crl.read_bytes()).public_bytes(Encoding.DER))
+    assert init_directory(files.path, clients=names).written == (files.client("b"),)
 
 
 def part(number, *revoked, days=(-1, 7)):

@@ -2,6 +2,7 @@
 
 import errno
 from time import process_time
+from types import SimpleNamespace
 
 import pytest
 
@@ -189,6 +190,19 @@ def test_an_epoch_without_records_ends_at_the_log_end():
     partition.become_sole(7)
     assert ended(topic, 5) == (0, 0, 2)
     assert ended(topic, 8) == (0, -1, -1)
+
+
+def test_an_epoch_without_records_does_not_end_at_a_new_leaders_lagging_high_watermark():
+    cluster = Cluster()
+    topic_id = cluster.topic("t", [1, 2, 3])
+    cluster.cuts = {(3, 1), (3, 2)}
+    Producer(cluster, 1).send(topic_id, b"a")
+    cluster.wait(200)
+    cluster.depose(1)
+    leader = cluster[2].partition()
+    leader.leader_epoch = 7
+    assert (leader.high_watermark, leader.log.log_end_offset) == (0, 1)
+    assert ended(SimpleNamespace(reader=cluster[2].connect()), 5) == (0, leader.log.latest_epoch, 1)
 
 
 # ---- DeleteRecords (KIP-107) -------------------------------------------------------------------
