@@ -57,6 +57,7 @@ from rafka.core.quota.entity import CONSUMER_BYTE_RATE, REQUEST_PERCENTAGE
 from rafka.core.record.encryption import NO_KEYS
 from rafka.core.recording.format import RecordingError
 from rafka.core.recording.frozen import BROKEN
+from rafka.core.replication.isr import IsrProposal
 from rafka.core.replication.leader import LeaderState, RemoteReplica
 from rafka.core.replication.partition import Partition
 from rafka.core.script import StartedScript
@@ -93,6 +94,7 @@ ADDED: AddedFields = {
     DelayedFetch: lambda: {"lookups": {}, "is_native": False, "doubted_ns": None},  # no script is running
     DelayedProduce: lambda: {"acks": -1},
     FetchPartition: lambda: {"verify": False},
+    IsrProposal: lambda: {"confirms": True},  # the releases confirmed no ISR anew
     KafkaSession: lambda: {"authenticator": None},
     Log: lambda: {
         "transactions": None,
