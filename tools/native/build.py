@@ -57,7 +57,17 @@ class IncrementalBuild(build_ext):
         for extension in self.extensions:
             extension.depends = extension.extra_objects = [objects[source] for source in extension.sources]
             extension.sources = []
-            self.build_extension(extension)
+            self._link(extension)
+
+    def _link(self, extension: Extension) -> None:
+        """Link a library unless it is up to date. An interrupted linker leaves a new file that does not load."""
+        library = Path(self.get_ext_fullpath(extension.name))
+        stamp = Path(f"{library}.complete")
+        if not stamp.exists():
+            library.unlink(missing_ok=True)
+        stamp.unlink(missing_ok=True)
+        self.build_extension(extension)
+        stamp.touch()
 
     def _object(self, source: str, extension: Extension) -> str:
         headers = sorted(extension.depends) if Path(source).name.startswith("__native") else []
