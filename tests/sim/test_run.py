@@ -91,6 +91,17 @@ def test_a_seed_has_one_hash_under_every_hash_seed() -> None:
     assert len(found.pop().split()) == 2
 
 
+def test_a_rewind_of_several_topics_does_not_follow_the_order_of_a_set(tmp_path) -> None:
+    command = "-m rafka sim --seed 6293000 --profile mirrors --nodes 3 --time 2500 --json --out"
+    verdicts = [
+        subprocess.check_output(
+            [sys.executable, *command.split(), tmp_path], env={**os.environ, "PYTHONHASHSEED": hash_seed}
+        )
+        for hash_seed in ("1", "2")
+    ]
+    assert len({json.loads(one)["trace_hash"] for one in verdicts}) == 1
+
+
 def test_the_faults_that_struck_are_all_that_a_replay_needs() -> None:
     first = run(5, DEFAULT, time_ms=SHORT_MS)
     keys = [one.key for one in first.decisions]

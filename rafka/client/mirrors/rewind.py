@@ -382,7 +382,7 @@ def _need_coordinators() -> Steps[None]:
 def _move_groups_back(topology: Topology, cuts: Mapping[TopicPartition, PartitionCut]) -> Steps[list[str]]:
     """Commit the cuts for the groups that are beyond them: those offsets will hold other records."""
     yield from _need_coordinators()
-    yield from fetch_metadata({place.topic for place in cuts}, topology)
+    yield from fetch_metadata(sorted({place.topic for place in cuts}), topology)
     moved = []
     for node in sorted(topology.addresses):
         listed = yield from call(ListGroupsRequest(), ListGroupsResponse, node=node)
