@@ -71,10 +71,19 @@ def test_the_same_seed_is_the_same_run_and_words_do_not_change_it() -> None:
     assert run(8, DEFAULT, time_ms=SHORT_MS).trace_hash != plain.trace_hash
 
 
-def test_a_seed_has_one_hash_under_every_hash_seed() -> None:
+@pytest.mark.parametrize(
+    ("seeds", "profile", "time_ms"),
+    [
+        ((3, 5), "profile_of('beyond-budget')", 500),
+        ((6293000,), "Job('mirrors', 2500, None, 3).found()", 2500),
+    ],
+    ids=["beyond-budget", "a rewind of several topics"],
+)
+def test_a_seed_has_one_hash_under_every_hash_seed(seeds, profile, time_ms) -> None:
     code = (
         "from rafka.sim.run import run\nfrom rafka.sim.profile import profile_of\n"
-        "for seed in (3, 5): print(run(seed, profile_of('beyond-budget'), time_ms=500).trace_hash)"
+        "from rafka.sim.runs.campaign import Job\n"
+        f"for seed in {seeds}: print(run(seed, {profile}, time_ms={time_ms}).trace_hash)"
     )
     found = {
         subprocess.run(
@@ -85,21 +94,10 @@ def test_a_seed_has_one_hash_under_every_hash_seed() -> None:
             capture_output=True,
             text=True,
         ).stdout
-        for hash_seed in ("0", "1", "4242")
+        for hash_seed in ("0", "1", "2", "4242")
     }
     assert len(found) == 1
-    assert len(found.pop().split()) == 2
-
-
-def test_a_rewind_of_several_topics_does_not_follow_the_order_of_a_set(tmp_path) -> None:
-    command = "-m rafka sim --seed 6293000 --profile mirrors --nodes 3 --time 2500 --json --out"
-    verdicts = [
-        subprocess.check_output(
-            [sys.executable, *command.split(), tmp_path], env={**os.environ, "PYTHONHASHSEED": hash_seed}
-        )
-        for hash_seed in ("1", "2")
-    ]
-    assert len({json.loads(one)["trace_hash"] for one in verdicts}) == 1
+    assert len(found.pop().split()) == len(seeds)
 
 
 def test_the_faults_that_struck_are_all_that_a_replay_needs() -> None:
