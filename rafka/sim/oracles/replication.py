@@ -86,6 +86,16 @@ class _Partition:
         is_wrong = replica.end < self.committed or replica.is_corrupt or bool(self.differs(replica.node_id))
         return replica.is_doubtful and is_wrong
 
+    def had(self, replica: TrackedReplica, end: int) -> bool:
+        """Return whether a replica had the committed records below an offset until a fault took them.
+
+        The commit may come after the fault, because a leader counts a follower's last fetch.
+        """
+        lost = replica.dropped.values() if replica.is_doubtful else ()
+        return replica.gone_end >= end or any(
+            batch.end >= end and self.content.get(batch.base) == batch for batch in lost
+        )
+
     def holders(self) -> list[TrackedReplica]:
         """Return the replicas without which nothing can have been committed."""
         return [] if self.state is None else holders(self.replicas.values(), self.state)
@@ -341,7 +351,6 @@ class ReplicationOracle:
             if found is not None:
                 _lose(partition, node_id, is_hidden=is_hidden)
                 found.has_new_disk, found.is_corrupt = found.has_new_disk or is_new, False
-                found.dropped |= {batch.end: batch for batch in found.batches.values()}
                 found.view, found.is_up, found.batches, found.checked = None, False, {}, 0
                 self._excuse_if_all_lost(partition)
                 self._check_copies(partition)
@@ -476,7 +485,7 @@ class ReplicationOracle:
         if state is None or partition.is_excused:
             return
         copies = sum(
-            replica.has_lost or replica.gone_end >= end or self._has(replica, end)
+            replica.has_lost or self._has(replica, end) or partition.had(replica, end)
             for replica in partition.replicas.values()
         )
         if copies < state.min_isr:
@@ -518,6 +527,7 @@ def _lose(partition: _Partition, node_id: int, *, is_hidden: bool = False) -> No
 
 def _doubt(partition: _Partition, replica: TrackedReplica, *, is_hidden: bool) -> None:
     replica.gone_end = max(replica.gone_end, min(replica.end, partition.committed))
+    replica.dropped |= {batch.end: batch for batch in replica.batches.values()}
     replica.is_doubtful = True
     replica.is_hidden = replica.is_hidden or is_hidden
 

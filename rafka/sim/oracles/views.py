@@ -116,7 +116,7 @@ class TrackedReplica:
     batches: dict[int, BatchView] = attrs.field(factory=dict)
     """The replica's batches, by base offset."""
     dropped: dict[int, BatchView] = attrs.field(factory=dict)
-    """Those that it has cut off, or lost with its log or its disk, by end offset."""
+    """Those that it has cut off, or that a fault may have taken, by end offset."""
 
     @property
     def end(self) -> int:

@@ -299,6 +299,31 @@ def test_is9_counts_a_replaced_disk_for_a_late_acknowledgement() -> None:
         scenario.oracle.acknowledged(KEY, 6)
 
 
+@pytest.mark.parametrize("loss", ["replaced", "lied"])
+@pytest.mark.parametrize(("crc", "is_copy"), [(7, True), (8, False)])
+def test_is9_counts_a_copy_that_is_lost_before_the_commit_if_it_was_the_same(loss, crc, is_copy) -> None:
+    scenario = Scenario(isr=(1, 3)).lead(4, 0).follow(3, 4, batches=batches(4, crc=crc))
+    if loss == "replaced":
+        scenario.oracle.stopped(3, {KEY: 4})
+        scenario.oracle.replaced(3)
+    else:
+        scenario.oracle.stopped(3, {KEY: 0}, lied=[KEY])
+    scenario.lead(4, 4).commit(state(partition_epoch=1, isr=(1,)))
+    scenario.oracle.registered(3)
+    with nullcontext() if is_copy else breaks("IS9", "on 1 of 2 disks"):
+        scenario.oracle.acknowledged(KEY, 3)
+
+
+def test_is9_does_not_count_a_copy_that_a_lost_disk_never_synced() -> None:
+    scenario = Scenario(isr=(1, 3)).lead(4, 0).follow(3, 4, durable_end=2)
+    scenario.oracle.stopped(3, {KEY: 2})
+    scenario.oracle.replaced(3)
+    scenario.lead(4, 4).commit(state(partition_epoch=1, isr=(1,)))
+    scenario.oracle.registered(3)
+    with breaks("IS9", "on 1 of 2 disks"):
+        scenario.oracle.acknowledged(KEY, 4)
+
+
 def test_is5_a_new_disk_is_taken_for_the_old_one() -> None:
     scenario = Scenario().all_have(4, 4)
     scenario.oracle.stopped(2, {KEY: 4})
