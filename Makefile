@@ -118,7 +118,8 @@ test-stalls: setup
 test-fast: export RAFKA_PURE := 0
 test-fast: fast
 	$(BIN)/python -m pytest -q -p tests.brief -n 3 --dist worksteal -m 'not (pure or $(SEPARATE))' \
-		tests/package/test_builds.py $(addprefix tests/core/,test_*.py log node record replication coordinator/transaction) tests/net tests/io tests/clients
+		tests/package/test_builds.py tests/tools/test_build.py \
+		$(addprefix tests/core/,test_*.py log node record replication coordinator/transaction) tests/net tests/io tests/clients
 	@$(MAKE) --no-print-directory sim SEEDS=150 SIM='--time 1000 --fresh'
 	@$(MAKE) --no-print-directory sim SEEDS=30 SIM='--nodes 3 --time 1000 --fresh'
 
