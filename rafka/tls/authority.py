@@ -20,8 +20,10 @@ from cryptography.hazmat.primitives.serialization import Encoding, NoEncryption,
 from cryptography.x509.oid import ExtendedKeyUsageOID, NameOID
 
 from rafka.clocks import wall_s
+from rafka.core.config.security.tls import CRL_LOCATION
 from rafka.core.errors import ConfigError, RafkaError
-from rafka.tls.stores import KEYSTORE, KeyPair, key_pair_of, read_stores
+from rafka.tls.revocation import encoded_lists
+from rafka.tls.stores import KEYSTORE, KeyPair, key_pair_of, read_store, read_stores
 
 LOCAL_HOSTS: Final = ("localhost", "127.0.0.1", "::1")
 SERVER_NAME: Final = "server"
@@ -121,7 +123,7 @@ def _missing_files(
         contents[files.ca_key] = as_pem(authority)
     if not files.ca.exists():
         contents[files.ca] = authority.chain[0].public_bytes(Encoding.PEM)
-    revoked = {one.serial_number for one in _revoked_in(files.crl)}
+    revoked, _ = _lists_in(files.crl, authority.chain[0])
     for name, hosts in wanted.items():
         path, known = files.client(name), []
         if (pair := _existing(path)) is not None:
@@ -139,33 +141,45 @@ def _missing_files(
 def revoke(files: TlsDirectory, certificates: Sequence[Path]) -> int:
     """Add the certificates in PEM files to the authority's list, and return its length. Raises RafkaError.
 
-    The list is due only when the authority expires, since nothing would renew it.
+    The list is due only when the authority expires, since nothing would renew it. The file keeps the lists of
+    other authorities.
     """
     authority = _existing(files.ca_key)
     if authority is None or not isinstance(authority.key, ec.EllipticCurvePrivateKey):
         raise RafkaError(f"{files.path} has no authority of `rafka tls init`; name its directory with --dir")
     own, now = authority.chain[0], _now()
     try:
-        dates = {one.serial_number: one.revocation_date_utc for one in _revoked_in(files.crl)}
+        dates, others = _lists_in(files.crl, own)
         dates = {_serial_of(path, own): now for path in certificates} | dates
         entries = [x509.RevokedCertificateBuilder(*one).build() for one in dates.items()]
         builder = x509.CertificateRevocationListBuilder(
             own.subject, now, own.not_valid_after_utc, [], entries
         )
-        replace_file(files.crl, builder.sign(authority.key, SHA256()).public_bytes(Encoding.PEM), 0o644)
+        lists = [builder.sign(authority.key, SHA256()), *others]
+        replace_file(files.crl, b"".join(one.public_bytes(Encoding.PEM) for one in lists), 0o644)
     except OSError as error:
         raise RafkaError(f"cannot revoke certificates: {error.filename}: {error.strerror}") from error
     return len(dates)
 
 
-def _revoked_in(path: Path) -> list[x509.RevokedCertificate]:
+def _lists_in(
+    path: Path, authority: x509.Certificate
+) -> tuple[dict[int, datetime], list[x509.CertificateRevocationList]]:
+    """Return when an authority revoked each serial number in a file, and the lists of other authorities there."""
     if not path.exists():
-        return []
-    data = path.read_bytes()
+        return {}, []
     try:
-        return list(x509.load_pem_x509_crl(data) if b"-----BEGIN" in data else x509.load_der_x509_crl(data))
-    except ValueError:
-        raise RafkaError(f"{path} is damaged: restore it, or remove it and revoke all again") from None
+        store = read_store(CRL_LOCATION, str(path))
+    except ConfigError as error:
+        raise RafkaError(f"{path}: {error.why}") from None
+    try:
+        lists = list(map(x509.load_der_x509_crl, encoded_lists(store)))
+        entries = [entry for one in lists if one.issuer == authority.subject for entry in one]
+        others = [one for one in lists if one.issuer != authority.subject]
+    except (ConfigError, ValueError, x509.InvalidVersion) as error:
+        why = f" (it {error.why})" if isinstance(error, ConfigError) else ""
+        raise RafkaError(f"{path} is damaged{why}: restore it, or remove it and revoke all again") from None
+    return {one.serial_number: one.revocation_date_utc for one in entries}, others
 
 
 def _serial_of(path: Path, authority: x509.Certificate) -> int:

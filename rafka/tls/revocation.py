@@ -83,7 +83,7 @@ class RevocationLists:
         self, store: StoreContent, authorities: Sequence[Certificate], old: "RevocationLists | None" = None
     ) -> None:
         self.store, self.authorities = store, authorities
-        self.lists = [_read_list(store, one, authorities) for one in _encoded_lists(store)]
+        self.lists = [_read_list(store, one, authorities) for one in encoded_lists(store)]
         if not any(one.is_verified for one in self.lists):
             why = f"is from {self.lists[0].authority}, which is no authority of the trust store or the key store"
             raise store.error(why, "name another list, or add that certificate to the trust store")
@@ -161,7 +161,8 @@ def peer_chain_of(session: ssl.SSLObject) -> PeerChain | None:
     return PeerChain(tuple(map(id_of, found)), tuple(map(issuer_key_id_of, found)), end)
 
 
-def _encoded_lists(store: StoreContent) -> list[bytes]:
+def encoded_lists(store: StoreContent) -> list[bytes]:
+    """Return the DER data of each list in a file. Raises ConfigError."""
     found = []
     with suppress(ValueError):
         found = [one.encoded for one in elements(store.data) if one.tag == SEQUENCE]

@@ -16,6 +16,7 @@ from rafka.core.config.settings import Settings
 from rafka.core.errors import ConfigError, RafkaError
 from rafka.io.tls.listeners import TlsListener
 from rafka.io.tls.stores import DAY_S
+from rafka.tls import authority
 from rafka.tls.authority import LOCAL_HOSTS, as_pem, init_directory, issue, new_authority
 from rafka.tls.contexts import client_context
 from tests.tls.support import (
@@ -209,6 +210,34 @@ def test_the_development_authority_revokes_its_own_certificates_and_forgets_none
     assert init_directory(files.path, clients=["a", "c"]).written == (files.client("a"),)
     files.crl.write_bytes(x509.load_pem_x509_crl(files.crl.read_bytes()).public_bytes(Encoding.DER))
     assert init_directory(files.path, clients=names).written == (files.client("b"),)
+
+
+@pytest.mark.parametrize("encoding", [Encoding.PEM, Encoding.DER])
+@pytest.mark.parametrize("order", [1, -1], ids=["own first", "own last"])
+def test_the_development_authority_keeps_the_lists_of_others_in_its_file(encoding, order, tmp_path):
+    files = init_directory(tmp_path, clients=["a", "b"])
+    authority.revoke(files, [files.client("a")])
+    own, other = files.crl.read_bytes(), revocation_list(AUTHORITY, ALICE, BOB)
+    lists = [x509.load_pem_x509_crl(one).public_bytes(encoding) for one in (own, other)]
+    files.crl.write_bytes(b"".join(lists[::order]))
+    assert authority.revoke(files, [files.client("b")]) == 2
+    assert files.crl.read_bytes().count(b"BEGIN") == 2
+    assert other in files.crl.read_bytes()
+    assert init_directory(tmp_path, clients=["a", "b"]).written == (files.client("a"), files.client("b"))
+
+
+@pytest.mark.parametrize(
+    "rest",
+    [revocation_list(AUTHORITY)[:90], revocation_list(AUTHORITY, encoding=Encoding.DER)],
+    ids=["half a list", "a list in DER"],
+)
+def test_the_development_authority_leaves_a_file_alone_that_it_cannot_read_whole(rest, tmp_path):
+    files = init_directory(tmp_path)
+    authority.revoke(files, [])
+    files.crl.write_bytes(content := files.crl.read_bytes() + rest)
+    with pytest.raises(RafkaError, match=r"is damaged .*: restore it"):
+        authority.revoke(files, [files.client()])
+    assert files.crl.read_bytes() == content
 
 
 def part(number, *revoked, days=(-1, 7)):
