@@ -26,10 +26,12 @@ from rafka.core.backup.points import read_state
 from rafka.core.backup.segments import read_extents
 from rafka.core.config.remote import store
 from rafka.core.config.remote.tiering import IS_TIERED, is_tiered
+from rafka.core.errors import CorruptRecord
 from rafka.core.metadata.image import BROKER
 from rafka.core.node.quorum.config import DIRECTORY
 from rafka.core.node.services import services_of
 from rafka.core.raft.voters import NO_VOTERS
+from rafka.core.record.builder import Record
 from rafka.core.record.schema_id import SCHEMAS_TOPIC
 from rafka.sim.authentication.client import node_on
 from rafka.sim.backup import counters
@@ -45,6 +47,7 @@ from rafka.sim.restore.run import KEYS, RestoreRun, replicas_of
 from rafka.sim.runs import single_node
 from rafka.sim.runs.multi_host import STEP_MS
 from rafka.sim.runs.single_node import SETTLE_MS
+from rafka.sim.world.disk import DiskCopy
 from rafka.sim.world.process import MS, WALL_MS
 from rafka.sim.world.store import STORE_FAULTS
 
@@ -159,11 +162,16 @@ class BackupRun(RestoreRun):
         """A topic that may lose records is backed up as it is in the end."""
         directory = f"{counters.UNCLEAN}-0"
 
+        def records_on(files: DiskCopy) -> list[Record] | None:
+            try:
+                return committed_records(files, directory)
+            except CorruptRecord:  # a log that is offline keeps its torn tail
+                return None
+
         def is_equal() -> bool:
             points = self._backups.points_since(moment)
             found = points and committed_records(self._backups.restore(points[-1], 1, [1])[1], directory)
-            disks = [host.disk.copy() for host in self.world.hosts]
-            return bool(points) and any(found == committed_records(one, directory) for one in disks)
+            return bool(points) and any(found == records_on(host.disk.copy()) for host in self.world.hosts)
 
         moment = self._await_point()
         self._await(f"a restore point that equals {directory}", is_equal)

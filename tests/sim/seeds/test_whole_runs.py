@@ -33,6 +33,7 @@ SEEDS = [
     pytest.param("backup", 6303189, 2500, id="a clock jumps, and only a new chain's first point is left"),
     pytest.param("stretch", 6253013, 2500, id="a limit on racks makes an unconfirmed ISR enough"),
     pytest.param("outage", 6073876, 2500, id="a follower loses its files between its sync and the commit"),
+    pytest.param("backup", 6303950, 2500, id="a replica goes offline with a torn tail"),
     pytest.param("topologies", 103024244, 2500, id="an idle task hears late", marks=pytest.mark.long),
 ]
 
