@@ -24,7 +24,7 @@ from rafka.connect import (
 )
 from rafka.connect.connectors.messaging.jetstream import NatsSink, NatsSource
 from rafka.connect.connectors.messaging.messages import MessageSender, outgoing_messages
-from rafka.connect.connectors.messaging.mqtt import MqttSink, MqttSource, _widest
+from rafka.connect.connectors.messaging.mqtt import MqttSink, MqttSource, _Link, _widest
 from rafka.connect.connectors.messaging.rabbitmq import RabbitSink, RabbitSource
 from rafka.connect.connectors.messaging.redis_streams import RedisSink, RedisSource, RedisSourceSettings
 from rafka.connect.settings import SettingsReader
@@ -223,6 +223,17 @@ class TestMqtt(SystemTests):
     def test_tls_checks_the_server(self, service):
         super().test_tls_checks_the_server(service)
         gc.collect()
+
+    def test_a_closed_connection_leaves_no_socket_to_the_garbage_collector(self, channel, monkeypatch):
+        sockets, close = [], _Link.close
+
+        def watched(link):
+            sockets.extend(one for one in vars(link.client).values() if isinstance(one, socket.socket))
+            close(link)
+
+        monkeypatch.setattr(_Link, "close", watched)
+        channel.send(["x"])
+        assert {one.fileno() for one in sockets} == {-1}
 
     def test_the_manuals_example(self, channel, broker, manual):
         with manual(0) as run:

@@ -216,8 +216,7 @@ class _Link:
                 self._answers.get(timeout=CLOSE_S)
         self.client.disconnect()
         self.client.loop_stop()
-        if (sock := self.client.socket()) is not None:
-            sock.close()
+        self.client.reinitialise()  # the only call that also closes the socket pair of its thread
 
 
 def _check(reason: ReasonCode, about: str) -> None:
