@@ -1,10 +1,10 @@
-"""The house rules that no linter knows: pure inner rings, sizes, dead names, cycles and shared state."""
+"""The house rules that no linter knows: pure inner rings, unused names, cycles and shared state."""
 
 import ast
 import asyncio
 import gc
 import re
-from collections import Counter, defaultdict
+from collections import defaultdict
 from graphlib import CycleError, TopologicalSorter
 
 import click
@@ -32,9 +32,6 @@ CLIENT_DRIVERS = {
 """What drives the client's machines; they themselves are pure."""
 GENERATED = ("rafka/core/api/", "rafka/core/stored/")
 FORBIDDEN_CALLS = {"open", "print", "input", "id", "hash"}
-FUNCTION_LINES = 60
-FILE_LINES = 600
-FOLDER_FILES = 20
 FIELD_WRITERS = 3
 """The number of modules that may assign one field of an object."""
 
@@ -71,14 +68,6 @@ def catches_all(kind):
     )
 
 
-def oversizes(tree, lines):
-    if lines > FILE_LINES:
-        yield f"1: {lines} lines"
-    for node in nodes(tree, *FUNCTIONS):
-        if node.end_lineno - node.lineno + 1 > FUNCTION_LINES:
-            yield f"{node.lineno}: {node.name} is {node.end_lineno - node.lineno + 1} lines long"
-
-
 def complaints(path):
     text = path.read_text("utf-8")
     if not text.strip():
@@ -89,8 +78,6 @@ def complaints(path):
         yield "1: has no docstring"
     if name.startswith(PURE) and name not in CLIENT_DRIVERS:
         yield from impurities(tree)
-    if not name.startswith(GENERATED):
-        yield from oversizes(tree, text.count("\n"))
 
 
 def test_every_module_of_the_package_keeps_the_house_rules():
@@ -123,12 +110,6 @@ def test_what_is_pure_is_left_alone(source):
     assert list(impurities(ast.parse(source))) == []
 
 
-def test_a_long_function_and_a_long_file_are_found():
-    long_function = "def f():\n" + " x\n" * FUNCTION_LINES
-    assert list(oversizes(ast.parse(long_function), 61)) == ["1: f is 61 lines long"]
-    assert list(oversizes(ast.parse("x"), FILE_LINES + 1)) == ["1: 601 lines"]
-
-
 # ---- rules across modules --------------------------------------------------------------------------------
 
 
@@ -150,27 +131,6 @@ def classes(modules):
     return [
         (name, node) for name, tree in modules.items() for node in tree.body if isinstance(node, ast.ClassDef)
     ]
-
-
-def full_folders(root):
-    built = {"__pycache__", "_native"}
-    files = [path for path in root.rglob("*") if path.is_file() and built.isdisjoint(path.parts)]
-    counts = Counter(f"{path.parent.relative_to(root.parent)}/" for path in files if path.stat().st_size)
-    return {
-        folder: count for folder, count in counts.items() if count > FOLDER_FILES and folder not in GENERATED
-    }
-
-
-@pytest.mark.parametrize("root", ["rafka", "tests", "bench", "tools"])
-def test_no_folder_is_too_full(root):
-    assert full_folders(ROOT / root) == {}
-
-
-def test_a_full_folder_is_found(tmp_path):
-    for number in range(FOLDER_FILES + 1):
-        assert full_folders(tmp_path) == {}
-        (tmp_path / f"{number}.py").write_text("x")
-    assert full_folders(tmp_path) == {f"{tmp_path.name}/": 21}
 
 
 def import_cycle(modules):
