@@ -228,6 +228,7 @@ def test_the_first_three_pages_are_followed_in_a_row_against_one_broker(reader):
         block
         for page in ("README.md", "docs/quickstart.md", "docs/client.md")
         for block in blocks(ROOT / page)
+        if block.kind != "text"
     ]
     reader.follow(start)
     for block in rest:
@@ -237,7 +238,7 @@ def test_the_first_three_pages_are_followed_in_a_row_against_one_broker(reader):
 
 
 def test_the_readme_begins_with_a_broker_and_a_test_that_passes(reader):
-    start, test, *_ = blocks(ROOT / "README.md")
+    start, test, *_ = [block for block in blocks(ROOT / "README.md") if block.kind != "text"]
     assert start == ("bash background", "make run\n")
     (reader.work / "test_readme.py").write_text(test.code, "utf-8")
     reader.run([sys.executable, "-m", "pytest", "-q", "test_readme.py"])
