@@ -277,11 +277,12 @@ class LogState:
         self.producers = Producers()
         self.transactions: LogTransactions | None = None
         self.log_start_offset = self.durable_offset = self.written_offset = self.log_end_offset = 0
-        self.altered_offset = self.generation = 0
+        self.generation = 0
         self.active: Segment | None = None
         self.roll_limits: RollLimits | None = None
         self.retry_at = 0
-        self.is_copying = self.is_followed = False
+        self.is_copying = False
+        self.is_followed = False
         self.traffic = Traffic()
         self.queue: list[PendingWrite] = []
         self.in_flight: list[PendingWrite] = []
@@ -305,16 +306,21 @@ class LogState:
         self.start_checkpoint = StartCheckpoint()
         self.deletions: FileDeletions | None = None
         self.first_dirty_offset = -1
-        self.removals, self.erasure = Removals(), LogErasure()
-        self.is_swapping = self.is_truncating = False
+        self.removals = Removals()
+        self.erasure = LogErasure()
+        self.is_swapping = False
+        self.is_truncating = False
         self.replays = 0
         self.holds: tuple[Hold, ...] = ()
+        self.altered_offset = 0
         self.keyring = NO_KEYS
         self.has_copied_encrypted = False
         self.decryption_error = ""
         self.failed: ErrorCode | None = None
-        self.is_offline = self.is_damaged = False
-        self.failed_searches = self.next_verification_at = 0
+        self.is_offline = False
+        self.is_damaged = False
+        self.failed_searches = 0
+        self.next_verification_at = 0
 
     @abstractmethod
     def completed(self, event: DiskEvent, now: Now) -> None:

@@ -72,6 +72,7 @@ from rafka.core.log.formats.txn_index import TXN_INDEX
 from rafka.core.log.producers import ProducerStateEntry
 from rafka.core.log.read import index_loader
 from rafka.core.log.recovery import recovery_point, transaction_files
+from rafka.core.log.recovery.first_segment import missing_before
 from rafka.core.log.recovery.segment_scan import make_durable, make_name_durable, scan
 from rafka.core.log.segment import DERIVED_SUFFIXES, SUFFIX, Segment, base_offset_of, file_name
 from rafka.core.log.state import NEVER, LogState
@@ -276,8 +277,6 @@ class _LogLoader:
         first = min((base for base in map(base_offset_of, sizes) if base is not None), default=0)
         if first <= (start or 0):
             return
-        from rafka.core.log.recovery.first_segment import missing_before
-
         link = (yield from self._read_last_link(first, sizes)).link if start is None else None
         if missing := missing_before(first, link, start, sizes):
             raise CorruptRecord(0, missing)

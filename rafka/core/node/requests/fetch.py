@@ -347,7 +347,8 @@ class FetchHandler:
     ) -> PartitionData:
         """Return the records below `end`; -1 stands for the end at the isolation level."""
         log = partition.log
-        refusal = offset_refusal(partition, wanted) if end < 0 else None  # `_copy` has checked a follower's
+        # Only a follower's fetch comes with an end, and `_copy` has already checked its offset.
+        refusal = offset_refusal(partition, wanted) if end < 0 else None
         if refusal is None and partition.following is not None and not _may_read(fetch, partition):
             refusal = ErrorCode.NOT_LEADER_OR_FOLLOWER
         if refusal is not None:
@@ -361,9 +362,11 @@ class FetchHandler:
         if fetch.request.isolation_level == READ_COMMITTED:
             data.aborted_transactions = []
         if end < 0 and wanted.last_fetched_epoch >= 0:
-            diverging = partition.consumer_diverging_epoch(wanted.last_fetched_epoch, wanted.fetch_offset)
-            if diverging is not None:
-                return with_diverging_epoch(data, diverging)
+            diverging_epoch = partition.consumer_diverging_epoch(
+                wanted.last_fetched_epoch, wanted.fetch_offset
+            )
+            if diverging_epoch is not None:
+                return with_diverging_epoch(data, diverging_epoch)
         if end < 0:
             end = data.high_watermark if data.aborted_transactions is None else data.last_stable_offset
             if self.nearest is not None:
@@ -528,16 +531,8 @@ class FetchHandler:
         assert row.partition is not None
         log = row.partition.log
         key, offset = row.entry.key, row.entry.wanted.fetch_offset
-        # Followers are tracked by id, because corrupt data may have closed their connection.
-        repeats, reader = self.repeats, fetch.conn if fetch.replica_id < 0 else ~fetch.replica_id
-        try:
-            given = repeats.last[reader]
-        except KeyError:
-            given = repeats.last[reader] = {}
-        if given.get(key) == offset or (repeats.unsent and (key, offset) in repeats.unsent):
-            repeats.unsent.discard((key, offset))
+        if self.repeats.is_repeat(fetch.conn, fetch.replica_id, key, offset):
             log.verify(offset, row.size_bytes, now)
-        given[key] = offset
         if fetch.replica_id < 0:
             log.traffic.fetched_bytes += row.size_bytes
         else:

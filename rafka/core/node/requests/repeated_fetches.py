@@ -18,6 +18,20 @@ class RepeatedFetches:
     unsent: set[tuple[SessionKey, int]] = field(factory=set)
     """Those of connections that an unreadable file has ended. The consumer retries on a new one."""
 
+    def is_repeat(self, conn: ConnId, replica_id: int, key: SessionKey, offset: int) -> bool:
+        """Note that a reader is served the records at an offset, and return whether it has asked for them before."""
+        # Followers are tracked by id, because corrupt data may have closed their connection.
+        reader = conn if replica_id < 0 else ~replica_id
+        last_offsets = self.last.get(reader)
+        if last_offsets is None:
+            last_offsets = self.last[reader] = {}
+        previous_offset = last_offsets.get(key)
+        last_offsets[key] = offset
+        if self.unsent and (key, offset) in self.unsent:
+            self.unsent.remove((key, offset))
+            return True
+        return previous_offset == offset
+
     def disconnected(self, conn: ConnId, reason: str) -> None:
         """Forget a connection, but for what it may not have received."""
         given = self.last.pop(conn, None)
