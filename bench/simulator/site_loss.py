@@ -12,7 +12,7 @@ from statistics import median
 import attrs
 
 from rafka.client import ClientEnvironment, make_producer
-from rafka.core.config.remote.racks import AUTO_LIMIT, LEADER_RACK
+from rafka.core.config.racks import AUTO_LIMIT, LEADER_RACK
 from rafka.sim.clients.library_driver import LibraryClient
 from rafka.sim.clients.scripted_client import Wait
 from rafka.sim.profile import profile_of

@@ -38,8 +38,8 @@ from rafka.contents.state import (
     WantedMirror,
     WantedTopic,
 )
+from rafka.core.config.racks import RACK_LIMIT
 from rafka.core.config.remote.mirror import LOGIN_SETTINGS, SERVERS, SOURCE_CLUSTER, TOPIC_PREFIX
-from rafka.core.config.remote.racks import RACK_LIMIT
 from rafka.core.config.remote.tiering import FORK_OF, IS_TIERED
 from rafka.core.config.security.encryption import ENCRYPTION_KEY, KEY_IDS
 from rafka.core.config.security.secret import HIDDEN

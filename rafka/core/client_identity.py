@@ -7,7 +7,7 @@ listener, those of controllers on a controller listener (KIP-919). Source: Kafka
 from collections.abc import Sequence
 from typing import Final
 
-from rafka.core.config.security.native import native_listeners
+from rafka.core.config.native import native_listeners
 from rafka.core.config.settings import Settings
 from rafka.core.events import Connected
 from rafka.core.shape import evolve, value

@@ -3,8 +3,8 @@
 from collections.abc import Mapping
 from typing import Final
 
+from rafka.core.config.native import NATIVE_LISTENERS, WEBSOCKET_LISTENERS, native_listeners
 from rafka.core.config.security.listeners import override_name
-from rafka.core.config.security.native import NATIVE_LISTENERS, WEBSOCKET_LISTENERS, native_listeners
 from rafka.core.config.security.tenants import TENANT_LISTENERS, tenant_listeners
 from rafka.core.config.settings import Settings
 from rafka.core.errors import ConfigError

@@ -4,10 +4,10 @@ from collections.abc import Mapping
 from typing import TYPE_CHECKING, Any
 
 from rafka.core.api_rules import API_KEYS
+from rafka.core.config.native import native_listeners
 from rafka.core.config.quorum import TRANSPORT, UCX, UCX_POLL
 from rafka.core.config.remote.store import STORE_URL
 from rafka.core.config.security.listeners import BROKER_PEER, CONTROLLER_PEER, TLS_PROTOCOLS
-from rafka.core.config.security.native import native_listeners
 from rafka.core.config.settings import Settings
 from rafka.core.machine import Entropy
 from rafka.core.node.services import services_of

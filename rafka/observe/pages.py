@@ -3,8 +3,8 @@
 from collections.abc import Mapping, Sequence
 from typing import TYPE_CHECKING, cast
 
+from rafka.core.config.native import native_listeners
 from rafka.core.config.observability import METRICS_PASSWORD, METRICS_USER
-from rafka.core.config.security.native import native_listeners
 from rafka.core.node.node import Node
 from rafka.core.node.services import services_of
 from rafka.core.record.stream import CpuSteps

@@ -11,7 +11,7 @@ from rafka.client.settings import ClientSettings
 from rafka.contents.checks import setting_text
 from rafka.contents.state import MIN_IN_SYNC
 from rafka.contents.strimzi import spec_of
-from rafka.core.config.remote.racks import CLUSTER_WIDE
+from rafka.core.config.racks import CLUSTER_WIDE
 from rafka.core.config.remote.store import BACKUP_SETTINGS, STORE_URL
 from rafka.core.config.settings import ALIASES, Settings, setting_of
 from rafka.core.errors import ConfigError

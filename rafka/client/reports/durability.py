@@ -12,7 +12,7 @@ from rafka.client.script import Steps, call
 from rafka.core.api.describe_configs_request import DescribeConfigsRequest, DescribeConfigsResource
 from rafka.core.api.describe_configs_response import DescribeConfigsResponse
 from rafka.core.api.metadata_response import MetadataResponse
-from rafka.core.config.remote.racks import AUTO_LIMIT, LEADER_RACK, MIN_RACKS, RACK_LIMIT
+from rafka.core.config.racks import AUTO_LIMIT, LEADER_RACK, MIN_RACKS, RACK_LIMIT
 from rafka.core.config.remote.tiering import DISKLESS, is_diskless
 from rafka.core.errors import ErrorCode
 from rafka.core.shape import field, value

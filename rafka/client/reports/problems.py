@@ -13,7 +13,7 @@ from rafka.client.reports.replication import (
     UnhealthyPartition,
 )
 from rafka.client.reports.transactions import TRANSACTION_LOG
-from rafka.core.config.remote.racks import LEADER_RACK, RACK_LIMIT
+from rafka.core.config.racks import LEADER_RACK, RACK_LIMIT
 from rafka.core.grouping import grouped
 from rafka.core.replication.refusals import NO_KEY, NO_SPACE, NO_STORE
 from rafka.formats.address import join_address

@@ -6,6 +6,9 @@
     log.py       the settings of one log         quorum.py    roles, controllers and their listeners
     group.py     the settings of one group       group_protocols.py  their defaults and bounds on the broker
 
+A feature such as racks, quotas or the native protocol has its rows in a module of its own. `security` has those of
+authentication, authorization, encryption and tenants; `remote` those of the object store and of mirrors.
+
 Importing this package imports only `log.py`; callers import the tables from their modules.
 """
 

@@ -11,17 +11,17 @@ from rafka.core.config.coordinators import COORDINATOR_ROWS
 from rafka.core.config.cordoned import CORDONED
 from rafka.core.config.group_protocols import GROUP_PROTOCOL_SETTINGS
 from rafka.core.config.log import UNPACK_BYTES, UNPACK_BYTES_HIGH, UNPACK_LIMIT, VALIDATION_BUILD
+from rafka.core.config.native import NATIVE_ROWS
 from rafka.core.config.observability import OBSERVABILITY_ROWS
 from rafka.core.config.quorum import ROWS, address_of
-from rafka.core.config.remote.racks import RACK_ROWS
+from rafka.core.config.quotas import QUOTA_ROWS
+from rafka.core.config.racks import RACK_ROWS
 from rafka.core.config.remote.store import BACKUP_ROWS, STORE_ROWS
 from rafka.core.config.remote.tiering import TIERING_ROWS
 from rafka.core.config.security.audit import AUDIT_ROWS
 from rafka.core.config.security.authorization import AUTHORIZATION_ROWS
 from rafka.core.config.security.encryption import ENCRYPTION_ROWS
 from rafka.core.config.security.listeners import PROTOCOLS
-from rafka.core.config.security.native import NATIVE_ROWS
-from rafka.core.config.security.quotas import QUOTA_ROWS
 from rafka.core.config.security.sasl import SASL_ROWS
 from rafka.core.config.security.tenants import TENANT_ROWS
 from rafka.core.config.security.tls import TLS_ROWS

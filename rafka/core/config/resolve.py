@@ -21,7 +21,7 @@ from rafka.core.config.log import (
     VALIDATION_BUILD,
     LogConfig,
 )
-from rafka.core.config.remote.racks import LEADER_RACK, MIN_RACKS, limited
+from rafka.core.config.racks import LEADER_RACK, MIN_RACKS, limited
 from rafka.core.config.remote.tiering import DISKLESS_DEFAULTS, is_diskless, local_retention, tiering_of
 from rafka.core.config.security.encryption import KEY_IDS
 from rafka.core.config.setting import Setting, entries

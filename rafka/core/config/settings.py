@@ -14,6 +14,7 @@ from typing import Any, cast
 from rafka.core.config.broker import BROKER_SETTINGS
 from rafka.core.config.group_protocols import check_group_protocols
 from rafka.core.config.log import LogConfig
+from rafka.core.config.native import check_native_listeners
 from rafka.core.config.observability import login_warnings
 from rafka.core.config.quorum import (
     BROKER,
@@ -32,7 +33,7 @@ from rafka.core.config.quorum import (
     membership,
     static_voters,
 )
-from rafka.core.config.remote.racks import check_static_racks
+from rafka.core.config.racks import check_static_racks
 from rafka.core.config.remote.store import check_static_backup, store_warnings
 from rafka.core.config.remote.tiering import check_system
 from rafka.core.config.resolve import Layers, log_config
@@ -52,7 +53,6 @@ from rafka.core.config.security.listeners import (
     override_name,
     override_of,
 )
-from rafka.core.config.security.native import check_native_listeners
 from rafka.core.config.security.sasl import (
     ENABLED_MECHANISMS,
     INITIAL_USERS,

@@ -15,7 +15,7 @@ Sources: `TopicConfig`, `LogConfig` and `ServerTopicConfigSynonyms` of Kafka 4.4
 from collections.abc import Mapping
 
 from rafka.core.config.log import DECOMPRESSED_BYTES_MAX, SEGMENT_BYTES_MIN
-from rafka.core.config.remote.racks import TOPIC_RACK_ROWS
+from rafka.core.config.racks import TOPIC_RACK_ROWS
 from rafka.core.config.remote.tiering import DISKLESS, check_tiering
 from rafka.core.config.security.encryption import TOPIC_ENCRYPTION_ROWS
 from rafka.core.config.setting import INT32_MAX, INT64_MAX, ConfigType, Setting, entries, table

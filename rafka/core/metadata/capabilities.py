@@ -12,7 +12,7 @@ from collections.abc import Callable, Mapping
 from typing import Final
 
 from rafka.core.api import APIS
-from rafka.core.config.remote.racks import CLUSTER_WIDE, LEADER_RACK
+from rafka.core.config.racks import CLUSTER_WIDE, LEADER_RACK
 from rafka.core.config.remote.store import STORE_URL, is_backed_up
 from rafka.core.config.remote.tiering import is_diskless, is_tiered
 from rafka.core.config.security.encryption import KEY_IDS

@@ -20,7 +20,7 @@ from rafka.core.api.find_coordinator_response import FindCoordinatorResponse
 from rafka.core.api.init_producer_id_request import InitProducerIdRequest
 from rafka.core.api.metadata_response import MetadataResponse
 from rafka.core.client_identity import ClientIdentity
-from rafka.core.config.remote.racks import AUTO_LIMIT
+from rafka.core.config.racks import AUTO_LIMIT
 from rafka.core.config.security.sasl import INITIAL_USERS
 from rafka.core.config.settings import Listener, Settings
 from rafka.core.effects import Reply

@@ -24,8 +24,8 @@ from enum import Enum
 from typing import TYPE_CHECKING
 
 from rafka.core.config.cordoned import CORDONED
+from rafka.core.config.native import native_listeners
 from rafka.core.config.security.encryption import ALLOW_MISSING, KEY_FILE
-from rafka.core.config.security.native import native_listeners
 from rafka.core.config.settings import Settings
 from rafka.core.effects import List, Listen, Stop, SyncDir, Unlink
 from rafka.core.errors import RafkaError, StorageError

@@ -1,6 +1,6 @@
 """The `WireProtocol` of a native listener."""
 
-from rafka.core.config.security.native import WEBSOCKET_LISTENERS, WEBSOCKET_ORIGINS, native_listeners
+from rafka.core.config.native import WEBSOCKET_LISTENERS, WEBSOCKET_ORIGINS, native_listeners
 from rafka.core.config.setting import entries
 from rafka.core.node.context import NodeContext
 from rafka.core.node.services import services_of

@@ -19,7 +19,7 @@ from rafka.core.api.incremental_alter_configs_request import (
     AlterConfigsResource,
     IncrementalAlterConfigsRequest,
 )
-from rafka.core.config.remote.racks import AUTO_LIMIT, LEADER_RACK, MIN_RACKS, RACK_LIMIT
+from rafka.core.config.racks import AUTO_LIMIT, LEADER_RACK, MIN_RACKS, RACK_LIMIT
 from rafka.core.config.settings import Settings
 from rafka.core.machine import Entropy
 from rafka.core.metadata.image import BROKER, Image

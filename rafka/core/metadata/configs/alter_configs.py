@@ -31,7 +31,7 @@ from rafka.core.config.client_metrics import SUBSCRIPTION_SETTINGS
 from rafka.core.config.cordoned import CORDONED, wrong_with_cordon
 from rafka.core.config.group import GROUP_SETTINGS, group_text
 from rafka.core.config.inert import STORED_SETTINGS
-from rafka.core.config.remote.racks import CLUSTER_WIDE
+from rafka.core.config.racks import CLUSTER_WIDE
 from rafka.core.config.remote.store import BACKUP_SETTINGS
 from rafka.core.config.resolve import Layers, effective, topic_value
 from rafka.core.config.security.topic_bounds import BOUND_SETTINGS

@@ -6,7 +6,7 @@ placing replicas, and not by raising the setting or removing its limit.
 
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 
-from rafka.core.config.remote.racks import MIN_RACKS, RACK_LIMIT, limited
+from rafka.core.config.racks import MIN_RACKS, RACK_LIMIT, limited
 from rafka.core.errors import ErrorCode
 from rafka.core.message import Message
 from rafka.core.metadata.decision import Refusal

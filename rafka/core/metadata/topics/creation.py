@@ -9,7 +9,7 @@ order of the checks and the error messages.
 from collections.abc import Mapping, Sequence
 
 from rafka.core.api.create_topics_request import CreatableReplicaAssignment, CreatableTopic
-from rafka.core.config.remote.racks import LEADER_RACK
+from rafka.core.config.racks import LEADER_RACK
 from rafka.core.config.remote.tiering import is_diskless
 from rafka.core.config.resolve import topic_value
 from rafka.core.config.security.topic_bounds import PARTITIONS, REPLICAS

@@ -23,7 +23,7 @@ from rafka.core.api.incremental_alter_configs_request import (
     AlterConfigsResource,
     IncrementalAlterConfigsRequest,
 )
-from rafka.core.config.remote.racks import AUTO_LIMIT, CLUSTER_WIDE, LEADER_RACK, MIN_RACKS, RACK_LIMIT
+from rafka.core.config.racks import AUTO_LIMIT, CLUSTER_WIDE, LEADER_RACK, MIN_RACKS, RACK_LIMIT
 from rafka.core.config.settings import Settings
 from rafka.core.errors import ConfigError, ErrorCode
 from rafka.core.metadata.draft import Draft
