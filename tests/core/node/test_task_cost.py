@@ -1,5 +1,8 @@
 """Background tasks keep a turn short, and allow for what changes between their turns; see decision 0051."""
 
+from contextlib import nullcontext
+from functools import partial
+
 import pytest
 
 from rafka.core import sweep
@@ -17,18 +20,18 @@ from rafka.core.metadata.partitions import elections
 from rafka.core.metadata.topics.names import TRANSACTION_STATE
 from rafka.core.node import node
 from rafka.core.node.coordinators import loader
+from rafka.core.record import stream
 from rafka.core.record.batch import Header
 from rafka.core.record.stream import finish
 from rafka.io.metrics_server import LISTEN_TOKEN, MetricsServer
 from rafka.net.http import HttpRequest
 from tests.core.node import costs as cost_model
 from tests.core.node.brokers import Cluster
-from tests.core.node.costs import counted
+from tests.core.node.costs import assert_divided, assert_short_turns, counted, counts_bytecodes, lower_limit
 from tests.core.node.fleet import Fleet
 from tests.core.node.requests.test_controller import alter
 from tests.core.node.requests.test_groups import Groups
 from tests.core.node.requests.test_produce import batch, producing
-from tests.core.node.test_turn_cost import assert_short_turns
 from tests.core.node.world import MS, WALL_MS, World
 from tests.observe.test_lag import MEASURED, commit_of
 from tests.observe.test_pages import pages_of
@@ -36,13 +39,8 @@ from tests.observe.test_pages import pages_of
 pytestmark = pytest.mark.pure
 
 DAY_MS = 86_400_000
-
-
-def assert_divided(costs, scale=6):
-    """Assert that `scale` such tasks can share a turn, which they could not if each took only one."""
-    assert_short_turns(costs, scale)
-    with pytest.raises(AssertionError, match="too long"):
-        assert_short_turns(costs, scale * costs.total / costs.longest.total())
+SWEEPS_IN_A_TURN = 5
+"""Sweeps can be due together, so each may take only a part of a turn."""
 
 
 def with_segments(partitions, segments=2, **configs):
@@ -86,75 +84,122 @@ def delete(world, topic):
 # ---- tasks that are spread over turns --------------------------------------------------------------
 
 
-def test_retention_and_the_cleaner_look_at_many_logs():
-    world = with_segments(300, cleanup_policy="compact,delete", min_compaction_lag_ms=str(DAY_MS))
-    for task in (world.node.log_manager.check_retention, world.node.log_manager.start_cleaning):
-        with counted() as costs:
-            ring(world, task)
-        assert_divided(costs, 7)
+@counts_bytecodes
+@pytest.mark.parametrize("task", ["check_retention", "start_cleaning"])
+def test_retention_and_the_cleaner_look_at_many_logs(monkeypatch, task):
+    lower_limit(monkeypatch, sweep, "SWEEP_NS", 5)
+
+    def logs(count):
+        world = with_segments(count, cleanup_policy="compact,delete", min_compaction_lag_ms=str(DAY_MS))
+        return partial(ring, world, getattr(world.node.log_manager, task))
+
+    assert_divided(logs, 30, scale=5 * SWEEPS_IN_A_TURN)
 
 
+@counts_bytecodes
 def test_many_logs_delete_their_files_at_the_same_time(monkeypatch):
-    monkeypatch.setattr(node, "ALARMS_A_TURN", node.ALARMS_A_TURN // 10)
-    world = with_segments(50, retention_ms="1000")
-    world.wait(31_000)
-    with counted() as costs:
-        world.wait(60_000)
-    assert not [name for name in world.disk.files if name.startswith("t-") and name.endswith(".log")]
-    assert_divided(costs, 20)
+    lower_limit(monkeypatch, node, "ALARMS_A_TURN")
+
+    def expired_logs(count):
+        world = with_segments(count, retention_ms="1000")
+        world.wait(31_000)
+
+        def delete_files():
+            world.wait(60_000)
+            assert not [name for name in world.disk.files if name.startswith("t-") and name.endswith(".log")]
+
+        return delete_files
+
+    assert_divided(expired_logs, 30, scale=10)
 
 
-def test_the_snapshot_of_many_producers():
-    world = with_segments(1)
-    log = world.node.partitions.find("t", 0).log
-    header = Header(memoryview(batch(b"v", producer_id=0, producer_epoch=0, base_sequence=0)))
-    log.producers.update(header, 1, WALL_MS)
-    states = dict.fromkeys(range(4000), log.producers.states()[0])
-    log.producers.load(dict(states))
-    log.producers.is_changed = True
-    with counted() as costs:
-        world.connect().ask(producing("t", batch(b"v", timestamp=WALL_MS + 10)), 8)
-    assert states_in(bytes(world.disk.files[log.file(2, SNAPSHOT)].data)) == states
-    assert_divided(costs, 2)
+@counts_bytecodes
+def test_the_snapshot_of_many_producers(monkeypatch):
+    lower_limit(monkeypatch, stream, "TURN_NS", 2)
+
+    def producers(count):
+        world = with_segments(1)
+        log = world.node.partitions.find("t", 0).log
+        header = Header(memoryview(batch(b"v", producer_id=0, producer_epoch=0, base_sequence=0)))
+        log.producers.update(header, 1, WALL_MS)
+        states = dict.fromkeys(range(count), log.producers.states()[0])
+        log.producers.load(dict(states))
+        log.producers.is_changed = True
+
+        def roll():
+            world.connect().ask(producing("t", batch(b"v", timestamp=WALL_MS + 10)), 8)
+            assert states_in(bytes(world.disk.files[log.file(2, SNAPSHOT)].data)) == states
+
+        return roll
+
+    assert_divided(producers, 1200, scale=2)
 
 
-def test_the_round_over_many_hash_trees():
-    world = with_segments(120, 0, receipts="on")
-    world.wait(1000)
-    with counted() as costs:
+@counts_bytecodes
+def test_the_round_over_many_hash_trees(monkeypatch):
+    lower_limit(monkeypatch, sweep, "SWEEP_NS", 5)
+
+    def trees(count):
+        world = with_segments(count, 0, receipts="on")
         world.wait(1000)
-    assert len(world.node.context.services["receipts"].trees) == 120
-    assert_divided(costs)
+        assert len(world.node.context.services["receipts"].trees) == count
+        return partial(world.wait, 1000)
+
+    assert_divided(trees, 20, scale=5 * SWEEPS_IN_A_TURN)
 
 
+@counts_bytecodes
 def test_the_isr_check_of_many_partitions(monkeypatch):
-    monkeypatch.setattr(sweep, "SWEEP_NS", sweep.SWEEP_NS // 10)
-    cluster = Cluster(2)
-    cluster.topic("t", *[(1, 2)] * 75)
-    with counted() as costs:
-        ring(cluster[1], cluster[1].node.replicas._check_lag)
-    assert_divided(costs, 60)
+    lower_limit(monkeypatch, sweep, "SWEEP_NS")
+
+    def led_partitions(count):
+        cluster = Cluster(2)
+        cluster.topic("t", *[(1, 2)] * count)
+        return partial(ring, cluster[1], cluster[1].node.replicas._check_lag)
+
+    assert_divided(led_partitions, 30, scale=10 * SWEEPS_IN_A_TURN)
 
 
-def test_the_lag_of_many_offsets_is_measured_and_scraped(monkeypatch):
+@counts_bytecodes
+def test_the_lag_of_many_offsets_is_measured(monkeypatch):
+    lower_limit(monkeypatch, sweep, "SWEEP_NS", 5)
+
+    def groups(count):
+        world = with_offsets(count, 20, **MEASURED)
+
+        def measure():
+            world.wait(1010)
+            assert len(world.node.context.services["lag"].lags) == 20 * count
+
+        return measure
+
+    assert_divided(groups, 10, scale=5)
+
+
+@counts_bytecodes
+def test_the_lag_of_many_offsets_is_scraped(monkeypatch):
     monkeypatch.setattr(cost_model, "ENTRIES", cost_model.ENTRIES | {"MetricsServer._render"})
-    world = with_offsets(15, 100, **MEASURED)
-    with counted() as costs:
+
+    def groups(count):
+        world = with_offsets(count, 100, **MEASURED)
         world.wait(1010)
-    assert len(world.node.context.services["lag"].lags) == 1500
-    assert_divided(costs, 3)
-    server = MetricsServer(world.server, world.server.protocol, pages_of(world), ("h", 1))
-    request = memoryview(b"GET /metrics HTTP/1.1\r\nHost: h\r\n\r\n")
-    for event in (Listening(LISTEN_TOKEN, "h", 1), Connected(99, "p", "h", 1), Received(99, request)):
-        server.handle(event, world.now)
-    with counted() as costs:
-        while server.deadline() == 0:
-            server.tick(world.now)
-            effects = server.drain()
-    assert effects[-1].pieces[0].count(b"\nrafka_group_lag_records{") == 15
-    assert_divided(costs, 5)
+        server = MetricsServer(world.server, world.server.protocol, pages_of(world), ("h", 1))
+        request = memoryview(b"GET /metrics HTTP/1.1\r\nHost: h\r\n\r\n")
+        for event in (Listening(LISTEN_TOKEN, "h", 1), Connected(99, "p", "h", 1), Received(99, request)):
+            server.handle(event, world.now)
+
+        def scrape():
+            while server.deadline() == 0:
+                server.tick(world.now)
+                effects = server.drain()
+            assert effects[-1].pieces[0].count(b"\nrafka_group_lag_records{") == count
+
+        return scrape
+
+    assert_divided(groups, 10, scale=SWEEPS_IN_A_TURN)
 
 
+@counts_bytecodes
 def test_a_scrape_of_many_topics(monkeypatch):
     monkeypatch.setattr(cost_model, "ENTRIES", {"Pages.answer"})
     world = World()
@@ -165,44 +210,65 @@ def test_a_scrape_of_many_topics(monkeypatch):
     assert costs.total * 10 < 2 * estimate_ns, "the steps underestimate their work"
 
 
+@counts_bytecodes
 def test_many_shards_are_loaded(monkeypatch):
-    monkeypatch.setattr(loader, "STEP_BYTES", loader.STEP_BYTES // 8)
-    world = with_offsets(30, offsets_topic_num_partitions="3")
-    with counted() as costs:
-        for partition in world.node.partitions.by_name(OFFSETS_TOPIC).values():
-            world.node.groups.resign(partition.index)
-            world.node.groups.lead(partition, world.now)
-        world.run()
-    assert offsets_in(world) == 300
-    assert_divided(costs, 12)
+    lower_limit(monkeypatch, loader, "STEP_BYTES", 8)
+
+    def groups(count):
+        world = with_offsets(count, offsets_topic_num_partitions="3")
+
+        def load():
+            for partition in world.node.partitions.by_name(OFFSETS_TOPIC).values():
+                world.node.groups.resign(partition.index)
+                world.node.groups.lead(partition, world.now)
+            world.run()
+            assert offsets_in(world) == 10 * count
+
+        return load
+
+    assert_divided(groups, 15, scale=8)
 
 
+@counts_bytecodes
 def test_the_offsets_of_many_shards_expire(monkeypatch):
-    monkeypatch.setattr(group_shard, "EXPIRED_MAX", group_shard.EXPIRED_MAX // 10)
+    lower_limit(monkeypatch, group_shard, "EXPIRED_MAX")
     settings = {"offsets_retention_minutes": "1", "offsets_retention_check_interval_ms": "70000"}
-    world = with_offsets(24, offsets_topic_num_partitions="4", **settings)
-    world.wait(69_000)
-    with counted() as costs:
-        world.wait(1000)
-    assert offsets_in(world) == 0
-    assert_divided(costs, 15)
+
+    def groups(count):
+        world = with_offsets(count, offsets_topic_num_partitions="4", **settings)
+        world.wait(69_000)
+
+        def expire():
+            world.wait(1000)
+            assert offsets_in(world) == 0
+
+        return expire
+
+    assert_divided(groups, 12, scale=10)
 
 
+@counts_bytecodes
 def test_the_transactional_ids_of_many_shards_expire():
-    world = World(
-        transactional_id_expiration_ms="1000",
-        transaction_state_log_num_partitions="10",
-        transaction_remove_expired_transaction_cleanup_interval_ms="5000",
-    )
-    client = world.connect()
-    client.ask(FindCoordinatorRequest(key_type=1, coordinator_keys=["x"]))
-    for n in range(100):
-        request = InitProducerIdRequest(transactional_id=f"x{n}", transaction_timeout_ms=1000)
-        assert client.ask(request).error_code == 0
-    with counted() as costs:
-        world.wait(5000)
-    assert not any(one.states for one in world.node.coordinators.find(TRANSACTION_STATE).shards.values())
-    assert_divided(costs, 10_000 / 50 / 10)
+    def shards(count):
+        world = World(
+            transactional_id_expiration_ms="1000",
+            transaction_state_log_num_partitions=str(count),
+            transaction_remove_expired_transaction_cleanup_interval_ms="5000",
+        )
+        client = world.connect()
+        client.ask(FindCoordinatorRequest(key_type=1, coordinator_keys=["x"]))
+        for n in range(10 * count):
+            request = InitProducerIdRequest(transactional_id=f"x{n}", transaction_timeout_ms=1000)
+            assert client.ask(request).error_code == 0
+
+        def expire():
+            world.wait(5000)
+            coordinator = world.node.coordinators.find(TRANSACTION_STATE)
+            assert not any(shard.states for shard in coordinator.shards.values())
+
+        return expire
+
+    assert_divided(shards, 5, scale=20)  # 10 ids in a shard stand for the 200 of 10,000 ids in 50 shards
 
 
 # ---- what changes between two turns ----------------------------------------------------------------
@@ -372,6 +438,7 @@ def test_expiry_goes_on_with_the_group_at_which_it_stopped(monkeypatch):
 SAMPLE = 50
 
 
+@counts_bytecodes
 def test_a_metadata_snapshot_of_the_documented_number_of_partitions():
     world = with_segments(SAMPLE, 0)
     quorum = world.node.quorum
@@ -384,6 +451,7 @@ def test_a_metadata_snapshot_of_the_documented_number_of_partitions():
     assert_short_turns(costs, 500 / SAMPLE)
 
 
+@counts_bytecodes
 def test_a_follower_that_builds_a_fetch_for_the_documented_number_of_partitions():
     cluster = Cluster(2)
     cluster.topic("t", *[(1, 2)] * SAMPLE)
@@ -395,20 +463,21 @@ def test_a_follower_that_builds_a_fetch_for_the_documented_number_of_partitions(
     assert_short_turns(costs, 3500 / SAMPLE)
 
 
+@counts_bytecodes
 def test_a_broker_with_the_documented_number_of_replicas_is_fenced_and_gets_its_partitions_back(monkeypatch):
     monkeypatch.setattr(cost_model, "ENTRIES", {"Node.handle", "Node.tick", "Node.drain"})
     monkeypatch.setattr(cost_model, "TURN_END", "Node.drain")
-    monkeypatch.setattr(elections, "AT_ONCE", elections.AT_ONCE // 20)
+    lower_limit(monkeypatch, elections, "AT_ONCE", 20)
     fleet = Fleet(1)
     controller = fleet.found(1, "controller", broker_session_timeout_ms="3000")
     first, _, last = [fleet.add(number, "broker") for number in (11, 12, 13)]
     fleet.serve()
-    topic = CreatableTopic(name="t", num_partitions=60, replication_factor=3)
+    topic = CreatableTopic(name="t", num_partitions=30, replication_factor=3)
     first.answer(CreateTopicsRequest(topics=[topic], timeout_ms=1000))
-    for _ in range(2):  # the first compiles codecs
+    for counting in (nullcontext, counted):  # the first round compiles codecs
         fleet.down.add(13)
         fleet.wait(500)
-        with counted() as costs:
+        with counting() as costs:
             fleet.until(lambda: first.image.brokers[13].fenced)
         fleet.down.clear()
         last.boot()
@@ -417,4 +486,4 @@ def test_a_broker_with_the_documented_number_of_replicas_is_fenced_and_gets_its_
         ring(controller, controller.node.control.tick)
         fleet.wait(100)
         assert all(one.leader == one.replicas[0] for one in first.image.topic("t").partitions)
-    assert_short_turns(costs, 200 / 60)
+    assert_short_turns(costs, 200 / 30)

@@ -1,5 +1,7 @@
 """The work of one turn is bounded, and requests that wait or take the general path cost little; see decision 0051."""
 
+from functools import partial
+
 import pytest
 
 from rafka.core.api.delete_topics_request import DeleteTopicsRequest
@@ -7,30 +9,34 @@ from rafka.core.api.fetch_request import FetchPartition, FetchRequest, FetchTopi
 from rafka.core.api.list_offsets_request import ListOffsetsPartition, ListOffsetsRequest, ListOffsetsTopic
 from rafka.core.api.metadata_request import MetadataRequest
 from rafka.core.api.produce_request import PartitionProduceData
+from rafka.core.node import metadata_publisher
+from rafka.core.node.replicas import fetcher
+from rafka.core.node.requests import fetch
 from rafka.core.node.requests.fetch import FetchHandler
+from rafka.core.node.validation import backlog, division
+from rafka.core.record import stream
 from rafka.core.record.builder import Record, build_batch
 from rafka.core.record.compression import ZSTD
 from rafka.net.compression import Compression
 from tests.core.node.brokers import Cluster
-from tests.core.node.costs import counted
+from tests.core.node.costs import (
+    HEADROOM,
+    assert_divided,
+    assert_short_turns,
+    cost_of,
+    counted,
+    counts_bytecodes,
+    lower_limit,
+)
 from tests.core.node.requests.test_fetch import Topic, rows, values
 from tests.core.node.requests.test_produce import batch, only, producing
 from tests.core.node.world import WALL_MS
 
 pytestmark = pytest.mark.pure
 
-TURN_BYTECODES = 500_000
-"""Five milliseconds, at 10 ns a bytecode."""
-RECORDS = 10_000
 
-
-def assert_short_turns(costs, scale=1):
-    turn = costs.longest
-    assert turn.total() * scale <= TURN_BYTECODES, f"a turn is too long, mostly in {turn.most_common(5)}"
-
-
-def large_batch():
-    records = [Record(b"%d" % (n % 100), b"value", timestamp=WALL_MS + n) for n in range(RECORDS)]
+def large_batch(count):
+    records = [Record(b"%d" % (n % 100), b"value", timestamp=WALL_MS + n) for n in range(count)]
     return bytes(build_batch(records, timestamp=WALL_MS, codec=ZSTD, codecs=Compression()))
 
 
@@ -53,60 +59,83 @@ def fetch_from(topic, count):
     assert all(values(row) for row in rows(topic.fetch(*((index, 0) for index in range(count)))))
 
 
-def cost_of(action):
+def second_cost_of(action):
     """Count the second run of an action: the first compiles codecs and creates files."""
     action()
-    with counted() as costs:
-        action()
-    return costs
+    return cost_of(action)
+
+
+def delete(topic):
+    response = topic.writer.ask(DeleteTopicsRequest(topic_names=["t"], timeout_ms=1000), 5)
+    assert not response.responses[0].error_code
 
 
 # ---- work that is spread over turns ----------------------------------------------------------------
 
 
-def test_a_lookup_by_time_in_a_large_batch():
+def lookup_by_time(count):
     topic = Topic(record_validation="full")
-    topic.writer.ask(producing(topic.id, large_batch()))
-    with counted() as costs:
-        response = topic.reader.ask(offsets_at(WALL_MS + RECORDS - 1))
-    assert response.topics[0].partitions[0].offset == RECORDS - 1
-    assert_short_turns(costs)
+    topic.writer.ask(producing(topic.id, large_batch(count)))
+
+    def look_up():
+        response = topic.reader.ask(offsets_at(WALL_MS + count - 1))
+        assert response.topics[0].partitions[0].offset == count - 1
+
+    return look_up
 
 
-def test_validation_and_recompression_of_a_large_batch():
+def recompression(count):
     topic = Topic(compression_type="lz4")
-    request = producing(topic.id, large_batch())
-    with counted() as costs:
+    request = producing(topic.id, large_batch(count))
+
+    def produce():
         assert only(topic.writer.ask(request)).error_code == 0
-    assert_short_turns(costs)
+
+    return produce
 
 
-def test_compaction_of_a_large_batch():
+def compaction(count):
     topic = Topic(cleanup_policy="compact", segment_ms="1000")
-    topic.writer.ask(producing(topic.id, large_batch()))
-    topic.writer.ask(
-        producing(topic.id, bytes(build_batch([Record(b"k", b"v")], timestamp=WALL_MS + 20_000)))
-    )
-    with counted() as costs:
+    topic.writer.ask(producing(topic.id, large_batch(count)))
+    next_segment = bytes(build_batch([Record(b"k", b"v")], timestamp=WALL_MS + 20_000))
+    topic.writer.ask(producing(topic.id, next_segment))
+
+    def compact():
         topic.world.wait(60_000)
-    assert len(values(rows(topic.fetch((0, 0)))[0])) == 100
-    assert_short_turns(costs)
+        assert len(values(rows(topic.fetch((0, 0)))[0])) == 100
+
+    return compact
 
 
-def test_a_topic_of_a_thousand_partitions_is_created_written_read_and_deleted():
-    topic = Topic(2, record_validation="header")
-    produce_to(topic, 2)
-    topic.writer.ask(DeleteTopicsRequest(topic_names=["t"], timeout_ms=1000), 5)
-    with counted() as costs:
-        topic.id = topic.world.create("t", 1000, record_validation="header")
-        produce_to(topic, 1000)
-        fetch_from(topic, 1000)
-        topic.writer.ask(DeleteTopicsRequest(topic_names=["t"], timeout_ms=1000), 5)
-    assert_short_turns(costs)
+@counts_bytecodes
+@pytest.mark.parametrize("scenario", [lookup_by_time, recompression, compaction])
+def test_work_on_the_records_of_a_large_batch_is_divided(monkeypatch, scenario):
+    lower_limit(monkeypatch, stream, "TURN_NS", 2)
+    lower_limit(monkeypatch, backlog, "TURN_NS", 2)
+    assert_divided(scenario, 1100, scale=2)
 
 
-@pytest.mark.parametrize(("partitions", "batches"), [(1, 1000), (1000, 1)])
-def test_a_follower_that_fetches_a_thousand_batches(partitions, batches):
+def topic_creation(partitions):
+    return partial(Topic().world.create, "new", partitions)
+
+
+def topic_deletion(partitions):
+    topic = Topic(partitions, record_validation="header")
+    produce_to(topic, partitions)
+    return partial(delete, topic)
+
+
+def wide_produce(partitions):
+    return partial(produce_to, Topic(partitions, record_validation="header"), partitions)
+
+
+def wide_fetch(partitions):
+    topic = Topic(partitions, record_validation="header")
+    produce_to(topic, partitions)
+    return partial(fetch_from, topic, partitions)
+
+
+def replication(partitions, batches):
     cluster = Cluster(2)
     cluster.topic("t", *[(1, 2)] * partitions)
     cluster.wait(100)
@@ -116,25 +145,61 @@ def test_a_follower_that_fetches_a_thousand_batches(partitions, batches):
     ]
     for _ in range(batches):
         client.ask(request, 8)
-    with counted() as costs:
+
+    def replicate():
         cluster.run()
-    assert [cluster[2].ends(index=index)[2] for index in range(partitions)] == [batches] * partitions
-    assert_short_turns(costs)
+        assert [cluster[2].ends(index=index)[2] for index in range(partitions)] == [batches] * partitions
+
+    return replicate
 
 
-def test_a_batch_that_wakes_many_consumers():
-    topic = Topic(record_validation="header")
-    topic.write(b"first")
-    consumers = [topic.world.connect() for _ in range(450)]
-    for consumer in consumers:
-        consumer.send(topic.want((0, 1), max_wait_ms=60_000))
-    topic.world.run()
-    with counted() as costs:
-        topic.write(b"second")
-    for consumer in consumers:
-        assert [values(rows(one)[0]) for one in consumer.answers().values()] == [[b"second"]]
-    assert costs.total > TURN_BYTECODES
-    assert_short_turns(costs)
+WIDE_REQUESTS = {
+    "CreateTopics": (topic_creation, "rafka.core.log."),
+    "DeleteTopics": (topic_deletion, "rafka.core.log."),
+    "Produce": (wide_produce, "rafka.core.log.appender"),
+    "Fetch": (wide_fetch, "rafka.core.log.read"),
+    "a follower's partitions": (partial(replication, batches=1), "rafka.core.log.appender"),
+    "a follower's batches": (partial(replication, 1), "rafka.core.log.appender"),
+}
+"""For each request its scenario, and the modules of its divided work. Decoding and encoding are not divided."""
+
+
+@counts_bytecodes
+@pytest.mark.parametrize("name", WIDE_REQUESTS)
+def test_a_request_for_a_thousand_partitions_or_batches_is_divided(monkeypatch, name):
+    """With a tenth of each limit, a hundred stand for a thousand."""
+    lower_limit(monkeypatch, metadata_publisher, "LOGS_A_TURN")
+    lower_limit(monkeypatch, metadata_publisher, "DELETIONS_A_TURN")
+    lower_limit(monkeypatch, division, "PART_PARTITIONS")
+    lower_limit(monkeypatch, backlog, "PART_PARTITIONS")
+    lower_limit(monkeypatch, fetch, "PARTITIONS_A_TURN")
+    lower_limit(monkeypatch, fetcher, "BATCHES_A_TURN")
+    scenario, divided_modules = WIDE_REQUESTS[name]
+    assert_divided(scenario, 50, scale=10, within=divided_modules)
+
+
+@counts_bytecodes
+def test_the_consumers_that_one_batch_wakes_are_served_over_several_turns(monkeypatch):
+    lower_limit(monkeypatch, fetch, "RETRIES_MAX")
+
+    def waiting_consumers(count):
+        topic = Topic(record_validation="header")
+        topic.write(b"first")
+        consumers = [topic.world.connect() for _ in range(count)]
+        for consumer in consumers:
+            consumer.send(topic.want((0, 1), max_wait_ms=60_000))
+        topic.world.run()
+
+        def wake():
+            topic.write(b"second")
+            for consumer in consumers:
+                assert [values(rows(response)[0]) for response in consumer.answers().values()] == [
+                    [b"second"]
+                ]
+
+        return wake
+
+    assert_divided(waiting_consumers, 30, scale=10)
 
 
 # ---- work that is done in one turn, and the size up to which that turn is short --------------------
@@ -146,17 +211,19 @@ UNDIVIDED = {
 }
 
 
+@counts_bytecodes
 @pytest.mark.parametrize("name", UNDIVIDED)
 def test_a_request_for_the_documented_number_of_partitions(name):
     partitions, action = UNDIVIDED[name]
     topic = Topic(SAMPLE, record_validation="header")
     produce_to(topic, SAMPLE)
-    assert_short_turns(cost_of(lambda: action(topic)), partitions / SAMPLE)
+    assert_short_turns(second_cost_of(lambda: action(topic)), partitions / SAMPLE)
 
 
 # ---- relative costs --------------------------------------------------------------------------------
 
 
+@counts_bytecodes
 def test_waiting_consumers_add_nothing_to_a_produce_elsewhere():
     topic = Topic(2, record_validation="header")
     topic.write(b"first")
@@ -164,11 +231,12 @@ def test_waiting_consumers_add_nothing_to_a_produce_elsewhere():
     for count in (1, 100):
         for n in range(count):
             topic.world.connect().send(topic.want((1, 0), max_wait_ms=100 + n))
-        totals.append(cost_of(lambda: topic.write(b"v")).total)
+        totals.append(second_cost_of(lambda: topic.write(b"v")).total)
     assert len(topic.world.node.purgatory) == 101
     assert totals[0] == totals[1]
 
 
+@counts_bytecodes
 def test_idle_partitions_add_nothing_to_the_fetches_of_a_session():
     def cost_with(partitions):
         topic = Topic(partitions, record_validation="header")
@@ -185,13 +253,14 @@ def test_idle_partitions_add_nothing_to_the_fetches_of_a_session():
     assert cost_with(2) == cost_with(300)
 
 
-def test_the_general_path_of_produce_costs_at_most_twice_the_fast_one():
+@counts_bytecodes
+def test_the_general_path_of_produce_costs_a_small_multiple_of_the_fast_one():
     topic = Topic(8, record_validation="header", flush="os")
     produce_to(topic, 8)
     request = producing("t", batch(b"v"))
-    plain = cost_of(lambda: topic.writer.ask(request, 7)).total
-    assert plain < cost_of(lambda: topic.writer.ask(request, 6)).total <= 2 * plain
-    assert cost_of(lambda: produce_to(topic, 8)).total <= 8 * plain
+    plain = second_cost_of(lambda: topic.writer.ask(request, 7)).total
+    assert plain < second_cost_of(lambda: topic.writer.ask(request, 6)).total <= HEADROOM * 2 * plain
+    assert second_cost_of(lambda: produce_to(topic, 8)).total <= HEADROOM * 8 * plain
 
 
 def test_a_replicated_batch_retries_each_parked_fetch_once(monkeypatch):

@@ -36,12 +36,19 @@ from rafka.core.api.metadata_request import MetadataRequest, MetadataRequestTopi
 from rafka.core.api_rules import API_KEYS
 from rafka.core.metadata.topics.names import SHARE_GROUP_STATE
 from rafka.core.node.routing import bulk
+from rafka.core.node.share import manager as share_manager
 from rafka.core.shape import evolve
 from rafka.net.kafka.codes import errors_in
-from tests.core.node.costs import counted
+from tests.core.node.costs import (
+    assert_divided,
+    assert_short_turn,
+    cost_of,
+    counted,
+    counts_bytecodes,
+    lower_limit,
+)
 from tests.core.node.requests.test_produce import batch, producing
 from tests.core.node.share.sharing import Worker
-from tests.core.node.test_turn_cost import TURN_BYTECODES
 from tests.core.node.world import World
 
 pytestmark = pytest.mark.pure
@@ -308,18 +315,19 @@ IN_PARTS = {
 
 
 def longest_turn(action):
-    with counted() as costs:
-        action()
-    return costs.longest
+    return cost_of(action).longest
+
+
+def cost_per_entry(small, large):
+    return (large.total() - small.total()) / (LARGE - SMALL)
 
 
 def assert_fits(small, large, size):
     """Extrapolate from a turn at SMALL and at LARGE."""
-    each = (large.total() - small.total()) / (LARGE - SMALL)
-    expected = large.total() + each * (size - LARGE)
-    assert expected <= TURN_BYTECODES, f"a turn is too long, mostly in {large.most_common(5)}"
+    assert_short_turn(large.total() + cost_per_entry(small, large) * (size - LARGE), large)
 
 
+@counts_bytecodes
 @pytest.mark.parametrize("name", UNDIVIDED)
 def test_a_request_of_the_documented_size(name):
     size, scenario = UNDIVIDED[name]
@@ -329,6 +337,7 @@ def test_a_request_of_the_documented_size(name):
     assert_fits(small, large, size)
 
 
+@counts_bytecodes
 @pytest.mark.parametrize("name", IN_PARTS)
 def test_a_divided_request_of_the_documented_size(monkeypatch, name):
     """The first and the last turn grow with the request, and those between with a part, which is half of it here."""
@@ -350,16 +359,17 @@ def test_a_divided_request_of_the_documented_size(monkeypatch, name):
         assert_fits(*costs)
 
 
-def test_a_share_fetch_that_loads_many_partitions():
-    share_group(2, step=1)()
-    turn = longest_turn(share_group(200, step=1))
-    assert turn.total() <= TURN_BYTECODES, f"a turn is too long, mostly in {turn.most_common(5)}"
+@counts_bytecodes
+def test_a_share_fetch_loads_its_partitions_over_several_turns(monkeypatch):
+    lower_limit(monkeypatch, share_manager, "LOADS_A_TURN")
+    assert_divided(partial(share_group, step=1), 10, scale=10, within="rafka.core.coordinator.")
 
 
 def cost_in_groups(action):
     return sum(count for function, count in longest_turn(action).items() if ".coordinator.group." in function)
 
 
+@counts_bytecodes
 def test_a_join_costs_the_same_in_a_group_of_any_size():
     broker = Broker(group_initial_rebalance_delay_ms="100")
     costs = []
@@ -370,6 +380,7 @@ def test_a_join_costs_the_same_in_a_group_of_any_size():
     assert 0 < costs[0] == costs[1]
 
 
+@counts_bytecodes
 def test_the_offsets_are_searched_once_for_all_deleted_topics():
     small, large = (cost_in_groups(topic_deletion(count)) for count in (SMALL, LARGE))
     assert 0 < large / LARGE <= small / SMALL

@@ -16,9 +16,8 @@ from rafka.core.api.list_groups_request import ListGroupsRequest
 from rafka.core.coordinator.group.consumer.reconciliation import by_topic, flattened
 from rafka.core.coordinator.group.partitioner import partition_for
 from rafka.core.errors import ErrorCode
-from tests.core.node.costs import counted
+from tests.core.node.costs import assert_short_turns, counted, counts_bytecodes
 from tests.core.node.requests.test_groups import Groups
-from tests.core.node.test_turn_cost import assert_short_turns
 
 
 def broker(**more):
@@ -124,7 +123,7 @@ def test_a_pattern_follows_topics_and_is_matched_in_steps():
     assert (a.beat(), len(a.owned)) == (0, 4)
 
 
-@pytest.mark.pure
+@counts_bytecodes
 @pytest.mark.parametrize("pattern", ["(?:.?){300}", f"[^{'!' * 300}]*"], ids=["states", "class"])
 def test_a_costly_pattern_keeps_turns_short(pattern):
     world = broker()
