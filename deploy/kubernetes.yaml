@@ -65,7 +65,7 @@ spec:
             matchLabels: {app: rafka}
       containers:
         - name: rafka
-          image: registry.example/rafka:0.2.0
+          image: registry.example/rafka:0.3.0
           command:
             - sh
             - -ec

@@ -160,7 +160,13 @@ def _identity(directory: DataDir, settings: Settings, notes: LogOutput) -> NodeI
         allows_journal = False
     path = os.path.abspath(directory.path)
     return NodeIdentity(
-        directory.node_id, directory.cluster_id, directory.directory_id, path, allows_journal, is_upgrading
+        directory.node_id,
+        directory.cluster_id,
+        directory.directory_id,
+        path,
+        allows_journal,
+        is_upgrading,
+        directory.created_by(),
     )
 
 

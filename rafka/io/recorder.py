@@ -399,6 +399,7 @@ def begin(
             "data_dir": identity.data_dir,
             "allows_journal": identity.allows_journal,
             "is_upgrading": identity.is_upgrading,
+            "created_by": identity.created_by,
         },
     )
     try:

@@ -113,7 +113,9 @@ class Runner:
         )
         try:
             ids = (found.node_id, found.cluster_id, found.directory_id)
-            identity = NodeIdentity(*ids, found.path, is_upgrading=found.is_upgrading())
+            identity = NodeIdentity(
+                *ids, found.path, is_upgrading=found.is_upgrading(), created_by=found.created_by()
+            )
             self.node_id = found.node_id
             self._node = Node(settings, identity, SystemEntropy(), Compression())
             server = serving(self._node, settings)

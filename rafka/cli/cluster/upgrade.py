@@ -21,6 +21,7 @@ from rafka.cli.options import Seconds, with_broker
 from rafka.cli.terminal.output import show_json, show_rows
 from rafka.core.errors import RafkaError
 from rafka.core.metadata.features import FIRST_RELEASE, RELEASE, release_text
+from rafka.core.metadata.nodes.releases import allows_journal
 from rafka.core.metadata.update_features import UpgradeType
 from rafka.core.shape import value
 
@@ -105,7 +106,9 @@ def finalize(*, yes: bool, wait_s: float, bootstrap: str, as_json: bool) -> None
     if not yes and not click.confirm(f"{closing[0].upper()}{closing[1:]}. Finalize?", err=True):
         raise RafkaError("nothing was changed")
     update_levels(bootstrap, facts.final_levels, UpgradeType.UPGRADE)
-    text = f"finalized {release_text(RELEASE)}; each broker uses the journal from its next start"
+    text = f"finalized {release_text(RELEASE)}"
+    if not allows_journal(facts.previous):
+        text += "; each broker uses the journal from its next start"
     _done({"finalized": True}, text, as_json=as_json)
 
 
@@ -232,8 +235,9 @@ def _way_back(facts: UpgradeFacts) -> list[str]:
     lines = [f"way back to {_version(facts.previous)}: {state}", *(f"  {one}" for one in facts.obstacles)]
     if facts.previous == FIRST_RELEASE and not facts.obstacles:
         lines.append("  the first transaction or encrypted topic closes it")
-    if facts.upgraded:
-        lines.append(f"until finalize: no {', no '.join(['journal', *facts.withheld])}")
+    withheld = [*facts.withheld] if allows_journal(facts.previous) else ["journal", *facts.withheld]
+    if facts.upgraded and withheld:
+        lines.append(f"until finalize: no {', no '.join(withheld)}")
     return lines
 
 

@@ -29,7 +29,7 @@ from rafka.core.api.metadata_response import (
     MetadataResponse,
     MetadataResponseTopic,
 )
-from rafka.core.metadata.features import is_unfinalized, release_in, versions_request
+from rafka.core.metadata.features import RELEASE_0_2, is_unfinalized, release_in, versions_request
 from rafka.core.metadata.mirrors.model import PAUSED
 from rafka.core.shape import field, value
 
@@ -118,7 +118,7 @@ def cluster_health(topology: Topology) -> Steps[ClusterHealth]:
         unchecked=prober.unchecked,
         mirrors=mirrors,
         compares_logs=bool(versions)
-        and all(release_in(one) and not is_unfinalized(one) for one in versions.values()),
+        and all(release_in(one) and not is_unfinalized(one, RELEASE_0_2) for one in versions.values()),
         racks=racks,
         store=store,
         backup=backup,

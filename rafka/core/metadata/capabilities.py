@@ -25,7 +25,7 @@ from rafka.core.metadata.decision import ControllerContext, Refusal
 from rafka.core.metadata.features import (
     ENCRYPTION_FEATURE,
     LATE_0_1,
-    RELEASE,
+    RELEASE_0_2,
     RELEASE_FEATURE,
     STORE_FEATURE,
     TRANSACTION_FEATURE,
@@ -89,9 +89,11 @@ class Capability:
         """What gives it to a node."""
         if self.feature == ENCRYPTION_FEATURE:
             return "run Rafka with the settings for encryption on it"
+        # Two releases call themselves 0.1.0, so that number would not tell which one is needed.
+        version = release_text(max(self.release, RELEASE_0_2))
         if self.feature == STORE_FEATURE:
-            return f"run Rafka {release_text(RELEASE)} or later with {STORE_URL} on it"
-        return f"upgrade it to Rafka {release_text(RELEASE)} or later"
+            return f"run Rafka {version} or later with {STORE_URL} on it"
+        return f"upgrade it to Rafka {version} or later"
 
     def refusal(self, node_id: int) -> Refusal:
         """Return the error that names a node without it."""

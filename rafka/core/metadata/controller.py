@@ -31,6 +31,7 @@ from rafka.core.message import Message
 from rafka.core.metadata.api_versions import api_versions
 from rafka.core.metadata.bootstrap_records import boot_records, cluster_records, upgrade_records
 from rafka.core.metadata.decision import ControllerContext, ControllerResult
+from rafka.core.metadata.features import RELEASE
 from rafka.core.metadata.image import Image
 from rafka.core.metadata.nodes.heartbeats import Heartbeats
 from rafka.core.metadata.nodes.log_reports import LogReports
@@ -134,6 +135,8 @@ class Controller:
     """The credentials with which the data directory was formatted."""
     is_upgrading: bool = False
     """Whether an older release may have written this node's registration."""
+    created_by: int = RELEASE
+    """The release that created the data directory; see `NodeIdentity`."""
     heartbeats: Heartbeats = field(init=False)
     _balance_at: int | None = None
     _unclean_at: int | None = None
@@ -168,7 +171,7 @@ class Controller:
         """
         advertised = listeners or self.settings.advertised_listeners or self.settings.listeners
         records = boot_records(self.image, self.settings, self.entropy, self.directory, advertised)
-        way_back = self._way_back() if self.is_upgrading else []
+        way_back = self._way_back() if self.is_upgrading or self.created_by < RELEASE else []
         return Decision([*records, *way_back, *self._initial_users()], [])
 
     def found(self) -> Decision[Message]:
@@ -183,7 +186,7 @@ class Controller:
     def _way_back(self) -> list[Message]:
         from rafka.core.metadata.nodes.releases import leader_records
 
-        return leader_records(self.image, is_upgrading=self.is_upgrading)
+        return leader_records(self.image, is_upgrading=self.is_upgrading, created_by=self.created_by)
 
     def _initial_users(self) -> Sequence[Message]:
         if INITIAL_USERS not in self.settings.given:

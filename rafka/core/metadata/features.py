@@ -36,8 +36,12 @@ STREAMS_FEATURE: Final = "streams.version"
 COORDINATOR_LEVELS: Final = {TRANSACTION_FEATURE: 2, GROUP_FEATURE: 1, SHARE_FEATURE: 2, STREAMS_FEATURE: 1}
 """The highest level of each coordinator feature."""
 RELEASE_FEATURE: Final = "rafka.release"
-RELEASE: Final = 200
+RELEASE: Final = 300
 """This release, as major * 10000 + minor * 100 + patch; see `capabilities.py`."""
+RELEASE_MARKER: Final = b"%d\n" % RELEASE
+"""What this release writes into the file `.finalized`."""
+RELEASE_0_2: Final = 200
+"""The first release that has a journal, and whose upgrades are finalized."""
 FIRST_RELEASE: Final = 100
 LATE_0_1: Final = 101
 """The two releases that call themselves 0.1.0, and register no RELEASE_FEATURE. The second has transactions."""
@@ -90,10 +94,10 @@ def release_in(response: ApiVersionsResponse) -> int | None:
     return None if levels is None else levels[1]
 
 
-def is_unfinalized(response: ApiVersionsResponse) -> bool:
-    """Whether a node's cluster can still go back to a release before this one."""
+def is_unfinalized(response: ApiVersionsResponse, release: int = RELEASE) -> bool:
+    """Whether a node's cluster can still go back to a release before the given one."""
     levels = response.finalized_features
-    return any(one.name == RELEASE_FEATURE and one.max_version_level < RELEASE for one in levels)
+    return any(one.name == RELEASE_FEATURE and one.max_version_level < release for one in levels)
 
 
 def release_of(features: Mapping[str, Range]) -> int:
@@ -109,6 +113,11 @@ def release_text(release: int) -> str:
     """Return a level of RELEASE_FEATURE as a version, such as "0.2.0"."""
     release = FIRST_RELEASE if release == LATE_0_1 else release
     return f"{release // 10_000}.{release // 100 % 100}.{release % 100}"
+
+
+def release_in_marker(content: bytes) -> int:
+    """Return the release that wrote a data directory's file `.finalized`, which 0.2.0 left empty."""
+    return int(content) if content.strip().isdigit() else RELEASE_0_2
 
 
 def level_of_quorum(voters: Collection[int]) -> int:

@@ -24,6 +24,7 @@ from rafka.core.metadata.features import (
     ELR_FEATURE,
     KRAFT_FEATURE,
     METADATA_FEATURE,
+    RELEASE,
     RELEASE_FEATURE,
     SUPPORTED,
     Range,
@@ -32,7 +33,7 @@ from rafka.core.metadata.features import (
     unsupported_reason,
 )
 from rafka.core.metadata.image import BROKER
-from rafka.core.metadata.nodes.releases import release_record
+from rafka.core.metadata.nodes.releases import previous_release, release_record
 from rafka.core.metadata.nodes.upgrades import finalization_refusal
 from rafka.core.stored.clear_elr_record import ClearElrRecord
 from rafka.core.stored.config_record import ConfigRecord
@@ -143,7 +144,9 @@ def _records(update: FeatureUpdateKey, context: ControllerContext) -> list[Messa
     if name == KRAFT_FEATURE:
         return []
     if name == RELEASE_FEATURE:
-        return [release_record(level)]
+        # A program that finalizes 0.2.0 must not reopen the way back to it.
+        is_raised = level == RELEASE or 0 < previous_release(context.image) < level
+        return [release_record(level)] if is_raised else []
     now = context.image.features.get(name, 0)
     records: list[Message] = []
     if name == ELR_FEATURE and now == 0 and level > 0:

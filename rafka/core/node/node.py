@@ -40,6 +40,7 @@ from rafka.core.machine import Entropy, Outbox
 from rafka.core.metadata.api_versions import served_versions
 from rafka.core.metadata.configs.encryption import keyring_of
 from rafka.core.metadata.controller import Controller
+from rafka.core.metadata.features import RELEASE
 from rafka.core.metadata.image import Image
 from rafka.core.node.broker_client import BrokerClient
 from rafka.core.node.config.dynamic import DynamicConfig
@@ -94,7 +95,7 @@ class NodeIdentity:
     """A node's ids, from its data directory. data_dir: the path that DescribeLogDirs shows.
 
     allows_journal: versions that cannot replay a journal refuse the directory.
-    is_upgrading: an older release may have used the directory last, or may use it again.
+    is_upgrading: a release without a journal may have used the directory last, or may use it again.
     """
 
     node_id: int
@@ -103,6 +104,8 @@ class NodeIdentity:
     data_dir: str
     allows_journal: bool = False
     is_upgrading: bool = False
+    created_by: int = RELEASE
+    """The release that wrote the file `.finalized`. Nothing else tells a lone broker that it ran 0.2.0 before."""
 
 
 class Node:
@@ -248,6 +251,7 @@ class Node:
             partition_for,
             known.directory_id,
             is_upgrading=known.is_upgrading,
+            created_by=known.created_by,
         )
 
     # ---- the turn ----------------------------------------------------------------------------------

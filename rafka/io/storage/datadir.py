@@ -35,6 +35,7 @@ from collections.abc import Iterator, Mapping
 from rafka.core.config.properties import read_properties
 from rafka.core.errors import DISK_FULL, RafkaError
 from rafka.core.log.formats.journal import FINALIZED, JOURNAL
+from rafka.core.metadata.features import RELEASE, RELEASE_MARKER, release_in_marker
 from rafka.core.metadata.topics.names import CLUSTER_METADATA
 from rafka.core.shape import evolve, mutable, value
 from rafka.core.types import Uuid
@@ -85,15 +86,27 @@ class DataDir:
         mark_if_copied(self.path, f"{self.path}/{META}", self._lock)
 
     def is_upgrading(self) -> bool:
-        """Return whether an older release may need the directory. One without metadata is marked as this one's."""
+        """Return whether release 0.1.0 may need the directory. One without metadata is marked as this one's."""
         marker, metadata = f"{self.path}/{FINALIZED}", f"{self.path}/{CLUSTER_METADATA}-0"
         if os.path.exists(marker):
             return False
         if os.path.isdir(metadata) and any(name.endswith(".log") for name in os.listdir(metadata)):
             return True
-        with contextlib.suppress(OSError), open(marker, "wb"):  # if it is lost, the next start is an upgrade
+        with contextlib.suppress(OSError), open(marker, "wb", buffering=0) as file:
+            file.write(RELEASE_MARKER)  # if it is lost, the next start is an upgrade
+            os.fsync(file.fileno())
             _sync_names(self.path)
         return False
+
+    def created_by(self) -> int:
+        """Return the release that marked the directory as its own; this release if there is no mark."""
+        try:
+            with open(f"{self.path}/{FINALIZED}", "rb") as file:
+                content = file.read(16)
+        except OSError:
+            return RELEASE
+        # A full disk can leave the mark of a new directory empty.
+        return RELEASE if self.is_new else release_in_marker(content)
 
     def allow_journal(self) -> None:
         """Make the programs that cannot replay a journal refuse the directory, until `close`. Raises OSError."""

@@ -28,6 +28,7 @@ from rafka.core.effects import Effect, Fill
 from rafka.core.errors import RafkaError
 from rafka.core.events import Disconnected, Filled, Received
 from rafka.core.machine import Entropy
+from rafka.core.metadata.features import RELEASE
 from rafka.core.node.node import Node, NodeIdentity
 from rafka.core.recording.cipher import KEY_FILE_BYTES_MAX, KEY_SUFFIX, RecordingCipher
 from rafka.core.recording.digest import digests, effect_text
@@ -421,6 +422,7 @@ def broker_of(header: RecordingHeader, chance: Entropy) -> CheckedBroker:
         str(recorded["data_dir"]),
         bool(recorded.get("allows_journal")),
         bool(recorded.get("is_upgrading")),
+        int(recorded.get("created_by", RELEASE)),
     )
     # The release raised no features and measured no lag.
     held_back = {AUTO_UPGRADE: "false", LAG_INTERVAL: "0"} if header.source == RELEASED_SOURCE else {}

@@ -1,4 +1,4 @@
-"""The previous release's broker, as a machine of today's simulator.
+"""The broker of an earlier release, as a machine of today's simulator.
 
 Its source comes from the git history, and is imported under another package name. Only `core.types` is shared, so
 nothing of today's broker can stand in for it. Events and effects are copied into the classes of the same name.
@@ -25,116 +25,127 @@ from rafka.core.effects import Effect
 from rafka.core.errors import RafkaError
 from rafka.core.events import Event, Listed
 from rafka.core.machine import Entropy
+from rafka.core.metadata.features import LATE_0_1, RELEASE_0_2
 from rafka.core.node.node import NodeIdentity
 from rafka.core.node.quorum.config import QuorumConfig
 from rafka.core.types import MonoNs, Now
 
-COMMIT: Final = "cd8a2fb"
-PACKAGE: Final = f"rafka_{COMMIT}"
+COMMITS: Final = {LATE_0_1: "cd8a2fb", RELEASE_0_2: "56d6f019"}
+"""The commit of each release from which a simulated upgrade can begin."""
+_PREFIX: Final = "rafka_"
+"""A release is imported as the package with this prefix and its commit."""
 _OWN_MODULE: Final = re.compile(rb'(from |import_module\(f")rafka\b')
 
 
 def missing_history() -> str | None:
-    """Return why the previous release cannot be loaded; None if it can."""
+    """Return why an earlier release cannot be loaded; None if all can."""
     try:
-        _sources()
+        for commit in COMMITS.values():
+            _sources(commit)
     except RafkaError as error:
         return str(error)
     return None
 
 
 @cache
-def _sources() -> dict[str, bytes]:
+def _sources(commit: str) -> dict[str, bytes]:
     """Return the release's Python files, by their paths below the package. Raises RafkaError."""
     root = Path(rafka.__path__[0]).parent
-    words = ["git", "archive", f"{COMMIT}:rafka", "core", "net", "sim"]
+    words = ["git", "archive", f"{commit}:rafka", "core", "net", "sim"]
     try:
         archive = subprocess.run(words, cwd=root, capture_output=True, check=True).stdout  # noqa: S603 – constants
     except (OSError, subprocess.CalledProcessError) as error:
-        raise RafkaError(f"upgrades need git, and a clone of Rafka that has the commit {COMMIT}") from error
+        raise RafkaError(f"upgrades need git, and a clone of Rafka that has the commit {commit}") from error
     with tarfile.open(fileobj=BytesIO(archive)) as files:
         found = {one.name: files.extractfile(one) for one in files if one.name.endswith(".py")}
         return {"__init__.py": b""} | {name: file.read() for name, file in found.items() if file}
 
 
 class _ReleaseImporter(MetaPathFinder, Loader):
-    """Imports the modules of PACKAGE from `_sources`."""
+    """Imports the modules of one release from `_sources`."""
+
+    def __init__(self, commit: str) -> None:
+        self._commit = commit
+        self._package = _PREFIX + commit
 
     def find_spec(
         self, fullname: str, _path: Sequence[str] | None, _target: ModuleType | None = None
     ) -> ModuleSpec | None:
         package, *parts = fullname.split(".")
-        for file in (
-            ("/".join([*parts, "__init__.py"]), "/".join(parts) + ".py") if package == PACKAGE else ()
-        ):
-            if file in _sources():
+        if package != self._package:
+            return None
+        for file in ("/".join([*parts, "__init__.py"]), "/".join(parts) + ".py"):
+            if file in _sources(self._commit):
                 return ModuleSpec(fullname, self, origin=file, is_package=file.endswith("__init__.py"))
         return None
 
     def exec_module(self, module: ModuleType) -> None:
         assert module.__spec__ is not None
         file = str(module.__spec__.origin)
-        source = _OWN_MODULE.sub(rb"\1" + PACKAGE.encode(), _sources()[file])
-        exec(compile(source, f"{PACKAGE}/{file}", "exec"), vars(module))  # noqa: S102 – this project's own history
+        source = _OWN_MODULE.sub(rb"\1" + self._package.encode(), _sources(self._commit)[file])
+        exec(compile(source, f"{self._package}/{file}", "exec"), vars(module))  # noqa: S102 – this project's own history
 
 
 @cache
-def _released(module: str) -> Any:
-    """Return a module of the release."""
-    if PACKAGE not in sys.modules:
-        sys.meta_path.insert(0, _ReleaseImporter())
-        sys.modules[f"{PACKAGE}.core.types"] = types
-    return import_module(f"{PACKAGE}.{module}")
+def _released(commit: str, module: str) -> Any:
+    """Return a module of a release."""
+    package = _PREFIX + commit
+    if package not in sys.modules:
+        sys.meta_path.insert(0, _ReleaseImporter(commit))
+        sys.modules[f"{package}.core.types"] = types
+    return import_module(f"{package}.{module}")
 
 
-def _as_released(original: object, module: str) -> Any:
+def _as_released(commit: str, original: object, module: str) -> Any:
     """Return a copy in the release's class, without the fields that are newer."""
-    kind = getattr(_released(module), type(original).__name__)
+    kind = getattr(_released(commit, module), type(original).__name__)
     return kind(*[getattr(original, name) for name in kind.__match_args__])
 
 
-def _settings_of(settings: Settings, beyond: Collection[str]) -> Any:
+def _settings_of(commit: str, settings: Settings, beyond: Collection[str]) -> Any:
     """Return the settings that the release knows. beyond: those whose values are outside their valid ranges."""
-    known = _released("core.config.broker").BROKER_SETTINGS
+    known = _released(commit, "core.config.broker").BROKER_SETTINGS
     pairs = {name: text for name, text in settings.given.items() if name in known}
     valid = {name: text for name, text in pairs.items() if name not in beyond}
-    parsed = _released("core.config.settings").Settings.from_pairs(valid)
-    return _released("sim.world.broker").beyond_bounds(parsed, pairs)
+    parsed = _released(commit, "core.config.settings").Settings.from_pairs(valid)
+    return _released(commit, "sim.world.broker").beyond_bounds(parsed, pairs)
 
 
-def _quorum_of(settings: Any, identity: NodeIdentity, today: QuorumConfig) -> Any:
-    bootstrap, voters = _released("core.node.quorum.bootstrap"), _released("core.raft.voters")
+def _quorum_of(commit: str, settings: Any, identity: NodeIdentity, today: QuorumConfig) -> Any:
+    bootstrap, voters = _released(commit, "core.node.quorum.bootstrap"), _released(commit, "core.raft.voters")
     known = bootstrap.quorum_config_of(settings, identity.cluster_id, identity.node_id, identity.directory_id)
     first = [
         voters.Voter(
             voters.ReplicaKey(one.key.id, one.key.directory_id),
-            tuple(_as_released(endpoint, "core.raft.voters") for endpoint in one.endpoints),
+            tuple(_as_released(commit, endpoint, "core.raft.voters") for endpoint in one.endpoints),
         )
         for one in today.voters.voters.values()
     ]
-    return _released("core.shape").evolve(known, voters=voters.VoterSet(first))
+    return _released(commit, "core.shape").evolve(known, voters=voters.VoterSet(first))
 
 
 class ReleasedBroker:
-    """A broker of the release, with that release's checks of its invariants. core: its node."""
+    """A broker of an earlier release, with that release's checks of its invariants. core: its node."""
 
     def __init__(
         self,
+        release: int,
         settings: Settings,
         beyond: Collection[str],
         identity: NodeIdentity,
         entropy: Entropy,
         quorum: QuorumConfig | None,
     ) -> None:
-        own, assembly = _settings_of(settings, beyond), _released("net.assembly")
-        self.core = _released("core.node.node").Node(
+        commit = self._commit = COMMITS[release]
+        own, assembly = _settings_of(commit, settings, beyond), _released(commit, "net.assembly")
+        self.core = _released(commit, "core.node.node").Node(
             own,
-            _as_released(identity, "core.node.node"),
+            _as_released(commit, identity, "core.node.node"),
             entropy,
-            _released("net.compression").Compression(),
-            None if quorum is None else _quorum_of(own, identity, quorum),
+            _released(commit, "net.compression").Compression(),
+            None if quorum is None else _quorum_of(commit, own, identity, quorum),
         )
-        self._server = _released("sim.world.broker").CheckedBroker(
+        self._server = _released(commit, "sim.world.broker").CheckedBroker(
             self.core,
             assembly.protocol_of(self.core.served),
             assembly.limits_of(own),
@@ -143,9 +154,9 @@ class ReleasedBroker:
 
     def handle(self, event: Event, now: Now) -> None:
         """Handle one event."""
-        copy = _as_released(event, "core.events")
+        copy = _as_released(self._commit, event, "core.events")
         if isinstance(event, Listed):
-            copy.entries = [_as_released(entry, "core.events") for entry in event.entries]
+            copy.entries = [_as_released(self._commit, entry, "core.events") for entry in event.entries]
         self._server.handle(copy, now)
 
     def tick(self, now: Now) -> None:

@@ -1,8 +1,8 @@
 """An operator who upgrades and rolls back in the middle of faults, and the oracle of the way back.
 
-All nodes begin with the previous release. The operator installs a version on one host after the other, and stops or
-kills its broker; a fault may restart it first. The operator often turns round half-way, tries to finalize too early,
-and in some runs finalizes for good.
+All nodes begin with the same earlier release, 0.1.0 or 0.2.0. The operator installs a version on one host after the
+other, and stops or kills its broker; a fault may restart it first. The operator often turns round half-way, tries to
+finalize too early, and in some runs finalizes for good.
 """
 
 from collections.abc import Callable
@@ -10,7 +10,13 @@ from typing import Final
 
 from rafka.core.api.update_features_request import FeatureUpdateKey, UpdateFeaturesRequest
 from rafka.core.log.formats.journal import FINALIZED, JOURNAL
-from rafka.core.metadata.features import LATE_0_1, RELEASE, RELEASE_FEATURE
+from rafka.core.metadata.features import (
+    RELEASE,
+    RELEASE_0_2,
+    RELEASE_FEATURE,
+    release_in_marker,
+    release_text,
+)
 from rafka.core.metadata.nodes.releases import previous_release
 from rafka.core.node.node import Node, NodeIdentity
 from rafka.core.shape import evolve
@@ -20,6 +26,7 @@ from rafka.sim.clients.scripted_client import Wait, WorkloadScript, WorkloadSubs
 from rafka.sim.oracles.ledger import Ledger, Violation
 from rafka.sim.random_streams import RandomStream
 from rafka.sim.runs.single_node import SETTLE_MS
+from rafka.sim.world.disk import Inode
 from rafka.sim.world.host import Host
 from rafka.sim.world.process import MS
 
@@ -40,8 +47,10 @@ def is_serving(host: Host) -> bool:
 class Rollout:
     """The operator of one run. upgraded: the hosts on which the new version is installed."""
 
-    def __init__(self, nemesis: Nemesis, ledger: Ledger, chance: RandomStream) -> None:
+    def __init__(self, nemesis: Nemesis, ledger: Ledger, chance: RandomStream, previous: int) -> None:
         self.upgraded: set[Host] = set()
+        self._previous = previous
+        """The release with which all nodes begin."""
         self._nemesis, self._world, self._ledger, self._chance = nemesis, nemesis.world, ledger, chance
         self._clients = RoutedClients(self._world, chance.fork("clients"))
         self._ever_upgraded: set[Host] = set()
@@ -50,26 +59,38 @@ class Rollout:
         self._may_be_final = False
         """Whether the operator has asked to finalize a complete upgrade."""
         self._is_final = False
+        if previous >= RELEASE_0_2:  # its driver, which the simulator does not run, marks a new directory
+            for host in self._world.hosts:
+                host.disk.plant(FINALIZED, Inode())
 
     def identity_of(self, host: Host, identity: NodeIdentity) -> NodeIdentity:
         """Return a starting node's identity as `rafka run` finds it."""
         self.check()
         self._ledger.count(f"starts of the {'new' if host in self.upgraded else 'previous'} release")
-        is_marked = FINALIZED in host.disk.files
-        return evolve(
-            identity, allows_journal=identity.allows_journal and is_marked, is_upgrading=not is_marked
-        )
+        marker = host.disk.files.get(FINALIZED)
+        if marker is None:
+            return evolve(identity, allows_journal=False, is_upgrading=True)
+        return evolve(identity, created_by=release_in_marker(bytes(marker.data)))
 
     def check(self) -> None:
         """Check that the way back is open until the operator closes it."""
         for host in () if self._may_be_final else self._world.hosts:
-            for name in (FINALIZED, JOURNAL):
-                if name in host.disk.files:
-                    raise Violation("UP1", f"{host.name} has {name} before the upgrade is finalized")
+            self._check_journal(host)
             node = self._new_node(host)
-            if node is not None and previous_release(node.image) != LATE_0_1:
+            if node is not None and previous_release(node.image) != self._previous:
                 raise Violation("UP1", f"{host.name} knows no way back before the upgrade is finalized")
             self._ledger.count("UP1")
+
+    def _check_journal(self, host: Host) -> None:
+        """Release 0.1.0 cannot replay a journal. After 0.2.0, an upgrade must not switch the journal off."""
+        if self._previous >= RELEASE_0_2:
+            if FINALIZED not in host.disk.files:
+                raise Violation("UP4", f"{host.name} has lost {FINALIZED}, and with it the journal")
+            self._ledger.count("UP4")
+            return
+        for name in (FINALIZED, JOURNAL):
+            if name in host.disk.files:
+                raise Violation("UP1", f"{host.name} has {name} before the upgrade is finalized")
 
     def _new_node(self, host: Host) -> Node | None:
         node = getattr(host.process and host.process.machine, "core", None)
@@ -130,7 +151,7 @@ class Rollout:
         while not (yield from _is_finalized(route)):
             yield Wait(5 * RETRY_MS)
         self._is_final = True
-        self._ledger.count("upgrades finalized")
+        self._ledger.count(f"upgrades from {release_text(self._previous)} finalized")
 
     def _finalize_early(self, _name: str, route: BrokerRoute, _chance: RandomStream) -> WorkloadScript:
         """Ask for the check alone: the request may be delayed until all nodes are upgraded."""
@@ -154,16 +175,20 @@ class Rollout:
         await_health()
         self.check()
         if not is_forward:
-            self._ledger.count("upgrades rolled back")
+            self._ledger.count(f"upgrades from {release_text(self._previous)} rolled back")
             return
         if not self._may_be_final:
             self._finalize()
         until = self._world.time_ns + SETTLE_MS * MS
-        while not (self._is_final and all(FINALIZED in host.disk.files for host in hosts)):
+        while not (self._is_final and all(map(self._knows_no_way_back, hosts))):
             if self._world.time_ns > until:
                 raise Violation("UP3", "a complete upgrade is not finalized on every node")
             self._world.pass_time(RETRY_MS)
         self._ledger.count("UP3")
+
+    def _knows_no_way_back(self, host: Host) -> bool:
+        node = self._new_node(host)
+        return node is not None and not previous_release(node.image) and FINALIZED in host.disk.files
 
 
 def _is_finalized(route: BrokerRoute, *, validate_only: bool = False) -> WorkloadSubscript:

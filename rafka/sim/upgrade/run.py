@@ -1,15 +1,17 @@
-"""Simulated runs in which the nodes change between the previous release and this one: see `rollout.py`.
+"""Simulated runs in which the nodes change between an earlier release and this one: see `rollout.py`.
 
 A lone broker has all oracles of its kind of run. Those of a cluster look into today's nodes, so a mixed cluster is
 judged from outside: by what its clients are told, by its metadata, and by the replicas on its disks.
 """
 
 from collections.abc import Iterator
+from functools import cached_property
 from typing import Any
 
 from rafka.core.config.settings import Settings
 from rafka.core.coordinator.group.partitioner import OFFSETS_TOPIC, partition_for
 from rafka.core.machine import Entropy
+from rafka.core.metadata.features import RELEASE_0_2
 from rafka.core.node.node import Node, NodeIdentity
 from rafka.core.node.quorum.config import QuorumConfig
 from rafka.core.types import Now, Uuid
@@ -20,7 +22,7 @@ from rafka.sim.oracles.node_probe import key_of
 from rafka.sim.runs.cluster import ReplicatedRun
 from rafka.sim.runs.multi_host import STEP_MS
 from rafka.sim.runs.single_node import SETTLE_MS, Run
-from rafka.sim.upgrade.release import ReleasedBroker
+from rafka.sim.upgrade.release import COMMITS, ReleasedBroker
 from rafka.sim.upgrade.rollout import Rollout, is_serving
 from rafka.sim.world.broker import IDENTITY, CheckedBroker, beyond_bounds, with_journal
 from rafka.sim.world.cluster import CLUSTER, PORT
@@ -32,6 +34,11 @@ class _TwoReleases(Run):
     """What both kinds of run add to their base."""
 
     _rollout: Rollout | None = None
+
+    @cached_property
+    def _previous(self) -> int:
+        """The release with which all nodes begin."""
+        return self.chance.fork("release").one_of(*COMMITS)
 
     def _either(self, settings: Settings, identity: NodeIdentity, quorum: QuorumConfig | None) -> Boot:
         """Return the boot function of the version that is installed on a node's host."""
@@ -46,13 +53,13 @@ class _TwoReleases(Run):
                     peers = peers_of(settings, own.node_id, entropy)
                     return CheckedBroker(node, protocol_of(node.served), limits_of(settings), peers)
             beyond = {*self.knobs.beyond(), "replica.fetch.max.bytes"}
-            return ReleasedBroker(settings, beyond, own, entropy, quorum)
+            return ReleasedBroker(self._previous, settings, beyond, own, entropy, quorum)
 
         return boot
 
     def _begin_rollout(self) -> None:
         self.shared.is_current = False
-        self._rollout = Rollout(self.nemesis, self.ledger, self.chance.fork("rollout"))
+        self._rollout = Rollout(self.nemesis, self.ledger, self.chance.fork("rollout"), self._previous)
         self._rollout.begin()
 
     def _end_rollout(self) -> None:
@@ -137,7 +144,9 @@ class ClusterUpgradeRun(_TwoReleases, ReplicatedRun):
         shared.await_convergence = self._await_convergence
         shared.has_former_leader = self._has_former_leader
         shared.has_former_coordinator = self._has_former_coordinator
-        if self.keyed is not None:  # with the previous release, replicas can miss expired tombstones
+        if (
+            self.keyed is not None and self._previous < RELEASE_0_2
+        ):  # with 0.1.0, replicas can miss expired tombstones
             self.keyed.delete_retention_ms = 86_400_000
         self._await_health()
         Run._begin(self)  # noqa: SLF001 – without the oracles of the base

@@ -1,4 +1,4 @@
-"""Upgrades from the previous release, and rollbacks to it: see `rollout.py`."""
+"""Upgrades from an earlier release, and rollbacks to it: see `rollout.py`."""
 
 from typing import Any, Final
 
@@ -7,10 +7,10 @@ from rafka.sim.knobs import Knob
 from rafka.sim.workloads.interface import Simulation, Workload
 
 UPGRADES: Final = Knob(
-    "upgrades", "Whether the nodes change between the previous release and this one.", default=False
+    "upgrades", "Whether the nodes change between an earlier release and this one.", default=False
 )
 FAULTS: Final = swarm("net", "proc", "client", "loss", "part", "node", without=("node.blank",))
-"""Disks and clocks are sound: the bugs that the previous release has with them cannot be mended any more."""
+"""Disks and clocks are sound: the bugs that earlier releases have with them cannot be mended any more."""
 
 
 def _upgrade_run(seed: int, profile: Profile, *arguments: Any) -> Simulation:
@@ -33,6 +33,7 @@ WORKLOAD: Final = Workload(
         "UP1": "Until an upgrade is finalized, the previous release can open every data directory",
         "UP2": "An upgrade is not finalized while a node has the previous release",
         "UP3": "A complete upgrade can be finalized, and every node hears of it",
+        "UP4": "An upgrade from a release with a journal leaves the journal on",
     },
     run=_upgrade_run,
     unavailable=_missing_history,

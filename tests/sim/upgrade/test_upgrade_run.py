@@ -1,4 +1,4 @@
-"""The previous release and this one replace each other under faults."""
+"""An earlier release and this one replace each other under faults."""
 
 import pytest
 
@@ -6,26 +6,34 @@ from rafka.sim.profile import PROFILES, ProfileError, with_nodes
 from rafka.sim.run import run
 from rafka.sim.runs.campaign import Job
 from rafka.sim.upgrade import release
+from tests.releases import SECOND, THIRD, needs_commits
 from tests.sim.seed_search import run_until_checked
 
 BOTH = ("starts of the new release", "starts of the previous release", "acknowledged", "UP1")
+needs_history = needs_commits(SECOND, THIRD)
 
 
+@needs_history
 @pytest.mark.parametrize("nodes", [1, 3])
-@pytest.mark.parametrize("end", ["upgrades rolled back", "upgrades finalized"])
-def test_nothing_is_lost_on_the_way_forwards_or_back(nodes, end):
-    assert run_until_checked(with_nodes(PROFILES["upgrade"], nodes), (*BOTH, end), 2500)
+@pytest.mark.parametrize("previous", ["0.1.0", "0.2.0"])
+@pytest.mark.parametrize("end", ["rolled back", "finalized"])
+def test_nothing_is_lost_on_the_way_forwards_or_back(nodes, previous, end):
+    checks = (*BOTH, f"upgrades from {previous} {end}")
+    assert run_until_checked(with_nodes(PROFILES["upgrade"], nodes), checks, 2500, range(1, 31))
 
 
+@needs_history
 def test_a_run_is_the_same_again():
     first, second = (run(4, PROFILES["upgrade"], time_ms=1500) for _ in range(2))
     assert (first.violation, first.trace_hash) == ("", second.trace_hash)
 
 
-def test_the_released_broker_runs_none_of_today_s_logic():
-    node = release._released("core.node.node")
-    assert node.Controller.__module__ == f"{release.PACKAGE}.core.metadata.controller"
-    assert not hasattr(node, "Journal")
+@needs_history
+@pytest.mark.parametrize("commit", release.COMMITS.values())
+def test_the_released_broker_runs_none_of_today_s_logic(commit):
+    node = release._released(commit, "core.node.node")
+    assert node.Controller.__module__ == f"rafka_{commit}.core.metadata.controller"
+    assert "created_by" not in node.NodeIdentity.__match_args__
 
 
 def test_without_the_history_the_profile_is_refused_and_left_out_of_all(monkeypatch, tmp_path):

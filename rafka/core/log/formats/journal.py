@@ -16,7 +16,10 @@ from rafka.core.types import Buffer, File
 
 JOURNAL: Final = File("journal")
 FINALIZED: Final = File(".finalized")
-"""The empty file that allows a journal: no release that could not replay one will open this data directory."""
+"""The file that allows a journal: no release that could not replay one will open this data directory.
+
+It holds the number of the release that wrote it, such as 300. Release 0.2.0 left it empty.
+"""
 ID_BYTES: Final = 8
 FRAME: Final = Struct(">8sII")
 ENTRY: Final = Struct(">qIH")

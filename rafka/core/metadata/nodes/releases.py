@@ -9,7 +9,7 @@ from collections.abc import Iterator, Mapping
 from typing import Final
 
 from rafka.core.message import Message
-from rafka.core.metadata.features import RELEASE, RELEASE_FEATURE, Range, release_of
+from rafka.core.metadata.features import RELEASE, RELEASE_0_2, RELEASE_FEATURE, Range, release_of
 from rafka.core.metadata.image import Image
 from rafka.core.metadata.opaque_records import config_key
 from rafka.core.stored.config_record import ConfigRecord
@@ -45,16 +45,31 @@ def previous_release(image: Image) -> int:
     return level if level < RELEASE else 0
 
 
+def allows_journal(previous: int) -> bool:
+    """Whether brokers may use the journal while the cluster can go back to this release; 0: to none."""
+    return not 0 < previous < RELEASE_0_2
+
+
 def is_left_behind(features: Mapping[str, Range], image: Image) -> bool:
     """Whether a node with these features runs a Rafka from before a finalized upgrade."""
-    return 0 < release_of(features) < RELEASE <= release_level(image)
-
-
-def leader_records(image: Image, *, is_upgrading: bool) -> list[Message]:
-    """Return the record by which a new active controller keeps the way back to older nodes open, if it is needed."""
     level = release_level(image)
+    return level >= RELEASE_0_2 and 0 < release_of(features) < level
+
+
+def leader_records(image: Image, *, is_upgrading: bool, created_by: int) -> list[Message]:
+    """Return the record by which a new active controller keeps the way back to older nodes open, if it is needed.
+
+    `is_upgrading` and `created_by` describe the controller's data directory, as in `NodeIdentity`.
+    """
+    level = release_level(image)
+    if level >= RELEASE_0_2:
+        return []  # the cluster may have journals, so a node of 0.1.0 must not lower the level
     oldest = _oldest(image, with_own_broker=is_upgrading and not level)
-    return [release_record(oldest)] if level != oldest < RELEASE and level < RELEASE else []
+    if not level:
+        oldest = min(oldest, created_by)  # a lone broker's registration names no release
+    elif oldest >= RELEASE_0_2:
+        return []  # only finalizing closes the way back to 0.1.0
+    return [release_record(oldest)] if level != oldest < RELEASE else []
 
 
 def _oldest(image: Image, *, with_own_broker: bool) -> int:

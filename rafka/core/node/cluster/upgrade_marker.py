@@ -1,6 +1,6 @@
-"""Keeps the file `.finalized` in the data directory exactly while the cluster has no previous release.
+"""Keeps the file `.finalized` in the data directory exactly while the cluster cannot go back to 0.1.0.
 
-A start must decide about the journal, which older releases cannot replay, before it has read any metadata. It uses a
+A start must decide about the journal, which 0.1.0 cannot replay, before it has read any metadata. It uses a
 journal only beside that file.
 """
 
@@ -8,8 +8,8 @@ from rafka.core.effects import SyncDir, Unlink, Write
 from rafka.core.errors import StorageError
 from rafka.core.log.directory import ROOT, ensure, entries_of
 from rafka.core.log.formats.journal import FINALIZED
-from rafka.core.metadata.features import release_text
-from rafka.core.metadata.nodes.releases import previous_release
+from rafka.core.metadata.features import RELEASE_MARKER, release_text
+from rafka.core.metadata.nodes.releases import allows_journal, previous_release
 from rafka.core.node.context import NodeContext
 from rafka.core.script import Script, run
 from rafka.core.types import MonoNs, Now
@@ -50,8 +50,9 @@ class UpgradeMarker:
     def _mark(self, previous: int) -> Script[bool]:
         try:
             is_there = any(entry.name == FINALIZED for entry in (yield from entries_of(ROOT)) or ())
-            if is_there == bool(previous):
-                ensure((yield Unlink(FINALIZED) if previous else Write(FINALIZED, 0, [b""])))
+            is_wanted = allows_journal(previous)
+            if is_there != is_wanted:
+                ensure((yield Write(FINALIZED, 0, [RELEASE_MARKER]) if is_wanted else Unlink(FINALIZED)))
             ensure((yield SyncDir(ROOT)))
         except StorageError as error:
             self.out.note("warning", "upgrade not noted", reason=str(error))

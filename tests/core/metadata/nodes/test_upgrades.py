@@ -34,11 +34,14 @@ def new_format(monkeypatch):
         monkeypatch.setattr(module, "CAPABILITIES", (*CAPABILITIES, NEW_FORMAT))
 
 
+OLD_NODES = NODES | {"56d6f019": {**ADVERTISED_FEATURES, RELEASE_FEATURE: (0, 200)}}
+
+
 def mixed(old="cd8a2fb"):
     """Return a cluster whose new controller has taken over from controller 7."""
     cluster = Cluster([1])
     cluster.topic("t", [1])
-    add_controller(cluster, 7, NODES[old])
+    add_controller(cluster, 7, OLD_NODES[old])
     cluster.commit(cluster.controller.upgrade(is_sole=False))
     return cluster
 
@@ -58,7 +61,9 @@ def described(cluster):
     return cluster.ask(DescribeUpgradeRequest())
 
 
-@pytest.mark.parametrize(("old", "release"), [("d79be88", 100), ("cd8a2fb", 101), ("Kafka 4.4", 0)])
+@pytest.mark.parametrize(
+    ("old", "release"), [("d79be88", 100), ("cd8a2fb", 101), ("56d6f019", 200), ("Kafka 4.4", 0)]
+)
 def test_the_previous_release_outlasts_its_last_node_and_the_next_leader(old, release):
     assert {one.node_id: one.release for one in described(mixed(old)).nodes}[7] == release
     cluster = upgraded(old)
@@ -131,7 +136,7 @@ def test_finalize_needs_every_node_and_this_level():
     cluster = mixed()
     assert finalize(cluster).endswith("Node 7 runs Rafka 0.1.0: upgrade it, or unregister it.")
     add_controller(cluster, 7, ADVERTISED_FEATURES)
-    assert "can only be raised to 200" in finalize(cluster, 101)
+    assert "can only be raised to 200 or 300" in finalize(cluster, 101)
     cluster.controller.voters = (7, 8, cluster.image.node_id)
     assert "Controller 8 has not registered" in finalize(cluster)
     assert described(cluster).previous_release == 101
@@ -157,6 +162,47 @@ def test_a_lone_broker_has_a_previous_release_if_its_directory_says_so():
     assert (described(world).previous_release, world.controller.boot(NOW).records) == (101, [])
     assert finalize(world) is None
     assert (described(world).previous_release, world.controller.boot(NOW).records) == (0, [])
+
+
+def test_a_lone_broker_can_go_back_to_the_release_that_created_its_directory():
+    world = World()
+    world.controller.created_by = 200
+    world.commit(world.controller.boot(NOW))
+    assert (described(world).previous_release, described(world).withheld) == (200, ["new formats"])
+    assert finalize(world) is None
+    assert (described(world).previous_release, world.controller.boot(NOW).records) == (0, [])
+
+
+def test_an_upgrade_from_0_2_withholds_nothing_that_it_had():
+    cluster = upgraded("56d6f019")
+    assert described(cluster).withheld == ["new formats"]
+    assert capabilities.compares_logs(cluster.image)
+    assert not is_unfinalized(cluster.ask(versions_request()), 200)
+    assert switch(cluster, "bounds") is None
+    assert described(cluster).obstacles == []
+
+
+def test_an_upgrade_from_0_2_does_not_reopen_the_way_back_to_0_1():
+    cluster = upgraded("56d6f019")
+    assert register(cluster, 2, NODES["cd8a2fb"]) == ErrorCode.UNSUPPORTED_VERSION
+    assert register(cluster, 3, OLD_NODES["56d6f019"]) == 0
+    add_controller(cluster, 7, NODES["cd8a2fb"])
+    assert cluster.controller.upgrade(is_sole=False).records == []
+
+
+def test_a_second_upgrade_does_not_finalize_the_first():
+    cluster = mixed()
+    add_controller(cluster, 7, OLD_NODES["56d6f019"])
+    assert cluster.controller.upgrade(is_sole=False).records == []
+    assert described(cluster).previous_release == 101
+
+
+def test_a_program_that_finalizes_0_2_still_works_and_never_lowers_the_level():
+    cluster = upgraded()
+    assert (finalize(cluster, 200), described(cluster).previous_release) == (None, 200)
+    assert finalize(cluster) is None
+    assert register(cluster, 2, OLD_NODES["56d6f019"]) == ErrorCode.UNSUPPORTED_VERSION
+    assert (finalize(cluster, 200), described(cluster).previous_release) == (None, 0)
 
 
 def test_a_level_that_is_no_number_counts_as_none():

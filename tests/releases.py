@@ -1,0 +1,57 @@
+"""The released versions, whose sources tests take from the git history."""
+
+import os
+import subprocess
+import sys
+from contextlib import suppress
+from functools import cache
+from pathlib import Path
+from tempfile import mkdtemp
+
+import pytest
+
+ROOT = Path(__file__).parents[1]
+FIRST, SECOND, THIRD = "d79be88", "cd8a2fb", "56d6f019"
+"""The commits of the two releases that call themselves 0.1.0, and of 0.2.0."""
+RELEASES = (FIRST, SECOND, THIRD)
+
+
+@cache
+def has_commit(commit):
+    """Whether git is installed and the checkout has a commit."""
+    words = ["git", "cat-file", "-e", f"{commit}^{{commit}}"]
+    try:
+        return subprocess.run(words, cwd=ROOT, capture_output=True, check=False).returncode == 0
+    except FileNotFoundError:
+        return False
+
+
+def _skip_reason(commits):
+    return (
+        f"needs {' and '.join(commits)} from the git history, which a shallow clone or a source archive lacks"
+    )
+
+
+def needs_commits(*commits):
+    """Return the mark of a test that reads these commits."""
+    return pytest.mark.skipif(not all(map(has_commit, commits)), reason=_skip_reason(commits))
+
+
+def require_commit(commit):
+    """Skip the running test unless the checkout has a commit."""
+    if not has_commit(commit):
+        pytest.skip(_skip_reason([commit]))
+
+
+def source_of(release, base):
+    """Return the directory of a released source, or skip the test. The workers of a run share the directory."""
+    require_commit(release)
+    directory = (base.parent if "PYTEST_XDIST_WORKER" in os.environ else base) / f"released-{release}"
+    if not directory.exists():
+        archive = subprocess.check_output(["git", "archive", release, "rafka"], cwd=ROOT)
+        unpacked = Path(mkdtemp(dir=base))
+        subprocess.run(["tar", "-x"], input=archive, cwd=unpacked, check=True)
+        subprocess.run([sys.executable, "-m", "compileall", "-q", unpacked], check=True)
+        with suppress(OSError):  # another worker was faster
+            unpacked.rename(directory)
+    return directory
