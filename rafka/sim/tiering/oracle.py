@@ -26,6 +26,8 @@ from rafka.sim.world.world import World
 ABORTED: Final = b"aborted"
 """The beginning of the values in transactions that their producer aborts."""
 KEPT, TRIMMED, UNCLEAN, BRIEF = "ti-kept", "ti-trimmed", "ti-unclean", "ti-brief"
+QUIET: Final = "ti-quiet"
+"""A topic that usually has no records when its tiering is switched on."""
 LOCAL_SEGMENTS_MAX: Final = 3
 
 

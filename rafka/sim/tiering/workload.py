@@ -34,7 +34,7 @@ from rafka.sim.oracles.ledger import Violation
 from rafka.sim.random_streams import RandomStream
 from rafka.sim.receipts.workload import moves
 from rafka.sim.tiering.forks import ForkOracle, SimFork
-from rafka.sim.tiering.oracle import ABORTED, BRIEF, KEPT, TRIMMED, UNCLEAN, TieringOracle
+from rafka.sim.tiering.oracle import ABORTED, BRIEF, KEPT, QUIET, TRIMMED, UNCLEAN, TieringOracle
 from rafka.sim.tiering.requests import creation, deletion, listed, send, trimmed
 from rafka.sim.transactions.workload import BROKER_SETTINGS as TRANSACTION_SETTINGS
 from rafka.sim.workloads.interface import Workload, WorkloadClients
@@ -71,6 +71,7 @@ _TOPICS: Final = {
     UNCLEAN: _TIERED | {"unclean.leader.election.enable": "true", "min.insync.replicas": "1"},
     BRIEF: _TIERED,
 }
+_QUIET_SETTINGS: Final = {QUIET: _TIERED | {tiering.IS_TIERED: "false"}}
 _FUTURE_MS: Final = 1 << 42
 """The records of KEPT never grow old, so only closed segments are uploaded. The others' are old at once."""
 _PATIENCE_NS: Final = 50_000 * MS
@@ -84,7 +85,7 @@ _EMPTY_FETCHES_MAX: Final = 5
 
 
 class TieringClients(WorkloadClients):
-    """The clients of four topics with one partition each, and of their forks."""
+    """The clients of five topics with one partition each, and of their forks."""
 
     def __init__(self, world: World, shared: SharedState, chance: RandomStream) -> None:
         self._world = world
@@ -106,6 +107,7 @@ class TieringClients(WorkloadClients):
         knobs = self._shared.knobs
         scripts: dict[str, RoutedScript] = {"ti-operator": self._operate, "ti-repeater": self._repeat}
         scripts["ti-forker"] = self._fork
+        scripts["ti-emptier"] = self._tier_empty_log
         scripts |= {f"ti-reader-{number}": self._read for number in range(_READERS)}
         scripts |= {f"ti-producer-{number}": self._produce for number in range(knobs[TIERED_WRITERS])}
         if not knobs.flush_os:  # otherwise a coordinator may grant an epoch twice
@@ -120,6 +122,9 @@ class TieringClients(WorkloadClients):
         """Create the topics, and move some records to the store, so that faults meet reads of it from the start."""
         while not (yield from route.to_leader(BRIEF, 0)):
             yield from route.ask(creation(_TOPICS, *_TOPICS))
+        while not (yield from route.to_leader(QUIET, 0)):
+            yield from route.ask(creation(_QUIET_SETTINGS, QUIET))
+        yield from self._empty_quiet_topic(name, route, chance)
         while not (yield from route.to_coordinator(KEPT, 1)):
             yield Wait(RETRY_MS)
         for _ in range(3):
@@ -374,7 +379,9 @@ class TieringClients(WorkloadClients):
         while not self._shared.is_over:
             yield Wait(100 + chance.below(700))
             if chance.happens(0.3):
-                yield from route.ask(chance.one_of(deletion(BRIEF), _switch("false"), _switch("true")))
+                yield from route.ask(
+                    chance.one_of(deletion(BRIEF), _switch(BRIEF, "false"), _switch(BRIEF, "true"))
+                )
                 yield from route.ask(creation(_TOPICS, BRIEF))
             elif (
                 chance.happens(0.3)
@@ -386,8 +393,26 @@ class TieringClients(WorkloadClients):
                 self._oracle.deleted_below = max(self._oracle.deleted_below, start)
             elif knobs.nodes > 1 and not self._shared.rest_ms:
                 nodes = sorted(range(1, knobs.nodes + 1), key=lambda _: chance.draw())[: knobs.replicas]
-                for request in moves(chance.one_of(KEPT, REMOTE_EXTENTS, *_TOPICS), nodes):
+                for request in moves(chance.one_of(KEPT, REMOTE_EXTENTS, QUIET, *_TOPICS), nodes):
                     yield from route.ask(request)
+
+    def _tier_empty_log(self, name: str, route: BrokerRoute, chance: RandomStream) -> WorkloadScript:
+        """Switch tiering on after all records were deleted, so that a new list meets a log without segments."""
+        while not self._shared.is_over:
+            yield Wait(250 + chance.below(200) + self._shared.rest_ms)  # retention removes the last segment
+            yield from route.ask(_switch(QUIET, "true"))
+            yield Wait(chance.below(700))
+            if chance.happens(0.5):
+                yield from self._empty_quiet_topic(name, route, chance)
+            yield from route.ask(_switch(QUIET, "false"))
+            if chance.happens(0.5):
+                yield from self._empty_quiet_topic(name, route, chance)
+
+    def _empty_quiet_topic(self, name: str, route: BrokerRoute, chance: RandomStream) -> WorkloadSubscript:
+        """Write a batch, and delete all records."""
+        if (yield from route.to_leader(QUIET, 0)):
+            yield from self._append(route, QUIET, self._records(name, QUIET, chance))
+            yield from trimmed(route, QUIET, LATEST)
 
 
 def _forking(name: str, parent: str) -> CreateTopicsRequest:
@@ -397,10 +422,10 @@ def _forking(name: str, parent: str) -> CreateTopicsRequest:
     return CreateTopicsRequest(topics=[topic], timeout_ms=500)
 
 
-def _switch(state: str) -> IncrementalAlterConfigsRequest:
+def _switch(topic: str, state: str) -> IncrementalAlterConfigsRequest:
     change = AlterableConfig(name=tiering.IS_TIERED, value=state)
     return IncrementalAlterConfigsRequest(
-        resources=[AlterConfigsResource(resource_type=TOPIC, resource_name=BRIEF, configs=[change])]
+        resources=[AlterConfigsResource(resource_type=TOPIC, resource_name=topic, configs=[change])]
     )
 
 

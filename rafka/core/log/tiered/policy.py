@@ -70,7 +70,8 @@ def open_bytes(log: LogState) -> int:
 
 def bytes_from(log: LogState, extents: Extents, end: int) -> int:
     """Return the size of the local batches that the store lacks. end: that of the list."""
-    if end >= log.log_end_offset:
+    # A new list ends at 0, also if the log has lost all its records and has no segment left.
+    if max(end, log.log_start_offset) >= log.log_end_offset:
         return 0
     segments = log.segments[max(log.segment_index(end), 0) :]
     size_bytes = sum(one.size_bytes for one in segments)

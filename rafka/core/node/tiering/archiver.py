@@ -140,6 +140,9 @@ class Archiver:
     def upload(self, offset: int, now: Now) -> int:
         """Upload the stable records below an offset without waiting for their segments; return where they end."""
         offset = min(offset, self.partition.last_stable_offset)
+        if len(self.extents) and offset <= self.partition.log.log_start_offset:
+            # After an unclean election the local files can begin behind the list. No upload fills that gap.
+            offset = min(offset, self.end_offset)
         self._wanted_end = max(self._wanted_end, offset)
         self.advance(now)
         return offset

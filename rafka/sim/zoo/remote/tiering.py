@@ -10,6 +10,7 @@ from rafka.core.events import Loaded
 from rafka.core.log.formats.txn_index import AbortIndex
 from rafka.core.log.log import Log
 from rafka.core.log.state import NEVER, LogState
+from rafka.core.log.tiered import policy
 from rafka.core.machine import bind
 from rafka.core.node.tiering.archiver import Archiver
 from rafka.core.node.tiering.chunks import ChunkCache
@@ -188,3 +189,14 @@ def _keeps_all_for_forks(plant: Plant) -> None:
         return right or (found.topic_id, found.partition) in shard._heirs
 
     plant.replace_result(ExtentShard, "is_named", is_named)
+
+
+@bug("TS14", "here", "a new list takes the first segment of a log that has none", "crash")
+def _expects_a_segment(plant: Plant) -> None:
+    def bytes_from(original: Any, log: LogState, extents: Any, end: int) -> Any:
+        if end < log.log_end_offset and not log.segments:
+            plant.hit()
+            return log.segments[0].size_bytes
+        return original(log, extents, end)
+
+    plant.patch(policy, "bytes_from", bytes_from)
