@@ -11,6 +11,13 @@ ROOT = Path(__file__).parents[1]
 Modules = Mapping[str, ast.Module]
 """Syntax trees by dotted module name."""
 
+_CHILD_FIELDS = {
+    kind: [field for field in kind._fields if field not in ("ctx", "id", "attr", "type_comment")]
+    for kind in vars(ast).values()
+    if isinstance(kind, type) and issubclass(kind, ast.AST)
+} | {ast.Constant: []}
+"""The fields that a walk follows. Leaving out the most common ones that hold no nodes of interest makes it faster."""
+
 
 def module_name(path: Path) -> str:
     return ".".join(path.relative_to(ROOT).with_suffix("").parts).removesuffix(".__init__")
@@ -34,15 +41,18 @@ def nodes(tree: ast.AST, *kinds: type[ast.AST]) -> list[Any]:
 
 @cache
 def _by_kind(tree: ast.AST) -> dict[type, list[ast.AST]]:
-    found = defaultdict(list)
-    queue: list[object] = [tree]
-    for one in queue:
-        if isinstance(one, list):
-            queue += one
-        elif isinstance(one, ast.AST):
-            found[type(one)].append(one)
-            queue += vars(one).values()
-    return found
+    by_kind = defaultdict(list)
+    queue: list[Any] = [tree]
+    for node in queue:
+        kind = type(node)
+        if kind is list:
+            queue += node
+        elif (fields := _CHILD_FIELDS.get(kind)) is not None:
+            by_kind[kind].append(node)
+            for field in fields:
+                if child := getattr(node, field):
+                    queue.append(child)
+    return by_kind
 
 
 def forget_trees() -> None:
