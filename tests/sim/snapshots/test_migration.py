@@ -33,6 +33,11 @@ ALTER_REASSIGNMENTS = 45
 PARTS = ("Outbox", "Image", "Partitions", "Controller", "Raft", "Purgatory", "Settings")
 HERE = Path(__file__).parent
 SCENARIOS = ("1:default:1", "1:default:2", "1:default:3", "3:default:1", "3:network:2")
+SECOND_PROFILES = "transactions tenants receipts encryption authentication acls audit share native"
+SECOND_SCENARIOS = (
+    *(f"3:{profile}:1" for profile in SECOND_PROFILES.split()),
+    *(f"1:quotas:{seed}" for seed in range(1, 6)),
+)
 
 CHANGED_RESPONSES = {
     "CreateTopicsResponse": lambda body: any(topic.configs for topic in body.topics),  # one more setting
@@ -104,19 +109,8 @@ def test_migrated_snapshots_have_todays_fields_and_one_of_each_part(segments):
 
 @pytest.mark.simulator
 def test_snapshots_of_the_second_release_have_todays_fields(tmp_path_factory, tmp_path):
-    profiles = (
-        "transactions",
-        "tenants",
-        "receipts",
-        "encryption",
-        "authentication",
-        "acls",
-        "audit",
-        "share",
-    )
-    scenarios = [f"3:{one}:1" for one in (*profiles, "native")] + [f"1:quotas:{seed}" for seed in range(1, 6)]
     source = source_of(SECOND, tmp_path_factory.getbasetemp())
-    run_released(source, HERE / "second_freezer.py", tmp_path, *scenarios)
+    run_released(source, HERE / "second_freezer.py", tmp_path, *SECOND_SCENARIOS)
     entropy, seen = ReplayEntropy(), set()
     for path in tmp_path.iterdir():
         data, secrets = pickle.loads(path.read_bytes())
