@@ -280,9 +280,3 @@ def test_the_index_for_language_models_has_the_pages_of_the_manual():
 def test_links_to_files_lead_somewhere(page):
     assert [path for path, _ in links(page) if not path.exists()] == []
     assert [(path, name) for path, name in links(page) if name and name not in headings(path)] == []
-
-
-def test_the_page_of_settings_is_what_the_tables_of_settings_say():
-    command = [sys.executable, ROOT / "tools" / "generate_configuration.py", "--check"]
-    done = subprocess.run(command, env=os.environ | {"PYTHONPATH": str(ROOT)}, timeout=60, check=False)
-    assert done.returncode == 0, "run tools/generate_configuration.py"

@@ -1,11 +1,10 @@
 """Writes docs/configuration.md from the tables of settings, so that the page always matches the code.
 
-    python tools/generate_configuration.py [--check]
+    python tools/generate_configuration.py
 
---check: write nothing, and exit with 1 if the page is out of date.
+tests/docs/test_generated_pages.py fails if the page is out of date.
 """
 
-import sys
 from collections import defaultdict
 from pathlib import Path
 
@@ -21,20 +20,21 @@ HEAD = """# Settings
 
 <!-- Written by tools/generate_configuration.py from rafka/core/config. Change it there. -->
 
-Settings have Kafka's names, types, bounds and meanings. `rafka run` and `rafka format` read them from these sources.
-`--config` can be repeated: later sources override earlier ones, and `--set` overrides all.
+Settings have the same names, types, ranges and meanings as in Apache Kafka. "Rafka only" marks a setting that Kafka
+does not have. `rafka run` and `rafka format` read settings from the sources below. You can repeat `--config`: a later
+source overrides an earlier one, and `--set` overrides them all.
 
 | source | content |
 |---|---|
-| `--config server.properties` | Kafka's own file, in Java's properties syntax. |
-| `--config rafka.toml` | TOML. A file with any other extension may have either syntax. |
-| `--config env:` | The variables of Apache Kafka's and Bitnami's images. They are read only with this option. |
+| `--config server.properties` | A Kafka configuration file, in Java's properties syntax. |
+| `--config rafka.toml` | A TOML file. A file with any other extension may use either syntax. |
+| `--config env:` | The [environment variables](#environment-variables) of Kafka's container images. |
 | `--set name=value` | One setting. |
 
-A file may be UTF-8 or UTF-16, with or without a byte-order mark and with any line ends, up to 1 MiB. A `.properties`
-file may also be Latin-1. `~` and variables are not expanded; in a directory or rack they cause a warning.
-A value can [refer to a secret](secrets.md) in a file or a variable, by Kafka's `config.providers`.
-In TOML, dotted names can be written plainly or as tables:
+A file can be up to 1 MiB, in UTF-8 or UTF-16, with or without a byte-order mark and with any line endings. A
+`.properties` file may also be Latin-1. Rafka does not expand `~` or shell variables, and warns if it finds them in a
+directory or a rack name. A value can [refer to a secret](secrets.md) in a file or an environment variable, using
+Kafka's `config.providers`. In TOML, you can write dotted names directly or as tables:
 
 ```toml
 num.partitions = 3
@@ -43,7 +43,7 @@ retention.ms = 86400000
 cleanup.policy = ["compact", "delete"]
 ```
 
-A topic's own settings are given when it is created and changed while it is used:
+You can give a topic its own settings when you create it, and change them while it is in use:
 
 ```bash
 rafka topic create events --config retention.ms=3600000
@@ -51,67 +51,89 @@ rafka topic config events --set segment.ms=600000 --delete retention.ms
 rafka topic config events
 ```
 
-No setting is silently ignored. A name that Kafka does not have is an error that suggests the nearest one. A setting
-that Rafka cannot obey is [refused](#refused) with the reason, unless it has its default. A setting that only tunes
-Kafka's internals is accepted with a warning.
+Rafka never ignores a setting silently:
+
+- An unknown name is an error, and the message suggests the closest known name.
+- A setting that Rafka cannot honour is [refused](#refused) with the reason, unless it has its default value.
+- A setting that only tunes Kafka's internals is [accepted with a warning](#accepted-and-without-effect).
 
 ## Environment variables
 
-| variable | with `--config env:` |
+With `--config env:`, and only then, Rafka reads the variables of Apache Kafka's and Bitnami's container images. In a
+variable's name, `_` stands for a dot, `__` for an underscore and `___` for a hyphen. Empty variables are skipped.
+
+| variable | meaning |
 |---|---|
-| `KAFKA_LOG_RETENTION_MS` | `log.retention.ms`: `_` is a dot, `__` an underscore and `___` a hyphen. |
-| `KAFKA_CFG_LOG_RETENTION_MS` | The same in Bitnami's form, which wins. An unknown name is an error. |
-| `CLUSTER_ID`, `KAFKA_KRAFT_CLUSTER_ID` | `cluster.id`. |
-| `KAFKA_HEAP_OPTS`, `KAFKA_SERVICE_HOST`, … | JVM, Kubernetes and empty variables are skipped. |
+| `KAFKA_LOG_RETENTION_MS` | Sets `log.retention.ms`. |
+| `KAFKA_CFG_LOG_RETENTION_MS` | Bitnami's form, which takes precedence. An unknown name is an error. |
+| `CLUSTER_ID`, `KAFKA_KRAFT_CLUSTER_ID` | Sets `cluster.id`. |
+| `KAFKA_HEAP_OPTS`, `KAFKA_SERVICE_HOST`, … | Variables of the JVM and of Kubernetes are skipped. |
 | any other `KAFKA_…` | The variable is skipped with a warning. |
 
 ## Listeners without a host
 
-`PLAINTEXT://:9092` listens on all IPv4 and IPv6 addresses. Without `advertised.listeners`, a lone broker tells each
-client the address that it connected to. A node with `process.roles` advertises the machine's host name, as Kafka does,
-and its controller the node's entry in `controller.quorum.voters`, if it has one. In a cluster of several
-brokers, a listener that has a host is advertised under it.
+`PLAINTEXT://:9092` listens on all IPv4 and IPv6 addresses. If `advertised.listeners` is not set, the advertised address
+depends on the kind of node:
+
+- A standalone broker tells each client the address that the client connected to.
+- A node with `process.roles` advertises the machine's host name, as Kafka does. Its controller listener advertises the
+  node's entry in `controller.quorum.voters`, if there is one.
+- In a cluster of several brokers, a listener that does have a host is advertised with that host.
 """
 
 TOPICS = """
 ## Topic settings
 
-A topic without its own value uses the first broker setting in the last column that is set.
+If a topic does not set a value, it uses the broker setting in the last column. Where several are listed, the first one
+that is set applies.
 """
 
 GROUPS = """
 ## Group settings
 
-A consumer, share or streams group can override these, before or after it exists, with
-`rafka group config GROUP --set KEY=VALUE` or any admin client. A change applies from the next request. The broker's
-`group.*.min.*` and `group.*.max.*` settings limit a group's values, but not the broker's own default.
+You can override these settings for a single consumer, share or streams group, even before the group exists. Use
+`rafka group config GROUP --set KEY=VALUE` or any admin client. A change applies from the group's next request. The
+broker settings `group.*.min.*` and `group.*.max.*` limit a group's values, but not the broker's own default.
 """
 
 BROKER = """
 ## Broker settings
 
-The settings that give topics and groups their defaults are in the tables above. Those of topics
-can be changed while the broker runs (IncrementalAlterConfigs), except those in hours and minutes.
-These can be changed too: {dynamic}.
-All others are read once, at the start. Settings without effect that Kafka changes at run time, such as
-`num.io.threads`, can be altered and are stored.
+The broker settings that provide defaults for topics and groups are in the tables above.
 
-Options of
-`rafka run` stand for some: `--data-dir` is `log.dirs`, `--listen` is `listeners`, `--advertise` is
-`advertised.listeners`, `--node-id` is `node.id`, `--metrics-listen` is `metrics.listen`. An option that contradicts its
-setting is an error; use `--set` to override a file.
+A broker reads most settings once, when it starts. You can change the following while it runs, with
+IncrementalAlterConfigs:
+
+- The defaults for topics, except the ones that are given in hours or minutes.
+- {dynamic}.
+- Settings that Kafka can change at run time and that have no effect in Rafka, such as `num.io.threads`. Rafka only
+  stores the new value.
+
+Some options of `rafka run` are shorthands for settings. An option that contradicts its setting is an error, so use
+`--set` to override a value from a file.
+
+| option | setting |
+|---|---|
+| `--data-dir` | `log.dirs` |
+| `--listen` | `listeners` |
+| `--advertise` | `advertised.listeners` |
+| `--node-id` | `node.id` |
+| `--metrics-listen` | `metrics.listen` |
+
+These are the other broker settings:
 """
 
 REFUSED = """
 ## Refused
 
-Only the default value is accepted. A name that ends in a dot stands for all that begin with it.
+Rafka accepts only the default value of these Kafka settings. A name that ends in a dot stands for all settings with
+that prefix.
 """
 
 HARMLESS = """
 ## Accepted, and without effect
 
-The broker starts and warns in its log output that they have no effect.
+The broker starts with these Kafka settings, and logs a warning that they have no effect.
 """
 
 
@@ -139,7 +161,7 @@ def page() -> str:
 
 
 def table(settings: list[Setting], *, has_synonyms: bool) -> list[str]:
-    last = (" broker's name |", "---|") if has_synonyms else ("", "")
+    last = (" broker setting |", "---|") if has_synonyms else ("", "")
     lines = [f"| setting | default | values | meaning |{last[0]}\n|---|---|---|---|{last[1]}\n"]
     for one in sorted(settings, key=lambda setting: setting.name):
         cells = [f"`{one.name}`", code(one.default), bounds(one), one.text.replace("|", "\\|")]
@@ -160,7 +182,7 @@ def bounds(setting: Setting) -> str:
     low, high = setting.low, setting.high
     if low is not None and high is not None:
         return f"{kind}, {low} to {high}"
-    return kind if low is None else f"{kind}, from {low}"
+    return kind if low is None else f"{kind}, at least {low}"
 
 
 Reasons = dict[str, list[str]]
@@ -194,13 +216,5 @@ def lists(found: Reasons) -> list[str]:
     ]
 
 
-def main() -> int:
-    text = page()
-    if "--check" in sys.argv:
-        return PAGE.read_text("utf-8") != text
-    PAGE.write_text(text, "utf-8")
-    return 0
-
-
 if __name__ == "__main__":
-    sys.exit(main())
+    PAGE.write_text(page(), "utf-8")

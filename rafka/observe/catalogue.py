@@ -1,4 +1,4 @@
-"""The name, type, labels and meaning of every metric. docs/metrics.md describes them in more detail.
+"""The name, type, labels and meaning of every metric. `tools/generate_metrics.py` copies them into docs/metrics.md.
 
 Names follow Prometheus's rules: base units (seconds, bytes), the unit last, `_total` for counters. Label cardinality
 is low: APIs, error codes, codecs and states are fixed lists; topics and groups are bounded (`topic_labels.py`).
@@ -17,7 +17,10 @@ class Metric:
     name: str
     kind: str
     text: str
+    """The meaning, for the HELP line and the manual."""
     labels: tuple[str, ...] = ()
+    kafka: str = ""
+    """The corresponding JMX metric of Apache Kafka, as Markdown for the manual."""
 
 
 BUILD = Metric(
@@ -25,26 +28,37 @@ BUILD = Metric(
     GAUGE,
     "Always 1. The labels give the versions and the I/O driver.",
     ("version", "python", "driver"),
+    kafka="`app-info`",
 )
-READY = Metric("rafka_ready", GAUGE, "1 if every partition that this broker leads accepts writes, else 0.")
+READY = Metric(
+    "rafka_ready",
+    GAUGE,
+    "1 if every partition that this broker leads accepts writes, else 0.",
+    kafka="`BrokerState`",
+)
 
-CONNECTIONS = Metric("rafka_connections", GAUGE, "Open client connections.")
-ACCEPTED = Metric("rafka_connections_accepted_total", COUNTER, "Client connections accepted.")
+CONNECTIONS = Metric("rafka_connections", GAUGE, "Open client connections.", kafka="`connection-count`")
+ACCEPTED = Metric(
+    "rafka_connections_accepted_total",
+    COUNTER,
+    "Client connections accepted.",
+    kafka="`connection-creation-total`",
+)
 REFUSED = Metric(
     "rafka_connections_refused_total",
     COUNTER,
-    "Connections refused at max.connections or the file descriptor limit.",
+    "Connections refused because max.connections or the file descriptor limit was reached.",
 )
 TLS_EXPIRY = Metric(
     "rafka_tls_certificate_expiry_days",
     GAUGE,
-    "Days until the listener's certificate or one of its issuers expires; negative afterwards.",
+    "Days until the listener's certificate or one of its issuers expires. Negative once it has expired.",
     ("listener",),
 )
 TLS_LISTS_EXPIRY = Metric(
     "rafka_tls_revocation_list_expiry_days",
     GAUGE,
-    "Days until one of the listener's revocation lists is overdue; negative afterwards.",
+    "Days until one of the listener's revocation lists is due for an update. Negative once it is overdue.",
     ("listener",),
 )
 TLS_HANDSHAKES = Metric(
@@ -56,18 +70,26 @@ TLS_HANDSHAKES = Metric(
 TLS_RELOAD_FAILURES = Metric(
     "rafka_tls_reload_failures_total",
     COUNTER,
-    "Changes of a key store, a trust store or revocation lists that were refused.",
+    "Changed key stores, trust stores or revocation lists that the broker refused to load.",
     ("listener",),
 )
-RECEIVED = Metric("rafka_received_bytes_total", COUNTER, "Bytes received from clients.")
-SENT = Metric("rafka_sent_bytes_total", COUNTER, "Bytes sent to clients.")
+RECEIVED = Metric(
+    "rafka_received_bytes_total",
+    COUNTER,
+    "Bytes received from clients.",
+    kafka="`incoming-byte-total`",
+)
+SENT = Metric("rafka_sent_bytes_total", COUNTER, "Bytes sent to clients.", kafka="`outgoing-byte-total`")
 TURNS = Metric(
     "rafka_turn_duration_seconds",
     HISTOGRAM,
     "Duration of event loop iterations, excluding idle time.",
+    kafka="the inverse of `RequestHandlerAvgIdlePercent`",
 )
 LONGEST_TURN = Metric(
-    "rafka_longest_turn_seconds", GAUGE, "Longest event loop iteration of the last one to two minutes."
+    "rafka_longest_turn_seconds",
+    GAUGE,
+    "Longest event loop iteration of the last one to two minutes.",
 )
 
 REQUESTS = Metric(
@@ -75,43 +97,92 @@ REQUESTS = Metric(
     HISTOGRAM,
     "Time from receiving a request to sending its response, including waits.",
     ("api",),
+    kafka="`TotalTimeMs`; its `_count` is `RequestsPerSec`",
 )
 ERRORS = Metric(
-    "rafka_request_errors_total", COUNTER, "Error codes in responses, one for each topic, partition or group.",
+    "rafka_request_errors_total",
+    COUNTER,
+    "Error codes in responses, one for each topic, partition or group.",
     ("api", "error"),
-)  # fmt: skip
+    kafka="`ErrorsPerSec`",
+)
 NATIVE_COMMANDS = Metric(
-    "rafka_native_commands_total", COUNTER, "Completed commands of the native protocol: OK, BAD or the code of NO.",
+    "rafka_native_commands_total",
+    COUNTER,
+    "Completed commands of the native protocol. The result is OK, BAD or the error code of a NO response.",
     ("listener", "command", "result"),
-)  # fmt: skip
+)
 
-SYNCS = Metric("rafka_sync_duration_seconds", HISTOGRAM, "Duration of fsync and fdatasync calls.", ("kind",))
+SYNCS = Metric(
+    "rafka_sync_duration_seconds",
+    HISTOGRAM,
+    "Duration of fsync and fdatasync calls.",
+    ("kind",),
+    kafka="`LogFlushRateAndTimeMs`",
+)
 SYNC_FAILURES = Metric("rafka_sync_failures_total", COUNTER, "Failed fsync and fdatasync calls.", ("kind",))
 
-TOPICS = Metric("rafka_topics", GAUGE, "Topics, internal ones included.")
-PARTITIONS = Metric("rafka_partitions", GAUGE, "Partitions that this broker leads.")
+TOPICS = Metric("rafka_topics", GAUGE, "Topics, internal ones included.", kafka="`GlobalTopicCount`")
+PARTITIONS = Metric("rafka_partitions", GAUGE, "Partitions that this broker leads.", kafka="`LeaderCount`")
 OFFLINE = Metric(
-    "rafka_partitions_offline", GAUGE, "Partitions that reject writes because their disk failed."
+    "rafka_partitions_offline",
+    GAUGE,
+    "Partitions that reject writes because their disk failed.",
+    kafka="`OfflineLogDirectoryCount`, by directory",
 )
-UNNAMED = Metric("rafka_topics_without_name", GAUGE, "Topics that share the label (other).")
+UNNAMED = Metric(
+    "rafka_topics_without_name",
+    GAUGE,
+    "Topics beyond metrics.topics.max, which share the label (other).",
+)
 
 PRODUCED_BYTES = Metric(
-    "rafka_topic_produced_bytes_total", COUNTER, "Bytes of batches appended, as stored.", ("topic",)
+    "rafka_topic_produced_bytes_total",
+    COUNTER,
+    "Bytes of batches appended, as stored.",
+    ("topic",),
+    kafka="`BytesInPerSec`",
 )
-PRODUCED_RECORDS = Metric("rafka_topic_produced_records_total", COUNTER, "Records appended.", ("topic",))
+PRODUCED_RECORDS = Metric(
+    "rafka_topic_produced_records_total",
+    COUNTER,
+    "Records appended.",
+    ("topic",),
+    kafka="`MessagesInPerSec`",
+)
 FETCHED_BYTES = Metric(
-    "rafka_topic_fetched_bytes_total", COUNTER, "Bytes of batches sent to consumers.", ("topic",)
+    "rafka_topic_fetched_bytes_total",
+    COUNTER,
+    "Bytes of batches sent to consumers.",
+    ("topic",),
+    kafka="`BytesOutPerSec`",
 )
 BATCH_BYTES = Metric(
-    "rafka_topic_batch_bytes", HISTOGRAM, "Size of the batches appended, as stored.", ("topic",)
+    "rafka_topic_batch_bytes",
+    HISTOGRAM,
+    "Size of the batches appended, as stored.",
+    ("topic",),
 )
 BATCH_RECORDS = Metric("rafka_topic_batch_records", HISTOGRAM, "Records per appended batch.", ("topic",))
 TOPIC_PARTITIONS = Metric(
-    "rafka_topic_partitions", GAUGE, "Partitions of the topic that this broker leads.", ("topic",)
+    "rafka_topic_partitions",
+    GAUGE,
+    "Partitions of the topic that this broker leads.",
+    ("topic",),
 )
-TOPIC_BYTES = Metric("rafka_topic_size_bytes", GAUGE, "Size of the topic's segments on disk.", ("topic",))
+TOPIC_BYTES = Metric(
+    "rafka_topic_size_bytes",
+    GAUGE,
+    "Size of the topic's segments on disk.",
+    ("topic",),
+    kafka="`Size`",
+)
 TOPIC_RECORDS = Metric(
-    "rafka_topic_offsets", GAUGE, "Offsets between log start and log end, over all partitions.", ("topic",)
+    "rafka_topic_offsets",
+    GAUGE,
+    "Offsets between log start and log end, over all partitions.",
+    ("topic",),
+    kafka="`LogEndOffset` − `LogStartOffset`",
 )
 
 CODEC_SECONDS = Metric(
@@ -121,22 +192,33 @@ CODEC_SECONDS = Metric(
     ("topic", "codec", "operation"),
 )
 CODEC_PLAIN = Metric(
-    "rafka_codec_uncompressed_bytes_total", COUNTER, "Bytes that went into compression or came out of decompression.",
+    "rafka_codec_uncompressed_bytes_total",
+    COUNTER,
+    "Bytes that went into compression or came out of decompression.",
     ("topic", "codec", "operation"),
-)  # fmt: skip
+)
 CODEC_PACKED = Metric(
-    "rafka_codec_compressed_bytes_total", COUNTER, "Bytes that came out of compression or went into decompression.",
+    "rafka_codec_compressed_bytes_total",
+    COUNTER,
+    "Bytes that came out of compression or went into decompression.",
     ("topic", "codec", "operation"),
-)  # fmt: skip
+)
 
-GROUPS = Metric("rafka_groups", GAUGE, "Classic groups by state.", ("state",))
+GROUPS = Metric("rafka_groups", GAUGE, "Classic groups by state.", ("state",), kafka="`NumGroups…`")
 TYPED_GROUPS = Metric(
-    "rafka_coordinator_groups", GAUGE, "Groups of all four types by state.", ("type", "state")
+    "rafka_coordinator_groups",
+    GAUGE,
+    "Groups of all four types by state.",
+    ("type", "state"),
+    kafka="`group-count`, `consumer-group-count`",
 )
 LAG = Metric(
-    "rafka_group_lag_records", GAUGE, "High watermark minus committed offset, excluding deleted records.",
+    "rafka_group_lag_records",
+    GAUGE,
+    "High watermark minus committed offset, excluding deleted records.",
     ("group", "topic"),
-)  # fmt: skip
+    kafka="`records-lag`, which only clients have",
+)
 LAG_SECONDS = Metric(
     "rafka_group_lag_seconds",
     GAUGE,
@@ -164,94 +246,153 @@ LAG_UNKNOWN = Metric(
 MIRROR_LAG = Metric(
     "rafka_mirror_lag_records",
     GAUGE,
-    "Offsets that the source had and the partitions led here lack.",
+    "Offsets by which the mirrored partitions that this broker leads are behind the source.",
     ("mirror",),
 )
 MIRROR_LAG_SECONDS = Metric(
     "rafka_mirror_lag_seconds",
     GAUGE,
-    "Time since the slowest partition led here had all records.",
+    "Time since the slowest mirrored partition that this broker leads was last caught up.",
     ("mirror",),
 )
 MIRROR_PROBLEMS = Metric(
-    "rafka_mirror_problems", GAUGE, "Failures to copy, and partitions that have missed records.", ("mirror",)
+    "rafka_mirror_problems",
+    GAUGE,
+    "Current failures to copy from the source, plus partitions that have missed records.",
+    ("mirror",),
 )
 MIRROR_BYTES = Metric(
-    "rafka_mirror_fetched_bytes_total", COUNTER, "Bytes fetched from the source.", ("mirror",)
+    "rafka_mirror_fetched_bytes_total",
+    COUNTER,
+    "Bytes fetched from the source cluster.",
+    ("mirror",),
 )
 UNDER_REPLICATED = Metric(
-    "rafka_partitions_under_replicated", GAUGE, "Partitions led here with a replica that is not in sync."
+    "rafka_partitions_under_replicated",
+    GAUGE,
+    "Partitions that this broker leads and that have an out-of-sync replica.",
+    kafka="`UnderReplicatedPartitions`",
 )
 WITHOUT_LEADER = Metric(
-    "rafka_partitions_without_leader", GAUGE, "Partitions of the cluster that have no leader."
+    "rafka_partitions_without_leader",
+    GAUGE,
+    "Partitions of the cluster that have no leader.",
+    kafka="`OfflinePartitionsCount`",
 )
 KNOWN_CONTROLLERS = Metric(
     "rafka_known_active_controllers",
     GAUGE,
-    "1 if this node is or hears from the leader of the metadata quorum, else 0.",
+    "1 if this node leads the metadata quorum or is in contact with its leader, else 0.",
+    kafka="`current-leader`",
 )
 
 TRANSACTIONAL_IDS = Metric(
-    "rafka_transactional_ids", GAUGE, "Transactional ids that this broker coordinates."
+    "rafka_transactional_ids",
+    GAUGE,
+    "Transactional ids that this broker coordinates.",
 )
 OPEN_TRANSACTIONS = Metric(
-    "rafka_open_transactions", GAUGE, "Transactions that are ongoing or still lack markers."
+    "rafka_open_transactions",
+    GAUGE,
+    "Transactions that are ongoing, or whose markers are not all written yet.",
 )
 TRANSACTIONS = Metric("rafka_transactions_total", COUNTER, "Transactions committed or aborted.", ("state",))
-TIMED_OUT = Metric("rafka_transaction_timeouts_total", COUNTER, "Transactions aborted at their timeout.")
+TIMED_OUT = Metric(
+    "rafka_transaction_timeouts_total",
+    COUNTER,
+    "Transactions aborted because they timed out.",
+)
 
 SHARE_SESSIONS = Metric("rafka_share_sessions", GAUGE, "Open share sessions.")
 SHARE_PARTITIONS = Metric("rafka_share_partitions", GAUGE, "Loaded share partitions that this broker leads.")
 SHARE_RECORDS = Metric(
-    "rafka_share_records", GAUGE, "Records that are acquired, or wait for a dead-letter topic.", ("state",)
+    "rafka_share_records",
+    GAUGE,
+    "Records that are acquired by a consumer, or waiting to be written to a dead-letter topic.",
+    ("state",),
 )
 SHARE_DELIVERIES = Metric("rafka_share_deliveries_total", COUNTER, "Records acquired by share consumers.")
 SHARE_ACKNOWLEDGEMENTS = Metric(
-    "rafka_share_acknowledgements_total", COUNTER, "Records acknowledged by share consumers.", ("type",)
+    "rafka_share_acknowledgements_total",
+    COUNTER,
+    "Records acknowledged by share consumers.",
+    ("type",),
 )
 SHARE_LOCKS_EXPIRED = Metric(
-    "rafka_share_expired_locks_total", COUNTER, "Records whose acquisition lock expired."
+    "rafka_share_expired_locks_total",
+    COUNTER,
+    "Records whose acquisition lock expired.",
 )
 DEAD_LETTERS = Metric(
-    "rafka_share_dead_letters_total", COUNTER, "Dead letters written or dropped.", ("result",)
+    "rafka_share_dead_letters_total",
+    COUNTER,
+    "Dead letters written or dropped.",
+    ("result",),
 )
 
 _OF_CLIENTS = ("metric", "attributes", "client_id", "client_instance_id")
 CLIENT_GAUGES = Metric(
-    "rafka_client_values", GAUGE, "The latest value of a gauge that a client pushed.", _OF_CLIENTS
+    "rafka_client_values",
+    GAUGE,
+    "The latest value of a gauge that a client pushed.",
+    _OF_CLIENTS,
 )
 CLIENT_COUNTERS = Metric(
-    "rafka_client_events_total", COUNTER, "The latest value of a counter that a client pushed.", _OF_CLIENTS
+    "rafka_client_events_total",
+    COUNTER,
+    "The latest value of a counter that a client pushed.",
+    _OF_CLIENTS,
 )
 TRUNCATED_PUSHES = Metric(
-    "rafka_client_truncated_pushes_total", COUNTER, "Pushes of which some series were dropped at a limit."
+    "rafka_client_truncated_pushes_total",
+    COUNTER,
+    "Pushes of client metrics in which some series were dropped because of a limit.",
 )
 
 LOGINS = Metric(
     "rafka_sasl_logins_total",
     COUNTER,
-    "SASL logins, and sessions that ended for lack of a new one.",
+    "SASL authentications, and sessions that ended because the client did not authenticate again.",
     ("listener", "mechanism", "result"),
+    kafka="`successful-authentication-total`, `failed-authentication-total`",
 )
 JWKS_AGE = Metric(
-    "rafka_sasl_jwks_age_seconds", GAUGE, "Time since the issuer's keys were last fetched.", ("listener",)
+    "rafka_sasl_jwks_age_seconds",
+    GAUGE,
+    "Time since the issuer's keys were last fetched.",
+    ("listener",),
 )
 
 TENANT_STORAGE = Metric(
-    "rafka_tenant_storage_bytes", GAUGE, "Size of a tenant's partitions that this broker leads.", ("tenant",)
+    "rafka_tenant_storage_bytes",
+    GAUGE,
+    "Size of a tenant's partitions that this broker leads.",
+    ("tenant",),
 )
 TENANT_PARTITIONS = Metric(
-    "rafka_tenant_partitions", GAUGE, "A tenant's partitions that this broker leads.", ("tenant",)
+    "rafka_tenant_partitions",
+    GAUGE,
+    "A tenant's partitions that this broker leads.",
+    ("tenant",),
 )
 TENANT_GROUPS = Metric(
-    "rafka_tenant_groups", GAUGE, "A tenant's groups that this broker coordinates.", ("tenant",)
+    "rafka_tenant_groups",
+    GAUGE,
+    "A tenant's groups that this broker coordinates.",
+    ("tenant",),
 )
 TENANT_CONNECTIONS = Metric("rafka_tenant_connections", GAUGE, "A tenant's open connections.", ("tenant",))
 TENANT_REQUESTS = Metric(
-    "rafka_tenant_requests_total", COUNTER, "A tenant's authorized requests.", ("tenant",)
+    "rafka_tenant_requests_total",
+    COUNTER,
+    "A tenant's authorized requests.",
+    ("tenant",),
 )
 TENANT_PRODUCED = Metric(
-    "rafka_tenant_produced_bytes_total", COUNTER, "Bytes of the batches that a tenant has sent.", ("tenant",)
+    "rafka_tenant_produced_bytes_total",
+    COUNTER,
+    "Bytes of the batches that a tenant has sent.",
+    ("tenant",),
 )
 TENANT_FETCHED = Metric(
     "rafka_tenant_fetched_bytes_total",
@@ -268,102 +409,142 @@ TENANT_LIMITS = Metric(
 TENANT_REFUSALS = Metric(
     "rafka_tenant_refused_requests_total",
     COUNTER,
-    "Requests refused at a tenant's limit of storage, groups or connections.",
+    "Requests refused because a tenant reached its limit on storage, groups or connections.",
     ("tenant", "limit"),
 )
 
 QUOTA_RATE = Metric(
     "rafka_quota_limit_units",
     GAUGE,
-    "A quota per second, in bytes, seconds of request time, partitions or connections.",
+    "The configured quota, in bytes, seconds of request time, partitions or connections per second.",
     ("entity", "quota"),
 )
 QUOTA_USED = Metric(
     "rafka_quota_used_units_total",
     COUNTER,
-    "Use of a quota, by all clients that it applies to.",
+    "Usage counted against a quota, summed over all clients that it applies to.",
     ("entity", "quota"),
+    kafka="`byte-rate`, `request-time`",
 )
 QUOTA_THROTTLES = Metric(
-    "rafka_quota_throttles_total", COUNTER, "Waits that a quota has imposed.", ("entity", "quota")
+    "rafka_quota_throttles_total",
+    COUNTER,
+    "Times that a quota throttled a client.",
+    ("entity", "quota"),
 )
 QUOTA_THROTTLE_TIME = Metric(
     "rafka_quota_throttle_seconds_total",
     COUNTER,
-    "Length of the waits that a quota has imposed.",
+    "Total time for which a quota throttled clients.",
     ("entity", "quota"),
+    kafka="`throttle-time`",
 )
-MUTED_CONNECTIONS = Metric("rafka_quota_muted_connections", GAUGE, "Connections that wait for a quota.")
+MUTED_CONNECTIONS = Metric(
+    "rafka_quota_muted_connections",
+    GAUGE,
+    "Connections that are currently throttled.",
+    kafka="`queue-size`",
+)
 RATE_REFUSED = Metric(
-    "rafka_quota_refused_connections_total", COUNTER, "Connections closed at a connection rate."
+    "rafka_quota_refused_connections_total",
+    COUNTER,
+    "Connections closed because they exceeded a connection rate limit.",
 )
 
 AUDIT_EVENTS = Metric(
     "rafka_audit_events_total",
     COUNTER,
-    "Events queued for the audit log, or lost at a full queue.",
+    "Events queued for the audit log, or dropped because the queue was full.",
     ("type",),
 )
 AUDIT_QUEUE = Metric("rafka_audit_queued_entries", GAUGE, "Audit entries that are not committed yet.")
 SETTING_DIFFERENCES = Metric(
     "rafka_security_setting_differences",
     GAUGE,
-    "Security settings that the nodes which need them do not share.",
+    "Security settings that differ between nodes that should agree on them.",
 )
 
 REMOTE_BYTES = Metric(
-    "rafka_remote_bytes", GAUGE, "Bytes in the object store, of the partitions that this broker leads."
+    "rafka_remote_bytes",
+    GAUGE,
+    "Bytes in the object store that belong to the partitions that this broker leads.",
+    kafka="`RemoteLogSizeBytes`",
 )
-REMOTE_SEGMENTS = Metric("rafka_remote_segments", GAUGE, "The objects that hold those bytes.")
+REMOTE_SEGMENTS = Metric(
+    "rafka_remote_segments",
+    GAUGE,
+    "Objects in the object store that belong to the partitions that this broker leads.",
+    kafka="`RemoteLogMetadataCount`",
+)
 UPLOAD_LAG_BYTES = Metric(
-    "rafka_remote_upload_lag_bytes", GAUGE, "Bytes that wait behind an upload that is due."
+    "rafka_remote_upload_lag_bytes",
+    GAUGE,
+    "Bytes that are not in the object store yet, in partitions with an upload that is due.",
+    kafka="`RemoteCopyLagBytes`",
 )
 UPLOAD_LAG_SECONDS = Metric(
-    "rafka_remote_upload_lag_seconds", GAUGE, "How long the oldest upload that is due has been waiting."
+    "rafka_remote_upload_lag_seconds",
+    GAUGE,
+    "How long the oldest upload that is due has been waiting.",
 )
 UNLISTED_PARTITIONS = Metric(
     "rafka_remote_unlisted_partitions",
     GAUGE,
-    "Tiered partitions whose leader still waits for its list of objects.",
+    "Tiered partitions whose leader has not received its list of objects yet.",
 )
-DELETION_BACKLOG = Metric("rafka_remote_pending_deletions", GAUGE, "Objects that wait for their deletion.")
+DELETION_BACKLOG = Metric(
+    "rafka_remote_pending_deletions",
+    GAUGE,
+    "Objects that are waiting to be deleted from the object store.",
+    kafka="`RemoteDeleteLagSegments`",
+)
 REMOTE_CACHE_BYTES = Metric(
-    "rafka_remote_cache_bytes", GAUGE, "Memory for records that were read from the store."
+    "rafka_remote_cache_bytes",
+    GAUGE,
+    "Memory used to cache records that were read from the object store.",
 )
 DAMAGED_READS = Metric(
     "rafka_remote_damaged_reads_total",
     COUNTER,
-    "Reads that met a missing or damaged object, or could not decrypt it.",
+    "Reads from the object store that found an object missing or damaged, or could not decrypt it.",
 )
 DISKLESS_WAIT = Metric(
     "rafka_diskless_wait_seconds",
     GAUGE,
-    "The longest that a diskless partition has been waiting for a bundle, or for its log to be rebuilt.",
+    "The longest time that a diskless partition has been waiting for an upload, or for its log to be "
+    "rebuilt.",
 )
 BACKUP_AGE = Metric(
     "rafka_backup_age_seconds",
     GAUGE,
-    "The age of the last restore point; before the first, of the attempt. 0 unless this broker coordinates a backup.",
+    "Age of the last restore point, or of the first attempt if there is none yet. 0 unless this "
+    "broker coordinates the backup.",
 )
 BACKUP_DELAY = Metric(
-    "rafka_backup_delay_seconds", GAUGE, "How far that age exceeds twice `backup.interval.ms`."
+    "rafka_backup_delay_seconds",
+    GAUGE,
+    "Time by which rafka_backup_age_seconds exceeds twice backup.interval.ms.",
 )
 
 RECEIPT_DOCUMENTS = Metric(
-    "rafka_receipt_documents_total", COUNTER, "Heads, receipts and other documents given."
+    "rafka_receipt_documents_total",
+    COUNTER,
+    "Tree heads, receipts and other documents served to clients.",
 )
 TREE_DIFFERENCES = Metric(
     "rafka_receipt_differences_total",
     COUNTER,
-    "Batches that differed from the leader's, or from their leaves.",
+    "Batches that differed from the leader's copy, or from their leaves in the hash tree.",
 )
 BROKEN_TREES = Metric(
-    "rafka_receipt_breaks_total", COUNTER, "Reports that an unclean election has or may have broken receipts."
+    "rafka_receipt_breaks_total",
+    COUNTER,
+    "Reports that an unclean leader election has invalidated receipts, or may have.",
 )
 STALLED_TREES = Metric(
     "rafka_receipt_stalled_partitions",
     GAUGE,
-    "Replicas whose hash tree cannot go on, which holds up retention.",
+    "Replicas whose hash tree is stalled, which blocks retention.",
 )
 
 STORE_REQUESTS = Metric(
@@ -373,10 +554,16 @@ STORE_REQUESTS = Metric(
     ("operation",),
 )
 STORE_FAILURES = Metric(
-    "rafka_store_failures_total", COUNTER, "Failed requests to the object store.", ("operation", "error")
+    "rafka_store_failures_total",
+    COUNTER,
+    "Failed requests to the object store.",
+    ("operation", "error"),
 )
 STORE_BYTES = Metric(
-    "rafka_store_bytes_total", COUNTER, "Bytes put into the object store or read from it.", ("operation",)
+    "rafka_store_bytes_total",
+    COUNTER,
+    "Bytes uploaded to the object store or downloaded from it.",
+    ("operation",),
 )
 
 CPU = Metric("process_cpu_seconds_total", COUNTER, "User and system CPU time.")
@@ -385,5 +572,7 @@ VIRTUAL = Metric("process_virtual_memory_bytes", GAUGE, "Virtual memory.")
 OPEN_FILES = Metric("process_open_fds", GAUGE, "Open file descriptors.")
 FILES_MAX = Metric("process_max_fds", GAUGE, "Limit on open file descriptors.")
 STARTED = Metric(
-    "process_start_time_seconds", GAUGE, "Start time of the process, in seconds since the Unix epoch."
+    "process_start_time_seconds",
+    GAUGE,
+    "Start time of the process, in seconds since the Unix epoch.",
 )

@@ -11,7 +11,7 @@ from prometheus_client.parser import text_string_to_metric_families as read_prom
 
 from rafka.observe.catalogue import COUNTER, GAUGE, HISTOGRAM, Metric
 from rafka.observe.page import OPENMETRICS, PROMETHEUS, Page, wants_openmetrics
-from tests.observe.catalogue import CATALOGUE
+from tools.generate_metrics import CATALOGUE
 
 COUNT = Metric("a_b_total", COUNTER, "What \\ is\ncounted.", ("topic", "codec"))
 SIZES = Metric("sizes_bytes", HISTOGRAM, "How large.", ("topic",))

@@ -8,7 +8,6 @@ import urllib.error
 import urllib.request
 from contextlib import ExitStack, suppress
 from http.client import HTTPException
-from pathlib import Path
 
 import pytest
 from prometheus_client.openmetrics.parser import text_string_to_metric_families as read_openmetrics
@@ -24,9 +23,7 @@ from rafka.net.kafka.session import request_bytes
 from rafka.observe.catalogue import COUNTER
 from tests.cli.process import PATIENCE_S, Running, rafka, until
 from tests.io.support import REAL
-from tests.observe.catalogue import CATALOGUE
-
-DOCUMENT = Path(__file__).parents[2] / "docs" / "metrics.md"
+from tools.generate_metrics import CATALOGUE
 
 
 class Observed(Running):
@@ -155,15 +152,7 @@ def test_what_was_done_is_on_the_page(observed, driver):
     assert broker.stop() == 0
 
 
-def test_the_document_the_catalogue_and_the_page_name_the_same_metrics(observed):
-    rows = re.findall(
-        r"^\| `((?:rafka|process)_\w+)` \|(.*?)\|(.*?)\|(.*?)\|", DOCUMENT.read_text("utf-8"), re.M
-    )
-    documented = [
-        (name, kind.strip(), tuple(re.findall(r"`(\w+)`", labels)), text.strip())
-        for name, kind, labels, text in rows
-    ]
-    assert documented == [(one.name, one.kind, one.labels, one.text) for one in CATALOGUE]
+def test_the_catalogue_and_the_page_name_the_same_metrics(observed):
     broker = observed()
     broker.topic("packed", compression_type="zstd")
     broker.ask(produce("packed", [Record(None, b"v" * 500)] * 10, codec=GZIP)[0], 0, 8)

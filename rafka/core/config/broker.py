@@ -105,19 +105,20 @@ BROKER_SETTINGS: dict[str, Setting] = table(
         "listeners",
         ConfigType.LIST,
         "PLAINTEXT://127.0.0.1:9092",
-        "The addresses to listen at; port 0 is any free port.",
+        "The addresses to listen on. Port 0 picks a free port.",
     ),
     Setting(
         "advertised.listeners",
         ConfigType.LIST,
         None,
-        "The addresses that clients are told to use; unset: the address that the client connected to.",
+        "The addresses that clients are told to use. If unset, each client is told the address that it "
+        "connected to.",
     ),
     Setting(
         "listener.security.protocol.map",
         ConfigType.STRING,
         "PLAINTEXT:PLAINTEXT,SSL:SSL,SASL_PLAINTEXT:SASL_PLAINTEXT,SASL_SSL:SASL_SSL",
-        "Which protocol a listener's name stands for.",
+        "The security protocol of each listener name.",
         check=_protocols,
     ),
     Setting("log.dirs", ConfigType.LIST, None, "The data directory."),
@@ -130,7 +131,10 @@ BROKER_SETTINGS: dict[str, Setting] = table(
     ),
     Setting("num.partitions", ConfigType.INT, "1", "The default number of partitions of a new topic.", low=1),
     Setting(
-        "auto.create.topics.enable", ConfigType.BOOLEAN, "true", "Whether naming a missing topic creates it."
+        "auto.create.topics.enable",
+        ConfigType.BOOLEAN,
+        "true",
+        "Whether a topic is created when a client asks for one that does not exist.",
     ),
     Setting(
         "default.replication.factor",
@@ -152,19 +156,17 @@ BROKER_SETTINGS: dict[str, Setting] = table(
         "max.request.partition.size.limit",
         ConfigType.INT,
         "2000",
-        "How many partitions one answer to DescribeTopicPartitions holds.",
+        "The maximum number of partitions in a DescribeTopicPartitions response.",
         low=1,
     ),
-    Setting(
-        "socket.request.max.bytes", ConfigType.INT, "104857600", "The largest request that is read.", low=1
-    ),
+    Setting("socket.request.max.bytes", ConfigType.INT, "104857600", "The maximum size of a request.", low=1),
     Setting(
         UNPACK_LIMIT,
         ConfigType.INT,
         str(UNPACK_BYTES),
-        "The largest record in a compressed batch that the broker reads, and the size to which compression.type may "
-        "grow a batch, whatever a topic's settings allow. Unset, it is at least 32 times the message.max.bytes "
-        "of the start, up to its maximum. Rafka's own.",
+        "The largest record that the broker decompresses, and the largest size to which compression.type "
+        "may grow a batch. Topic settings cannot raise this limit. If unset, it is at least 32 times the "
+        "message.max.bytes that the broker was started with, within the allowed range. Rafka only.",
         low=1 << 20,
         high=UNPACK_BYTES_HIGH,
     ),
@@ -172,21 +174,22 @@ BROKER_SETTINGS: dict[str, Setting] = table(
         VALIDATION_BUILD,
         ConfigType.STRING,
         "pure",
-        "The build whose speed the broker assumes when it reads produced records. With compiled, "
-        "record.validation=auto reads all of them. A compiled broker sets it by itself. Rafka's own.",
+        "The build whose speed record.validation=auto assumes. With compiled, the broker checks all "
+        "produced records. A compiled broker sets this automatically. Rafka only.",
         choices=("pure", "compiled"),
     ),
     Setting(
         "queued.max.request.bytes",
         ConfigType.LONG,
         "268435456",
-        "The memory for large requests of all connections; reading pauses beyond it. -1: no limit.",
+        "The memory for large requests of all connections. The broker stops reading when it is used up. "
+        "-1 means no limit.",
     ),
     Setting(
         "max.connections",
         ConfigType.INT,
         str(INT32_MAX),
-        "How many connections are served at once.",
+        "The maximum number of open connections.",
         low=0,
         dynamic=True,
     ),
@@ -215,7 +218,7 @@ BROKER_SETTINGS: dict[str, Setting] = table(
         "log.cleaner.backoff.ms",
         ConfigType.LONG,
         "15000",
-        "The pause of the log cleaner when no log needs compaction.",
+        "How long the log cleaner waits when no log needs compaction.",
         low=0,
         dynamic=True,
     ),
@@ -223,7 +226,8 @@ BROKER_SETTINGS: dict[str, Setting] = table(
         "log.cleaner.dedupe.buffer.size",
         ConfigType.LONG,
         "134217728",
-        "The memory for the keys of one log during compaction; further keys wait for the next round.",
+        "The memory for the keys of one log during compaction. Keys that do not fit are compacted in the "
+        "next round.",
         low=1 << 20,
         dynamic=True,
     ),
@@ -231,12 +235,15 @@ BROKER_SETTINGS: dict[str, Setting] = table(
         "producer.id.expiration.ms",
         ConfigType.INT,
         "86400000",
-        "When an idle producer is forgotten.",
+        "How long the broker keeps the state of an idle producer.",
         low=1,
         dynamic=True,
     ),
     Setting(
-        "offset.metadata.max.bytes", ConfigType.INT, "4096", "The largest text a committed offset may carry."
+        "offset.metadata.max.bytes",
+        ConfigType.INT,
+        "4096",
+        "The maximum size of the metadata of a committed offset.",
     ),
     Setting(
         "offsets.retention.minutes",
@@ -260,13 +267,18 @@ BROKER_SETTINGS: dict[str, Setting] = table(
         low=1,
     ),
     Setting(
-        "offsets.topic.num.partitions", ConfigType.INT, "50", "The partitions of __consumer_offsets.", low=1
+        "offsets.topic.num.partitions",
+        ConfigType.INT,
+        "50",
+        "The number of partitions of __consumer_offsets.",
+        low=1,
     ),
     Setting(
         "offsets.topic.replication.factor",
         ConfigType.SHORT,
         "1",
-        "The replicas of __consumer_offsets. In a cluster 3, except on a broker that is the only static voter.",
+        "The replication factor of __consumer_offsets. In a cluster the default is 3, except on a broker "
+        "that is the only static voter.",
         low=1,
     ),
     Setting(
@@ -287,28 +299,30 @@ BROKER_SETTINGS: dict[str, Setting] = table(
         "group.min.session.timeout.ms",
         ConfigType.INT,
         "6000",
-        "The shortest session a member may ask for.",
+        "The shortest session timeout that a member may ask for.",
         low=0,
     ),
     Setting(
         "group.max.session.timeout.ms",
         ConfigType.INT,
         "1800000",
-        "The longest session a member may ask for.",
+        "The longest session timeout that a member may ask for.",
         low=0,
     ),
     Setting(
         "metrics.listen",
         ConfigType.STRING,
         None,
-        "Where metrics and health are served over HTTP, as host:port; unset: nowhere. Rafka's own.",
+        "The host:port at which metrics and health checks are served over HTTP. If unset, they are not "
+        "served. Rafka only.",
         check=_address,
     ),
     Setting(
         "log.journal.bytes",
         ConfigType.INT,
         "33554432",
-        "With flush=fsync, the size of each of the write-ahead journal's two files; 0: no journal. Rafka's own.",
+        "The size of each of the two files of the write-ahead journal, which is used with flush=fsync. 0 "
+        "turns the journal off. Rafka only.",
         low=0,
         high=256 << 20,
     ),
@@ -316,7 +330,8 @@ BROKER_SETTINGS: dict[str, Setting] = table(
         "record.history.bytes",
         ConfigType.INT,
         "1048576",
-        "The memory for the writers, syncs and deliveries that `rafka why` shows; 0 keeps none. Rafka's own.",
+        "The memory for the history of writers, syncs and deliveries that `rafka why` shows. 0 turns the "
+        "history off. Rafka only.",
         low=0,
         high=8 << 20,
     ),
@@ -324,7 +339,8 @@ BROKER_SETTINGS: dict[str, Setting] = table(
         "metrics.topics.max",
         ConfigType.INT,
         "200",
-        "How many topics have metrics of their own; all others share those labelled (other). Rafka's own.",
+        "How many topics get their own series of metrics. All further topics share the label (other). "
+        "Rafka only.",
         low=0,
         high=10_000,
     ),
@@ -332,7 +348,8 @@ BROKER_SETTINGS: dict[str, Setting] = table(
         "metrics.client.series.max",
         ConfigType.INT,
         "10000",
-        "How many series of pushed client metrics are kept; further ones are dropped. Rafka's own.",
+        "The maximum number of series of client metrics that the broker keeps. Further series are "
+        "dropped. Rafka only.",
         low=0,
     ),
     Setting(
@@ -375,35 +392,37 @@ BROKER_SETTINGS: dict[str, Setting] = table(
         "replica.fetch.max.bytes",
         ConfigType.INT,
         "1048576",
-        "How much of one partition is copied at a time; a larger batch is copied alone.",
+        "The maximum number of bytes that a follower fetches from one partition at a time. A larger "
+        "batch is fetched alone.",
         low=1,
     ),
     Setting(
         "replica.fetch.response.max.bytes",
         ConfigType.INT,
         "10485760",
-        "How much of all partitions is copied at a time.",
+        "The maximum number of bytes that a follower fetches from all partitions at a time.",
         low=1,
     ),
     Setting(
         "replica.fetch.backoff.ms",
         ConfigType.INT,
         "1000",
-        "How long a follower waits before it asks again after an error.",
+        "How long a follower waits before it fetches again after an error.",
         low=0,
     ),
     Setting(
         "replica.selector.class",
         ConfigType.STRING,
         None,
-        "Lets consumers with client.rack fetch from a replica in their rack; unset: from the leader.",
+        "Lets consumers with client.rack fetch from a replica in their rack. If unset, they fetch from "
+        "the leader.",
         choices=(RACK_AWARE,),
     ),
     Setting(
         "replica.socket.timeout.ms",
         ConfigType.INT,
         "30000",
-        "How long a follower waits for a leader's answer.",
+        "How long a follower waits for the leader's response.",
         low=1,
     ),
     Setting(
@@ -433,35 +452,39 @@ BROKER_SETTINGS: dict[str, Setting] = table(
         "auto.leader.rebalance.enable",
         ConfigType.BOOLEAN,
         "true",
-        "Whether the controller makes the first replica the leader again, once it is in sync.",
+        "Whether the controller moves leadership back to the preferred replica once that replica is in sync.",
     ),
     Setting(
         "leader.imbalance.check.interval.seconds",
         ConfigType.LONG,
         "300",
-        "How often the controller looks for leaders that are not the first replica.",
+        "How often the controller looks for partitions whose leader is not the preferred replica.",
         low=1,
     ),
     Setting(
         "unclean.leader.election.interval.ms",
         ConfigType.LONG,
         "300000",
-        "How often the controller looks for partitions without a leader whose topic allows an unclean one.",
+        "How often the controller looks for leaderless partitions whose topic allows an unclean election.",
         low=1,
     ),
     Setting(
         "broker.replacement.delay.ms",
         ConfigType.LONG,
         "1800000",
-        "How long a broker may be away before the controller copies its replicas to others; -1: for ever. Rafka's own.",
+        "How long a broker may be unavailable before the controller copies its replicas to other "
+        "brokers. -1 turns this off. Rafka only.",
         low=-1,
     ),
-    Setting("group.max.size", ConfigType.INT, str(INT32_MAX), "The most members a group may have.", low=1),
+    Setting(
+        "group.max.size", ConfigType.INT, str(INT32_MAX), "The maximum number of members in a group.", low=1
+    ),
     Setting(
         AUTO_UPGRADE,
         ConfigType.BOOLEAN,
         "true",
-        "Whether a new cluster and a lone node enable transactions and the new kinds of group. Rafka's own.",
+        "Whether a new cluster, or a single node, enables transactions and the newer group types "
+        "automatically. Rafka only.",
     ),
     *GROUP_PROTOCOL_SETTINGS.values(),
     *COORDINATOR_ROWS,

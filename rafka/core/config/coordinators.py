@@ -16,19 +16,21 @@ STATE_TOPIC_PREFIXES: Final = {
 
 def _state_topic(topic: str, prefix: str) -> tuple[Setting, ...]:
     return (
-        Setting(f"{prefix}.num.partitions", ConfigType.INT, "50", f"The partitions of {topic}.", low=1),
+        Setting(
+            f"{prefix}.num.partitions", ConfigType.INT, "50", f"The number of partitions of {topic}.", low=1
+        ),
         Setting(
             f"{prefix}.replication.factor",
             ConfigType.SHORT,
             None,
-            f"The replicas of {topic}. Unset: offsets.topic.replication.factor.",
+            f"The replication factor of {topic}. If unset, it is offsets.topic.replication.factor.",
             low=1,
         ),
         Setting(
             f"{prefix}.min.isr",
             ConfigType.INT,
             "2",
-            f"min.insync.replicas of {topic}, at most its replicas.",
+            f"The min.insync.replicas of {topic}, capped at its replication factor.",
             low=1,
         ),
         Setting(
@@ -81,7 +83,7 @@ COORDINATOR_ROWS: Final = (
         "share.coordinator.snapshot.update.records.per.snapshot",
         ConfigType.INT,
         "500",
-        "The updates of a share partition between two of its snapshots.",
+        "The number of updates of a share partition between two of its snapshots.",
         low=0,
         high=500,
     ),

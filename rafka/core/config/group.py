@@ -113,7 +113,7 @@ GROUP_SETTINGS: Final = table(
         "errors.deadletterqueue.topic.name",
         ConfigType.STRING,
         "",
-        "The topic for the records that a share group gives up on; empty: none.",
+        "The dead-letter topic for records that a share group gives up on. If empty, there is none.",
         check=_dead_letter_topic,
     ),
     Setting(

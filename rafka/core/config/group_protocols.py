@@ -84,10 +84,11 @@ _VALUES: Final = table(
         "group.coordinator.rebalance.protocols",
         ConfigType.LIST,
         "classic,consumer,streams",
-        "Leaving out consumer or streams disables such groups. The other two are not affected.",
+        "The enabled group types. Leaving out consumer or streams disables that type. Classic and share "
+        "groups are not affected.",
         choices=("classic", *GROUP_PROTOCOLS),
     ),
-    _integer("consumer.max.size", INT32_MAX, "The most members a consumer group may have."),
+    _integer("consumer.max.size", INT32_MAX, "The maximum number of members in a consumer group."),
     Setting(
         "group.consumer.migration.policy",
         ConfigType.STRING,
@@ -137,8 +138,13 @@ _VALUES: Final = table(
         dynamic=True,
     ),
     _integer("streams.max.size", INT32_MAX, "The most members a streams group may have."),
-    _integer("streams.num.standby.replicas", 0, "The standby replicas of each stateful task.", 0),
-    _integer("streams.num.warmup.replicas", 2, "The most warm-up tasks; the sticky assignor makes none.", 0),
+    _integer("streams.num.standby.replicas", 0, "The number of standby replicas of each stateful task.", 0),
+    _integer(
+        "streams.num.warmup.replicas",
+        2,
+        "The maximum number of warm-up tasks. The sticky assignor creates none.",
+        0,
+    ),
     _integer("streams.initial.rebalance.delay.ms", 0, "How long a new group waits for further members.", 0),
     _integer(
         "streams.task.offset.interval.ms", 60_000, "How often members report the offsets of their tasks."

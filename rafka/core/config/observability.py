@@ -30,14 +30,15 @@ LAG_INTERVAL_ROW: Final = Setting(
     LAG_INTERVAL,
     ConfigType.INT,
     "10000",
-    "How often a broker with metrics.listen measures the lag of its groups; 0: never. Rafka's own.",
+    "How often a broker with metrics.listen measures the consumer lag of the groups that it "
+    "coordinates. 0 turns this off. Rafka only.",
     low=0,
 )
 TRACING_RATIO_ROW: Final = Setting(
     "tracing.sample.ratio",
     ConfigType.DOUBLE,
     "1.0",
-    "The share of the traces sampled by producers that get the broker's spans. Rafka's own.",
+    "The fraction of the producers' sampled traces to which the broker adds spans. Rafka only.",
     low=0,
     high=1,
 )
@@ -45,7 +46,7 @@ TRACING_RATE_ROW: Final = Setting(
     "tracing.max.traces.per.second",
     ConfigType.INT,
     "100",
-    "The most traces per second that get the broker's spans. Rafka's own.",
+    "The maximum number of traces per second to which the broker adds spans. Rafka only.",
     low=1,
     high=2000,
 )
@@ -54,14 +55,15 @@ OBSERVABILITY_ROWS: Final = (
         METRICS_USER,
         ConfigType.STRING,
         "prometheus",
-        "The user of metrics.password. Rafka's own.",
+        "The user name that goes with metrics.password. Rafka only.",
         check=lambda text: "must be a name without a colon" if not text or ":" in text else None,
     ),
     Setting(
         METRICS_PASSWORD,
         ConfigType.PASSWORD,
         None,
-        "The password that /metrics requires, by HTTP's Basic scheme; unset: it has no login. Rafka's own.",
+        "The password for HTTP Basic authentication at /metrics. If unset, /metrics needs no "
+        "credentials. Rafka only.",
         check=lambda text: None if text else "must not be empty",
     ),
     LAG_INTERVAL_ROW,
@@ -69,14 +71,14 @@ OBSERVABILITY_ROWS: Final = (
         LOGGER_LEVELS,
         ConfigType.STRING,
         None,
-        "The levels of loggers at the start, such as root=WARN,rafka.request=INFO. Rafka's own.",
+        "The levels of loggers at the start, such as root=WARN,rafka.request=INFO. Rafka only.",
         check=_levels,
     ),
     Setting(
         TRACING_ENDPOINT,
         ConfigType.STRING,
         None,
-        "The URL of the OTLP/HTTP collector for the broker's spans; unset: no tracing. Rafka's own.",
+        "The URL of the OTLP/HTTP collector for the broker's spans. If unset, tracing is off. Rafka only.",
         check=_endpoint,
     ),
     TRACING_RATIO_ROW,

@@ -79,7 +79,8 @@ ROWS: Final = (
         CLUSTER_ID,
         ConfigType.STRING,
         None,
-        "The cluster id that a new data directory gets and an existing one must have. Rafka's own.",
+        "The cluster id. A new data directory is formatted with it, and an existing one must already "
+        "have it. Rafka only.",
         check=wrong_with_cluster_id,
     ),
     Setting(
@@ -100,7 +101,8 @@ ROWS: Final = (
         BOOTSTRAP,
         ConfigType.LIST,
         "",
-        "The addresses of controllers, used to find the quorum's leader; empty: this node is the only voter.",
+        "The addresses of controllers, used to find the quorum's leader. If empty, this node is the only "
+        "voter.",
         check=_addresses,
     ),
     Setting(
@@ -113,14 +115,14 @@ ROWS: Final = (
         TRANSPORT,
         ConfigType.STRING,
         TCP,
-        "What carries replication between nodes: TCP, or UCX where both nodes choose it. Rafka's own.",
+        "The transport for replication between nodes. UCX is used only if both nodes choose it. Rafka only.",
         choices=(TCP, UCX),
     ),
     Setting(
         UCX_POLL,
         ConfigType.INT,
         "0",
-        "How long an idle node polls UCX after the last bytes, before it sleeps. Rafka's own.",
+        "How long an idle node polls UCX after the last bytes, before it sleeps. Rafka only.",
         low=0,
         high=10_000,
     ),
@@ -135,35 +137,35 @@ ROWS: Final = (
         INTER_BROKER,
         ConfigType.STRING,
         None,
-        "The listener for replication; unset: the first that is not a controller listener. A pure controller "
-        "sends its audit entries there.",
+        "The listener for replication. If unset, it is the first one that is not a controller listener. "
+        "A controller-only node sends its audit entries to this listener.",
     ),
     Setting(
         "controller.quorum.election.timeout.ms",
         ConfigType.INT,
         "1000",
-        "How long a voter goes without a leader before it stands for election.",
+        "How long a voter waits without a leader before it starts an election.",
         low=1,
     ),
     Setting(
         "controller.quorum.fetch.timeout.ms",
         ConfigType.INT,
         "2000",
-        "How long a voter goes without the leader's answer before it stands for election.",
+        "How long a voter waits for a response from the leader before it starts an election.",
         low=1,
     ),
     Setting(
         "controller.quorum.election.backoff.max.ms",
         ConfigType.INT,
         "1000",
-        "How long a voter that lost an election waits at most before it stands again.",
+        "The maximum time that a voter waits after losing an election before it starts another.",
         low=1,
     ),
     Setting(
         "controller.quorum.request.timeout.ms",
         ConfigType.INT,
         "2000",
-        "How long one voter waits for another's answer.",
+        "How long a voter waits for another voter's response.",
         low=1,
     ),
     Setting(

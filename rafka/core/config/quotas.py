@@ -9,18 +9,22 @@ QUOTA_ROWS: Final = (
         "quota.window.size.seconds",
         ConfigType.INT,
         "1",
-        "The seconds of unused quota that a client saves for a burst.",
+        "How many seconds of unused quota a client can save for a burst.",
         low=1,
     ),
     Setting(
         "controller.quota.window.num",
         ConfigType.INT,
         "11",
-        "The windows of unused controller_mutation_rate that a client saves for a burst.",
+        "How many windows of unused controller_mutation_rate a client can save for a burst.",
         low=1,
     ),
     Setting(
-        "controller.quota.window.size.seconds", ConfigType.INT, "1", "The length of such a window.", low=1
+        "controller.quota.window.size.seconds",
+        ConfigType.INT,
+        "1",
+        "The length of each window of controller.quota.window.num.",
+        low=1,
     ),
     Setting(
         "max.connection.creation.rate",

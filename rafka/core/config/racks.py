@@ -18,7 +18,8 @@ TOPIC_RACK_ROWS: Final = (
         MIN_RACKS,
         ConfigType.INT,
         "1",
-        "In how many racks replicas must be in sync for an acks=all produce to be accepted. Rafka's own.",
+        "The minimum number of racks that must have an in-sync replica for a produce with acks=all to be "
+        "accepted. Rafka only.",
         low=1,
         synonyms=(MIN_RACKS,),
     ),
@@ -26,7 +27,7 @@ TOPIC_RACK_ROWS: Final = (
         LEADER_RACK,
         ConfigType.STRING,
         "",
-        "The rack whose replicas lead if they can; empty: none. Rafka's own.",
+        "The rack whose replicas are preferred as leaders. If empty, no rack is preferred. Rafka only.",
         synonyms=(LEADER_RACK,),
     ),
 )
@@ -35,7 +36,7 @@ RACK_ROWS: Final = (
         RACK_LIMIT,
         ConfigType.INT,
         None,
-        f"A ceiling on the {MIN_RACKS} of all topics, for the time that a rack is lost. Rafka's own.",
+        f"An upper limit on the {MIN_RACKS} of all topics, for use while a rack is down. Rafka only.",
         low=1,
         dynamic=True,
     ),
@@ -44,7 +45,7 @@ RACK_ROWS: Final = (
         ConfigType.BOOLEAN,
         "false",
         f"Whether the controller sets {RACK_LIMIT} when all brokers of a rack are fenced, and removes it once "
-        "they have caught up. Rafka's own.",
+        "they have caught up. Rafka only.",
         dynamic=True,
     ),
 )

@@ -57,7 +57,8 @@ TOPIC_SETTINGS: dict[str, Setting] = table(
         "cleanup.policy",
         ConfigType.LIST,
         "delete",
-        "The policy for old segments: delete, compact by key, both, or (empty) neither.",
+        "What happens to old segments: they are deleted, compacted by key, or both. An empty list keeps "
+        "them.",
         choices=("compact", "delete"),
         synonyms=("log.cleanup.policy",),
     ),
@@ -65,7 +66,7 @@ TOPIC_SETTINGS: dict[str, Setting] = table(
         "compression.gzip.level",
         ConfigType.INT,
         "-1",
-        "The level of gzip when compression.type is gzip: 1 to 9, -1 for its default.",
+        "The gzip level if compression.type is gzip: 1 to 9, or -1 for gzip's default.",
         low=-1,
         high=9,
         check=_gzip_level,
@@ -75,7 +76,7 @@ TOPIC_SETTINGS: dict[str, Setting] = table(
         "compression.lz4.level",
         ConfigType.INT,
         "9",
-        "The level of lz4 when compression.type is lz4. As in Kafka, 9 means the fast compressor.",
+        "The lz4 level if compression.type is lz4. As in Kafka, 9 selects the fast compressor.",
         low=1,
         high=17,
         synonyms=("compression.lz4.level",),
@@ -92,7 +93,7 @@ TOPIC_SETTINGS: dict[str, Setting] = table(
         "compression.zstd.level",
         ConfigType.INT,
         "3",
-        "The level of zstd when compression.type is zstd.",
+        "The zstd level if compression.type is zstd.",
         low=-131072,
         high=22,
         synonyms=("compression.zstd.level",),
@@ -126,7 +127,8 @@ TOPIC_SETTINGS: dict[str, Setting] = table(
         DISKLESS,
         ConfigType.BOOLEAN,
         "false",
-        "Whether records are acknowledged once they are in the object store, in place of replicas. It cannot change.",
+        "Whether records are acknowledged once they are in the object store, instead of being "
+        "replicated. It can be set only when the topic is created.",
     ),
     Setting(
         "file.delete.delay.ms",
@@ -140,7 +142,8 @@ TOPIC_SETTINGS: dict[str, Setting] = table(
         "flush",
         ConfigType.STRING,
         "fsync",
-        "When a batch may be acknowledged: once synced (fsync) or once written to the page cache (os). Rafka's own.",
+        "When a batch may be acknowledged: after it is synced to disk (fsync), or after it is written to "
+        "the page cache (os). Rafka only.",
         choices=("fsync", "os"),
         synonyms=("flush",),
     ),
@@ -148,7 +151,7 @@ TOPIC_SETTINGS: dict[str, Setting] = table(
         "flush.messages",
         ConfigType.LONG,
         NEVER,
-        "The largest number of unsynced records; any limit implies flush=fsync.",
+        "The maximum number of unsynced records. Setting any limit implies flush=fsync.",
         low=1,
         synonyms=("log.flush.interval.messages",),
     ),
@@ -156,7 +159,7 @@ TOPIC_SETTINGS: dict[str, Setting] = table(
         "flush.ms",
         ConfigType.LONG,
         NEVER,
-        "The longest time that records stay unsynced; any limit implies flush=fsync.",
+        "The maximum time that records stay unsynced. Setting any limit implies flush=fsync.",
         low=0,
         synonyms=("log.flush.interval.ms",),
     ),
@@ -186,13 +189,15 @@ TOPIC_SETTINGS: dict[str, Setting] = table(
         LEGAL_HOLD,
         ConfigType.BOOLEAN,
         "false",
-        "Whether erasures of keys are refused. It stops no retention, compaction or deletion. Rafka's own.",
+        "Whether requests to erase keys are refused. Retention, compaction and deletion still apply. "
+        "Rafka only.",
     ),
     Setting(
         "local.retention.bytes",
         ConfigType.LONG,
         "-2",
-        "How much of a tiered partition stays on local disks; -2: retention.bytes; -1: all.",
+        "How many bytes of a tiered partition stay on local disks. -2 means retention.bytes, and -1 "
+        "means no limit.",
         low=-2,
         synonyms=("log.local.retention.bytes",),
     ),
@@ -200,7 +205,8 @@ TOPIC_SETTINGS: dict[str, Setting] = table(
         "local.retention.ms",
         ConfigType.LONG,
         "-2",
-        "How long a tiered partition's records stay on local disks; -2: retention.ms; -1: always.",
+        "How long a tiered partition's records stay on local disks. -2 means retention.ms, and -1 means "
+        "no limit.",
         low=-2,
         synonyms=("log.local.retention.ms",),
     ),
@@ -225,7 +231,7 @@ TOPIC_SETTINGS: dict[str, Setting] = table(
         "max.message.bytes",
         ConfigType.INT,
         "1048588",
-        "The largest batch, as stored, in bytes.",
+        "The maximum size of a record batch, as it is stored.",
         low=0,
         synonyms=("message.max.bytes",),
     ),
@@ -257,7 +263,7 @@ TOPIC_SETTINGS: dict[str, Setting] = table(
         "min.cleanable.dirty.ratio",
         ConfigType.DOUBLE,
         "0.5",
-        "The part of a log that must be uncompacted before compaction starts.",
+        "The fraction of a log that must be uncompacted before compaction starts.",
         low=0,
         high=1,
         synonyms=("log.cleaner.min.cleanable.ratio",),
@@ -274,12 +280,12 @@ TOPIC_SETTINGS: dict[str, Setting] = table(
         "min.insync.replicas",
         ConfigType.INT,
         "1",
-        "How many replicas must be in sync for an acks=all produce to be accepted.",
+        "The minimum number of in-sync replicas for a produce with acks=all to be accepted.",
         low=1,
         synonyms=("min.insync.replicas",),
     ),
     *(
-        Setting(name, ConfigType.STRING, "", f"{text} Set by `rafka mirror`. Rafka's own.")
+        Setting(name, ConfigType.STRING, "", f"{text} Set by `rafka mirror`. Rafka only.")
         for name, text in MIRROR_MARKS.items()
     ),
     Setting(
@@ -293,22 +299,24 @@ TOPIC_SETTINGS: dict[str, Setting] = table(
         READ_ONLY,
         ConfigType.BOOLEAN,
         "false",
-        "Whether producers are refused, with POLICY_VIOLATION. Open transactions can still end. Rafka's own.",
+        "Whether produce requests are refused with POLICY_VIOLATION. Open transactions can still commit "
+        "or abort. Rafka only.",
     ),
     Setting(
         RECEIPTS,
         ConfigType.STRING,
         "off",
-        "Whether each partition has a hash tree that proves its records. It implies flush=fsync. Rafka's own.",
+        "Whether each partition keeps a hash tree, which can prove that a record is in the log. It "
+        "implies flush=fsync. Rafka only.",
         choices=("on", "off"),
     ),
     Setting(
         "record.validation",
         ConfigType.STRING,
         "auto",
-        "The produced batches whose records the broker reads: all (full), all in the compiled build and as many as "
-        "3 % of a core allows in the pure one (auto), or only those that another setting or a doubtful header "
-        "requires (header). Rafka's own.",
+        "Which produced batches the broker checks record by record. With full, it checks all. With auto, "
+        "the compiled build checks all, and the pure build as many as 3 % of a core allows. With header, "
+        "it checks a batch only if another setting or a suspicious header requires that. Rafka only.",
         choices=("auto", "full", "header"),
         synonyms=("record.validation",),
     ),
@@ -316,7 +324,8 @@ TOPIC_SETTINGS: dict[str, Setting] = table(
         "remote.copy.lag.bytes",
         ConfigType.LONG,
         "-1",
-        "A tiered segment is uploaded once this many bytes have followed it; -1: local.retention.bytes.",
+        "A tiered segment is uploaded once this many bytes have been written after it. -1 means "
+        "local.retention.bytes.",
         low=-1,
         synonyms=("log.remote.copy.lag.bytes",),
     ),
@@ -324,7 +333,7 @@ TOPIC_SETTINGS: dict[str, Setting] = table(
         "remote.copy.lag.ms",
         ConfigType.LONG,
         "0",
-        "A tiered segment is uploaded once its records are this old; -1: local.retention.ms.",
+        "A tiered segment is uploaded once its records are this old. -1 means local.retention.ms.",
         low=-1,
         synonyms=("log.remote.copy.lag.ms",),
     ),
@@ -332,7 +341,8 @@ TOPIC_SETTINGS: dict[str, Setting] = table(
         "remote.log.copy.disable",
         ConfigType.BOOLEAN,
         "false",
-        "Whether a tiered topic uploads no more. What it has uploaded can still be read.",
+        "Whether a tiered topic stops uploading segments. Segments that are already uploaded can still "
+        "be read.",
     ),
     Setting(
         "remote.log.delete.on.disable",
@@ -350,14 +360,14 @@ TOPIC_SETTINGS: dict[str, Setting] = table(
         "retention.bytes",
         ConfigType.LONG,
         "-1",
-        "The size above which a partition's oldest segments are deleted; negative: no bound.",
+        "The size above which a partition's oldest segments are deleted. A negative value means no limit.",
         synonyms=("log.retention.bytes",),
     ),
     Setting(
         "retention.ms",
         ConfigType.LONG,
         "604800000",
-        "The age above which segments are deleted; -1: no bound.",
+        "The age above which segments are deleted. -1 means no limit.",
         low=-1,
         synonyms=("log.retention.ms", "log.retention.minutes", "log.retention.hours"),
     ),
@@ -374,8 +384,8 @@ TOPIC_SETTINGS: dict[str, Setting] = table(
         "segment.index.bytes",
         ConfigType.INT,
         "10485760",
-        "The largest size of an index; a full index rolls the segment. Above 10 MiB it counts only up to the "
-        "log.index.size.max.bytes that the broker was started with.",
+        "The maximum size of a segment's index. A full index rolls the segment. A value above 10 MiB is "
+        "capped at the log.index.size.max.bytes that the broker was started with.",
         low=4,
         synonyms=("log.index.size.max.bytes",),
     ),
@@ -399,7 +409,8 @@ TOPIC_SETTINGS: dict[str, Setting] = table(
         "unclean.leader.election.enable",
         ConfigType.BOOLEAN,
         "false",
-        "Whether a replica that is not in sync may lead when no other can; with one replica there is no other.",
+        "Whether an out-of-sync replica may become the leader when no in-sync replica is available. It "
+        "has no effect on a partition with one replica.",
         synonyms=("unclean.leader.election.enable",),
     ),
 )

@@ -40,7 +40,7 @@ TIERING_ROWS: Final = (
         SYSTEM_ENABLE,
         ConfigType.BOOLEAN,
         "false",
-        f"If true, the node does not start without {STORE_URL}, which alone allows tiered topics.",
+        f"If true, the node refuses to start without {STORE_URL}. Tiered topics need only that URL.",
     ),
     Setting(
         TASK_INTERVAL,
@@ -54,7 +54,7 @@ TIERING_ROWS: Final = (
         CHUNK_BYTES,
         ConfigType.INT,
         str(4 << 20),
-        "The size of the parts in which an uploaded segment is checked and read. Rafka's own.",
+        "The size of the parts in which an uploaded segment is checked and read. Rafka only.",
         low=1,
         high=64 << 20,
     ),
@@ -62,21 +62,23 @@ TIERING_ROWS: Final = (
         CACHE_BYTES,
         ConfigType.LONG,
         str(128 << 20),
-        "The most memory for records that were read from the object store. Rafka's own.",
+        "The size of the memory cache for records that were read from the object store. Rafka only.",
         low=1,
     ),
     Setting(
         ORPHAN_INTERVAL,
         ConfigType.LONG,
         "21600000",
-        "How often the object store is listed, to delete what failed uploads have left. Rafka's own.",
+        "How often the object store is listed, to delete objects that failed uploads have left behind. "
+        "Rafka only.",
         low=1,
     ),
     Setting(
         COMMIT_INTERVAL,
         ConfigType.INT,
         "250",
-        "The least time between two bundles of a broker's diskless partitions, unless one is full.",
+        "The minimum time between two uploads of a bundle of diskless partitions. A full bundle is "
+        "uploaded earlier.",
         low=1,
         high=5_000,
     ),
@@ -84,7 +86,8 @@ TIERING_ROWS: Final = (
         BUNDLE_BYTES,
         ConfigType.INT,
         str(32 << 20),
-        "The size at which a bundle of diskless partitions is full.",
+        "The size at which a bundle is full. A bundle is one object with new records of a broker's "
+        "diskless partitions.",
         low=1,
         high=256 << 20,
     ),
@@ -92,8 +95,8 @@ TIERING_ROWS: Final = (
         TAIL_INTERVAL,
         ConfigType.LONG,
         "300000",
-        "How often a diskless partition's newest records get an object of their own, which frees their bundles. "
-        "Rafka's own.",
+        "How often a diskless partition's newest records are uploaded as an object of their own, so that "
+        "the shared objects (bundles) that held them can be deleted. Rafka only.",
         low=1,
     ),
 )

@@ -16,13 +16,14 @@ AUDIT_ROWS: Final = (
         AUDIT_ENABLE,
         ConfigType.BOOLEAN,
         "false",
-        "Whether access decisions, logins and administration are recorded in the topic __rafka_audit.",
+        "Whether authorization decisions, authentications and administrative actions are recorded in the "
+        "topic __rafka_audit.",
     ),
     Setting(
         AUDIT_RETENTION,
         ConfigType.LONG,
         str(365 * _DAY_MS),
-        "The retention.ms of a new audit topic, and the least that a client can give it.",
+        "The retention.ms of a new audit topic. A client cannot set a lower one.",
         low=_DAY_MS,
     ),
 )

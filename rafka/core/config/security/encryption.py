@@ -79,42 +79,44 @@ TOPIC_ENCRYPTION_ROWS: Final = (
         ENCRYPTION_KEY,
         ConfigType.STRING,
         "",
-        "The name of the key that encrypts new records on disk. It can be changed, but not removed. Rafka's own.",
+        "The name of the key that encrypts new records on disk. It can be changed, but not removed. Rafka only.",
         check=_check_optional_name,
     ),
     Setting(
         KEY_IDS,
         ConfigType.LIST,
         "",
-        "The keys that the topic's records need, newest first. The controller adds them. Rafka's own.",
+        "The ids of the keys that are needed to read the topic, newest first. The controller maintains "
+        "this list. Rafka only.",
     ),
 )
 ENCRYPTION_ROWS: Final = (
-    Setting(KEY_FILE, ConfigType.STRING, None, "The file with the keys of encrypted topics. Rafka's own."),
+    Setting(KEY_FILE, ConfigType.STRING, None, "The file with the keys of encrypted topics. Rafka only."),
     Setting(
         KEY_PROVIDER,
         ConfigType.STRING,
         None,
-        "A Python function, as module:function, that gets keys from a key service. Rafka's own.",
+        "A Python function, as module:function, that gets keys from a key service. Rafka only.",
     ),
     Setting(
         KEYS,
         ConfigType.PASSWORD,
         None,
-        "Keys as name=hex,…, besides those of the file and the provider. Rafka's own.",
+        "Keys in the form name=hex,…, in addition to those from the key file and the key provider. Rafka "
+        "only.",
         check=_check_keys,
     ),
     Setting(
         DEFAULT_KEY,
         ConfigType.STRING,
         None,
-        "The encryption.key that the controller gives to new topics without one. Rafka's own.",
+        "The encryption.key that the controller gives to new topics without one. Rafka only.",
         check=wrong_with_key_name,
     ),
     Setting(
         ALLOW_MISSING,
         ConfigType.BOOLEAN,
         "false",
-        "Whether the node runs without the keys of some encrypted topics. Rafka's own.",
+        "Whether the node may run although it lacks the keys of some encrypted topics. Rafka only.",
     ),
 )

@@ -82,40 +82,66 @@ SASL_ROWS: Final = (
         check=_mechanisms,
         per_listener=True,
     ),
-    _row(JAAS_CONFIG, ConfigType.PASSWORD, None, "The users of PLAIN, and this node's login at other nodes."),
+    _row(
+        JAAS_CONFIG,
+        ConfigType.PASSWORD,
+        None,
+        "The users of the PLAIN mechanism, and the credentials with which this node authenticates to "
+        "other nodes.",
+    ),
     Setting(
         INITIAL_USERS,
         ConfigType.PASSWORD,
         None,
-        "Values of --add-scram, which a controller stores if the cluster has no SCRAM user. Rafka's own.",
+        "Users in the format of --add-scram. A controller stores them if the cluster has no SCRAM user "
+        "yet. Rafka only.",
     ),
     Setting(
         BROKER_MECHANISM,
         _STRING,
         None,
-        "The mechanism for connections to brokers; unset: the first that their listener offers.",
+        "The SASL mechanism for connections to brokers. If unset, it is the first one that their "
+        "listener offers.",
         check=wrong_with_mechanism,
     ),
     Setting(
         CONTROLLER_MECHANISM,
         _STRING,
         None,
-        "The mechanism for connections to controllers; unset: the first that their listener offers.",
+        "The SASL mechanism for connections to controllers. If unset, it is the first one that their "
+        "listener offers.",
         check=wrong_with_mechanism,
     ),
     Setting(
-        RECEIVE_SIZE, ConfigType.INT, "65536", "The largest request before a login.", low=1, per_listener=True
+        RECEIVE_SIZE,
+        ConfigType.INT,
+        "65536",
+        "The maximum size of a request before the client has authenticated.",
+        low=1,
+        per_listener=True,
     ),
     Setting(
         LOGIN_TIMEOUT,
         ConfigType.INT,
         "10000",
-        "The time limit of a login. Rafka's own.",
+        "The time within which a client must complete SASL authentication. Rafka only.",
         low=1,
         per_listener=True,
     ),
-    Setting(FAILURE_DELAY, ConfigType.INT, "100", "The delay before a failed login is answered.", low=0),
-    _row(REAUTH, _LONG, "0", "The time after which a connection must log in again; 0: no limit.", low=0),
+    Setting(
+        FAILURE_DELAY,
+        ConfigType.INT,
+        "100",
+        "The delay before the broker answers a failed authentication.",
+        low=0,
+    ),
+    _row(
+        REAUTH,
+        _LONG,
+        "0",
+        "The time after which a connection must authenticate again. 0 means no limit.",
+        low=0,
+    ),
     _row(
         "sasl.server.callback.handler.class",
         _STRING,
@@ -138,9 +164,23 @@ SASL_ROWS: Final = (
         check=_builtin("DefaultJwtValidator", "BrokerJwtValidator"),
     ),
     _oauth("jwks.endpoint.url", _STRING, None, "The address of the issuer's public keys.", check=_url),
-    _oauth("jwks.endpoint.refresh.ms", _LONG, "3600000", "How often the keys are fetched.", low=1),
-    _oauth("jwks.endpoint.retry.backoff.ms", _LONG, "100", "The first delay after a failed fetch.", low=1),
-    _oauth("jwks.endpoint.retry.backoff.max.ms", _LONG, "10000", "The longest such delay.", low=1),
+    _oauth(
+        "jwks.endpoint.refresh.ms", _LONG, "3600000", "How often the issuer's public keys are fetched.", low=1
+    ),
+    _oauth(
+        "jwks.endpoint.retry.backoff.ms",
+        _LONG,
+        "100",
+        "The first delay before a failed fetch of the issuer's keys is retried.",
+        low=1,
+    ),
+    _oauth(
+        "jwks.endpoint.retry.backoff.max.ms",
+        _LONG,
+        "10000",
+        "The longest delay before a failed fetch of the issuer's keys is retried.",
+        low=1,
+    ),
     _oauth("expected.issuer", _STRING, None, "The required `iss` claim."),
     _oauth("expected.audience", ConfigType.LIST, "", "The `aud` claim must have one of these values."),
     _oauth("allow.unverified.issuer", _BOOLEAN, "false", "Whether the expected issuer may be unset."),
@@ -153,27 +193,40 @@ SASL_ROWS: Final = (
         "groups.claim.delimiter",
         _STRING,
         "none",
-        "What separates the groups if that claim is one text.",
+        "The separator between groups if the groups claim is a single string.",
         choices=tuple(GROUP_DELIMITERS),
     ),
-    _oauth("clock.skew.seconds", ConfigType.INT, "30", "The tolerance for the times in a token.", low=0),
-    _oauth("token.endpoint.url", _STRING, None, "The source of this node's own token.", check=_url),
-    _oauth("client.credentials.client.id", _STRING, None, "This node's id at the issuer."),
     _oauth(
-        "client.credentials.client.secret", ConfigType.PASSWORD, None, "This node's secret at the issuer."
+        "clock.skew.seconds",
+        ConfigType.INT,
+        "30",
+        "The clock skew that is allowed when the times in a token are checked.",
+        low=0,
+    ),
+    _oauth(
+        "token.endpoint.url", _STRING, None, "The URL from which this node gets its own token.", check=_url
+    ),
+    _oauth("client.credentials.client.id", _STRING, None, "This node's client id at the token issuer."),
+    _oauth(
+        "client.credentials.client.secret",
+        ConfigType.PASSWORD,
+        None,
+        "This node's client secret at the token issuer.",
     ),
     _oauth("scope", _STRING, None, "The scope that this node requests for its token."),
     Setting(
         SIGNING_KEY,
         ConfigType.PASSWORD,
         None,
-        "The key of delegation tokens, the same on all nodes; unset: they are disabled.",
+        "The secret key for delegation tokens, which must be the same on all nodes. If unset, tokens are "
+        "disabled.",
     ),
     Setting(
         RECORDING_KEY,
         _STRING,
         None,
-        "The key file that encrypts a flight recording; unset: DIR.key, if it holds secrets. Rafka's own.",
+        "The key file that encrypts a flight recording. If unset, a recording in DIR that holds secrets "
+        "uses DIR.key. Rafka only.",
     ),
     Setting(MAX_LIFETIME, _LONG, "604800000", "The age beyond which a token cannot be renewed.", low=1),
     Setting(RENEW_PERIOD, _LONG, "86400000", "The time after which a token needs renewal.", low=1),

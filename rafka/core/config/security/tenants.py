@@ -45,7 +45,7 @@ TENANT_ROWS: Final = (
         USAGE_INTERVAL,
         ConfigType.INT,
         "60000",
-        "How often the usage of each tenant is written to __tenant_usage; 0: never.",
+        "How often the usage of each tenant is written to __tenant_usage. 0 turns this off.",
         low=0,
     ),
 )

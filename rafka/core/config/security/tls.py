@@ -70,7 +70,9 @@ TLS_CLIENT_ROWS: Final = (
     _row("ssl.certificate.location", None, "A PEM file with the certificate chain, as in librdkafka."),
     _secret("ssl.key.password", "The password of an encrypted private key."),
     _row(
-        "ssl.truststore.location", None, "A PEM or PKCS#12 file of trusted certificates; unset: the system's."
+        "ssl.truststore.location",
+        None,
+        "A PEM or PKCS#12 file of trusted certificates. If unset, the system's CAs are trusted.",
     ),
     _row("ssl.truststore.type", None, "PEM or PKCS12; the content of the file decides.", _STORE_TYPE),
     _secret("ssl.truststore.password", "The password of a PKCS#12 trust store."),
@@ -78,7 +80,7 @@ TLS_CLIENT_ROWS: Final = (
     _row(
         "ssl.protocol",
         "TLSv1.3",
-        "The newest version for outgoing connections.",
+        "The newest TLS version for outgoing connections.",
         _one_of("TLS", *TLS_VERSIONS),
     ),
     Setting(
@@ -93,13 +95,15 @@ TLS_CLIENT_ROWS: Final = (
         "ssl.cipher.suites",
         ConfigType.LIST,
         "",
-        "The allowed cipher suites; empty: all with forward secrecy and authenticated encryption.",
+        "The allowed cipher suites. If empty, all with forward secrecy and authenticated encryption are "
+        "allowed.",
         per_listener=True,
     ),
     _row(
         HOST_CHECK,
         "https",
-        "https: a server's certificate must name the dialled host; empty: it need not.",
+        "With https, a server's certificate must match the host name that was connected to. An empty "
+        "value turns this check off.",
         _one_of("https", "none", ""),
     ),
 )
@@ -110,7 +114,8 @@ TLS_ROWS: Final = (
     _row(
         CLIENT_AUTH,
         "none",
-        "Whether a client's certificate is required, requested or none. A SASL_SSL listener needs its own value.",
+        "Whether client certificates are required, requested or not used (none). A SASL_SSL listener "
+        "needs its own value.",
         _one_of("required", "requested", "none"),
     ),
     _row(
@@ -124,27 +129,32 @@ TLS_ROWS: Final = (
         ALLOW_NAME_CHANGES,
         ConfigType.BOOLEAN,
         "false",
-        "Whether a renewed certificate may lack a host name of the node that the old one has.",
+        "Whether a renewed certificate may drop one of the node's host names that the old certificate has.",
         per_listener=True,
     ),
     Setting(
-        HANDSHAKE_TIMEOUT, ConfigType.INT, "10000", "The time limit of a TLS handshake. Rafka's own.", low=1
+        HANDSHAKE_TIMEOUT, ConfigType.INT, "10000", "The time limit of a TLS handshake. Rafka only.", low=1
     ),
     Setting(
-        HANDSHAKES_MAX, ConfigType.INT, "1000", "The most unfinished TLS handshakes. Rafka's own.", low=1
+        HANDSHAKES_MAX,
+        ConfigType.INT,
+        "1000",
+        "The maximum number of TLS handshakes in progress. Rafka only.",
+        low=1,
     ),
     Setting(
         RELOAD_INTERVAL,
         ConfigType.INT,
         "5000",
-        "How often key and trust stores are checked for new content. Rafka's own.",
+        "How often key and trust stores are checked for new content. Rafka only.",
         low=10,
     ),
     Setting(
         METRICS_PROTOCOL,
         ConfigType.STRING,
         PLAINTEXT,
-        "SSL serves metrics.listen by HTTPS, as the listener named metrics. Rafka's own.",
+        "With SSL, metrics.listen is served over HTTPS. Its TLS settings are those of the listener name "
+        "metrics. Rafka only.",
         choices=(PLAINTEXT, "SSL"),
     ),
 )

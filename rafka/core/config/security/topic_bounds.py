@@ -133,7 +133,7 @@ BOUND_ROWS: Final = tuple(
         name,
         ConfigType.LIST,
         "",
-        f"The {extreme} values that topics may be given, as name:value,…. Rafka's own.",
+        f"The {extreme} values that the topic policy allows, as a list of name:value. Rafka only.",
         check=_wrong_with,
         dynamic=True,
     )

@@ -1,0 +1,11 @@
+"""The pages that a tool writes from the source are up to date. These checks start no process."""
+
+import pytest
+
+from tools import generate_configuration, generate_metrics
+
+
+@pytest.mark.parametrize("tool", [generate_configuration, generate_metrics], ids=["settings", "metrics"])
+def test_a_generated_page_matches_the_source(tool):
+    written = tool.PAGE.read_text("utf-8").splitlines()
+    assert written == tool.page().splitlines(), f"run `python -m {tool.__name__}`"
