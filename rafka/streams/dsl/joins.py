@@ -15,6 +15,7 @@ from rafka.streams.operators.keyed.checks import checked_spelling
 from rafka.streams.operators.keys import natural_placing
 from rafka.streams.operators.operation import GlobalSource, Operation, Outlet, Push, Wiring
 from rafka.streams.operators.windows import TimeSpan, span_ms, span_text
+from rafka.streams.timing.order import above
 
 JoinKind = Literal["inner", "left", "outer"]
 _Combine = Callable[[Any, Any], Any]
@@ -119,11 +120,17 @@ def of_tables(left: Flow, right: Flow, combine: _Combine, how: JoinKind) -> Rows
     rule = tables.TableJoinRule(combine, keeps_of(combine, how, "inner", "left", "outer"))
     left = left.placed_like(right, "join", None)
     ours, theirs = _origins(left.outlet), _origins(right.outlet)
-    origins = (ours | theirs).values() if ours.keys() & theirs.keys() else ()
+    change_together = ours.keys() & theirs.keys() or _feeds(left, right) or _feeds(right, left)
+    origins = (ours | theirs).values() if change_together else ()
     build = partial(tables.join_views if origins else tables.join_tables, rule)
     others = [right, *(attrs.evolve(left, outlet=outlet) for outlet in origins)]
     flow = left.then("join", with_checked_keys(build, left, right), *others, detail=how, timing="any")
     return Rows(flow.with_new_values(), RowView(rule, (lambda _, pair: rule.result(*pair),)))
+
+
+def _feeds(table: Flow, other: Flow) -> bool:
+    """Return whether a table's changes reach another table within the task."""
+    return any(outlet.operation is table.outlet.operation for outlet in above(other.outlet.operation))
 
 
 def _origins(outlet: Outlet) -> dict[tuple[Operation, str], Outlet]:
@@ -136,7 +143,7 @@ def _origins(outlet: Outlet) -> dict[tuple[Operation, str], Outlet]:
         or (one.store and one.store.layout != "table")
     ):
         return {(one, outlet.port): outlet}
-    return {port: found for above in one.inputs for port, found in _origins(above).items()}
+    return {port: found for source in one.inputs for port, found in _origins(source).items()}
 
 
 def by_foreign_key(

@@ -58,12 +58,15 @@ class CachedStore:
         self.is_watched = False
         self.previous: Any = None
         """In a watched store, the value that the last write has replaced; None if the row was not there."""
+        self.last_write: object = None
+        """In a watched store, a new object after each write. A reader can tell by it whether it has got that change."""
 
     def watch(self) -> "CachedStore":
         """Keep `previous` from now on. Operators are built from the last to the first, so a later one may ask."""
 
         def noting(write: Callable[..., None], key: bytes, *row: Any) -> None:
             self.previous = (self.get(key) or (None,))[0]
+            self.last_write = object()
             write(key, *row)
 
         if not self.is_watched:
@@ -153,6 +156,7 @@ class CachedStore:
         self._dirty.clear()
         self._numbers.clear()
         self._size = 0
+        self.last_write = None
 
     def flush(self) -> None:
         for key in self._dirty:

@@ -65,7 +65,7 @@ class TableJoinRule:
 
 
 def join_tables(rule: TableJoinRule, wiring: Wiring) -> list[Push]:
-    """Join two tables by key."""
+    """Join two tables by key, where each change reaches the join before the other table changes."""
     stores, forward, replaced = (
         (wiring.table(0), wiring.table(1)),
         wiring.forward,
@@ -100,13 +100,20 @@ def join_views(rule: TableJoinRule, wiring: Wiring) -> list[Push]:
     replaced = wiring.context.replaced.get(rule)
     changed: dict[bytes, tuple[Any, int, dict[int, Any]]] = {}
     """By packed key: the key, the time, and the former row of each side that has changed."""
+    noted_writes: list[object] = [None, None]
 
     def note(side: int, key: Any, _: Any, time: int) -> None:
+        noted_writes[side] = stores[side].last_write
         packed = pack_key(key)
         _, latest, former = changed.get(packed) or (key, time, {})
         changed[packed] = detached(key), max(time, latest), {side: stores[side].previous} | former
 
     def settle(*_: Any) -> None:
+        # Where one table feeds the other, its store is written first, and its change arrives here last. Until then
+        # the new row would pass for the former one. An origin of that table calls this again afterwards.
+        for store, noted in zip(stores, noted_writes, strict=True):
+            if store.last_write is not None and store.last_write is not noted:
+                return
         while changed:
             key, time, former = changed.pop(packed := next(iter(changed)))
             (left, first), (right, second) = (store.get(packed) or (None, time) for store in stores)
