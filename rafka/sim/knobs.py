@@ -134,6 +134,8 @@ class Knobs:
     """A follower's backoff after an error; never drawn."""
     trims: bool = False
     """Whether an admin client deletes records up to the log end of an out-of-sync replica; never drawn."""
+    damages_only_indexes: bool = False
+    """Whether faults corrupt no file but indexes, so that the run may lose nothing; never drawn."""
     is_beyond: bool = False
     """Whether more than a minority of hosts can be faulty at once; never drawn."""
     of_workloads: Mapping[str, int] = attrs.field(factory=dict)

@@ -2,6 +2,8 @@
 
 from typing import Any
 
+import attrs
+
 from rafka.core.shape import value
 from rafka.sim.faults import InjectedFault
 from rafka.sim.world.trace import TraceEntry
@@ -31,6 +33,8 @@ class Outcome:
     """The name, number of starts and crashes of each host."""
     sites: dict[str, int]
     """The number of crash decisions at each site between two effects. A site is an effect type and a file role."""
+    allowances: dict[str, int] = attrs.field(factory=dict)
+    """How often the checkers used each allowance of `oracles/allowances.py`, by its name."""
 
     @property
     def is_ok(self) -> bool:

@@ -31,6 +31,7 @@ from rafka.core.types import MonoNs, Uuid
 from rafka.sim.authentication.issuer import SimIssuer
 from rafka.sim.authentication.settings import SCRAM, SESSION_MS, USER
 from rafka.sim.clients.scripted_client import DropConnection, Wait, WorkloadScript, WorkloadSubscript, ask
+from rafka.sim.oracles.allowances import MOVED_CLOCK
 from rafka.sim.oracles.ledger import Ledger, Violation
 from rafka.sim.random_streams import RandomStream
 from rafka.sim.world.host import Host
@@ -171,7 +172,9 @@ class LoginClient:
         response = yield from self._log_in(credentials)
         if response is None or response.error_code:
             return None
-        if process is not self.host.process or not self.has_steady_clock:
+        if process is not self.host.process or self.ledger.allows(
+            MOVED_CLOCK, when=not self.has_steady_clock
+        ):
             left_ms = SESSION_MS
         return (yield from self._outlast(response.session_lifetime_ms, min(left_ms, SESSION_MS)))
 

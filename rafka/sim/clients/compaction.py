@@ -24,6 +24,7 @@ from rafka.sim.clients.library import DELIVERY_MS, FETCH_WAIT_MS, settings_of
 from rafka.sim.clients.library_driver import LibraryClient, TimedWait, User
 from rafka.sim.clients.scripted_client import MS, Wait
 from rafka.sim.clients.shared_state import SharedState
+from rafka.sim.oracles.allowances import MOVED_CLOCK
 from rafka.sim.oracles.ledger import Violation
 from rafka.sim.random_streams import RandomStream
 from rafka.sim.world.world import World
@@ -113,7 +114,8 @@ class CompactedTopic:
                 words = f"{place}: {record} is gone, the newest of {key} (at {offset})"
                 self._doubts.append((place, offset, Violation("CO2", words)))
             older = [o for o, r in found.items() if self.meaning[r][1] == key]
-            if older and self.clock_is_right and ms < self.delete_retention_ms:
+            is_too_early = bool(older) and ms < self.delete_retention_ms
+            if is_too_early and not self.shared.ledger.allows(MOVED_CLOCK, when=not self.clock_is_right):
                 words = (
                     f"{found[older[-1]]} of {key} is there at {older[-1]}, and its deletion {record} is not"
                 )
@@ -265,7 +267,7 @@ class KeyedReader:
             try:
                 records = machine.poll(client.now)
             except ClientError as error:
-                if not self.shared.ledger.has_damage:
+                if not self.shared.ledger.may_fail():
                     raise Violation("LB2", f"{self.name}: {error}") from error
                 records = []
             for record in records:

@@ -113,14 +113,14 @@ class ScriptedConsumer:
         """Return the offset below which records certainly exist. A lower reported end is stale."""
         ledger = self.shared.ledger
         key = f"{place[0]}-{place[1]}"
-        if ledger.lies or not ledger.fsync or ledger.may_be_refused(key) or ledger.book(key).is_gone:
+        if ledger.may_lose(key):
             return 0
         return ledger.book(key).acked_end
 
     def _is_excused(self, place: ReadPartition) -> bool:
         ledger = self.shared.ledger
         key = f"{place[0]}-{place[1]}"
-        return self.stuck.get(place, 0) > 5 and (ledger.may_be_refused(key) or ledger.book(key).is_gone)
+        return self.stuck.get(place, 0) > 5 and ledger.may_be_unreadable(key)
 
     # ---- polling -------------------------------------------------------------------------------------
 

@@ -3,6 +3,7 @@
 import attrs
 
 from rafka.sim.clients.shared_state import SharedState
+from rafka.sim.oracles.allowances import DELETED_RECORDS
 
 
 @attrs.define(eq=False)
@@ -15,7 +16,8 @@ class GroupDeliveries:
     def missing(self, shared: SharedState, key: str, before: int) -> list[int]:
         """Return the acknowledged offsets below `before` that no member received, unless their loss is permitted."""
         ledger = shared.ledger
-        if ledger.may_lose(key) or ledger.deletes or ledger.book(key).may_delete:
+        is_deleting = ledger.deletes or ledger.book(key).may_delete > 0
+        if ledger.may_lose(key) or ledger.allows(DELETED_RECORDS, when=is_deleting):
             return []
         given = self.given.get(key, set())
         return [offset for offset in ledger.book(key).acked if offset < before and offset not in given]
@@ -23,4 +25,6 @@ class GroupDeliveries:
     def is_through(self, shared: SharedState) -> bool:
         """Return whether the group has received all required records."""
         keys = [topic.key(n) for topic in shared.topics.values() for n in range(topic.partitions)]
-        return all(shared.ledger.is_unreadable(key) or not self.missing(shared, key, 1 << 62) for key in keys)
+        return all(
+            not self.missing(shared, key, 1 << 62) or shared.ledger.may_be_unreadable(key) for key in keys
+        )

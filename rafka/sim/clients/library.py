@@ -29,6 +29,7 @@ from rafka.sim.clients.deliveries import GroupDeliveries
 from rafka.sim.clients.library_driver import LibraryClient, TimedWait, User, UserStep
 from rafka.sim.clients.scripted_client import Wait
 from rafka.sim.clients.shared_state import SharedState, WorkloadTopic
+from rafka.sim.oracles.allowances import DEPOSED_LEADER, FAILED_REQUEST
 from rafka.sim.oracles.committed_offsets import watch_offsets
 from rafka.sim.oracles.ledger import Violation, misplaced
 from rafka.sim.random_streams import RandomStream
@@ -202,8 +203,8 @@ class LibraryProducer:
             shared.note(sent.process, "info", "send")
             ledger.count(f"library: not sent: {type(error).__name__}")
             # A damaged partition blocks the others: a new producer id waits for all batches with the old one.
-            is_held_up = ledger.has_damage or ledger.lies or ledger.book(key).is_gone
-            if self.wants_acks and not is_held_up:
+            is_held_up = ledger.has_damage or ledger.lies
+            if self.wants_acks and not ledger.allows(FAILED_REQUEST, when=is_held_up):
                 raise Violation("LB1", f"{key}: {sent.value} of {self.name}: {error}")
         elif not self.wants_acks:
             shared.note(sent.process, "info", "send")
@@ -360,8 +361,8 @@ class LibraryReader:
 
     def _is_at_end(self, place: TopicPartition) -> bool:
         ledger, key = self.shared.ledger, str(place)
-        is_excused = ledger.may_lose(key) or ledger.is_unreadable(key)
-        return is_excused or self.positions[place] >= ledger.book(key).acked_end
+        has_read_all = self.positions[place] >= ledger.book(key).acked_end
+        return has_read_all or ledger.may_lose(key) or ledger.may_be_unreadable(key)
 
 
 def consumer_settings(
@@ -482,7 +483,7 @@ class LibraryMember(LibraryReader):
             ledger.count("library: commit refused")
         except ClientError as error:
             ledger.count(f"library: commit fails: {type(error).__name__}")
-            if not ledger.has_damage:
+            if not ledger.may_fail():
                 raise Violation("LB2", f"{self.name}: a commit fails: {error}") from error
         else:
             ledger.count("library: commits")
@@ -516,7 +517,7 @@ class LibraryAdmin:
             return False
         ledger = self.shared.ledger
         ledger.count(f"library: admin fails: {type(pending.error).__name__}")
-        if not (ledger.has_damage or ledger.lies or not ledger.fsync):
+        if not ledger.allows(FAILED_REQUEST, when=ledger.has_damage or ledger.lies or not ledger.fsync):
             raise Violation("LB1", f"{self.name}: {pending.error}")
         return True
 
@@ -562,7 +563,7 @@ class LibraryAdmin:
         yield listed
         if not self._is_excused(listed):
             missing = set(self.shared.topics) - set(listed.result())
-            if missing and not self.shared.ledger.is_broken:
+            if missing and not self.shared.ledger.may_lose_metadata():
                 raise Violation("LB1", f"{sorted(missing)} are not listed, but were never deleted")
 
     def _check_end_offsets(self) -> User:
@@ -571,7 +572,9 @@ class LibraryAdmin:
         places = [TopicPartition(topic.name, n) for n in range(topic.partitions)]
         # An isolated former leader reports stale offsets until it closes its connections.
         least = {
-            place: 0 if self.shared.has_former_leader(str(place)) else ledger.book(str(place)).acked_end
+            place: 0
+            if ledger.allows(DEPOSED_LEADER, when=self.shared.has_former_leader(str(place)))
+            else ledger.book(str(place)).acked_end
             for place in places
         }
         listed = self.machine.list_offsets(dict.fromkeys(places, LATEST), self.client.now)

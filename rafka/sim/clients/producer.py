@@ -226,7 +226,7 @@ class ScriptedProducer:
         for unacked in self._window:
             gone = self.shared.topics.get(unacked.topic.name) is not unacked.topic
             is_hopeless = is_over and unacked.attempts > ATTEMPTS
-            if is_hopeless and not (self.is_plain or gone or self.shared.ledger.damaged):
+            if is_hopeless and not (self.is_plain or gone or self.shared.ledger.may_fail()):
                 if self._begun_ns < self.shared.clock.time_ns - PATIENCE_NS:
                     words = f"{unacked.values} not taken in {unacked.attempts} attempts"
                     raise Violation("LV", f"{unacked.key}: {words}")

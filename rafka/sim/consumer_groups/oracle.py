@@ -16,6 +16,7 @@ import attrs
 from rafka.sim.clients.consumer import ReadPartition
 from rafka.sim.clients.scripted_client import MS
 from rafka.sim.clients.shared_state import SharedState
+from rafka.sim.oracles.allowances import DEPOSED_COORDINATOR, UNSYNCED_ASSIGNMENTS
 from rafka.sim.oracles.ledger import Violation
 
 CONSUMER_SESSION_MS: Final = 1500
@@ -44,6 +45,8 @@ class OwnershipOracle:
     def renew(self, lease: PartitionLease, owned: frozenset[ReadPartition], since_ns: int) -> None:
         """Start a lease at the time when a heartbeat was sent, and check it against the others."""
         lease.partitions, lease.end_ns = owned.intersection(*lease.unanswered), since_ns + _LEASE_NS
+        if self.shared.knobs.nodes == 1:  # the member is still known; `forgotten` checks the other outcome
+            self.shared.ledger.count("CG2")
         for partition in sorted(self.leased(lease)):
             self.shared.ledger.count("CG1")
             other = self.owners.get(partition, lease)
@@ -53,12 +56,15 @@ class OwnershipOracle:
 
     def leased(self, lease: PartitionLease) -> frozenset[ReadPartition]:
         """Return the partitions of a lease, or none if it has ended."""
-        is_valid = self.shared.clock.time_ns < lease.end_ns and not self.shared.knobs.flush_os
+        shared = self.shared
+        is_running = shared.clock.time_ns < lease.end_ns
+        is_valid = is_running and not shared.ledger.allows(UNSYNCED_ASSIGNMENTS, when=shared.knobs.flush_os)
         return lease.partitions if is_valid else frozenset()
 
     def forgotten(self, lease: PartitionLease) -> None:
         """Check that a member may be unknown. In a cluster, a deposed coordinator may never have known it."""
-        if self.leased(lease) and self.shared.knobs.nodes == 1:
+        is_cluster = self.shared.knobs.nodes > 1
+        if self.leased(lease) and not self.shared.ledger.allows(DEPOSED_COORDINATOR, when=is_cluster):
             raise Violation("CG2", f"{lease.holder} is unknown in the middle of its session")
 
     def stale_commit(self, lease: PartitionLease, partition: ReadPartition, *, is_accepted: bool) -> None:

@@ -19,6 +19,7 @@ from rafka.sim.clients.shared_state import SharedState
 from rafka.sim.diskless.knobs import DISKLESS_WRITERS
 from rafka.sim.diskless.oracle import BRIEF, FIRST, KEPT, SECOND, TRIMMED, DisklessOracle
 from rafka.sim.fault_profiles import SURVIVABLE, SWARM, Profile
+from rafka.sim.oracles.allowances import UNSYNCED_TRANSACTIONS
 from rafka.sim.oracles.ledger import Violation
 from rafka.sim.random_streams import RandomStream
 from rafka.sim.receipts.workload import moves
@@ -85,7 +86,7 @@ class DisklessClients(WorkloadClients):
         scripts |= {f"dl-producer-{number}": self._produce for number in range(knobs[DISKLESS_WRITERS])}
         if knobs.nodes > 1:
             scripts["dl-mover"] = self._move
-        if not knobs.flush_os:  # otherwise a producer id or an epoch may be granted twice
+        if not self._shared.ledger.allows(UNSYNCED_TRANSACTIONS, when=knobs.flush_os):
             scripts |= {"dl-transactor": self._transact, "dl-repeater": self._repeat}
         return {name: partial(self._clients.start, name, script, 900) for name, script in scripts.items()}
 

@@ -17,6 +17,7 @@ from rafka.core.record.builder import Record, records_of
 from rafka.core.record.compression import Codecs
 from rafka.core.replication.follower import whole_batches
 from rafka.core.shape import field, mutable
+from rafka.sim.oracles.allowances import LATE_OBJECT
 from rafka.sim.oracles.ledger import Ledger, Violation
 from rafka.sim.world.world import World
 
@@ -58,6 +59,7 @@ class ErasureOracle:
 
     def _landed(self, name: str, content: bytes) -> None:
         if any(one.values.intersection(_VALUE.findall(content)) for one in self.asked):
+            self.ledger.allows(LATE_OBJECT)
             self._late.add(name)
 
     def late_object(self) -> Violation | None:

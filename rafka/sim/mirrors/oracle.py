@@ -1,7 +1,6 @@
 """Checks the replicas of several clusters after each turn of a node. `workload.py` lists the promises."""
 
 from collections.abc import Iterable
-from typing import Final
 
 from rafka.client.offsets import Position, TopicPartition
 from rafka.core.config.topic import MIRROR_STATE, MIRRORING
@@ -11,15 +10,11 @@ from rafka.core.node.node import Node
 from rafka.core.replication.partition import Partition
 from rafka.core.types import Uuid
 from rafka.sim.mirrors.history import PartitionHistory, StoredBatch, StoredRecord, stored_batches
+from rafka.sim.oracles.allowances import COMPACTED_AWAY, GAP_IN_CHAIN, PARTED_UNSEEN, UNCONFIRMED
 from rafka.sim.oracles.ledger import Ledger, Violation
 from rafka.sim.oracles.node_probe import OPENED
 from rafka.sim.world.disk import SimDisk
 
-COMPACTED_AWAY: Final = "compacted at the source in favour of a record that a failover or restore has lost"
-PARTED_UNSEEN: Final = (
-    "another history that ends exactly where the source now starts, and is deleted like the source's"
-)
-UNCONFIRMED: Final = "lost records of a compacted topic, which the mirror has reported as unconfirmed"
 SeenReplicas = dict[Partition, tuple[int, ...]]
 
 
@@ -163,7 +158,7 @@ class MirrorOracle:
                 raise Violation("MR2", f"the batch at {where} continues another history")
             elif shared in source.deleted or batch in source.parted_unseen:
                 history.parted_unseen.add(batch)
-                self.ledger.excuse(PARTED_UNSEEN, 1)
+                self.ledger.excuse(PARTED_UNSEEN)
             elif history.end not in history.revived or history.start < history.end:
                 raise Violation(
                     "MR2", f"the batch at {where} continues another history, which the source still has"
@@ -173,7 +168,7 @@ class MirrorOracle:
         return batch
 
     def _keep_unconfirmed(self, history: PartitionHistory, successor: StoredBatch) -> None:
-        self.ledger.excuse(UNCONFIRMED, 1)
+        self.ledger.excuse(UNCONFIRMED)
         shared = set(successor.ancestry())
         history.unconfirmed += [one for one in history.batches() if one not in shared]
         keys = {record.key for one in history.unconfirmed for record in one.records}
@@ -182,7 +177,7 @@ class MirrorOracle:
     def _check_gap(self, gap: StoredBatch, history: PartitionHistory) -> None:
         is_copied = any(gap in one.ever.get(gap.end, ()) for one in self.histories.values())
         if is_copied and gap.end == history.end + 1:
-            self.ledger.excuse("one missed record that only the middle of a chain reports", 1)
+            self.ledger.excuse(GAP_IN_CHAIN)
         elif history.end:
             self.ledger.count("MR4")
             if not any(one and one[0] <= history.end < one[1] for one in history.skipped):
@@ -243,6 +238,7 @@ class MirrorOracle:
     def ended(self, partition: Partition, disk: SimDisk, writer: PartitionHistory) -> None:
         """Check a replica at rest against the partition that takes the writes."""
         history, log = self.histories[partition.topic_id, partition.index], partition.log
+        self.ledger.count("MR2")
         if not end_alike(history, writer):
             raise Violation("MR2", f"{history} does not end with the last batch of {writer}")
         batches = {one.end: one for one in (*history.batches(), *writer.batches())}
@@ -267,7 +263,7 @@ class MirrorOracle:
                 continue  # the marker or its gap, which MR4 has checked
             if record.offset in history.offsets or not self._is_replaced_by_lost(record, history):
                 raise Violation("MR1", f"a replica of {history} lacks {record}")
-            self.ledger.excuse(COMPACTED_AWAY, 1)
+            self.ledger.excuse(COMPACTED_AWAY)
             self.compacted_away.update(
                 (history.key, one.offset) for one in history.visible() if one.key == record.key
             )

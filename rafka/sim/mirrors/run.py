@@ -191,7 +191,7 @@ class MirrorRun:
         outcome = outcome_of(
             self.world, self._profile, self._knobs, violation, self._began_s, self._ledger.counts
         )
-        return evolve(outcome, excused=self._ledger.excused)
+        return evolve(outcome, excused=self._ledger.excused, allowances=self._ledger.allowances.counts)
 
     # ---- phases --------------------------------------------------------------------------------------
 

@@ -2,8 +2,15 @@
 
 from collections.abc import Collection
 
+from rafka.core.coordinator.group.partitioner import OFFSETS_TOPIC, partition_for
+from rafka.sim.oracles.allowances import (
+    COMPACTED_AFTER_LOSS,
+    CORRUPT_BATCH,
+    LOST_OFFSETS_PARTITION,
+    UNREADABLE_PARTITION,
+)
 from rafka.sim.oracles.holders import holders
-from rafka.sim.oracles.ledger import Ledger
+from rafka.sim.oracles.ledger import Ledger, without_indexes
 from rafka.sim.oracles.replication import ReplicationOracle
 from rafka.sim.oracles.views import PartitionView
 from rafka.sim.world.host import Host
@@ -14,6 +21,8 @@ class ClusterLedger(Ledger):
 
     replication: ReplicationOracle
     hosts: list[Host]
+    offsets_partitions = 1
+    """The number of partitions of the offsets topic."""
     compacted: Collection[str] = ()
     """The partitions of the compacted topic, which the replication oracle does not watch."""
     has_lost_files = False
@@ -22,13 +31,18 @@ class ClusterLedger(Ledger):
     def may_lose(self, key: str) -> bool:
         """Return whether a partition is allowed to have lost records."""
         if key in self.compacted:
-            return self.has_lost_files or self.has_damage
-        return super().may_lose(key) or self.replication.partition(key).is_excused
+            return self.allows(COMPACTED_AFTER_LOSS, when=self.has_lost_files or self.has_damage)
+        allowance = self.replication.partition(key).allowance
+        return allowance is not None and self.allows(allowance)
 
-    @property
-    def may_lose_commits(self) -> bool:
-        """Whether any host has lost data: the replication oracle does not watch the offsets topic."""
-        return self.has_lost_files or self.has_damage
+    def may_lose_commits(self, group: str) -> bool:
+        """Return whether a group's partition of the offsets topic has lost records, or has no sound holder."""
+        key = f"{OFFSETS_TOPIC}-{partition_for(group, self.offsets_partitions)}"
+        partition = self.replication.partition(key)
+        # The oracle learns of corruption only when a replica changes or stops, but a coordinator reads it at once.
+        corrupt = self.corrupt_nodes(key)
+        is_corrupt = bool(corrupt) and all(holder.node_id in corrupt for holder in partition.holders())
+        return self.allows(LOST_OFFSETS_PARTITION, when=partition.is_excused or is_corrupt)
 
     def durable_end(self, book: object, wanted: int) -> int:
         """Skip the check: the replication oracle checks durability."""
@@ -37,12 +51,12 @@ class ClusterLedger(Ledger):
 
     @property
     def has_damage(self) -> bool:
-        """Whether a fault has corrupted a file on any host."""
-        return any(host.damaged for host in self.hosts)
+        """Whether a fault has corrupted a file other than an index on any host."""
+        return any(without_indexes(host.damaged) for host in self.hosts)
 
     def may_be_corrupt(self, key: str) -> bool:
         """Return whether a replica of a partition is corrupt. A client that retries gets the data from another."""
-        return bool(self.corrupt_nodes(key))
+        return self.allows(CORRUPT_BATCH, when=bool(self.corrupt_nodes(key)))
 
     def corrupt_nodes(self, key: str) -> set[int]:
         """Return the nodes on which a fault has corrupted a file of a partition."""
@@ -52,8 +66,11 @@ class ClusterLedger(Ledger):
         """Return whether the only replica in sync has a corrupt file, so that no other may be able to catch up."""
         return state.isr == (state.leader,) and state.leader in self.corrupt_nodes(state.key)
 
-    def is_unreadable(self, key: str) -> bool:
+    def may_be_unreadable(self, key: str) -> bool:
         """Return whether only corrupt replicas are sure to have every committed record (docs/guarantees.md)."""
+        return self.allows(UNREADABLE_PARTITION, when=self._has_only_corrupt_copies(key))
+
+    def _has_only_corrupt_copies(self, key: str) -> bool:
         partition = self.replication.partition(key)
         state = partition.state
         if state is not None and state.leader < 0:
@@ -82,5 +99,5 @@ class ClusterLedger(Ledger):
 
 
 def has_damaged(host: Host, key: str) -> bool:
-    """Return whether a fault has corrupted a file of a host's replica."""
-    return any(file.startswith(f"{key}/") for file in host.damaged)
+    """Return whether a fault has corrupted a file of a host's replica, other than an index."""
+    return any(file.startswith(f"{key}/") for file in without_indexes(host.damaged))

@@ -8,6 +8,7 @@ from rafka.client.offsets import TopicPartition
 from rafka.client.script import Steps
 from rafka.core.coordinator.group.partitioner import OFFSETS_TOPIC, partition_for
 from rafka.core.node.node import Node
+from rafka.sim.oracles.allowances import DEPOSED_COORDINATOR
 from rafka.sim.oracles.ledger import Ledger
 
 
@@ -21,13 +22,13 @@ def watch_offsets(client: CoordinatorClient, ledger: Ledger, may_be_stale: Calla
     def watched_commit(left: Positions, member_id: str, generation: int) -> Steps[None]:
         attempts = ledger.commits(group, {str(place): one.offset for place, one in left.items()}, generation)
         yield from commit(left, member_id, generation)
-        if not ledger.may_lose_commits:
+        if not ledger.may_lose_commits(group):
             ledger.committed(attempts)
 
     def watched_fetch(places: list[TopicPartition]) -> Steps[Positions]:
         since, was_stale = ledger.instant(), may_be_stale(group)
         found = yield from fetch(places)
-        if not (was_stale or may_be_stale(group) or ledger.may_lose_commits):
+        if not ledger.allows(DEPOSED_COORDINATOR, when=was_stale or may_be_stale(group)):
             for place in places:
                 ledger.fetched(group, str(place), found[place].offset if place in found else -1, since)
         return found
@@ -39,7 +40,7 @@ def check_coordinators(nodes: Iterable[Node], ledger: Ledger) -> None:
     """Check the offsets that the coordinators of a cluster at rest have loaded. Raises: Violation."""
     for node in nodes:
         log = node.image.topic(OFFSETS_TOPIC)
-        if log is None or ledger.may_lose_commits:
+        if log is None:
             continue
         for group, key in ledger.commit_keys:
             if (shard := node.groups.shards.get(partition_for(group, len(log.partitions)))) is not None:

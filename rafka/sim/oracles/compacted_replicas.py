@@ -19,6 +19,8 @@ from rafka.core.record.compression import Codecs
 from rafka.core.record.marker import marker_of
 from rafka.core.replication.follower import whole_batches
 from rafka.sim.encryption.oracle import decrypted_segment
+from rafka.sim.oracles.allowances import CORRUPT_REPLICA
+from rafka.sim.oracles.cluster_ledger import has_damaged
 from rafka.sim.oracles.ledger import Ledger, Violation
 from rafka.sim.world.host import Host
 
@@ -42,7 +44,7 @@ def compare_compacted(hosts: Sequence[Host], ledger: Ledger, codecs: Codecs) -> 
         if name.endswith(f"/{CLEANED_UP_TO}")
     }
     for directory, identity in sorted(cleaned):
-        replicas = list(_replicas(hosts, directory, identity))
+        replicas = list(_replicas(hosts, directory, identity, ledger))
         last = max((one.last for one in replicas), default=None)
         replicas = [one for one in replicas if one.last == last]
         start = max((one.start for one in replicas), default=0)
@@ -57,11 +59,13 @@ def compare_compacted(hosts: Sequence[Host], ledger: Ledger, codecs: Codecs) -> 
                 )
 
 
-def _replicas(hosts: Sequence[Host], directory: str, identity: bytes) -> Iterator[_StoredReplica]:
+def _replicas(
+    hosts: Sequence[Host], directory: str, identity: bytes, ledger: Ledger
+) -> Iterator[_StoredReplica]:
     """Read the replicas that are neither corrupt nor halfway through a swap."""
     for host in hosts:
         names = host.disk.names_in(directory)
-        is_damaged = any(name.startswith(f"{directory}/") for name in host.damaged)
+        is_damaged = ledger.allows(CORRUPT_REPLICA, when=has_damaged(host, directory))
         is_swapping = any(name.endswith(SWAP) for name in names)
         if is_damaged or is_swapping or _content(host, f"{directory}/{IDENTITY}") != identity:
             continue

@@ -7,12 +7,12 @@ corruption, and unread records if records are deleted or a violation ended the r
 
 from typing import Any
 
-import attrs
-
+from rafka.core.shape import evolve
 from rafka.sim.check.judge import judge
 from rafka.sim.check.reader import taken
 from rafka.sim.fault_profiles import DAMAGING, LYING
 from rafka.sim.knobs import SOON_MINUTES
+from rafka.sim.oracles.allowances import HISTORY_WITH_DELETIONS, HISTORY_WITH_LOSSES, AllowanceUses
 from rafka.sim.outcome import Outcome
 
 NAME = "history"
@@ -39,16 +39,27 @@ LOSING = (
 
 def header_of(outcome: Outcome) -> dict[str, Any]:
     """Return the header of a run's history, with the anomalies that the run permits."""
-    knobs = outcome.knobs
-    is_lossy = bool(knobs["flush_os"] or outcome.excused or outcome.levels.keys() & {*DAMAGING, *LYING})
-    deletes = knobs["deletes_records"] or knobs["retention_ms"] != -1 or knobs["retention_bytes"] != -1
+    is_lossy, deletes = _is_lossy(outcome), _deletes_records(outcome)
     is_cut_short = bool(outcome.violation) and not outcome.violation.startswith(f"{NAME}: ")
     allow: tuple[str, ...] = ()
     if is_lossy or deletes or is_cut_short:
         allow = LOSING if is_lossy else DELETING if deletes else CUT_SHORT
-    if knobs["offsets_retention_minutes"] in range(SOON_MINUTES):
+    if _expires_commits(outcome):
         allow = (*allow, *EXPIRING)
     return {"history": 1, "allow": list(allow), "dense": not (is_lossy or deletes)}
+
+
+def _is_lossy(outcome: Outcome) -> bool:
+    return bool(outcome.knobs["flush_os"] or outcome.excused or outcome.levels.keys() & {*DAMAGING, *LYING})
+
+
+def _deletes_records(outcome: Outcome) -> bool:
+    knobs = outcome.knobs
+    return bool(knobs["deletes_records"]) or knobs["retention_ms"] != -1 or knobs["retention_bytes"] != -1
+
+
+def _expires_commits(outcome: Outcome) -> bool:
+    return outcome.knobs["offsets_retention_minutes"] in range(SOON_MINUTES)
 
 
 def history_violation(outcome: Outcome) -> str:
@@ -59,7 +70,10 @@ def history_violation(outcome: Outcome) -> str:
 
 
 def judged(outcome: Outcome) -> Outcome:
-    """Add the history's violation to an outcome that has no other."""
+    """Check the history of an outcome that has no violation yet, and add the result to the outcome."""
     if outcome.violation or not outcome.history:
         return outcome
-    return attrs.evolve(outcome, violation=history_violation(outcome))  # type: ignore[misc]  # a value is an attrs class
+    uses = AllowanceUses()
+    uses.allows(HISTORY_WITH_LOSSES, when=_is_lossy(outcome))
+    uses.allows(HISTORY_WITH_DELETIONS, when=_deletes_records(outcome) or _expires_commits(outcome))
+    return evolve(outcome, violation=history_violation(outcome), allowances=outcome.allowances | uses.counts)

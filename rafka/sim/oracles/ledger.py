@@ -10,18 +10,36 @@
     GR3   an offset fetch returns the last acknowledged commit or a later one; only the newest generation commits
     GR4   a commit does not expire while its group has members
 
-A loss without a named excuse is a bug. With flush=os, the records that a power loss removed are excused, as found
-on the disk at that moment. After a fault has corrupted a file, any loss in its partition is excused. Serving a
-record that was never sent is never excused.
+A loss without an allowance (`allowances.py`) is a bug. With flush=os, the records that a power loss removed are
+excused, as found on the disk at that moment. After a fault has corrupted a file other than an index, any loss in its
+partition is excused. Serving a record that was never sent is never excused.
+
+Each method whose name begins with `may_` counts the allowance that makes it return True. Call it only where its
+answer decides whether a check is made.
 """
 
 from bisect import bisect
+from collections.abc import Iterable
 
 import attrs
 
+from rafka.core.coordinator.group.partitioner import OFFSETS_TOPIC
 from rafka.core.errors import CorruptRecord
 from rafka.core.log.segment import base_offset_of
 from rafka.core.record.batch import check
+from rafka.sim.oracles.allowances import (
+    CORRUPT_BATCH,
+    DAMAGED_LOG,
+    DAMAGED_METADATA,
+    DELETED_BEFORE_CHECK,
+    DELETED_GROUPS,
+    FAILED_REQUEST,
+    LOST_GROUP_STATE,
+    LYING_DISK,
+    UNSYNCED_WRITES,
+    Allowance,
+    AllowanceUses,
+)
 from rafka.sim.oracles.journals import JournalReader, is_journal_file
 from rafka.sim.world.disk import SimDisk
 
@@ -29,7 +47,7 @@ ASKED, UNTOLD = "asked", "untold"
 """The states of a static member that awaits its join response, or has it but has no final member id yet."""
 
 
-_INDEXES = (".index", ".timeindex")
+_METADATA = "__cluster_metadata-0"
 
 
 class Violation(AssertionError):
@@ -39,6 +57,16 @@ class Violation(AssertionError):
         super().__init__(f"{name}: {words}")
         self.name = name
         self.words = words
+
+
+def is_index_file(file: str) -> bool:
+    """Return whether a file is an offset index or a time index."""
+    return file.endswith((".index", ".timeindex"))
+
+
+def without_indexes(damaged: Iterable[str]) -> list[str]:
+    """Return the damaged files that can excuse anything. A broker must rebuild a damaged index from the batches."""
+    return [file for file in damaged if not is_index_file(file)]
 
 
 def misplaced(order: list[tuple[int, int]], number: int, offset: int) -> list[int]:
@@ -73,8 +101,6 @@ class PartitionLedger:
     log_start: int = 0
     may_delete: int = 0
     """The highest offset in any DeleteRecords request."""
-    is_gone: bool = False
-    """The topic was deleted, or may have been."""
     scan_file: str = ""
     scan_at: int = 0
     scan_next: int = 0
@@ -109,6 +135,7 @@ class Ledger:
     counts: dict[str, int] = attrs.field(factory=dict)
     excused: dict[str, int] = attrs.field(factory=dict)
     """The number of excused losses, by reason."""
+    allowances: AllowanceUses = attrs.field(factory=AllowanceUses)
     grown: dict[str, int] = attrs.field(factory=dict)
     """The acknowledged partition count of each expanded topic."""
     _books: dict[str, PartitionLedger] = attrs.field(factory=dict)
@@ -141,25 +168,68 @@ class Ledger:
         """Count operations that were checked."""
         self.counts[what] = self.counts.get(what, 0) + number
 
-    def is_damaged(self, directory: str) -> bool:
-        """Return whether faults have corrupted a log directory, the journal or the metadata log.
+    # ---- allowances ----------------------------------------------------------------------------------
 
-        Indexes do not count. They duplicate the batches, so a corrupt index may fail a read but never falsify it.
-        """
-        return not all(file.endswith(_INDEXES) for file in self._damaged_in(directory))
+    def allows(self, allowance: Allowance, *, when: bool = True) -> bool:
+        """Count a use of an allowance if its condition `when` holds, and return that condition."""
+        return self.allowances.allows(allowance, when=when)
 
-    def may_be_refused(self, directory: str) -> bool:
-        """Return whether faults may have made a directory unreadable, counting its indexes."""
-        return bool(self._damaged_in(directory))
-
-    def _damaged_in(self, directory: str) -> list[str]:
-        places = (directory + "/", "__cluster_metadata-0")
-        return [file for file in self.damaged if file.startswith(places) or is_journal_file(file)]
+    def excuse(self, allowance: Allowance, losses: int = 1) -> None:
+        """Count losses that an allowance excuses."""
+        if self.allows(allowance, when=losses > 0):
+            self.excused[allowance.loss] = self.excused.get(allowance.loss, 0) + losses
 
     @property
-    def is_broken(self) -> bool:
-        """Whether the broker may be unable to start."""
-        return self.is_damaged("__cluster_metadata-0")
+    def has_damage(self) -> bool:
+        """Whether faults have corrupted any file other than an index."""
+        return bool(without_indexes(self.damaged))
+
+    def _has_damage_in(self, prefix: str) -> bool:
+        """Return whether the files with a prefix are corrupt, or the journal or metadata log on which they depend."""
+        if not self.damaged:
+            return False
+        prefixes = (prefix, _METADATA)
+        return any(
+            file.startswith(prefixes) or is_journal_file(file) for file in without_indexes(self.damaged)
+        )
+
+    def may_be_damaged(self, key: str) -> bool:
+        """Return whether corruption excuses any loss in a partition."""
+        return self._has_damage_in(f"{key}/") and self.allows(DAMAGED_LOG)
+
+    def may_lose_metadata(self) -> bool:
+        """Return whether the broker may have forgotten topics."""
+        return self.allows(DAMAGED_METADATA, when=self._has_damage_in(_METADATA))
+
+    def may_lose_unsynced(self) -> bool:
+        """Return whether a power loss may take acknowledged data, because it is not really synced."""
+        return self.allows(UNSYNCED_WRITES, when=not self.fsync) or self.allows(LYING_DISK, when=self.lies)
+
+    def may_lose(self, key: str) -> bool:
+        """Return whether a partition may lose records in this run, so that offsets can be reused."""
+        return self.may_lose_unsynced() or self.may_be_damaged(key)
+
+    def may_fail(self) -> bool:
+        """Return whether corruption may make a request fail although the client retries it."""
+        return self.allows(FAILED_REQUEST, when=self.has_damage)
+
+    def may_be_corrupt(self, key: str) -> bool:
+        """Return whether a consumer may receive corrupt bytes from a partition."""
+        return self.allows(CORRUPT_BATCH, when=self._has_damage_in(f"{key}/"))
+
+    def may_be_unreadable(self, key: str) -> bool:
+        """Return whether consumers can only be served from corrupt files, and so may never get to the end."""
+        return self.may_be_damaged(key)
+
+    def may_lose_commits(self, group: str) -> bool:
+        """Return whether a fault may have taken a group's acknowledged commits."""
+        del group
+        return self._may_have_lost_groups()
+
+    def _may_have_lost_groups(self) -> bool:
+        return self.allows(
+            LOST_GROUP_STATE, when=self._has_lost_commits or self._has_damage_in(OFFSETS_TOPIC)
+        )
 
     # ---- producers -----------------------------------------------------------------------------------
 
@@ -171,7 +241,7 @@ class Ledger:
         """Check an acknowledgement. producer: the incarnation, or "" if it guarantees no order."""
         book = self.book(key)
         self.count("acknowledged", len(values))
-        damaged = bool(self.damaged) and self.is_damaged(key)
+        damaged = self.may_be_damaged(key)
         for offset, value in enumerate(values, base_offset):
             if not damaged:
                 self._place(book, offset, value, "acknowledged")
@@ -185,9 +255,11 @@ class Ledger:
                     "TX1", f"{key}: {values[0]} of {producer} is at {base_offset}, among {around}"
                 )
         book.acked_end = max(book.acked_end, end)
-        if self.fsync and not damaged and not self.lies and not book.is_gone:
+        if not damaged and not self.may_lose_unsynced():
             durable = self.durable_end(book, end)
-            if durable < end and not (book.may_delete >= end or self.deletes):
+            if durable < end and not self.allows(
+                DELETED_BEFORE_CHECK, when=book.may_delete >= end or self.deletes
+            ):
                 where = f"{base_offset}" if end == base_offset + 1 else f"{base_offset} to {end - 1}"
                 raise Violation(
                     "LO1",
@@ -198,10 +270,6 @@ class Ledger:
         """Record an acknowledgement without an offset: the broker has the record but no longer knows its offset."""
         self.count("acknowledged")
         self.book(key).acked_somewhere.add(value)
-
-    def may_lose(self, key: str) -> bool:
-        """Return whether a partition may lose records in this run, so that offsets can be reused."""
-        return not self.fsync or self.lies or self.book(key).is_gone or self.is_damaged(key)
 
     def may_rewind(self, key: str, position: int) -> bool:
         """Return whether a consumer at this position may be given earlier records again."""
@@ -238,7 +306,7 @@ class Ledger:
         """Check the records that a fetch at offset `asked` returned for one partition."""
         book = self.book(key)
         self.count("read", len(records))
-        damaged = bool(self.damaged) and self.is_damaged(key)
+        damaged = self.may_be_damaged(key)
         expected = asked
         for offset, value in records:
             if value not in book.sent and not (damaged and self.was_sent(value)):
@@ -253,19 +321,6 @@ class Ledger:
             self._place(book, offset, value, "read")
         if not damaged and log_start >= 0:
             self._started(book, log_start)
-
-    @property
-    def has_damage(self) -> bool:
-        """Whether faults have corrupted any file."""
-        return bool(self.damaged)
-
-    def may_be_corrupt(self, key: str) -> bool:
-        """Return whether a consumer may receive corrupt bytes from a partition."""
-        return self.is_damaged(key)
-
-    def is_unreadable(self, key: str) -> bool:
-        """Return whether consumers can only be served from corrupt files, and so may never get to the end."""
-        return self.is_damaged(key)
 
     def corrupt(self, key: str, reason: str) -> None:
         """Check that a corrupting fault explains a CRC failure at a client."""
@@ -288,27 +343,20 @@ class Ledger:
         found: all records read from its start to its end.
         """
         book = self.book(key)
-        if self.is_damaged(key):
-            self.excuse("damage", sum(o not in found for o in book.acked if o >= log_start))
-            return
         missing = [offset for offset in book.acked if offset >= log_start and offset not in found]
-        if self.may_be_refused(key):  # records after the last one read may be unreadable
-            missing = [offset for offset in missing if offset < max(found, default=-1)]
+        if self.may_be_damaged(key):
+            self.excuse(DAMAGED_LOG, len(missing))
+            return
         if missing:
             first = missing[0]
             raise Violation(
                 "LO1", f"{key}: {book.acked[first]} acknowledged at {first} is gone ({log_start}–{end})"
             )
-        if not (self.may_lose(key) or self.deletes or book.may_delete):
-            unseen = sorted(book.acked_somewhere.difference(found.values()))
-            if unseen:
-                raise Violation("LO1", f"{key}: {unseen[0]} acknowledged is gone ({log_start}–{end})")
+        unseen = sorted(book.acked_somewhere.difference(found.values()))
+        is_deleting = self.deletes or book.may_delete > 0
+        if unseen and not (self.may_lose(key) or self.allows(DELETED_BEFORE_CHECK, when=is_deleting)):
+            raise Violation("LO1", f"{key}: {unseen[0]} acknowledged is gone ({log_start}–{end})")
         self._started(book, log_start)
-
-    def excuse(self, reason: str, number: int) -> None:
-        """Count excused losses."""
-        if number:
-            self.excused[reason] = self.excused.get(reason, 0) + number
 
     # ---- crashes -------------------------------------------------------------------------------------
 
@@ -316,20 +364,22 @@ class Ledger:
         """Check the disk after a crash, before the broker restarts."""
         self._journal = JournalReader(self.disk, durable=True)
         for book in self._books.values():
-            if book.is_gone or not book.at:
+            if not book.at:
                 continue
             book.scan_file, book.scan_at, book.scan_next = "", 0, 0
-            if self.is_damaged(book.key):
+            if self.may_be_damaged(book.key):
                 continue
             end = self._stored_end(book)
             lost = [offset for offset in book.at if offset >= end]
-            if lost and self.fsync and not self.lies and not (self.deletes or book.may_delete > lost[0]):
+            if not lost:
+                continue
+            if self.may_lose_unsynced():
+                self._forgive(book, lost)
+            elif not self.allows(DELETED_BEFORE_CHECK, when=self.deletes or book.may_delete > lost[0]):
                 known = "acknowledged" if lost[0] in book.acked else "read"
                 raise Violation(
                     "LO1", f"{book.key}: a crash ({how}) lost {book.at[lost[0]]}, {known} at {lost[0]}"
                 )
-            if not self.fsync or self.lies:
-                self._forgive(book, lost)
         if how == "power" and not (self.fsync and not self.lies):
             self._has_lost_commits = True
 
@@ -339,11 +389,10 @@ class Ledger:
             book.of.pop(value, None)
             book.forgiven.add(value)
             if book.acked.pop(offset, None) is not None:
-                self.excuse("power loss with flush=os" if not self.fsync else "a disk that lies", 1)
-        if lost:
-            book.order.clear()
-            # Unacknowledged values are excused too: they can be present, missing or sent again.
-            book.forgiven |= book.sent - book.of.keys()
+                self.excuse(LYING_DISK if self.fsync else UNSYNCED_WRITES)
+        book.order.clear()
+        # Unacknowledged values are excused too: they can be present, missing or sent again.
+        book.forgiven |= book.sent - book.of.keys()
 
     def _stored_end(self, book: PartitionLedger) -> int:
         """Return the log end that recovery would find: after the last whole batch of the last file."""
@@ -391,7 +440,8 @@ class Ledger:
         self.count("assignments")
         if self.regroups or generation > self._generations.get(group, -1):
             self._generations[group] = generation
-        if self.is_damaged("__consumer_offsets-0") or self._has_lost_commits or self.regroups:
+        has_lost = self._has_lost_commits or self._has_damage_in(f"{OFFSETS_TOPIC}-0/")
+        if self.allows(LOST_GROUP_STATE, when=has_lost) or self.allows(DELETED_GROUPS, when=self.regroups):
             return
         for (of, other), (held_in, held) in self._held.items():
             if of == group and other != client and held_in == generation and held.intersection(keys):
@@ -420,13 +470,14 @@ class Ledger:
     @property
     def generations(self) -> dict[str, int]:
         """The newest generation of each group that must not be forgotten."""
-        lost = self._may_have_lost_groups() or not self.fsync or self.lies or self.regroups
-        return {} if lost else self._generations
+        if not self._generations or self._may_have_lost_groups() or self.may_lose_unsynced():
+            return {}
+        return {} if self.allows(DELETED_GROUPS, when=self.regroups) else self._generations
 
     @property
     def static_ids(self) -> dict[tuple[str, str], str]:
         """The confirmed member ids of static members, by group and instance id."""
-        if self._may_have_lost_groups() or not self.fsync or self.lies:
+        if not self._statics or self._may_have_lost_groups() or self.may_lose_unsynced():
             return {}
         return {key: known for key, known in self._statics.items() if known not in (None, ASKED, UNTOLD)}
 
@@ -464,16 +515,6 @@ class Ledger:
         """The groups and partitions for which a commit was attempted."""
         return list(self._commits)
 
-    @property
-    def may_lose_commits(self) -> bool:
-        """Whether a fault may have taken acknowledged commits."""
-        return self._may_have_lost_groups()
-
-    def _may_have_lost_groups(self) -> bool:
-        return self._has_lost_commits or any(
-            f.startswith(("__consumer_offsets", "__cluster")) or is_journal_file(f) for f in self.damaged
-        )
-
     def fetched(self, group: str, key: str, offset: int, since: int) -> int:
         """Check a fetched committed offset (-1 for none), requested at the instant `since`.
 
@@ -481,7 +522,7 @@ class Ledger:
         since.
         """
         self.count("commits fetched")
-        if self._may_have_lost_groups():
+        if self.may_lose_commits(group):
             return 0
         attempts = self._commits.get((group, key), [])
         newest = max((a.began for a in attempts if a.done and a.done < since), default=0)

@@ -19,6 +19,7 @@ core may have acknowledged records that the core's disks lack (`holders.py`).
 
 from collections.abc import Callable, Iterable, Mapping, Sequence
 
+from rafka.sim.oracles.allowances import CORE_LACKS_RECORDS, AllowanceUses
 from rafka.sim.oracles.views import NO_LEADER, PartitionView, ReplicaView
 
 AGREE_MS = 60_000
@@ -35,12 +36,13 @@ def unmet(
     quorum: Sequence[int],
     ends: dict[tuple[str, int], int],
     can_lead: Callable[[PartitionView, frozenset[int]], bool] = lambda *_: False,
+    allowances: AllowanceUses | None = None,
 ) -> list[str]:
     """Return the conditions that are not met yet.
 
     states: the partitions in the core's newest image; views: the replicas of each node; quorum: the leaders of the
     metadata quorum; ends: the log end at the first call, by partition and leader epoch, which this function fills
-    in; can_lead: whether the core's disks suffice for a partition.
+    in; can_lead: whether the core's disks suffice for a partition; allowances: counts the excused partitions.
     """
     wrong = [f"LV5: {node_id} is fenced" for node_id in sorted(core & fenced)]
     if not quorum:
@@ -48,6 +50,8 @@ def unmet(
     for state in states:
         if not is_excused(state, core, has_records=can_lead(state, core)):
             wrong += _of_partition(state, core, views, ends)
+        elif allowances is not None:
+            allowances.allows(CORE_LACKS_RECORDS)
     return wrong
 
 

@@ -19,28 +19,30 @@ from rafka.core.record.batch import HEADER_BYTES, Header
 from rafka.core.replication.fetch_session import SessionEntry
 from rafka.core.replication.partition import Partition
 from rafka.core.types import Uuid
+from rafka.sim.oracles.allowances import UNSYNCED_WRITES
 from rafka.sim.oracles.ledger import Ledger, Violation
 
 
 def audit_start(node: Node, ledger: Ledger) -> None:
     """Check every log of a node that is about to listen, before any new append. Raises: Violation."""
+    ledger.count("starts audited")
     for partition in node.partitions:
         log = partition.log
         if log.is_offline:
             continue
         key = log.directory
-        if ledger.is_damaged(key):
+        if ledger.may_be_damaged(key):
             _check_not_truncated(log, ledger)
             continue
         book = ledger.book(key)
-        if log.log_start_offset < book.log_start and not book.is_gone:
+        if log.log_start_offset < book.log_start:
             raise Violation(
                 "LO7", f"{key}: begins at {log.log_start_offset}, and was seen to begin at {book.log_start}"
             )
         _check_rebuilt_state(log, ledger)
     _check_restored_groups(node, ledger)
     for topic, count in ledger.grown.items():
-        if len(node.partitions.by_name(topic) or ()) < count and not ledger.is_broken:
+        if len(node.partitions.by_name(topic) or ()) < count and not ledger.may_lose_metadata():
             raise Violation("MD1", f"{topic} has fewer than its {count} acknowledged partitions")
 
 
@@ -62,6 +64,7 @@ def _check_restored_groups(node: Node, ledger: Ledger) -> None:
 
 def _check_not_truncated(log: Log, ledger: Ledger) -> None:
     """Check that opening a damaged log has not discarded the segments after the damage."""
+    ledger.count("damaged logs opened")
     bases = [
         b
         for n in ledger.disk.names_in(log.directory)
@@ -86,9 +89,10 @@ def _check_rebuilt_state(log: Log, ledger: Ledger) -> None:
             producers.update(header, header.base_offset, 0)
             epoch = max(epoch, header.leader_epoch)
     known = log.producers.states()
+    is_synced = not ledger.allows(UNSYNCED_WRITES, when=not ledger.fsync)
     for producer, (its_epoch, batches, _) in producers.states().items():
         state = known.get(producer)
-        if state is None or state[0] != its_epoch or not _remembers(state[1], batches, fsync=ledger.fsync):
+        if state is None or state[0] != its_epoch or not _remembers(state[1], batches, fsync=is_synced):
             raise Violation("LO5", f"{log.directory}: producer {producer} is {state}, and wrote {batches}")
     if log.epochs.latest != epoch and log.log_start_offset < log.log_end_offset:
         raise Violation(

@@ -2,7 +2,7 @@
 
 from collections.abc import Callable, Collection
 
-from rafka.core.coordinator.group.partitioner import partition_for
+from rafka.core.coordinator.group.partitioner import OFFSETS_TOPIC, partition_for
 from rafka.core.log.formats.checkpoint import LOG_START, log_start_in
 from rafka.core.log.segment import base_offset_of
 from rafka.core.record.batch import HEADER_BYTES, Header
@@ -54,6 +54,8 @@ class ClusterMonitor:
         self.applied(probe)
         for view in probe.views():
             replication.saw(node_id, view)
+            if not view.has_batches:
+                continue  # faults are not aimed at the offsets topic
             if view.asked and self._asked.get(view.key) != (node_id, view.partition_epoch):
                 self._asked[view.key] = (node_id, view.partition_epoch)
                 self.on_isr_expansion(node_id, view.asked)
@@ -89,7 +91,16 @@ class ClusterMonitor:
         lied: the partitions that may have lost data despite a sync.
         """
         self.probes.pop(node_id, None)
-        self.replication.stopped(node_id, {key: stored_end(disk, key) for key in keys}, lied)
+        self.replication.stopped(
+            node_id, {key: self._surviving_end(node_id, disk, key) for key in keys}, lied
+        )
+
+    def _surviving_end(self, node_id: int, disk: SimDisk, key: str) -> int:
+        if not key.startswith(OFFSETS_TOPIC):
+            return stored_end(disk, key)
+        # Compaction leaves gaps between segments, which `stored_end` would take for the end of the log.
+        view = self.replication.partition(key).replica(node_id).view
+        return 0 if view is None else view.durable_end
 
 
 def stored_end(disk: SimDisk, key: str) -> int:

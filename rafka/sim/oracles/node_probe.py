@@ -19,6 +19,7 @@ from rafka.core.node.restart.incarnations import INCARNATIONS
 from rafka.core.node.startup import Stage
 from rafka.core.record.batch import HEADER_BYTES, Header
 from rafka.core.replication.partition import Partition
+from rafka.core.shape import evolve
 from rafka.sim.oracles.views import FOLLOWER, LEADER, SOLE, BatchView, PartitionView, ReplicaView
 from rafka.sim.world.disk import SimDisk
 
@@ -41,7 +42,11 @@ class _Scan:
 
 
 class NodeProbe:
-    """The probe of one process of a node. damaged: the corrupted files; watches: selects the topics to check."""
+    """The probe of one process of a node. damaged: the corrupted files; watches: selects the topics to check.
+
+    tracks_offsets: whether to report the states and log ends of the offsets topic too. Its batches are left out,
+    because compaction rewrites them on each replica at another time.
+    """
 
     def __init__(
         self,
@@ -49,8 +54,11 @@ class NodeProbe:
         disk: SimDisk,
         damaged: Collection[str] = (),
         watches: Callable[[str], bool] = lambda _: True,
+        *,
+        tracks_offsets: bool = False,
     ) -> None:
         self._watches = watches
+        self._tracks_offsets = tracks_offsets
         self.node = node
         self._damaged = damaged
         self.node_id = node.identity.node_id
@@ -64,8 +72,16 @@ class NodeProbe:
     # ---- replicas ------------------------------------------------------------------------------------
 
     def shown(self) -> Iterator[Partition]:
-        """Yield every replica that can be inspected; none while logs are being opened."""
-        return filter(self._is_shown, self._replicas())
+        """Yield every watched replica that can be inspected; none while logs are being opened."""
+        return (
+            replica
+            for replica in self._replicas()
+            if self._watches(replica.topic) and self._is_shown(replica)
+        )
+
+    def _is_tracked(self, topic: str) -> bool:
+        """Return whether the replication oracle is told of a topic."""
+        return self._watches(topic) or (self._tracks_offsets and topic == OFFSETS_TOPIC)
 
     def _replicas(self) -> Iterable[Partition]:
         return self.node.partitions if self.node.startup.stage in OPENED else ()
@@ -75,12 +91,16 @@ class NodeProbe:
         if partition.log.is_offline:
             # Its leader keeps leading for a while. A log that was never scanned is only half open.
             is_shown = partition.leading is not None and partition.log in self._scans
-        return is_shown and self._watches(partition.topic) and not self.node.replicas.is_opening(partition)
+        return is_shown and not self.node.replicas.is_opening(partition)
 
     def views(self) -> Iterator[ReplicaView]:
         """Return the replicas that have changed since the last call, with the new batches of their files."""
         for partition in self._replicas():
-            log, leading = partition.log, partition.leading
+            log = partition.log
+            before = self._seen.get(log.directory)
+            if before is None and not self._is_tracked(partition.topic):
+                continue
+            leading = partition.leading
             isr = None if leading is None else leading.isr
             now = (
                 log,
@@ -93,14 +113,18 @@ class NodeProbe:
                 log.log_start_offset,
                 isr and (isr.partition_epoch, isr.pending),
             )
-            before = self._seen.get(log.directory)
-            if before != now and self._is_shown(partition):
-                self._seen[log.directory] = now
-                view = self.view(partition, tuple(self._new_batches(log)))
-                is_cut = isinstance(before, tuple) and before[0] is log and before[2] > log.log_end_offset
-                if is_cut and partition.following is not None and not self._has_copy(log):
-                    view = attrs.evolve(view, is_cut_without_copy=True)  # type: ignore[misc]  # an attrs class
-                yield view
+            if before == now or not self._is_shown(partition):
+                continue
+            self._seen[log.directory] = now
+            if not self._watches(partition.topic):
+                self._scans.setdefault(log, _Scan())  # tells `_is_shown` that the log has been open
+                yield evolve(self.view(partition), has_batches=False)
+                continue
+            view = self.view(partition, tuple(self._new_batches(log)))
+            is_cut = isinstance(before, tuple) and before[0] is log and before[2] > log.log_end_offset
+            if is_cut and partition.following is not None and not self._has_copy(log):
+                view = evolve(view, is_cut_without_copy=True)
+            yield view
 
     def _has_copy(self, log: Log) -> bool:
         """Return whether a durable file has the records right after a log's end. Compaction may leave a gap."""
@@ -115,7 +139,7 @@ class NodeProbe:
         return [
             key_of(one.topic, one.index)
             for one in self.node.partitions
-            if (one.log.failed is not None or one.log.is_damaged) and self._watches(one.topic)
+            if (one.log.failed is not None or one.log.is_damaged) and self._is_tracked(one.topic)
         ]
 
     def is_offline(self, key: str) -> bool:
@@ -130,14 +154,17 @@ class NodeProbe:
         member = self.node.member
         if member is None or member.lifecycle is None:
             return False
-        return bytes(self._disk.durable(INCARNATIONS) or b"").find(member.incarnation) < 0
+        return member.incarnation not in (self._disk.durable(INCARNATIONS) or b"")
 
     def led(self) -> list[str]:
-        """Return the partitions that the node leads, with a log that works."""
+        """Return the watched partitions that the node leads, with a log that works."""
         return [
-            key_of(one.topic, one.index)
-            for one in self._replicas()
-            if one.leading is not None and not one.log.is_offline and self._is_shown(one)
+            key_of(replica.topic, replica.index)
+            for replica in self._replicas()
+            if replica.leading is not None
+            and self._watches(replica.topic)
+            and not replica.log.is_offline
+            and self._is_shown(replica)
         ]
 
     def coordinator_epochs(self) -> list[int]:
@@ -226,7 +253,7 @@ class NodeProbe:
         image = self.node.image
         changed = []
         for topic in image.topics.values():
-            if not self._watches(topic.name):
+            if not self._is_tracked(topic.name):
                 continue
             rules = rules_of(image, topic.name)
             for one in topic.partitions:

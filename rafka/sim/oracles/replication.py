@@ -21,12 +21,24 @@ exempt once it has lost records in one of the ways that docs/guarantees.md names
     every holder's disk lacks committed records (`holders.py`)
     a replica with a hidden loss is elected while no complete holder can be asked
     its topic allows unclean elections, and has had one
+
+The views of the offsets topic have no batches, because each replica compacts by itself. Its replicas are compared by
+their ends alone.
 """
 
 from collections.abc import Callable, Collection, Iterable, Mapping
 
 import attrs
 
+from rafka.sim.oracles.allowances import (
+    ALL_HOLDERS_LOST,
+    CORRUPT_REPLICA,
+    HIDDEN_LOSS,
+    REPLICA_AFTER_LOSS,
+    UNCLEAN_ELECTION,
+    Allowance,
+    AllowanceUses,
+)
 from rafka.sim.oracles.holders import can_lead, holders, spare
 from rafka.sim.oracles.ledger import Violation
 from rafka.sim.oracles.views import (
@@ -59,7 +71,13 @@ class _Partition:
     acked: int = 0
     """The end offset of the records acknowledged with acks=all."""
     read: dict[int, str] = attrs.field(factory=dict)
-    is_excused: bool = False
+    allowance: Allowance | None = None
+    """The reason for which the partition may have lost committed records; None while it may not."""
+
+    @property
+    def is_excused(self) -> bool:
+        """Whether the partition may have lost committed records."""
+        return self.allowance is not None
 
     def replica(self, node_id: int) -> TrackedReplica:
         """Return the oracle's state of one replica."""
@@ -111,6 +129,7 @@ class ReplicationOracle:
 
     def __init__(self, *, is_durable: bool = True) -> None:
         self.counts: dict[str, int] = {}
+        self.allowances = AllowanceUses()
         self.fenced: frozenset[int] = frozenset()
         self.leaving: frozenset[int] = frozenset()
         self.on_acknowledged: Callable[[str, int], None] = lambda *_: None
@@ -125,9 +144,11 @@ class ReplicationOracle:
             found = self._partitions[key] = _Partition(key)
         return found
 
-    def excuse(self, key: str) -> None:
-        """Permit lost or changed records in a partition, because of injected faults."""
-        self.partition(key).is_excused = True
+    def excuse(self, key: str, allowance: Allowance = ALL_HOLDERS_LOST) -> None:
+        """Permit lost or changed records in a partition from now on. The first allowance stays its reason."""
+        partition = self.partition(key)
+        if self.allowances.allows(allowance, when=partition.allowance is None):
+            partition.allowance = allowance
 
     def can_lead(self, state: PartitionView, core: frozenset[int]) -> bool:
         """Return whether a core's disks have what it takes to lead a partition."""
@@ -201,8 +222,10 @@ class ReplicationOracle:
             if known is not None and node_id not in known.replicas:
                 partition.replica(node_id).added_in = state.partition_epoch
         partition.state = state
-        if (state.is_unclean and state.allows_unclean) or self._hides_loss(partition, state):
-            partition.is_excused = True
+        if state.is_unclean and state.allows_unclean:
+            self.excuse(state.key, UNCLEAN_ELECTION)
+        elif self._hides_loss(partition, state):
+            self.excuse(state.key, HIDDEN_LOSS)
         self._excuse_if_all_lost(partition)
         for replica in map(partition.replica, state.isr):
             replica.member_in = state.partition_epoch
@@ -279,10 +302,10 @@ class ReplicationOracle:
         former = replica.view if replica.is_up else None
         if former is None and not view.is_intact and view.log_end < replica.end:
             _doubt(partition, replica, is_hidden=True)  # the damage came after `stopped`
+        self._take_batches(replica, view)
         replica.is_up = True
         replica.view = view
-        replica.is_corrupt = not view.is_intact
-        self._take_batches(replica, view)
+        replica.is_corrupt = self.allowances.allows(CORRUPT_REPLICA, when=not view.is_intact)
         self._check_copy(replica, view)
         if replica.is_doubtful:
             self._excuse_if_all_lost(partition)
@@ -311,9 +334,9 @@ class ReplicationOracle:
         lied: the partitions that may have lost data despite a sync.
         """
         for key in () if self._is_durable else durable:
-            _lose(self.partition(key), node_id)
+            self._lose(self.partition(key), node_id)
         for key in lied:
-            _lose(self.partition(key), node_id, is_hidden=True)
+            self._lose(self.partition(key), node_id, is_hidden=True)
             self.partition(key).replica(node_id).is_corrupt = key not in durable
         for key, end in durable.items():
             partition = self.partition(key)
@@ -342,14 +365,20 @@ class ReplicationOracle:
         if any(map(partition.has_less, found)) and all(
             one.has_failed or partition.has_less(one) for one in found
         ):
-            partition.is_excused = True
+            self.excuse(partition.key, ALL_HOLDERS_LOST)
+
+    def _lose(self, partition: _Partition, node_id: int, *, is_hidden: bool = False) -> None:
+        """Record that a replica may have lost some or all of its log."""
+        replica = partition.replica(node_id)
+        replica.has_lost = self.allowances.allows(REPLICA_AFTER_LOSS)
+        _doubt(partition, replica, is_hidden=is_hidden)
 
     def replaced(self, node_id: int, *, is_new: bool = True, is_hidden: bool = False) -> None:
         """Record that a node's disk was replaced. is_new: it has another directory id, and is no older copy."""
         for partition in self._partitions.values():
             found = partition.replicas.get(node_id)
             if found is not None:
-                _lose(partition, node_id, is_hidden=is_hidden)
+                self._lose(partition, node_id, is_hidden=is_hidden)
                 found.has_new_disk, found.is_corrupt = found.has_new_disk or is_new, False
                 found.view, found.is_up, found.batches, found.checked = None, False, {}, 0
                 self._excuse_if_all_lost(partition)
@@ -396,7 +425,8 @@ class ReplicationOracle:
         leader = partition.replica(node_id)
         is_everywhere = all(one.has_lost or one.has_reached(view.high_watermark, leader) for one in replicas)
         has_enough = state.is_enough(view.isr) or state.is_enough(former.isr)
-        if view.role == LEADER and not has_enough and not is_everywhere:
+        # Only batches can show that a replica had reached an offset before it lost its log.
+        if view.role == LEADER and view.has_batches and not has_enough and not is_everywhere:
             raise Violation(
                 "IS7",
                 f"{view.key}: {node_id} commits {view.high_watermark} with only {sorted(view.isr)} in sync",
@@ -419,12 +449,18 @@ class ReplicationOracle:
     # ---- content -------------------------------------------------------------------------------------
 
     def _take_batches(self, replica: TrackedReplica, view: ReplicaView) -> None:
-        known = replica.batches
+        """Update a replica's batches from a new view, while `replica.view` is still the previous one."""
+        known, previous = replica.batches, replica.view
         for batch in view.batches:
             if known.get(batch.base) != batch:
                 replica.checked = min(replica.checked, batch.base)
                 known[batch.base] = batch
-        gone = [base for base, batch in known.items() if batch.end > view.log_end or base < view.log_start]
+        # A log that has only grown still has all its earlier batches, so only the new ones can be out of range.
+        has_only_grown = (
+            previous is not None and previous.log_start == view.log_start and previous.log_end <= view.log_end
+        )
+        candidates: Iterable[BatchView] = view.batches if has_only_grown else known.values()
+        gone = [batch.base for batch in candidates if batch.end > view.log_end or batch.base < view.log_start]
         for batch in map(known.pop, gone):
             if batch.end > view.log_end:
                 replica.dropped[batch.end] = batch
@@ -437,9 +473,10 @@ class ReplicationOracle:
         if partition.is_excused or view.high_watermark <= replica.checked:
             return
         self._count("IS6")
-        for base in sorted(replica.batches):
+        checked = replica.checked
+        for base in sorted([base for base in replica.batches if base >= checked]):
             batch = replica.batches[base]
-            if base < replica.checked or batch.end > view.high_watermark:
+            if batch.end > view.high_watermark:
                 continue
             known = partition.content.setdefault(base, batch)
             if known != batch:
@@ -516,13 +553,6 @@ class ReplicationOracle:
                 raise Violation(
                     "IS9", f"{partition.key}: no replica has all acknowledged records below {partition.acked}"
                 )
-
-
-def _lose(partition: _Partition, node_id: int, *, is_hidden: bool = False) -> None:
-    """Record that a replica may have lost some or all of its log."""
-    replica = partition.replica(node_id)
-    replica.has_lost = True
-    _doubt(partition, replica, is_hidden=is_hidden)
 
 
 def _doubt(partition: _Partition, replica: TrackedReplica, *, is_hidden: bool) -> None:

@@ -81,6 +81,8 @@ class ReplicaView:
     """The ISR in a pending AlterPartition request; empty without one."""
     is_cut_without_copy: bool = False
     """Whether a follower has truncated its log since the last view, and kept no copy."""
+    has_batches: bool = True
+    """Whether the views of this log list its batches. Those of the offsets topic do not."""
 
 
 @attrs.define(eq=False)

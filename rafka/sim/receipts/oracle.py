@@ -24,7 +24,8 @@ from rafka.core.receipts.tree import HashTree
 from rafka.core.record.builder import Record
 from rafka.core.record.hashing import record_hash
 from rafka.sim.authentication.client import node_on
-from rafka.sim.oracles.ledger import Ledger, Violation
+from rafka.sim.oracles.allowances import RECEIPTS_AFTER_LOSS
+from rafka.sim.oracles.ledger import Ledger, Violation, without_indexes
 from rafka.sim.world.process import MS, SimProcess
 from rafka.sim.world.world import World
 
@@ -60,7 +61,7 @@ class ReceiptOracle:
 
     def is_damaged(self, key: str) -> bool:
         """Return whether a fault has corrupted a partition's files or a broker's key."""
-        files = (file for host in self._world.hosts for file in host.damaged)
+        files = (file for host in self._world.hosts for file in without_indexes(host.damaged))
         return any(file.startswith((f"{key}/", SECRET_FILE)) for file in files)
 
     def is_excused(self, key: str) -> bool:
@@ -71,7 +72,7 @@ class ReceiptOracle:
         """Report a violation, unless the partition may have lost committed records."""
         if not self.is_excused(key):
             raise Violation(rule, f"{key}: {what}")
-        self._ledger.excuse("receipts after a reported loss", 1)
+        self._ledger.excuse(RECEIPTS_AFTER_LOSS)
 
     def committed(self, key: str, record: Record) -> None:
         """Take a record that was acknowledged."""

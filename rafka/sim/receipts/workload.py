@@ -38,6 +38,7 @@ from rafka.sim.clients.scripted_client import SimClient, Wait, WorkloadScript, W
 from rafka.sim.clients.shared_state import SharedState
 from rafka.sim.fault_profiles import ALL, LYING, REPLACING, Profile, swarm
 from rafka.sim.knobs import Knob
+from rafka.sim.oracles.allowances import RECEIPTS_AFTER_LOSS, UNSYNCED_RECEIPTS, UNSYNCED_TRANSACTIONS
 from rafka.sim.oracles.ledger import Violation
 from rafka.sim.random_streams import RandomStream
 from rafka.sim.receipts.oracle import ABORTED, ReceiptOracle
@@ -90,7 +91,7 @@ class ReceiptClients(WorkloadClients):
         knobs = self._shared.knobs
         scripts: dict[str, RoutedScript] = {"re-auditor": self._audit, "re-operator": self._operate}
         scripts |= {f"re-producer-{number}": self._produce for number in range(knobs[PROVERS])}
-        if not knobs.flush_os:  # otherwise a coordinator may grant an epoch twice
+        if not self._shared.ledger.allows(UNSYNCED_TRANSACTIONS, when=knobs.flush_os):
             scripts["re-transactor"] = self._transact
         return {name: partial(self._clients.start, name, script, 900) for name, script in scripts.items()}
 
@@ -176,7 +177,9 @@ class ReceiptClients(WorkloadClients):
             Record(one.key, one.value, one.headers, one.timestamp, result.base_offset + at)
             for at, one in enumerate(records)
         ]
-        if acks == -1 and not (topic == SWITCHED and shared.knobs.flush_os):
+        if acks == -1 and not shared.ledger.allows(
+            UNSYNCED_RECEIPTS, when=topic == SWITCHED and shared.knobs.flush_os
+        ):
             self._known[topic] += placed
             for record in placed:
                 self._oracle.committed(f"{topic}-0", record)
@@ -245,7 +248,8 @@ class ReceiptClients(WorkloadClients):
         while (yield from self._switch(route, "on")) is None:
             yield Wait(RETRY_MS)
         for topic in _TOPICS:
-            while not oracle.is_damaged(key := f"{topic}-0") and (
+            key = f"{topic}-0"
+            while not self._shared.ledger.allows(RECEIPTS_AFTER_LOSS, when=oracle.is_damaged(key)) and (
                 why := (yield from self._unproved(route, topic, chance))
             ):
                 if self._world.time_ns > until:

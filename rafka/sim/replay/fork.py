@@ -29,6 +29,7 @@ from rafka.core.node.node import Node
 from rafka.core.recording.format import RecordedTurn, RecordingError
 from rafka.core.types import ConnId, Now
 from rafka.sim.knobs import Knobs
+from rafka.sim.oracles.allowances import LYING_DISK
 from rafka.sim.oracles.ledger import Violation
 from rafka.sim.profile import Profile
 from rafka.sim.random_streams import RandomStream
@@ -407,7 +408,9 @@ class ForkedRun(Run):
         for name, (length, kept) in self._kept.items():
             directory = name.partition("/")[0]
             inode = disk.files.get(name)
-            if inode is None or ledger.is_damaged(directory) or ledger.lies or _is_rewritten(node, directory):
+            if inode is None or _is_rewritten(node, directory):
+                continue
+            if ledger.may_be_damaged(directory) or ledger.allows(LYING_DISK, when=ledger.lies):
                 continue
             ledger.count("logs of the node kept")
             if _sum(inode.data, length) != kept:

@@ -13,6 +13,7 @@ import attrs
 from rafka.client.consumer.completed_fetch import records_from
 from rafka.client.settings import ConsumerSettings
 from rafka.core.config.settings import Settings
+from rafka.core.coordinator.group.partitioner import OFFSETS_TOPIC
 from rafka.core.log.directory import IDENTITY
 from rafka.core.machine import Entropy
 from rafka.core.metadata.image import Image
@@ -32,8 +33,9 @@ from rafka.sim.chaos.renumbering import Renumbering
 from rafka.sim.chaos.stale_metadata import StaleMetadataFaults
 from rafka.sim.clients.library import FETCH_WAIT_MS, LibraryReader
 from rafka.sim.clients.voter_replacement import VoterReplacer
-from rafka.sim.fault_profiles import DAMAGING
+from rafka.sim.fault_profiles import DAMAGING, LYING
 from rafka.sim.knobs import SOON_MINUTES, Knobs
+from rafka.sim.oracles.allowances import CORRUPT_REPLICA, CORRUPT_STRAY, UNREADABLE_PARTITION
 from rafka.sim.oracles.cluster_ledger import ClusterLedger, has_damaged
 from rafka.sim.oracles.committed_offsets import check_coordinators
 from rafka.sim.oracles.journals import is_journal_file
@@ -63,6 +65,8 @@ CATCH_UP_MS = 15_000
 BATCHWISE_BYTES = 1000
 SLOW_NS = 5 * MS
 """A follower gets extra time if its fetches are below BATCHWISE_BYTES, or its segments are and a disk is this slow."""
+LOSING_FILES = (*DAMAGING, *LYING, "node.blank", "outage.amnesia")
+"""The faults that can take synced data from a host."""
 
 
 class MonitoredBroker(CheckedBroker):
@@ -174,7 +178,9 @@ class ReplicatedRun(MultiHostRun):
             deletes=self.knobs.retention_ms >= 0 or self.knobs.retention_bytes >= 0,
             expires=self.knobs.offsets_retention_minutes < SOON_MINUTES,
             regroups=self.knobs.offsets_check_ms < 60_000,
+            allowances=self.monitor.replication.allowances,
         )
+        ledger.offsets_partitions = self.knobs.offsets_partitions
         ledger.replication = self.monitor.replication
         ledger.hosts = self.world.hosts
         return ledger
@@ -187,7 +193,9 @@ class ReplicatedRun(MultiHostRun):
         number = node.identity.node_id
         if not hasattr(broker, "probe"):
             host = self.world.hosts[number - 1]
-            broker.probe = NodeProbe(node, host.disk, host.damaged, self.is_watched)
+            broker.probe = NodeProbe(
+                node, host.disk, host.damaged, self.is_watched, tracks_offsets=self._tracks_offsets()
+            )
             self.monitor.began(broker.probe)
         role, epoch = node.quorum.raft.role, node.quorum.epoch
         if isinstance(role, Leader) and self._terms.get(number) != epoch:
@@ -222,12 +230,20 @@ class ReplicatedRun(MultiHostRun):
         """Return whether a topic is permanent. The oracles would confuse a recreated topic with its predecessor."""
         return topic in self.shared.topics
 
+    def _tracks_offsets(self) -> bool:
+        """Return whether the replication oracle follows the offsets topic: only if a fault can take commits."""
+        return self.knobs.groups > 0 and (
+            self.knobs.flush_os or any(map(self.world.book.is_on, LOSING_FILES))
+        )
+
     def _crashed(self, host: Host, how: str) -> None:
         lied = self._lost_by_lies(host) if how == "power" else []
         self._ledger.has_lost_files |= how == "power" and self.knobs.flush_os
         keys = [
             topic.key(index) for topic in self.shared.topics.values() for index in range(topic.partitions)
         ]
+        if self._tracks_offsets():
+            keys += [key_of(OFFSETS_TOPIC, index) for index in range(self.knobs.offsets_partitions)]
         # The surviving end of a corrupted log is unknown.
         sound = [key for key in keys if not has_damaged(host, key)]
         self.monitor.stopped(
@@ -383,8 +399,13 @@ class ReplicatedRun(MultiHostRun):
         leaders = self._quorum_leaders()
         fenced = frozenset(one.node_id for one in newest.image.brokers.values() if one.fenced)
         numbers = frozenset(host.number for host in core)
-        states = [one for one in self._states(newest) if self._can_be_served(one, numbers)]
-        wrong = unmet(numbers, states, views, fenced, leaders, self._ends, self.monitor.replication.can_lead)
+        states = [
+            state
+            for state in self._states(newest)
+            if not self.ledger.allows(UNREADABLE_PARTITION, when=not self._can_be_served(state, numbers))
+        ]
+        can_lead = self.monitor.replication.can_lead
+        wrong = unmet(numbers, states, views, fenced, leaders, self._ends, can_lead, self.ledger.allowances)
         is_behind = self._phase == "core" and any(one.startswith("LV3") for one in wrong)
         if is_behind and self.world.time_ns > self._catch_up_ns:
             self.shared.rest_ms = LONG_REST_MS
@@ -480,31 +501,35 @@ class ReplicatedRun(MultiHostRun):
                 topic, _, index = directory.rpartition("-")
                 found = node.image.topic(topic) if index.isdecimal() else None
                 places = () if found is None else found.partitions[int(index)].replicas
-                if index.isdecimal() and host.number not in places and not has_damaged(host, directory):
+                is_stray = index.isdecimal() and host.number not in places
+                if is_stray and not self.ledger.allows(CORRUPT_STRAY, when=has_damaged(host, directory)):
                     yield f"{host.name} keeps the stray replica {directory}"
 
     def _compare(self, state: PartitionView) -> None:
         """Compare the replicas of a partition with each other and with the ledger."""
         hosts = [self.world.hosts[number - 1] for number in state.replicas]
-        if self.ledger.may_lose(state.key):
-            self.ledger.excuse("nobody who may lead has it", 1)
+        allowance = self.monitor.replication.partition(state.key).allowance
+        if allowance is not None:
+            self.ledger.excuse(allowance)
             return
         views = self.monitor.replication.partition(state.key).replicas.values()
         start = max(one.view.log_start for one in views if one.view and one.node_id in state.replicas)
         sound = [host for host in hosts if not has_damaged(host, state.key)]
         if not sound:
-            self.ledger.excuse("on no disk that is well", 1)
+            self.ledger.excuse(CORRUPT_REPLICA)
             return
         first, *others = sound
         content = self._content(first.disk, state.key, start)
         # The followers end wherever they were when that happened.
-        is_stuck = self._ledger.has_corrupt_leader(state) or self.ledger.is_unreadable(state.key)
+        is_stuck = self.ledger.allows(
+            UNREADABLE_PARTITION, when=self._ledger.has_corrupt_leader(state)
+        ) or self.ledger.may_be_unreadable(state.key)
         for host in others:
             own = self._content(host.disk, state.key, start)
             offsets = own.keys() & content.keys() if is_stuck else own.keys() | content.keys()
             if any(own.get(offset) != content.get(offset) for offset in offsets):
                 raise Violation("IS6", f"{state.key}: the logs of {host.name} and {first.name} differ")
-        if len(others) == len(hosts) - 1:
+        if not self.ledger.allows(CORRUPT_REPLICA, when=len(sound) < len(hosts)):
             self.ledger.ended(state.key, start, start + len(content), content)
 
     def _content(self, disk: SimDisk, key: str, start: int) -> dict[int, str]:

@@ -151,7 +151,9 @@ class ExhaustiveRun(Run):
         world = self.world
         world.crash(power=False)
         world.disk.hold(image)
-        ledger = self.ledger = Ledger(world.disk, world.damaged, counts=self.ledger.counts)
+        ledger = self.ledger = Ledger(
+            world.disk, world.damaged, counts=self.ledger.counts, allowances=self.ledger.allowances
+        )
         for key, records in acked.items():
             book = ledger.book(key)
             book.acked = records

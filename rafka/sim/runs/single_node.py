@@ -24,8 +24,9 @@ from rafka.sim.clients.workload import ClientFactory, ClientWorkload
 from rafka.sim.fault_profiles import DAMAGING
 from rafka.sim.knob_ranges import knob_defaults
 from rafka.sim.knobs import JOURNAL_SEEDS, SOON_MINUTES, Knobs, as_dict
+from rafka.sim.oracles.allowances import RESTART_AFTER_DISK_FAULT, STUCK_AFTER_DAMAGE
 from rafka.sim.oracles.compacted_replicas import compare_compacted
-from rafka.sim.oracles.ledger import Ledger, Violation
+from rafka.sim.oracles.ledger import Ledger, Violation, is_index_file, without_indexes
 from rafka.sim.oracles.memory_audit import audit_start
 from rafka.sim.outcome import Outcome
 from rafka.sim.profile import Profile, knobs_of, levels_of
@@ -83,6 +84,9 @@ class Run:
         )
         for workload in self.workloads:
             self.world.book.add_kinds(workload.faults)
+        if self.knobs.damages_only_indexes:
+            for host in self.world.hosts:
+                host.disk_faults.may_damage = is_index_file
         self.ledger = self._build_ledger()
         self.world.on_crash = self._crashed
         self.shared = SharedState(
@@ -176,7 +180,12 @@ class Run:
         outcome = outcome_of(
             self.world, self.profile, self.knobs, violation, self._began_s, self.ledger.counts
         )
-        return evolve(outcome, excused=self.ledger.excused, history=self.shared.history)
+        return evolve(
+            outcome,
+            excused=self.ledger.excused,
+            allowances=self.ledger.allowances.counts,
+            history=self.shared.history,
+        )
 
     # ---- phases --------------------------------------------------------------------------------------
 
@@ -244,7 +253,7 @@ class Run:
             key = f"{place[0]}-{place[1]}"
             again = second.get(place, {})
             gone = [o for o in found if o not in again and o >= self._starts.get(place, 0)]
-            if gone and not self.ledger.is_damaged(key):
+            if gone and not self.ledger.may_be_damaged(key):
                 raise Violation("LO1", f"{key}: offset {gone[0]} is gone after a clean stop and start")
         self._phase = "done"
 
@@ -269,7 +278,8 @@ class Run:
         process = host.process
         if process is None or not process.exit_code:
             return
-        if not any(self.world.book.fired[kind] for kind in FATAL_FAULTS):
+        has_disk_fault = any(self.world.book.fired[kind] for kind in FATAL_FAULTS)
+        if not self.ledger.allows(RESTART_AFTER_DISK_FAULT, when=has_disk_fault):
             reasons = [note.fields for note in process.notes if note.level == "error"]
             raise Violation("LV", f"the broker does not start on a healthy disk: {reasons}")
         self.ledger.count("starts given up")
@@ -287,7 +297,9 @@ class Run:
             return
         process.stalled_until = 0
         process.turn_factor = 1
-        if process.exit_code is None and self._may_have_given_up():
+        if process.exit_code is None and self.ledger.allows(
+            RESTART_AFTER_DISK_FAULT, when=self._may_have_given_up()
+        ):
             host.crash(power=False)
             world.at(world.time_ns + 1, self.nemesis.start, host)
         for client in world.clients:
@@ -300,8 +312,8 @@ class Run:
         return any(self.world.book.fired[kind] for kind in FATAL_FAULTS)
 
     def _judge_stuck(self, stuck: Stuck) -> str:
-        if self.ledger.damaged:
-            self.ledger.excuse("unavailable after damage", 1)
+        if without_indexes(self.ledger.damaged):
+            self.ledger.excuse(STUCK_AFTER_DAMAGE)
             return ""
         return f"LV: {self._phase} does not end: {stuck}"
 

@@ -82,7 +82,8 @@ class ShareOracle:
                 raise Violation("SH2", f"{place} has delivery count {count} instead of at least {floor}")
         if not 1 <= count <= self.limit:
             raise Violation("SH2", f"{place} has delivery count {count}, and the limit is {self.limit}")
-        self._ledger.count("SH2")
+        for promise in ("SH1", "SH2", "SH3"):
+            self._ledger.count(promise)
         for other, other_count in record.deliveries:
             if other_count == count and exchange.term is not None and other.term == exchange.term:
                 raise Violation(
@@ -136,5 +137,6 @@ class ShareOracle:
             if record.deliveries or self.starts_earliest:
                 begun.add(index)
             is_due = (index, offset) in written and index in begun and offset >= self.deleted_before[index]
+            self._ledger.count("SH4", int(is_due))
             if is_due and ACCEPT not in record.sent_kinds and not record.is_dead_letter:
                 raise Violation("SH4", f"{(index, offset)} is neither accepted nor a dead letter")

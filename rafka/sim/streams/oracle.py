@@ -16,6 +16,7 @@ import attrs
 
 from rafka.core.coordinator.group.streams.tasks import ACTIVE, TaskId
 from rafka.sim.clients.shared_state import SharedState
+from rafka.sim.oracles.allowances import UNSYNCED_ASSIGNMENTS
 from rafka.sim.oracles.ledger import Violation
 
 
@@ -43,6 +44,7 @@ class StreamsOracle:
         if not self._is_leased(view):
             return
         self.shared.ledger.count("SG1", len(view.tasks))
+        self.shared.ledger.count("SG2", len(view.tasks))
         for other in self._leased:
             for task, role in view.tasks.items():
                 if role == ACTIVE == other.tasks.get(task):
@@ -55,6 +57,7 @@ class StreamsOracle:
 
     def told_epoch(self, view: ThreadView, epoch: int) -> None:
         """Check the epoch in a response; -1: the member is unknown."""
+        self.shared.ledger.count("SG3")
         if epoch < view.epoch and self._is_leased(view):
             raise Violation("SG3", f"{view.member_id} was in epoch {view.epoch}, and is now in {epoch}")
 
@@ -65,4 +68,6 @@ class StreamsOracle:
             raise Violation("SG4", f"{view.member_id} committed for task {task} after giving it up")
 
     def _is_leased(self, view: ThreadView) -> bool:
-        return self.shared.clock.time_ns < view.lease_end_ns and not self.shared.knobs.flush_os
+        shared = self.shared
+        is_running = shared.clock.time_ns < view.lease_end_ns
+        return is_running and not shared.ledger.allows(UNSYNCED_ASSIGNMENTS, when=shared.knobs.flush_os)

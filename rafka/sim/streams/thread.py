@@ -22,6 +22,7 @@ from rafka.core.coordinator.group.streams.tasks import ACTIVE, TaskId, roles_of,
 from rafka.core.errors import ErrorCode
 from rafka.sim.clients.broker_route import BrokerRoute
 from rafka.sim.clients.scripted_client import MS, Wait, WorkloadScript
+from rafka.sim.oracles.allowances import DEPOSED_COORDINATOR
 from rafka.sim.random_streams import RandomStream
 from rafka.sim.streams.oracle import StreamsOracle, ThreadView
 
@@ -62,7 +63,8 @@ class ScriptedStreamThread:
         view, shared = self.view, self.oracle.shared
         sent_ns, is_doubtful = shared.clock.time_ns, shared.has_former_coordinator(APPLICATION)
         response = yield from self.route.ask(self._request(view.epoch), self.chance.below(2))
-        if is_doubtful := is_doubtful or shared.has_former_coordinator(APPLICATION):
+        is_doubtful = is_doubtful or shared.has_former_coordinator(APPLICATION)
+        if shared.ledger.allows(DEPOSED_COORDINATOR, when=is_doubtful):
             view.lease_end_ns = 0
         code = None if response is None else response.error_code
         if code == ErrorCode.NONE:

@@ -33,6 +33,7 @@ from rafka.net.server import Limits
 from rafka.sim.chaos.sites import ROUND_TRIP, STRANDS, SiteFaults
 from rafka.sim.clients.scripted_client import Wait, WorkloadScript, ask
 from rafka.sim.knobs import Knobs
+from rafka.sim.oracles.allowances import LAST_SITE_LOST
 from rafka.sim.oracles.ledger import Violation
 from rafka.sim.oracles.monitor import stored_end
 from rafka.sim.oracles.node_probe import NodeProbe
@@ -211,7 +212,7 @@ class StretchRun(ReplicatedRun):
             state = self.monitor.replication.partition(key).state
             is_led = state is not None and state.leader in SITES[self._kept]
             if not is_led and not self._must_move:
-                self.ledger.excuse("the site that went on alone under a limit is lost too", 1)
+                self.ledger.excuse(LAST_SITE_LOST)
             elif (
                 state is None or not is_led or stored_end(self.world.hosts[state.leader - 1].disk, key) < end
             ):

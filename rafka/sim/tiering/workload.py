@@ -30,6 +30,7 @@ from rafka.sim.clients.scripted_client import SimClient, Wait, WorkloadScript, W
 from rafka.sim.clients.shared_state import SharedState
 from rafka.sim.fault_profiles import SURVIVABLE, SWARM, Profile
 from rafka.sim.knobs import Knob
+from rafka.sim.oracles.allowances import UNSYNCED_TRANSACTIONS
 from rafka.sim.oracles.ledger import Violation
 from rafka.sim.random_streams import RandomStream
 from rafka.sim.receipts.workload import moves
@@ -110,7 +111,7 @@ class TieringClients(WorkloadClients):
         scripts["ti-emptier"] = self._tier_empty_log
         scripts |= {f"ti-reader-{number}": self._read for number in range(_READERS)}
         scripts |= {f"ti-producer-{number}": self._produce for number in range(knobs[TIERED_WRITERS])}
-        if not knobs.flush_os:  # otherwise a coordinator may grant an epoch twice
+        if not self._shared.ledger.allows(UNSYNCED_TRANSACTIONS, when=knobs.flush_os):
             scripts["ti-transactor"] = self._transact
         return {name: partial(self._clients.start, name, script, 900) for name, script in scripts.items()}
 

@@ -20,6 +20,7 @@ from rafka.sim.clients.shared_state import SharedState
 from rafka.sim.diskless.knobs import diskless_overrides
 from rafka.sim.fault_profiles import SURVIVABLE, Profile
 from rafka.sim.knobs import Knob
+from rafka.sim.oracles.allowances import DEPOSED_COORDINATOR
 from rafka.sim.oracles.ledger import Violation
 from rafka.sim.random_streams import RandomStream
 from rafka.sim.transactions.oracle import BALANCES, JOURNAL, TransactionOracle, audit_replica
@@ -193,7 +194,8 @@ class TransactionClients(WorkloadClients):
 
     def _check_offset(self, route: BrokerRoute, group: str, *, is_current: bool) -> WorkloadSubscript:
         """Check a group's stable offset, and return whether there was one."""
-        at_least = self._oracle.last_offset(group) if is_current else -1
+        may_be_stale = self._shared.ledger.allows(DEPOSED_COORDINATOR, when=not is_current)
+        at_least = -1 if may_be_stale else self._oracle.last_offset(group)
         topics = [OffsetFetchRequestTopic(name=JOURNAL, partition_indexes=[0])]
         request = OffsetFetchRequest(group_id=group, topics=topics, require_stable=True)
         response = (yield from route.to_coordinator(group)) and (yield from route.ask(request, 7))

@@ -17,6 +17,7 @@ from rafka.core.node.quorum.config import QuorumConfig
 from rafka.core.types import Now, Uuid
 from rafka.net.assembly import limits_of, peers_of, protocol_of
 from rafka.net.compression import Compression
+from rafka.sim.oracles.allowances import RETRY_AFTER_DELETION, REWIND_AFTER_DELETION
 from rafka.sim.oracles.ledger import Ledger, PartitionLedger, Violation
 from rafka.sim.oracles.node_probe import key_of
 from rafka.sim.runs.cluster import ReplicatedRun
@@ -106,13 +107,13 @@ class _OutsideLedger(Ledger):
 
     def may_rewind(self, key: str, position: int) -> bool:
         """Allow a reset behind a deletion: the next leader may not have heard of it, and starts earlier."""
-        return self.deletes or position < self.book(key).may_delete
+        return self.allows(REWIND_AFTER_DELETION, when=self.deletes or position < self.book(key).may_delete)
 
     def may_repeat(self, book: PartitionLedger, offset: int) -> bool:
         """Allow a retry where records are deleted: with an earlier release, a restarted log forgets its producers."""
         if not self.deletes and offset >= book.may_delete:
             return False
-        self.excuse("a retry of a deleted record", 1)
+        self.excuse(RETRY_AFTER_DELETION)
         return True
 
 

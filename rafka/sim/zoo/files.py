@@ -155,6 +155,7 @@ def _epochs_of_file(plant: Plant) -> None:
     "LV",
     "crash",
     profile="storage",
+    damages_only_indexes=True,
     index_interval_bytes=0,
     segment_bytes=1000,
 )

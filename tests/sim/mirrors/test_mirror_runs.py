@@ -11,7 +11,8 @@ from rafka.core.node.mirrors.copier import PartitionCopier
 from rafka.core.record.batch import Header, patch
 from rafka.core.record.builder import Record, build_batch
 from rafka.sim.mirrors.history import PartitionHistory, StoredBatch, StoredRecord, stored_batches
-from rafka.sim.mirrors.oracle import COMPACTED_AWAY, PARTED_UNSEEN, MirrorOracle, end_alike
+from rafka.sim.mirrors.oracle import MirrorOracle, end_alike
+from rafka.sim.oracles.allowances import COMPACTED_AWAY, PARTED_UNSEEN
 from rafka.sim.oracles.ledger import Ledger, Violation
 from rafka.sim.profile import PROFILES
 from rafka.sim.run import run
@@ -94,7 +95,7 @@ def test_a_compacted_mirror_may_lack_only_a_value_whose_successor_was_lost(lost_
     replica = SimpleNamespace(topic_id="west", index=0, log=log)
     with nullcontext() if is_excused else pytest.raises(Violation, match="lacks"):
         oracle.ended(replica, disk, east)
-    assert (COMPACTED_AWAY in oracle.ledger.excused) == is_excused
+    assert (COMPACTED_AWAY.loss in oracle.ledger.excused) == is_excused
     assert oracle.compacted_away == ({("t-0", 0)} if is_excused else set())
 
 
@@ -113,7 +114,9 @@ def test_a_group_may_lack_its_epoch_only_where_histories_part():
 
 
 @pytest.mark.long
-@pytest.mark.parametrize(("first", "case"), [(185, "promotions that timed out on lag"), (259, PARTED_UNSEEN)])
+@pytest.mark.parametrize(
+    ("first", "case"), [(185, "promotions that timed out on lag"), (259, PARTED_UNSEEN.loss)]
+)
 def test_a_rare_case_breaks_no_promise(first, case):
     def shows(seed):
         outcome = run(seed, PROFILES["mirrors"], time_ms=2000)
