@@ -1,6 +1,6 @@
 """`rafka sim`: simulate a broker with its clients, disk and network from a seed, and check its guarantees.
 
-Exit codes: 0 no violation, 1 a violation, 2 usage error.
+Exit codes: 0 no violation, 1 a violation or a fallen share, 2 usage error.
 """
 
 import json
@@ -21,6 +21,7 @@ from rafka.core.errors import RafkaError
 from rafka.formats.units import counted
 
 if TYPE_CHECKING:
+    from rafka.cli.sim.shares import SweepCoverage
     from rafka.sim.profile import Profile
     from rafka.sim.run import Outcome
     from rafka.sim.runs.campaign import Job, Verdict
@@ -48,7 +49,7 @@ PROFILES_HELP = {
 }
 """The profiles that no workload owns."""
 OF_ONE = ("only", "history_file", "timeline", "out", "shrink", "curve")
-OF_MANY = ("jobs", "fresh")
+OF_MANY = ("jobs", "fresh", "summary", "min_shares", "record_shares")
 """The options that need --seed, and those that need --seeds."""
 OF_DRAWN = ("profile", "time_ms", "clients", "nodes")
 """The options that a saved failure case already determines."""
@@ -150,6 +151,21 @@ class _SimGroup(LazyGroup):
 )
 @click.option("--curve", is_flag=True, help="With --seed: estimate when the failure became inevitable.")
 @click.option("--fresh", is_flag=True, help="With --seeds: ignore the saved verdicts of earlier runs.")
+@click.option(
+    "--min-shares",
+    type=click.Path(path_type=Path),
+    help="With --seeds: fail if a promise is checked to the end in clearly fewer runs than this file records.",
+)
+@click.option(
+    "--record-shares",
+    type=click.Path(path_type=Path),
+    help="With --seeds: save in this file how often each promise was checked to the end, unless the sweep fails.",
+)
+@click.option(
+    "--summary",
+    is_flag=True,
+    help="With --seeds and --json: print the sweep's totals in place of each seed's verdict.",
+)
 @with_json
 @click.pass_context
 def sim(  # noqa: PLR0913 – one parameter for each option
@@ -169,13 +185,16 @@ def sim(  # noqa: PLR0913 – one parameter for each option
     shrink: bool,
     curve: bool,
     fresh: bool,
+    min_shares: Path | None,
+    record_shares: Path | None,
+    summary: bool,
     as_json: bool,
 ) -> None:
     """Simulate a broker, its clients, its disk and its network, all from one seed.
 
     The same seed gives the same run, and the same trace hash, on every machine.
 
-    Exit codes: 0 every promise was kept, 1 one was broken, 2 usage error.
+    Exit codes: 0 every promise was kept, 1 one was broken or its share has fallen, 2 usage error.
     """
     if ctx.invoked_subcommand is not None:
         refuse_ahead(ctx)
@@ -183,6 +202,8 @@ def sim(  # noqa: PLR0913 – one parameter for each option
     if (seed is None) == (seeds is None):
         raise click.UsageError("give one of --seed and --seeds")
     refuse_idle(ctx, *((OF_MANY, "--seeds") if seeds is None else (OF_ONE, "--seed")))
+    if not as_json:
+        refuse_idle(ctx, ("summary",), "--json")
     from rafka.sim.runs.campaign import Job
 
     job = Job(profile, time_ms, clients, nodes)
@@ -196,7 +217,18 @@ def sim(  # noqa: PLR0913 – one parameter for each option
         _end(outcome, case, folder, shrinks=shrink, draws_curve=curve, as_json=as_json)
         ctx.exit(0 if outcome.is_ok else VIOLATED)
     assert seeds is not None
-    ctx.exit(_many(seeds, jobs, job, fresh=fresh, as_json=as_json))
+    ctx.exit(
+        _many(
+            seeds,
+            jobs,
+            job,
+            fresh=fresh,
+            as_json=as_json,
+            summary=summary,
+            min_shares=min_shares,
+            record_shares=record_shares,
+        )
+    )
 
 
 def _profile(job: "Job") -> "Profile":
@@ -326,6 +358,7 @@ def _show(outcome: "Outcome") -> None:
         ("checked", outcome.checked),
         ("faults", outcome.fired),
         ("excused", outcome.excused),
+        ("allowances", outcome.allowances),
     ):
         if counts:
             click.echo(f"{title}: " + ", ".join(f"{name} {count}" for name, count in sorted(counts.items())))
@@ -390,7 +423,46 @@ class _Bar:
             self._next = 0.0
 
 
-def _many(seeds: range, jobs: int, job: "Job", *, fresh: bool, as_json: bool) -> int:
+def _many(
+    seeds: range,
+    jobs: int,
+    job: "Job",
+    *,
+    fresh: bool,
+    as_json: bool,
+    summary: bool = False,
+    min_shares: Path | None = None,
+    record_shares: Path | None = None,
+) -> int:
+    """Run a sweep, report it, and return the exit code."""
+    from rafka.cli.sim import shares
+
+    recorded = {} if min_shares is None else shares.recorded_shares(min_shares, job)
+    if record_shares is not None:
+        shares.check_recordable(record_shares)
+    verdicts = _run_seeds(seeds, jobs, job, fresh=fresh, as_json=as_json)
+    coverage = shares.SweepCoverage(verdicts, recorded)
+    failed = [verdict for verdict in verdicts if verdict.violation]
+    if summary:
+        failures = [_verdict_as_json(verdict, job) for verdict in failed]
+        show_json({"seeds": len(verdicts), "failed": failures} | coverage.as_json())
+    elif as_json:
+        show_json([_verdict_as_json(verdict, job) for verdict in verdicts])
+    else:
+        _table(verdicts, job, coverage)
+    for complaint in coverage.complaints():
+        click.echo(complaint, err=as_json)
+    if failed or coverage.fallen:
+        if record_shares is not None:
+            click.echo(f"{record_shares} is unchanged, because the sweep has failed", err=True)
+        return VIOLATED
+    if record_shares is not None:
+        shares.record_shares(record_shares, job, coverage.shares)
+    return 0
+
+
+def _run_seeds(seeds: range, jobs: int, job: "Job", *, fresh: bool, as_json: bool) -> list["Verdict"]:
+    """Return the verdict of each seed, saved or new, and show the progress."""
     from rafka.sim.runs.campaign import results_file_in, run_many
 
     results_file = results_file_in(Path(RESULTS_DIRECTORY), job)
@@ -405,7 +477,7 @@ def _many(seeds: range, jobs: int, job: "Job", *, fresh: bool, as_json: bool) ->
         bar.advance(verdict, is_new=is_new)
 
     try:
-        verdicts = run_many(job, seeds, jobs, results_file, seen)
+        return run_many(job, seeds, jobs, results_file, seen)
     except KeyboardInterrupt:
         click.echo("\ninterrupted; the same command resumes from here", err=True)
         raise
@@ -413,14 +485,12 @@ def _many(seeds: range, jobs: int, job: "Job", *, fresh: bool, as_json: bool) ->
         raise
     except OSError as error:
         raise click.UsageError(f"{results_file}: {error.strerror}") from error
-    if as_json:
-        import attrs
 
-        told = [attrs.asdict(one) | {"replay": _replay(one, job)} for one in verdicts]  # type: ignore[arg-type]
-        show_json(told)
-    else:
-        _table(verdicts, job)
-    return VIOLATED if any(verdict.violation for verdict in verdicts) else 0
+
+def _verdict_as_json(verdict: "Verdict", job: "Job") -> dict[str, object]:
+    import attrs
+
+    return attrs.asdict(verdict) | {"replay": _replay(verdict, job)}  # type: ignore[arg-type]
 
 
 def _replay(verdict: "Verdict", job: "Job") -> str:
@@ -429,7 +499,7 @@ def _replay(verdict: "Verdict", job: "Job") -> str:
     return shlex.join(["rafka", "sim", "--seed", str(verdict.seed), *options]) if verdict.violation else ""
 
 
-def _table(verdicts: list["Verdict"], job: "Job") -> None:
+def _table(verdicts: list["Verdict"], job: "Job", coverage: "SweepCoverage") -> None:
     fired: Counter[str] = Counter()
     runs: Counter[str] = Counter()
     checked: Counter[str] = Counter()
@@ -452,6 +522,8 @@ def _table(verdicts: list["Verdict"], job: "Job") -> None:
     if excused:
         click.echo()
         show_plain([["legal loss", "records"], *([name, f"{n:,}"] for name, n in sorted(excused.items()))])
+    click.echo()
+    coverage.show()
     click.echo(
         f"\n{counted(len(verdicts), 'seed')}, {len(failed)} failed; "
         f"{virtual_s:,.0f} virtual s in {real_s:,.0f} s of one core "

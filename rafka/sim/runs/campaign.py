@@ -20,6 +20,7 @@ from rafka.core.shape import value
 from rafka.sim.fault_profiles import OF_CLUSTERS
 from rafka.sim.knobs import Knobs
 from rafka.sim.profile import Profile, ProfileError, profile_of, with_nodes
+from rafka.sim.report.coverage import promises_checked
 from rafka.sim.run import Outcome, run
 from rafka.sim.runs.process_pool import spread
 from rafka.sim.runs.single_node import SITE
@@ -52,6 +53,10 @@ class Verdict:
     excused: dict[str, int]
     sites: dict[str, int]
     killed_at: list[str]
+    allowances: dict[str, int]
+    """How often the checkers used each allowance."""
+    promises: dict[str, bool]
+    """For each promise that applies to the run, whether it was checked to the end."""
 
 
 @value
@@ -102,7 +107,8 @@ def verdict_of(outcome: Outcome) -> Verdict:
     names = [field.name for field in attrs.fields(Verdict)]  # type: ignore[arg-type]  # a value is an attrs class
     struck = [one.key for one in outcome.decisions if one.key.startswith(f"{SITE}/")]
     killed_at = list(dict.fromkeys(map(entity_of, struck)))
-    return Verdict(**{name: getattr(outcome, name) for name in names[:-1]}, killed_at=killed_at)
+    copied = {name: getattr(outcome, name) for name in names if name not in ("killed_at", "promises")}
+    return Verdict(**copied, killed_at=killed_at, promises=promises_checked(outcome))
 
 
 def run_many(
