@@ -11,7 +11,7 @@ ROOT = Path(__file__).parents[1]
 Modules = Mapping[str, ast.Module]
 """Syntax trees by dotted module name."""
 
-_CHILD_FIELDS = {
+_CHILD_FIELDS: dict[type, list[str]] = {
     kind: [field for field in kind._fields if field not in ("ctx", "id", "attr", "type_comment")]
     for kind in vars(ast).values()
     if isinstance(kind, type) and issubclass(kind, ast.AST)
