@@ -1,6 +1,7 @@
 """The pages of the cluster, topics, groups, transactions and services."""
 
 import json
+import re
 import time
 from unittest.mock import AsyncMock, Mock
 
@@ -428,3 +429,9 @@ def test_a_pipeline_is_opened_and_its_error_keeps_a_mask(broker):
             ["failed", "0", "0", "0", "no such table"]
         ]
         assert console.go("/pipeline", name="other").status == 404
+
+
+def test_the_menu_groups_its_pages_under_headings(console):
+    headings = re.findall(r'aria-labelledby="(menu-\w+)">\s*<span id="\1">(\w+)<', console.html)
+    assert [text for _, text in headings] == ["Data", "Applications", "Access", "Operations"]
+    assert "Access ACLs Users Quotas Operations Mirrors Object store Logs" in console.text
