@@ -1,4 +1,4 @@
-"""What of an application's state a changed topology can keep."""
+"""Compares two versions of a topology, to tell which state stores the new version can keep."""
 
 from collections.abc import Mapping
 from typing import Any, Literal
@@ -27,7 +27,9 @@ def compare(old: Mapping[Any, Any], new: Mapping[Any, Any]) -> list[StoreFate]:
     fates = []
     for name, meaning in after.items():
         if name not in before:
-            former = [one for one in before if one not in after and before[one] == meaning]
+            former = [
+                old_name for old_name in before if old_name not in after and before[old_name] == meaning
+            ]
             hint = f'; to keep the state of {former[0]}, write name="{former[0]}"' if former else ""
             fates.append(StoreFate(name, "new", f"starts empty, without the records already processed{hint}"))
         elif before[name] == meaning:

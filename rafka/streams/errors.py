@@ -17,16 +17,18 @@ class UnreadableRecord(ProcessingFailed):
 
 
 class TimeFailed(ProcessingFailed):
-    """A function raised on something that time has set off, such as the result of a closed window."""
+    """A function raised on work that the passing of time triggered, such as the result of a closed window."""
 
 
 class DroppedRecord(Exception):
-    """Names, in `catch=`, the records that a step leaves out because they are late or lack a key or a value."""
+    """Pass this in `catch=` to get dead letters for records that are dropped as late, or for lack of a key or
+    value.
+    """
 
 
 class ResultRefused(Exception):
-    """The broker does not take a record's result, or the state that it leads to."""
+    """The broker refuses a record's result, or the changelog record of the state that it leads to."""
 
 
 class StoreFailed(Exception):
-    """A store cannot be used. The record at hand is not at fault, so it is never set aside."""
+    """A store cannot be used. The current record is not at fault, so it never becomes a dead letter."""

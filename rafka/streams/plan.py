@@ -1,4 +1,4 @@
-"""A compiled topology: its parts, their topics and their stores. `topology.plan(application)` returns one."""
+"""A compiled topology: its subtopologies, their topics and their stores. `topology.plan(application)` returns one."""
 
 from collections.abc import Callable, Mapping
 from typing import Any, Literal
@@ -9,96 +9,102 @@ from rafka.streams.errors import TopologyError
 from rafka.streams.operators.operation import BATCH, GlobalSource, Intake, Operation, StoreLayout
 
 CHANGELOG_CONFIGS = {"cleanup.policy": "compact", "message.timestamp.type": "CreateTime"}
-"""Operators delete what has expired, and those tombstones bound a changelog: none is cut by age."""
+"""Changelogs have no retention by age. Operators delete expired entries, and those tombstones bound the size."""
 REPARTITION_CONFIGS = {
     "cleanup.policy": "delete",
     "retention.ms": "-1",
     "segment.bytes": str(50 << 20),
     "message.timestamp.type": "CreateTime",
 }
-"""Records carry event times, which may be old: the reader deletes what it has committed."""
+"""Repartition topics have no retention by age, since event times may be old. The reader deletes what it commits."""
 
 
 @attrs.frozen
 class StorePlan:
-    """A store, of which each task of its subtopology has one partition.
-
-    meaning: what the entries are, such as "count in tumbling(1m) of orders"; a topology can take over a store of
-    the same name and meaning. input_topics: those of its subtopology whose records reach it.
-    key_bytes: the bytes whose hash gives a key's partition.
-    """
+    """A state store. Each task of its subtopology has one partition of it."""
 
     name: str
     changelog_topic: str
     subtopology: str
     layout: StoreLayout
     meaning: str
+    """What the entries are, such as "count in tumbling(1m) of orders".
+
+    A changed topology can take over a store that has the same name and meaning.
+    """
     input_topics: tuple[str, ...]
+    """The input topics of the subtopology whose records reach the store."""
     key_bytes: Callable[[Any], bytes] = attrs.field(eq=False, repr=False)
+    """Returns the bytes whose hash gives a key's partition."""
     merge: Callable[[Any, Any], Any] | None = attrs.field(default=None, eq=False, repr=False)
     finish: Callable[[Any], Any] | None = attrs.field(default=None, eq=False, repr=False)
 
 
 @attrs.frozen
 class RepartitionPlan:
-    """An internal topic between subtopologies. partitions: 0 leaves the number to the group's coordinator."""
+    """An internal topic between subtopologies."""
 
     topic: str
     partitions: int = 0
+    """The number of partitions. 0 leaves it to the group's coordinator."""
 
 
 @attrs.frozen
 class TaskOrder:
-    """What the tasks of a subtopology need of time. Of their inputs:
-
-    awaited: those that are waited for while they are empty. marked: the internal topics with watermarks. held: those
-    of them whose records may come later than their times. feedback: those that the tasks have a part in writing.
-    writes: the topics that they write with watermarks, each with the inputs that lead to it.
-    """
+    """How the tasks of a subtopology order their inputs by event time. `timing/order.py` works this out."""
 
     awaited: frozenset[str] = frozenset()
+    """The inputs that the other inputs wait for while they are empty."""
     marked: frozenset[str] = frozenset()
+    """The inputs that are repartition topics with watermarks."""
     held: frozenset[str] = frozenset()
+    """The marked inputs whose records may come later than their event times, such as the results of windows."""
     feedback: frozenset[str] = frozenset()
+    """The marked inputs that the subtopology's own output leads to."""
     writes: Mapping[str, frozenset[str]] = attrs.field(factory=dict, hash=False)
+    """The topics that the tasks write with watermarks, each with the inputs that lead to it."""
 
 
 @attrs.frozen
 class SubtopologyPlan:
-    """Operations that pass records by calls. It runs as one task for each partition of its inputs.
-
-    source_topics, sink_topics: the user's topics; dead-letter topics are among the sinks.
-    table_topics: the sources that are read as tables, which go first among records of equal time.
-    copartition_groups: topics among the inputs that need the same number of partitions.
-    dead_letters: the intake that says where a failed record goes, by input topic and by source further up.
-    operations: each with its name, inputs before their readers; topics: the topic of each that reads or writes one.
-    """
+    """Operations that pass records to each other by direct calls. They run as one task for each input partition."""
 
     id: str
     source_topics: tuple[str, ...]
+    """The user's topics that it reads."""
     table_topics: tuple[str, ...]
+    """The source topics that are read as tables. Their records go first among records of equal time."""
     repartition_sources: tuple[RepartitionPlan, ...]
     repartition_sinks: tuple[str, ...]
     sink_topics: tuple[str, ...]
+    """The user's topics that it writes, including dead-letter topics."""
     copartition_groups: tuple[tuple[str, ...], ...]
+    """Groups of input topics that must have the same number of partitions."""
     stores: tuple[StorePlan, ...]
     operations: Mapping[Operation, str] = attrs.field(eq=False, repr=False)
+    """The name of each operation, in topological order."""
     topics: Mapping[Operation, str] = attrs.field(eq=False, repr=False)
+    """The topic of each operation that reads or writes one."""
     dead_letters: Mapping[str, Intake] = attrs.field(factory=dict, eq=False, repr=False)
+    """Says where failed records go, for each input topic and each source topic further upstream."""
     order: TaskOrder = attrs.field(factory=TaskOrder, repr=False)
 
     @property
     def global_tables(self) -> dict[str, GlobalSource]:
-        return {one.looks_into.topic: one.looks_into for one in self.operations if one.looks_into}
+        return {
+            operation.looks_into.topic: operation.looks_into
+            for operation in self.operations
+            if operation.looks_into
+        }
 
     @property
     def input_topics(self) -> tuple[str, ...]:
-        return (*self.source_topics, *(one.topic for one in self.repartition_sources))
+        return (*self.source_topics, *(source.topic for source in self.repartition_sources))
 
 
 @attrs.frozen
 class TopologyPlan:
-    """A topology under an application's name, with which its internal topics begin."""
+    """A compiled topology. The names of its internal topics begin with `application`."""
 
     application: str
     subtopologies: tuple[SubtopologyPlan, ...]
@@ -109,20 +115,24 @@ class TopologyPlan:
 
     @property
     def global_tables(self) -> dict[str, GlobalSource]:
-        return {topic: one for part in self.subtopologies for topic, one in part.global_tables.items()}
+        return {topic: table for part in self.subtopologies for topic, table in part.global_tables.items()}
 
     @property
     def has_batches(self) -> bool:
-        return any(one.kind == BATCH for part in self.subtopologies for one in part.operations)
+        return any(operation.kind == BATCH for part in self.subtopologies for operation in part.operations)
 
     def description(self) -> dict[Literal["subtopologies"], list[dict[str, Any]]]:
-        """Return topics and stores as JSON's values. Steps without state and the bodies of functions are not in it."""
+        """Return the topics and stores as JSON values. Stateless steps and the bodies of functions are not
+        included.
+        """
         return {
             "subtopologies": [
                 {
                     "id": part.id,
                     "sources": list(part.source_topics),
-                    "repartition_sources": {one.topic: one.partitions for one in part.repartition_sources},
+                    "repartition_sources": {
+                        source.topic: source.partitions for source in part.repartition_sources
+                    },
                     "repartition_sinks": list(part.repartition_sinks),
                     "sinks": list(part.sink_topics),
                     "copartition_groups": [list(group) for group in part.copartition_groups],
@@ -138,18 +148,19 @@ class TopologyPlan:
         A repartition topic has as many as the topics that it is joined with, or else as its writer has tasks.
         """
         counts = {topic: sources[topic] for part in self.subtopologies for topic in part.source_topics}
-        internal = [one for part in self.subtopologies for one in part.repartition_sources]
-        counts |= {one.topic: one.partitions for one in internal if one.partitions}
+        internal = [source for part in self.subtopologies for source in part.repartition_sources]
+        counts |= {source.topic: source.partitions for source in internal if source.partitions}
         groups = [group for part in self.subtopologies for group in part.copartition_groups]
         for group in groups:
-            known = {topic: counts[topic] for topic in group if topic in counts}
-            if len(set(known.values())) > 1:
+            group_counts = {topic: counts[topic] for topic in group if topic in counts}
+            if len(set(group_counts.values())) > 1:
                 raise TopologyError(
-                    f"These topics meet by key, but their numbers of partitions differ: {known}. "
+                    f"These topics meet by key, but their numbers of partitions differ: {group_counts}. "
                     "Call .repartition() on one side before they meet."
                 )
-            if known:
-                counts |= dict.fromkeys(group, max(known.values()))
+            if group_counts:
+                counts |= dict.fromkeys(group, max(group_counts.values()))
+        # Each round carries the counts across at least one more repartition topic.
         for _ in internal:
             for part in self.subtopologies:
                 if tasks := max(counts.get(topic, 0) for topic in part.input_topics):

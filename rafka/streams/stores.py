@@ -1,4 +1,4 @@
-"""What a task needs of a store: bytes under keys, in the keys' order."""
+"""The interface of a state store, an ordered map of bytes, and an implementation in memory."""
 
 from bisect import bisect_left
 from typing import Protocol

@@ -1,8 +1,12 @@
-"""A task: one subtopology at work on one partition of each of its inputs. It does no I/O but through its stores.
+"""A task runs one subtopology on one partition of each of its inputs. It does no I/O except through its stores.
 
-The output is a function of the stores' content, and of the records, ticks and moves of time in their order. How the
-records are cut into batches, when the task is flushed, and whether it is made anew from its stores and times, changes
-nothing. The exception are steps of the kind BATCH, which may leave out the results between two calls of `end_batch`.
+A task is deterministic. Its output depends only on the content of its stores, and on the sequence of records,
+wall-clock ticks and time events that it is given. It does not depend on how the records are cut into batches, on
+when the task is flushed, or on whether the task is rebuilt from its stores and times. The exception are steps
+(operators) of the kind BATCH, which may leave out the results between two calls of `end_batch`.
+
+If the topology has dead-letter topics or async calls, each record is processed under a `TaskGuard`, which can undo
+the record's effects when it fails.
 """
 
 from collections import Counter, defaultdict, deque
@@ -48,14 +52,17 @@ from rafka.streams.timing.clocks import StepTimes, TaskClocks, TimeEvent, TimeRe
 from rafka.streams.timing.order import above, below
 
 _BLAMELESS: Final = (RegistryUnavailable, StoreFailed, TopologyError, MemoryError)
-"""Errors that say nothing against the record at hand."""
+"""Errors that are not the current record's fault, and so never make it a dead letter."""
 
 
 class StreamTask:
-    """stores: by name, already restored. partitions: the count of each sink and repartition topic that it writes.
+    """The operators of one subtopology, connected to each other and to the stores of one partition.
 
-    A commit is `flush`, then `take_output`; the output, the stores' changes and the input offsets go into one
-    transaction. After an abort or an error, drop the task and make a new one on the committed stores.
+    `stores` has the restored stores by name. `partitions` has the number of partitions of each sink and repartition
+    topic that the task writes.
+
+    To commit, call `flush` and then `take_output`, and put the output, the stores' changes and the input offsets
+    into one transaction. After an abort or an error, drop the task and make a new one on the committed stores.
     """
 
     def __init__(
@@ -69,75 +76,95 @@ class StreamTask:
         self._context = TaskContext(partition, partitions, marked=plan.order.writes)
         self._clocks = TaskClocks(plan, self._context)
         self._origin: StreamOrigin | None = None
-        if any(issubclass(DroppedRecord, one.catch) for one in plan.dead_letters.values()):
+        """The source record from which the current work descends, if any."""
+        if any(issubclass(DroppedRecord, intake.catch) for intake in plan.dead_letters.values()):
             self._context.on_drop = self._post_dropped
         self._context.global_copies = {topic: copies_of(topic, stores) for topic in plan.global_tables}
         self._unseen = (
             set(plan.source_topics)
-            if any(one.timing == "timed" for one in plan.operations) or plan.order.writes
+            if any(operation.timing == "timed" for operation in plan.operations) or plan.order.writes
             else set()
         )
-        """The sources whose times matter, until one of their records was looked at."""
+        """The source topics whose event times matter, and whose first record has yet to be checked for a doubtful
+        time.
+        """
         self.warn: Callable[[str], None] = lambda _: None
-        """Takes a sentence for the log."""
+        """Called with each warning for the log."""
         self._placement = PlacementCheck(plan.operations, plan.topics, partition, partitions)
-        self._internal = {plan.topics[one]: one.intake for one in plan.operations if one.is_repartition}
-        self.inbox: deque[PendingCall] = deque()
-        """The calls that have ended, for `finish_calls`. Another thread may append to it."""
-        self._calls = {
-            name: CallStep(name, one.call, self.inbox, lambda: self._origin)
-            for one, name in plan.operations.items()
-            if one.call
+        self._internal = {
+            plan.topics[operation]: operation.intake
+            for operation in plan.operations
+            if operation.is_repartition
         }
-        is_guarded = self._calls or any(one.catch or self._internal for one in plan.dead_letters.values())
+        self.inbox: deque[PendingCall] = deque()
+        """The calls of async functions that have ended, for `finish_calls`. Another thread may append to it."""
+        self._calls = {
+            name: CallStep(name, operation.call, self.inbox, lambda: self._origin)
+            for operation, name in plan.operations.items()
+            if operation.call
+        }
+        is_guarded = self._calls or any(
+            intake.catch or self._internal for intake in plan.dead_letters.values()
+        )
         self._guard = TaskGuard(plan, self._context, stores) if is_guarded else None
         self._wire(plan)
 
     def _wire(self, plan: SubtopologyPlan, times: StepTimes | None = None) -> None:
-        """Build the operators from the last to the first, so that each is given the functions that it calls."""
+        """Build the operators, from the last to the first, so that each can be given the functions that it calls.
+
+        This also resets the operators after a record was undone. The clocks then resume from `times`.
+        """
         stores = self._guard.stores if self._guard else self._raw
-        self._stores = {one: CachedStore(stores[name]) for one, name in plan.operations.items() if one.store}
+        self._stores = {
+            operation: CachedStore(stores[name])
+            for operation, name in plan.operations.items()
+            if operation.store
+        }
         self._readers: dict[str, TopicReader] = {}
         self._renewable: dict[Operation, RenewableOperator] = {}
         self._context.forget_operators()
         self._clocks.rebuild()
         ports: dict[Operation, dict[str, list[tuple[Push, bool]]]] = defaultdict(lambda: defaultdict(list))
         inputs = set(plan.input_topics)
-        timed: dict[Operation, list[Operation]] = {}
+        downstream_of_timed: dict[Operation, list[Operation]] = {}
         if self._guard and plan.dead_letters:
-            timed = {
-                one: below(one, plan) for one in plan.operations if one.timing == "timed" and not one.call
+            downstream_of_timed = {
+                operation: below(operation, plan)
+                for operation in plan.operations
+                if operation.timing == "timed" and not operation.call
             }
-        for one in reversed(list(plan.operations)):
-            topic = plan.topics.get(one, "")
-            if one.inputs and (not one.is_repartition or topic in plan.repartition_sinks):
-                outputs = {port: fan_out(pushes) for port, pushes in ports[one].items()}
+        for operation in reversed(list(plan.operations)):
+            topic = plan.topics.get(operation, "")
+            if operation.inputs and (not operation.is_repartition or topic in plan.repartition_sinks):
+                outputs = {port: fan_out(pushes) for port, pushes in ports[operation].items()}
                 alone: Alone = unguarded
-                if one in timed:
-                    alone = partial(self._alone, plan.operations[one], timed[one])
+                if operation in downstream_of_timed:
+                    alone = partial(self._alone, plan.operations[operation], downstream_of_timed[operation])
                     outputs = {port: partial(self._relay, alone, push) for port, push in outputs.items()}
-                build = self._calls[plan.operations[one]].build if one.call else one.build
-                tables = [self._stores.get(outlet.operation) for outlet in one.inputs]
-                clock = self._clocks.steps.get(one)
-                wiring = Wiring(self._context, outputs, topic, self._stores.get(one), tables, clock, alone)
-                if one.store and any(one in steps for steps in timed.values()):
-                    self._renewable[one] = RenewableOperator(build, wiring)
-                pushes = self._renewable[one].pushes if one in self._renewable else build(wiring)
-                for outlet, push in reversed(list(zip(one.inputs, pushes, strict=True))):
+                build = self._calls[plan.operations[operation]].build if operation.call else operation.build
+                tables = [self._stores.get(outlet.operation) for outlet in operation.inputs]
+                clock = self._clocks.steps.get(operation)
+                wiring = Wiring(
+                    self._context, outputs, topic, self._stores.get(operation), tables, clock, alone
+                )
+                if operation.store and any(operation in steps for steps in downstream_of_timed.values()):
+                    self._renewable[operation] = RenewableOperator(build, wiring)
+                pushes = self._renewable[operation].pushes if operation in self._renewable else build(wiring)
+                for outlet, push in reversed(list(zip(operation.inputs, pushes, strict=True))):
                     if push is not discard:
-                        entry = clock.watching(push) if clock else push, one not in plan.topics
+                        entry = clock.watching(push) if clock else push, operation not in plan.topics
                         ports[outlet.operation][outlet.port].insert(0, entry)
-        for one in plan.operations:
-            if one.intake and (topic := plan.topics[one]) in inputs:
+        for operation in plan.operations:
+            if operation.intake and (topic := plan.topics[operation]) in inputs:
                 reader = self._readers.setdefault(topic, TopicReader(self._context, topic))
-                reader.add(one.intake, fan_out(ports[one][""]))
+                reader.add(operation.intake, fan_out(ports[operation][""]))
         if times:
             self._move_time(TimeResumed(times))
 
     def process(self, topic: str, rows: Sequence[RecordRow]) -> int:
-        """Process records of one input topic until it must pause, and return how many: at least one.
+        """Process records of one input topic until the task must pause, and return how many: at least one.
 
-        Raise `ProcessingFailed` or `RegistryUnavailable`.
+        Raises ProcessingFailed or RegistryUnavailable.
         """
         self._placement.sample(topic, rows, self.warn)
         if topic in self._unseen:
@@ -153,6 +180,7 @@ class StreamTask:
         return len(rows)
 
     def _process_alone(self, guard: TaskGuard, topic: str, row: RecordRow) -> None:
+        """Process one record under the guard. If it fails, undo it and write its dead letter."""
         origin = None
         if topic in self._internal:
             origin, headers = split_origin(row[2])
@@ -172,7 +200,7 @@ class StreamTask:
     def _attempt(
         self, guard: TaskGuard, step: Callable[[], object], origin: StreamOrigin | None
     ) -> Exception | None:
-        """Take a step wholly, or undo it and return its error. Raise what no record is to blame for."""
+        """Run `step` completely, or undo it and return its error. Errors that cannot be undone this way are raised."""
         times, self._origin = self.times(), origin
         try:
             guard.run(step, self.flush, origin)
@@ -184,7 +212,9 @@ class StreamTask:
         return None
 
     def _relay(self, alone: Alone, push: Push, key: Any, value: Any, time: int) -> None:
-        """Pass on a step's result. One that time has set off fails alone."""
+        """Pass a step's result downstream. If time triggered the result, it is guarded on its own, so it can fail
+        alone.
+        """
         context = self._context
         if not context.is_set_off:
             push(key, value, time)
@@ -205,11 +235,15 @@ class StreamTask:
         value: Any,
         time: int,
     ) -> bool:
-        """Run what time has set off in a step, blaming no record. See `Alone`. reached: the steps below it."""
+        """Run an action that time has triggered in a step, and return whether it succeeded. See `Alone`.
+
+        If the action fails, only its own effects are undone, in the downstream steps `reached`, and the key and
+        value become a dead letter. The input record that advanced the time is not blamed.
+        """
         guard, context = self._guard, self._context
         assert guard is not None
         clocks = [(clock, clock.snapshot()) for clock in map(self._clocks.steps.get, reached) if clock]
-        before = context.is_set_off, context.headers, context.row, self._origin
+        saved_context = context.is_set_off, context.headers, context.row, self._origin
         context.is_set_off, self._origin = True, None
         try:
             guard.run(action, self.flush, None)
@@ -223,7 +257,7 @@ class StreamTask:
             self._set_aside(guard, error, (*readable(key, value), (), time), None, step)
             return False
         finally:
-            context.is_set_off, context.headers, context.row, self._origin = before
+            context.is_set_off, context.headers, context.row, self._origin = saved_context
         return True
 
     def _set_aside(
@@ -239,13 +273,18 @@ class StreamTask:
         )
 
     def _letter_topic(self, cause: Exception, origin: StreamOrigin | None, step: str) -> str:
-        """Return where a record goes that has failed so, or raise. One without an origin goes by the step's sources."""
+        """Return the dead-letter topic for a failed record, or raise if no source catches the error.
+
+        A record without an origin goes to the dead-letter topic of one of the step's sources.
+        """
         plan = self._plan
         if origin:
             topics = [origin.topic]
         else:
-            failed = next(one for one, name in plan.operations.items() if name == step and one.store)
-            topics = [plan.topics[at.operation] for at in above(failed) if at.operation.intake]
+            failed = next(
+                operation for operation, name in plan.operations.items() if name == step and operation.store
+            )
+            topics = [plan.topics[outlet.operation] for outlet in above(failed) if outlet.operation.intake]
         for source in filter(None, map(plan.dead_letters.get, topics)):
             is_caught = isinstance(cause, (ResultRefused, source.catch)) and not isinstance(cause, _BLAMELESS)
             if source.dead_letters and is_caught:
@@ -277,16 +316,16 @@ class StreamTask:
                 return
 
     def take_calls(self) -> list[PendingCall]:
-        """Return the calls of async functions that are new. A task that has just been made has those of its stores."""
+        """Return the new calls of async functions. For a new task, these are the pending calls in its stores."""
         return [call for step in self._calls.values() for call in step.take_calls()]
 
     @property
     def pending_calls(self) -> int:
-        """The records that wait for the outcome of a call."""
+        """The number of records that wait for the outcome of a call."""
         return sum(map(len, self._calls.values()))
 
     def finish_calls(self, budget: int) -> int:
-        """Pass on up to `budget` outcomes of the inbox, until it must pause, and return how many."""
+        """Process up to `budget` ended calls from the inbox, or fewer if the task must pause, and return how many."""
         done = 0
         while self.inbox and done < budget and not self._context.must_pause:
             call = self.inbox.popleft()
@@ -310,7 +349,9 @@ class StreamTask:
         self._without_record(step.release)
 
     def avoid(self, refused: Sequence[RefusedRow]) -> None:
-        """From now on, fail each record with a result that is like one of these."""
+        """From now on, fail each input record that produces output like one of these records, which the broker
+        refused.
+        """
         if self._guard is None and refused:
             self.flush()
             self._guard = TaskGuard(self._plan, self._context, self._raw)
@@ -320,19 +361,19 @@ class StreamTask:
 
     @property
     def is_paused(self) -> bool:
-        """Whether it wants no more records for now."""
+        """Whether the task should get no more records for now."""
         return self._context.must_pause or any(step.is_full for step in self._calls.values())
 
     def pause(self, *, is_paused: bool = True) -> None:
-        """Make `process` return after the record at hand, or no longer. Any thread may call it."""
+        """Make `process` return after the current record, or lift that request. Any thread may call this."""
         self._context.must_pause = is_paused
 
     def clock_of(self, topic: str) -> Callable[[RecordRow], int] | None:
-        """Return what gives a record's event time, by which several inputs are merged; None for its timestamp."""
+        """Return the function that gives the event time of a topic's records, or None if that is their timestamp."""
         return self._readers[topic].clock()
 
     def move_time(self, event: TimeEvent) -> None:
-        """Tell the steps of time that no record has brought. It may write stores and output, like a record."""
+        """Apply a time event, such as a watermark. Like a record, it may write stores and output."""
         self._move_time(event)
 
     def _move_time(self, event: TimeEvent) -> None:
@@ -395,13 +436,13 @@ class StreamTask:
 
     def take_output(self) -> dict[tuple[str, int], list[OutputRow]]:
         """Return the records written since the last call, by topic and partition. It may be called at any time."""
-        taken = {place: rows.copy() for place, rows in self._context.output.items() if rows}
-        for place in taken:
-            self._context.output[place].clear()  # the writers hold these lists
+        taken = {partition: rows.copy() for partition, rows in self._context.output.items() if rows}
+        for partition in taken:
+            self._context.output[partition].clear()  # the writers hold these lists
         return taken
 
     def take_drops(self) -> dict[str, DropReport]:
-        """Return what was left out since the last call, by reason."""
+        """Return reports of the records dropped since the last call, by reason."""
         taken, self._context.unreported = self._context.unreported, {}
         return taken
 

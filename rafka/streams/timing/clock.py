@@ -1,8 +1,10 @@
-"""The time of one step: the highest event time that has reached it, held back by what is still on its way.
+"""The event time of one step (operator) of a task, which decides when its windows close and its timers fire.
 
-The engine gives a task its records in the order of their times, so a record's own time is usually safe to go by. That
-is not so below a step that answers later than its records' times, such as a window. Such a step says how far it has
-answered, and the clocks below it follow the slowest of these holds.
+The engine gives a task its records in event-time order, so a step can usually take the highest time that it has
+seen as its watermark. That does not work downstream of a step that emits results later than their event times, such
+as a window. Such a step publishes a "hold": a promise that none of its future results is older than that time. The
+clocks downstream do not advance beyond the lowest hold.
+
 Source: T. Akidau et al., Watermarks in Stream Processing Systems (VLDB 2021).
 """
 
@@ -16,54 +18,60 @@ _Push = Callable[[Any, Any, int], None]
 
 
 class Watermark(NamedTuple):
-    """The time at which a task writes a topic. is_held: whether it still holds results that are as old as that."""
+    """The event time that a task has reached in writing a repartition topic."""
 
     time: int
     is_held: bool
+    """Whether a hold upstream limits `time`, so that results as old as `time` may still follow."""
 
 
 class InputHold:
-    """How far an input topic has come, while records that are older than its latest may follow; else None."""
+    """The hold of an input topic: the oldest event time that may still come, or None while records come in order."""
 
     def __init__(self) -> None:
         self.time: int | None = None
 
 
 class StepClock:
-    """time: never goes back. on_advance: called with a new time, before the record that has brought it.
+    """The event-time clock of one step.
 
-    A step may set `due`, before which it needs no call; `reach`, how far beyond its last record a quiet input must
-    carry the time for all to close; and `needs_keys`, if records without a key are nothing to it.
+    The step configures it by setting `on_advance`, `due`, `reach` and `needs_keys`.
     """
 
     def __init__(self, run: Callable[[Callable[[int], None], int], None]) -> None:
         self.time = self.high = self.hold = NO_TIME
         self.on_advance: Callable[[int], None] | None = None
+        """Called with each new `time`, before the step gets the record that brought it."""
         self.due, self.reach, self.needs_keys = 0, FOR_EVER, False
         self.silence = self.drift = 0
         """For how long no record has come, and how far that has carried the time beyond `high`."""
         self.origins: list[StepClock] = []
+        """The clocks of the nearest upstream steps that hold results back."""
         self.inputs: list[InputHold] = []
+        """The holds of the input topics that can limit this clock."""
         self.followers: list[StepClock] = []
+        """The clocks that have this one among their `origins`."""
         self._run = run
 
     def release(self, time: int) -> None:
-        """Promise that no later result on the step's held ports is older than this."""
+        """Raise the hold: promise that no future result on the step's held ports is older than `time`."""
         if time > self.hold:
             self.hold = time
             for follower in self.followers:
                 follower.refresh()
 
     def limits(self) -> list[int]:
-        """Return the times that the steps and topics above hold this one to."""
-        held = [one.hold for one in self.origins if max(one.hold, 0) <= one.high or one.limits()]
-        return held + [one.time for one in self.inputs if one.time is not None]
+        """Return the holds of upstream steps and topics that currently limit this clock."""
+        holds = [
+            origin.hold for origin in self.origins if max(origin.hold, 0) <= origin.high or origin.limits()
+        ]
+        return holds + [topic.time for topic in self.inputs if topic.time is not None]
 
     def refresh(self) -> None:
-        """Move the time as far as it may go."""
+        """Advance the time as far as the records, the silence and the holds allow."""
         time = self.high + self.drift
         if self.origins or self.inputs:
-            time = min([max([time, *(one.hold for one in self.origins)]), *self.limits()])
+            time = min([max([time, *(origin.hold for origin in self.origins)]), *self.limits()])
         self.move_to(time)
 
     def move_to(self, time: int) -> None:
@@ -74,13 +82,16 @@ class StepClock:
                 self._run(self.on_advance, time)
 
     def note(self, time: int) -> None:
-        """Take the time of a record that has gone to another partition of this step."""
+        """Take an upstream watermark: the time of a record that may have gone to another partition of this step."""
         if time > self.high:
             self.high, self.silence, self.drift = time, 0, 0
             self.refresh()
 
     def wait(self, span: int, quiet_ms: int, early_ms: int) -> None:
-        """Note a time without records. After `quiet_ms` of it, event time passes as fast. See `TimePassed`."""
+        """Count `span` more milliseconds without records. See `TimePassed` for the arguments.
+
+        Once the silence has lasted `quiet_ms`, event time advances as fast as the wall clock.
+        """
         if self.high != NO_TIME:
             self.silence = (quiet_ms + self.drift if self.drift else self.silence or -early_ms) + span
             self.drift = min(max(self.silence - quiet_ms, 0), self.reach)
@@ -92,27 +103,32 @@ class StepClock:
         return (self.high, self.time, drift) if drift > 0 else (self.high, self.time)
 
     def resume(self, high: int, _time: int, drift: int = 0) -> None:
-        """Go on from `saved`, but for the time: a quiet input stays quiet."""
+        """Restore what `saved` returned, so that a quiet input stays quiet. The caller restores the time with
+        `move_to`.
+        """
         self.high, self.silence, self.drift = high, drift, drift
 
     def snapshot(self) -> tuple[int, ...]:
-        """Return all that records and time change."""
+        """Return every field that records or the passing of time can change, for `restore`."""
         return self.time, self.high, self.hold, self.due, self.silence, self.drift
 
     def restore(self, snapshot: tuple[int, ...]) -> None:
-        """Go back to a snapshot, as the step's store has."""
+        """Go back to a snapshot, when the step's store is rolled back."""
         self.time, self.high, self.hold, self.due, self.silence, self.drift = snapshot
 
     def watching(self, push: _Push) -> _Push:
-        """Return an input of the step that moves the time. A deletion does not, since it has no event time."""
-        is_free, takes_any = not (self.origins or self.inputs), not self.needs_keys
+        """Wrap an input of the step so that its records advance the clock. A tombstone does not: it has no event
+        time.
+        """
+        has_no_holds, takes_null_keys = not (self.origins or self.inputs), not self.needs_keys
 
         def watch(key: Any, value: Any, time: int) -> None:
             if self.silence:
                 self.silence = self.drift = 0
-            if time > self.high and value is not None and (key is not None or takes_any):
+            if time > self.high and value is not None and (key is not None or takes_null_keys):
                 self.high = time
-                if is_free and self.time < time < self.due:
+                if has_no_holds and self.time < time < self.due:
+                    # A shortcut for `refresh`: nothing limits the time, and the step needs no call yet.
                     self.time = time
                 else:
                     self.refresh()

@@ -1,4 +1,7 @@
-"""The clocks of one task's steps, and what moves them apart from records."""
+"""The event-time clocks of all steps (operators) of a task, and the events other than records that advance them.
+
+`clock.py` explains a single clock and its "hold".
+"""
 
 from collections import defaultdict
 from collections.abc import Callable, Mapping, Sequence
@@ -12,36 +15,37 @@ from rafka.streams.timing.clock import FOR_EVER, NO_TIME, InputHold, StepClock, 
 from rafka.streams.timing.order import time_sources, topics_above
 
 StepTimes = Mapping[str, Sequence[int]]
-"""By a step's name: what its clock has `saved`."""
+"""The result of `StepClock.saved` for each step, by the step's name."""
 
 
 class TimeReached(NamedTuple):
-    """A step that writes an input topic has reached a time, and all older records of the task were processed."""
+    """The watermark of an upstream task for an input topic has reached `time`, and all older records were
+    processed.
+    """
 
     topic: str
     time: int
 
 
 class TimeHeld(NamedTuple):
-    """Records as old as `time` may still come from an input topic. None: they come in order."""
+    """Records as old as `time` may still come from an input topic. None means that its records come in order."""
 
     topic: str
     time: int | None
 
 
 class TimePassed(NamedTuple):
-    """The task has had all its input for `span` ms more.
-
-    early_ms: how long before the arrival of its latest record that span begins. So much of it is no silence.
-    """
+    """The task has been caught up with its inputs for another `span` milliseconds."""
 
     span: int
     quiet_ms: int
+    """The setting: after so long without records, event time advances with the wall clock."""
     early_ms: int = 0
+    """How much of the span lies before the arrival of the latest record, and so does not count as silence."""
 
 
 class TimeResumed(NamedTuple):
-    """The task takes over from one that had these times."""
+    """The task takes over from a previous owner, whose steps had these times."""
 
     times: StepTimes
 
@@ -50,29 +54,32 @@ TimeEvent = TimeReached | TimeHeld | TimePassed | TimeResumed
 
 
 class TaskClocks:
-    """steps: the clock of each timed step, and of each step that writes a topic with watermarks; inputs first."""
+    """Creates the clocks of a task's steps, connects them, and passes time events on to them."""
 
     def __init__(self, plan: SubtopologyPlan, context: TaskContext) -> None:
         self.steps: dict[Operation, StepClock] = {}
+        """The clock of each step that uses event time or writes a topic with watermarks, upstream steps first."""
         self._plan, self._context = plan, context
         self._holds: dict[str, InputHold] = defaultdict(InputHold)
         self._readers: dict[str, list[StepClock]] = {}
+        """For each input topic, the clocks that its watermarks advance."""
         self._writers: dict[str, StepClock] = {}
+        """For each output topic with watermarks, the clock that gives the watermark."""
 
     def rebuild(self) -> None:
-        """Make the clocks anew, without a time, for operators that are about to be built."""
+        """Replace all clocks with new ones that have no time yet, for operators that are about to be built."""
         plan, order = self._plan, self._plan.order
         self.steps, self._readers, self._writers = {}, defaultdict(list), {}
-        for one in plan.operations:
-            is_writer = one.is_repartition and plan.topics[one] in order.writes
-            if one.timing != "timed" and not is_writer:
+        for operation in plan.operations:
+            is_writer = operation.is_repartition and plan.topics[operation] in order.writes
+            if operation.timing != "timed" and not is_writer:
                 continue
-            clock = self.steps[one] = StepClock(self._run)
+            clock = self.steps[operation] = StepClock(self._run)
             if is_writer:
-                self._writers[plan.topics[one]], clock.reach, clock.due = clock, 0, FOR_EVER
-            topics = topics_above(one, plan)
+                self._writers[plan.topics[operation]], clock.reach, clock.due = clock, 0, FOR_EVER
+            topics = topics_above(operation, plan)
             has_lanes = len(topics) > 1 and bool(topics & order.feedback)
-            for source, is_direct in dict.fromkeys(time_sources(one)):
+            for source, is_direct in dict.fromkeys(time_sources(operation)):
                 if not source.intake:
                     clock.origins.append(self.steps[source])
                     self.steps[source].followers.append(clock)
@@ -84,7 +91,9 @@ class TaskClocks:
                     self._readers[topic].append(clock)
 
     def _run(self, advance: Callable[[int], None], time: int) -> None:
-        """Run what time sets off. It is no record's work, so it has no record's headers, and blames none."""
+        """Call a step's `on_advance`. No record causes this work, so it gets no record's headers and an error
+        blames none.
+        """
         context = self._context
         headers, row, context.headers, context.row = context.headers, context.row, (), None
         was_set_off, context.is_set_off = context.is_set_off, True
@@ -99,7 +108,7 @@ class TaskClocks:
             context.headers, context.row, context.is_set_off = headers, row, was_set_off
 
     def take(self, event: TimeEvent) -> None:
-        """Move the clocks."""
+        """Apply a time event to the clocks."""
         match event:
             case TimeReached(topic, time):
                 for clock in self._readers.get(topic, ()):
@@ -111,10 +120,14 @@ class TaskClocks:
                     clock.wait(span, quiet_ms, early_ms)
             case TimeResumed(times):
                 steps = self.steps.items()
-                known = [(clock, saved) for one, clock in steps if (saved := times.get(self._name(one)))]
-                for clock, saved in known:
+                resumed = [
+                    (clock, saved)
+                    for operation, clock in steps
+                    if (saved := times.get(self._name(operation)))
+                ]
+                for clock, saved in resumed:
                     clock.resume(*saved)
-                for clock, saved in known:
+                for clock, saved in resumed:
                     clock.move_to(saved[1])
         for clock in self.steps.values():
             clock.refresh()
@@ -123,9 +136,9 @@ class TaskClocks:
         return (">" if one.is_repartition else "") + self._plan.operations[one]
 
     def times(self) -> StepTimes:
-        """Return what a task that takes over must know."""
+        """Return the times that the task's next owner needs to resume."""
         steps = self.steps.items()
-        return {self._name(one): clock.saved() for one, clock in steps if clock.high != NO_TIME}
+        return {self._name(operation): clock.saved() for operation, clock in steps if clock.high != NO_TIME}
 
     def watermarks(self) -> dict[str, Watermark]:
         """Return the time of each topic that the task writes with watermarks."""
@@ -135,7 +148,7 @@ class TaskClocks:
     def awaits_quiet(self) -> bool:
         """Whether a quiet input would move the time of a step."""
         return any(
-            one.high != NO_TIME and one.time < one.high + one.reach
-            for one in self.steps.values()
-            if one.reach
+            clock.high != NO_TIME and clock.time < clock.high + clock.reach
+            for clock in self.steps.values()
+            if clock.reach
         )

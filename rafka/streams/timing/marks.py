@@ -1,10 +1,13 @@
-"""What a repartition topic with watermarks holds. The first byte of a key is none that begins a packed key.
+"""The record format of a repartition topic that carries watermarks.
+
+The reader must know which upstream task wrote each record, so every key begins with a tag. Watermarks travel as
+control records called marks. The first byte of a tag never begins an ordinary packed key:
 
     0xFE  task  key    a record, and the number of the task that wrote it, in two bytes
     0xFD  task         a record without a key
     0xFC  task         a mark: how far that task has come. Each partition gets it, with the task's records.
 
-A release without watermarks can read none of them. It stops at the first, and so never takes one for data.
+A release without watermarks can read none of these. It stops at the first, and so never takes one for data.
 """
 
 from collections.abc import Callable
@@ -22,28 +25,30 @@ TAG_BYTES: Final = 3
 
 
 class ProgressMark(NamedTuple):
-    """A task's word to those below it.
-
-    tasks: how many write the topic. position: the time of the input that it has reached. time, is_held: its watermark.
-    is_active: whether it has had input since its last mark. lag_ms: it has processed all that was written to its
-    sources longer ago than that. wall_ms: its clock.
-    """
+    """A control record in which a task tells the tasks downstream its watermark, and whether it is idle."""
 
     tasks: int
+    """How many tasks write the topic."""
     position: int
+    """The event time that the task has reached in its input."""
     time: int
+    """The task's watermark for this topic."""
     is_held: bool
+    """Whether results as old as `time` may still follow."""
     is_active: bool
+    """Whether the task has had input since its last mark."""
     lag_ms: int
+    """The task has processed everything that was written to its sources more than this long ago."""
     wall_ms: int
+    """The task's wall clock when it made the mark."""
 
     def row(self, task: int) -> OutputRow:
-        """Return it as a record."""
+        """Return the mark as a record written by the task with this number."""
         return MARK + task.to_bytes(2), pack(list(self)), (), self.wall_ms
 
 
 def mark_in(value: bytes | None) -> ProgressMark:
-    """Return the mark that a record's value is. Fields of later releases are left out."""
+    """Decode a mark from a record's value. Fields that later releases add are ignored."""
     return ProgressMark(*unpack(value or b"")[: len(ProgressMark._fields)])
 
 
@@ -53,7 +58,7 @@ def is_mark(key: bytes | None) -> bool:
 
 
 def tagging(task: int, write_key: Callable[[Any], bytes]) -> tuple[Callable[[Any], bytes], bytes]:
-    """Return how a task writes keys, and what it writes for no key."""
+    """Return a function that encodes a key with a task's tag, and the bytes that stand for a null key."""
     tag = KEYED + task.to_bytes(2)
     return lambda key: tag + write_key(key), KEYLESS + task.to_bytes(2)
 
@@ -62,9 +67,9 @@ def read_key(data: bytes) -> Any:
     """Return the key of a record of a repartition topic, with or without watermarks."""
     if data < MARK:
         return data.decode()
-    kind = data[:1]
-    if kind not in TAGS:
+    tag = data[:1]
+    if tag not in TAGS:
         return unpack_key(data)
-    if kind == MARK:
+    if tag == MARK:
         raise Unreadable("a mark has no key")
-    return unpack_key(data[TAG_BYTES:]) if kind == KEYED else None
+    return unpack_key(data[TAG_BYTES:]) if tag == KEYED else None

@@ -1,6 +1,7 @@
-"""What a plan's steps need of time: which inputs a task waits for, and which internal topics carry watermarks.
+"""Works out from a plan which inputs a task must wait for, and which repartition topics must carry watermarks.
 
-A count does not care in which order its records come, so a word count neither waits nor writes watermarks.
+Both are needed only upstream of an operation that depends on the order of its records. A count does not, so a word
+count neither waits nor writes watermarks. In this module, "above" means upstream and "below" means downstream.
 """
 
 from collections.abc import Iterator, Sequence
@@ -15,24 +16,26 @@ _FILTERS: Final = frozenset(("filter", "filter_items", "filter_records", "look u
 
 
 def above(one: Operation, *, is_local: bool = True) -> list[Outlet]:
-    """Return the outputs whose records reach an operation. is_local: without a trip through a topic."""
-    found: dict[tuple[Operation, str], Outlet] = {}
+    """Return the outputs whose records reach an operation. With `is_local`, stop where records are read from a
+    topic.
+    """
+    outlets: dict[tuple[Operation, str], Outlet] = {}
     waiting = list(one.inputs)
     while waiting:
         step = (outlet := waiting.pop()).operation
-        if (step, outlet.port) not in found:
-            found[step, outlet.port] = outlet
+        if (step, outlet.port) not in outlets:
+            outlets[step, outlet.port] = outlet
             waiting += () if is_local and step.intake else step.inputs
-    return list(found.values())
+    return list(outlets.values())
 
 
 def below(one: Operation, part: SubtopologyPlan) -> list[Operation]:
-    """Return the operations that the records of one reach within its task, inputs first."""
+    """Return the operations downstream of an operation within its task, in topological order."""
     return [step for step in part.operations if any(outlet.operation is one for outlet in above(step))]
 
 
 def is_held(outlet: Outlet) -> bool:
-    """Return whether an output's records come later than their times."""
+    """Return whether an output emits records later than their event times, as a window does with its final results."""
     return outlet.port in outlet.operation.held_ports
 
 
@@ -42,9 +45,10 @@ def topics_above(one: Operation, part: SubtopologyPlan) -> set[str]:
 
 
 def time_sources(one: Operation, *, is_direct: bool = True) -> Iterator[tuple[Operation, bool]]:
-    """Yield the nearest operations above one that read a topic or hold results, each with whether it is direct.
+    """Yield the nearest upstream operations that read a topic or hold results back, each with whether it is direct.
 
-    One that is not direct is behind a filter, or is a table that is looked into: not all its times are this step's.
+    A source is not direct if it is behind a filter, or is the table of a lookup join. Not all of its event times
+    reach this operation then.
     """
     for index, outlet in enumerate(one.inputs):
         step = outlet.operation
@@ -61,42 +65,56 @@ def _needs_order(one: Operation) -> bool:
 
 def _is_feedback(topic: str, parts: Sequence[SubtopologyPlan]) -> bool:
     """Return whether the tasks that read a topic have a part in writing it."""
-    reached, waiting = set[str](), [topic]
-    while waiting:
-        read = waiting.pop()
+    reached, to_visit = set[str](), [topic]
+    while to_visit:
+        read = to_visit.pop()
         sinks = {sink for part in parts if read in part.input_topics for sink in part.repartition_sinks}
-        waiting += sinks - reached
+        to_visit += sinks - reached
         reached |= sinks
     return topic in reached
 
 
 def with_order(parts: Sequence[SubtopologyPlan]) -> tuple[SubtopologyPlan, ...]:
-    """Return subtopologies with their `order`."""
-    topics = {one: topic for part in parts for one, topic in part.topics.items() if one.is_repartition}
-    needy = {one for part in parts for one in part.operations if _needs_order(one)}
+    """Return the subtopologies with their `order` filled in."""
+    topics = {
+        operation: topic
+        for part in parts
+        for operation, topic in part.topics.items()
+        if operation.is_repartition
+    }
+    order_dependent = {
+        operation for part in parts for operation in part.operations if _needs_order(operation)
+    }
     marked = {
         outlet.operation: topics[outlet.operation]
-        for one in needy
-        for outlet in above(one, is_local=False)
+        for operation in order_dependent
+        for outlet in above(operation, is_local=False)
         if outlet.operation.is_repartition
     }
-    held = {topic for one, topic in marked.items() if any(map(is_held, above(one, is_local=False)))}
+    held = {
+        topic for operation, topic in marked.items() if any(map(is_held, above(operation, is_local=False)))
+    }
     feedback = {topic for topic in marked.values() if _is_feedback(topic, parts)}
+    # A feedback topic is not merged in order with the task's other inputs.
     # Where lanes meet, records are out of order as they are below a window.
     held |= {
         topic
-        for one, topic in marked.items()
-        if any(topics.get(outlet.operation) in feedback for outlet in above(one, is_local=False))
+        for operation, topic in marked.items()
+        if any(topics.get(outlet.operation) in feedback for outlet in above(operation, is_local=False))
     }
 
     def order_of(part: SubtopologyPlan) -> TaskOrder:
         inputs = set(part.input_topics)
         writes = {
-            topic: topics_above(one, part) for one, topic in marked.items() if topic in part.repartition_sinks
+            topic: topics_above(operation, part)
+            for operation, topic in marked.items()
+            if topic in part.repartition_sinks
         }
-        meetings = [topics_above(one, part) for one in part.operations if one in needy]
+        merged_topics = [
+            topics_above(operation, part) for operation in part.operations if operation in order_dependent
+        ]
         awaited = inputs.intersection(marked.values()).union(
-            *writes.values(), *(some for some in meetings if len(some) > 1)
+            *writes.values(), *(group for group in merged_topics if len(group) > 1)
         )
         return TaskOrder(
             awaited=frozenset(awaited),

@@ -1,7 +1,12 @@
-"""A channel: records that are in order among themselves. A source partition is one; a repartition topic's partition has
-one for each task that writes it, and `FeedChannels` takes them apart.
+"""Splits an input partition into channels, and tracks the event time and idleness of each.
 
-Local times are in ms of the monotonic clock. No clock of one machine is compared with another's.
+A channel is a sequence of records that are in order among themselves, like an input channel in Flink. A source
+partition is one channel. A partition of a repartition topic interleaves the output of all upstream tasks, each at
+its own event time, so it has one channel for each of them. The key of each record is tagged with the task that
+wrote it. Upstream tasks also write marks: control records that carry their watermark (see `timing/marks.py`).
+
+A name that ends in `_at` is a local time, in milliseconds of the monotonic clock. The clock of one machine is never
+compared with that of another.
 """
 
 from collections import defaultdict, deque
@@ -18,29 +23,29 @@ from rafka.streams.timing.clock import NO_TIME
 from rafka.streams.timing.marks import MARK, TAG_BYTES, TAGS, ProgressMark, mark_in
 
 AHEAD_MS: Final = 3_600_000
-"""A time that is this far beyond both the clock and the record before it is a mistake, and not waited for."""
+"""An event time this far beyond both the wall clock and the previous record is taken for a mistake when merging."""
 UNTAGGED: Final = -1
-"""Stands for the writer of source records, and of those that were repartitioned without watermarks."""
+"""Stands in for the upstream task of source records, and of records that were repartitioned without watermarks."""
 _PULLED: Final = 4096
 
 
 @attrs.define
 class ChannelRun:
-    """Consecutive records of a channel, or one mark. times: by which they are merged, never falling; taken: so far.
-
-    top: for a mark, the highest time in the log before it.
-    """
+    """An entry in a channel's queue: consecutive records that arrived together, or a single mark."""
 
     rows: list[RecordRow]
     times: list[int]
+    """The time by which each record is merged. Within a run, these never decrease."""
     arrival: Arrival
     mark: ProgressMark | None = None
     top: int = NO_TIME
+    """For a mark, the highest event time in the partition up to the mark, over all channels."""
     taken: int = 0
+    """How many of the records have been processed."""
 
 
 class InputChannel:
-    """rank: breaks ties of time. position: the time that it has reached. hold: see `TimeHeld`."""
+    """The queue of records and marks from one source partition or one upstream task."""
 
     def __init__(
         self, feed: PartitionFeed, rank: tuple[int, int], *, is_awaited: bool, is_held: bool
@@ -49,59 +54,76 @@ class InputChannel:
         self.runs: deque[ChannelRun] = deque()
         self.position = self.last_time = self.watermark = NO_TIME
         self.hold = NO_TIME if is_held else None
+        """The oldest event time that may still come, or None if records come in order. See `TimeHeld`."""
         self.floor = NO_TIME
-        """A time up to which the log itself shows that its writer was idle."""
+        """Records of other channels before this event time need not wait: the marks show that this task was idle
+        then.
+        """
         self.resumes_at = 0
-        """Its records before this offset were processed by an earlier owner of the task."""
+        """The channel's records before this offset were processed by an earlier owner of the task."""
         self.stands_for_writers: bool | None = None
-        """For the untagged channel of a topic with watermarks: whether no mark has told yet how many tasks write it."""
+        """Whether this channel blocks the lane in place of upstream tasks whose number no mark has told yet.
+
+        It is None except on the untagged channel of a topic with watermarks.
+        """
         self.active_at = NEVER
+        """When the last record, or the last mark of an upstream task that was not idle, arrived."""
         self._claim = NEVER if rank[1] != UNTAGGED else -NEVER
+        """The local time up to which the upstream task's marks prove its output complete. Unlimited if untagged."""
         self._last_mark: ChannelRun | None = None
         self._idle_marks: deque[tuple[int, int]] = deque()
-        """Since its writer fell idle: times of the writer's clock, and the highest time in the log by then."""
+        """Since the upstream task fell idle: readings of its wall clock, each with the partition's highest time by
+        then.
+        """
 
     @property
     def complete_at(self) -> int:
-        """The local time up to which all that was written for it has been processed."""
-        at = min(self._claim, self.feed.complete_at)
-        return min(at, self.runs[0].arrival.complete_before) if self.runs else at
+        """The local time up to which everything that was written for this channel has been processed."""
+        complete_at = min(self._claim, self.feed.complete_at)
+        return min(complete_at, self.runs[0].arrival.complete_before) if self.runs else complete_at
 
     @property
     def next_offset(self) -> int:
-        """The offset before which all its records were processed."""
+        """The offset before which all records of this channel have been processed."""
         if self.runs:
             return self.runs[0].rows[self.runs[0].taken][OFFSET]
         return max(self.feed.position, self.resumes_at)
 
     def note_activity(self, at: int) -> None:
-        """End its idleness."""
+        """Record that the channel was active at a local time, which ends its idleness."""
         self.active_at, self.floor = at, NO_TIME
         self._idle_marks.clear()
 
     def hear(self, run: ChannelRun, idle_ms: int) -> None:
-        """Take what a mark says of its writer, once the records before it were processed."""
+        """Update the channel's hold and idleness from a mark, once the records before the mark have been processed.
+
+        It may be called several times with the same mark.
+        """
         mark = run.mark
         assert mark is not None
         self.hold = mark.time if mark.is_held and self.is_held else None
         if self._last_mark is run:
             return
-        before, self._last_mark = self._last_mark, run
+        previous, self._last_mark = self._last_mark, run
         if mark.is_active:
             self.note_activity(run.arrival.at)
-        if before is None:
+        if previous is None:
             return
         # A mark may have been long on its way. But it was made after the one before it had reached the log.
-        self._claim = max(self._claim, before.arrival.complete_before - mark.lag_ms)
+        self._claim = max(self._claim, previous.arrival.complete_before - mark.lag_ms)
         idle = self._idle_marks
         while idle and idle[0][0] + idle_ms <= mark.wall_ms - mark.lag_ms:
             self.floor = idle.popleft()[1] + 1
-        if not idle or idle[-1][1] != before.top:
-            idle.append((mark.wall_ms, before.top))
+        if not idle or idle[-1][1] != previous.top:
+            idle.append((mark.wall_ms, previous.top))
 
 
 class FeedChannels:
-    """The channels of one input partition. clock: gives a record's time; done: see `progress`."""
+    """One input partition, split into its channels.
+
+    The first channel is the untagged one. In a topic with watermarks (`is_marked`), channel n + 1 has the records
+    of upstream task n.
+    """
 
     def __init__(
         self,
@@ -114,10 +136,16 @@ class FeedChannels:
         is_marked: bool,
         is_held: bool,
     ) -> None:
+        """Create the channels that are known so far.
+
+        `rank` is the partition's index among the task's inputs. `clock` returns a record's event time; None means
+        its timestamp. `done` is what `progress` returned for the task's previous owner.
+        """
         self.feed, self.topic, self.is_marked = feed, feed.place.topic, is_marked
         self.clock = clock or itemgetter(TIME)
         self._rank, self._is_held = rank, is_held
         self._top = NO_TIME
+        """The highest event time that was read from the partition."""
         untagged = InputChannel(
             feed, (rank, UNTAGGED), is_awaited=is_awaited and not is_marked, is_held=False
         )
@@ -128,6 +156,7 @@ class FeedChannels:
         self._resumes_at = feed.position + max(done, default=0)
 
     def _add_writers(self, count: int) -> None:
+        """Add channels until there is one for each of `count` upstream tasks."""
         self.channels += [
             InputChannel(self.feed, (self._rank, task), is_awaited=True, is_held=self._is_held)
             for task in range(len(self.channels) - 1, count)
@@ -136,12 +165,16 @@ class FeedChannels:
     @property
     def offset(self) -> int:
         """The offset to commit: that of the first record which was not processed."""
-        return min((one.next_offset for one in self.channels if one.runs), default=self.feed.position)
+        return min(
+            (channel.next_offset for channel in self.channels if channel.runs), default=self.feed.position
+        )
 
     def progress(self) -> list[int]:
-        """Return how far each channel is beyond `offset`, or nothing if none is."""
+        """Return by how many offsets each channel is ahead of `offset`. Empty if none is, or there is only one
+        channel.
+        """
         offset = self.offset
-        ahead = [one.next_offset - offset for one in self.channels]
+        ahead = [channel.next_offset - offset for channel in self.channels]
         return ahead if any(ahead) and len(ahead) > 1 else []
 
     def pull(self, wall_ms: int) -> bool:
@@ -168,6 +201,9 @@ class FeedChannels:
         return True
 
     def _hand_out(self, gathered: dict[int, list[RecordRow]], arrival: Arrival, wall_ms: int) -> None:
+        """Move the records gathered for each upstream task to its channel, except those that an earlier owner
+        processed.
+        """
         for task, rows in gathered.items():
             self._add_writers(task + 1)
             channel = self.channels[task + 1]
@@ -176,17 +212,20 @@ class FeedChannels:
         gathered.clear()
 
     def _append(self, channel: InputChannel, rows: list[RecordRow], arrival: Arrival, wall_ms: int) -> None:
+        """Add records to a channel as one run, with the times by which they are merged."""
         if self.is_marked and not channel.is_awaited:
             times = [NO_TIME - 1] * len(rows)  # nothing tells how far their writers are, so they go first
         else:
-            own = list(map(self.clock, rows))
-            if max(own) > wall_ms + AHEAD_MS:
+            event_times = list(map(self.clock, rows))
+            if max(event_times) > wall_ms + AHEAD_MS:
                 steps = accumulate(
-                    own, lambda last, time: plausible(time, last, wall_ms), initial=channel.last_time
+                    event_times, lambda last, time: plausible(time, last, wall_ms), initial=channel.last_time
                 )
-                own = list(steps)[1:]
-            channel.last_time = own[-1]
-            times = list(accumulate(own, max)) if own != sorted(own) else own
+                event_times = list(steps)[1:]
+            channel.last_time = event_times[-1]
+            # A channel is never reordered, so a record that is out of order is merged at the highest time before
+            # it.
+            times = list(accumulate(event_times, max)) if event_times != sorted(event_times) else event_times
             self._top = max(self._top, times[-1])
         channel.runs.append(ChannelRun(rows, times, arrival))
 
@@ -205,5 +244,9 @@ def _from(offset: int, rows: list[RecordRow]) -> list[RecordRow]:
 
 
 def plausible(time: int, last: int, wall_ms: int) -> int:
-    """Return the time by which a record is merged, given that of the one before it."""
+    """Return the time by which a record is merged: its own, or the previous record's if its own is far in the
+    future.
+
+    Otherwise one wrong timestamp would make its channel wait until all other channels have reached that time.
+    """
     return last if last != NO_TIME and time > max(last, wall_ms) + AHEAD_MS else time

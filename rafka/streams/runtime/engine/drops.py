@@ -1,4 +1,4 @@
-"""The log of dropped records: the first of each reason at once, and then a sum at intervals."""
+"""Logs dropped records without flooding the log: the first for each reason at once, and then a count at intervals."""
 
 from collections import Counter
 from collections.abc import Callable, Mapping
@@ -41,7 +41,7 @@ class DropLog:
 
     def write(self, now: MonoNs, *, is_last: bool = False) -> None:
         """Write the lines that are due."""
-        for reason in [one for one in self._counts if is_last or self._next.get(one, 0) <= now]:
+        for reason in [reason for reason in self._counts if is_last or self._next.get(reason, 0) <= now]:
             records, example = counted(self._counts.pop(reason), "record"), self._examples.pop(reason)
             why = f" ({_REASONS[reason]})" if reason in _REASONS else ""
             self._note(f"dropped {records} as {reason}{why}. The first: {example}")

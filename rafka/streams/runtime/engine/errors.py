@@ -1,4 +1,4 @@
-"""What stops an application, apart from its own functions and the broker's refusals."""
+"""Errors that stop an application, other than those of the user's functions and the broker's refusals."""
 
 from rafka.core.errors import RafkaError
 from rafka.streams.errors import StoreFailed

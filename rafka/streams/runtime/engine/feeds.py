@@ -1,7 +1,12 @@
-"""The committed records of the partitions that the engine reads: inputs and changelogs.
+"""Fetches and buffers the committed records of the partitions that the engine reads: inputs and changelogs.
 
-A feed keeps whole batches as they arrive and decodes one at a time. A partition is fetched only while its feed holds
-less than its share of `buffer_bytes`, which is all the back-pressure that there is on the way in.
+A feed is the buffer of one partition. It keeps whole batches as they arrive, and decodes one at a time. A partition
+is fetched only while its feed holds less than its share of `buffer_bytes`. There is no other back-pressure on
+input.
+
+The feed of an input also tracks up to which local time (milliseconds of the monotonic clock) it has seen everything
+that was written to the partition. This is how the engine tells an idle partition from one that is only slow to
+read.
 """
 
 from collections import deque
@@ -21,27 +26,31 @@ from rafka.core.types import MonoNs, Now, Uuid
 READ_COMMITTED: Final = 1
 PARTITION_BYTES_MAX: Final = 2 << 20
 BRIEF_WAIT_MS: Final = 10
-"""The wait of a fetch that leaves out a full feed, which will soon want the connection."""
+"""The maximum wait of a fetch that leaves out a full feed. It is short, since that feed will soon need a fetch."""
 TOMBSTONE_MS: Final = 86_400_000
-"""The default of delete.retention.ms. A copy that is older may never see that a key was deleted."""
+"""The default of delete.retention.ms. An older copy of a changelog may have missed a tombstone for good."""
 TIME: Final = 3
+"""The index of the timestamp in a RecordRow."""
 OFFSET: Final = 4
-"""Fields of a RecordRow."""
+"""The index of the offset in a RecordRow."""
 NEVER: Final = -(1 << 60)
 """A local time before all others."""
 _ARRIVALS_MAX: Final = 4096
 
 
 class Arrival(NamedTuple):
-    """The records before offset `end` were heard of at a local time. None of them existed at `complete_before`."""
+    """When the feed learned of a range of offsets, which begins where the previous arrival ends."""
 
     end: int
+    """The offset after the range."""
     at: int
+    """The local time of the fetch response that showed the range to be readable."""
     complete_before: int
+    """A local time at which none of the range's records existed yet."""
 
 
 class PartitionFeed(BatchReader):
-    """One partition. end: the highest offset known to be readable."""
+    """The fetched records of one input or changelog partition that have not been taken yet."""
 
     def __init__(
         self, place: TopicPartition, topic_id: Uuid, position: int, end: int, codecs: Codecs
@@ -49,39 +58,49 @@ class PartitionFeed(BatchReader):
         super().__init__(place, codecs, Position(position))
         self.topic_id = topic_id
         self.end = end
+        """The offset up to which the partition is known to be readable."""
         self.break_reason = ""
-        """Why the feed cannot go on from its position; "" while it can."""
+        """Why the feed cannot continue from its position. Empty while it can."""
         self.heard_ms = 0
-        """For a changelog, the wall-clock time at which the broker last told its end; 0 for an input."""
+        """For a changelog, the wall-clock time of the last successful fetch. It is 0 for an input, and only then."""
         self.served = MonoNs(0)
-        """When a response last had records for it."""
+        """When a fetch response last had records for this feed."""
         self.is_diverged = False
-        """Whether a changelog has lost records that were taken."""
+        """Whether the changelog was truncated below records that were already restored from it."""
         self.is_read_ahead = False
-        """Whether records that were taken wait to be processed."""
+        """Whether records were taken from the feed that still wait in a channel to be processed."""
         self._arrivals: deque[Arrival] = deque()
         self._answered_at = self._checked_at = NEVER
         self._unstable: tuple[int, int] | None = None
-        """A high watermark that open transactions kept from being read, and the local time that it stands for."""
+        """A high watermark that is beyond `end` because of open transactions, and the `_checked_at` that it will
+        prove.
+        """
 
     @property
     def complete_at(self) -> int:
-        """The local time up to which all that was written to the partition has been taken."""
+        """The local time up to which every record written to the partition has been taken from the feed."""
         return self.arrival(self.position).complete_before if self.position < self.end else self._checked_at
 
     def arrival(self, offset: int) -> Arrival:
-        """Return how the record at an offset, which was not taken yet, was heard of."""
+        """Return the arrival that covers an offset. The offset must not have been taken yet."""
         while self._arrivals and self._arrivals[0].end <= self.position:
             self._arrivals.popleft()
-        known = (one for one in self._arrivals if offset < one.end)
-        return next(known, None) or Arrival(self.end, self._answered_at, NEVER)
+        covering = (arrival for arrival in self._arrivals if offset < arrival.end)
+        return next(covering, None) or Arrival(self.end, self._answered_at, NEVER)
 
     def note_answer(self, high_watermark: int, at: int) -> None:
-        """Note a response that `add` has taken. It may be old, but was asked for after the one before it."""
+        """Update the arrivals after `add` has taken a fetch response at the local time `at`.
+
+        The response may have been delayed, so it does not prove anything about the time `at`. But it was requested
+        after the previous response came, so it covers everything that was written before then.
+        """
         arrivals, self.end = self._arrivals, max(self.end, self.next_fetch)
         if self.end > (arrivals[-1].end if arrivals else -1):
+            # To bound the memory, the newest arrival is extended once there are too many.
             before = arrivals.pop().complete_before if len(arrivals) >= _ARRIVALS_MAX else self._checked_at
             arrivals.append(Arrival(self.end, at, before))
+        # Records of open transactions are written but not readable. The time of a response counts only once the
+        # readable end has reached that response's high watermark.
         if self._unstable is None or self._unstable[0] <= self.end:
             self._checked_at = self._unstable[1] if self._unstable else self._checked_at
             self._unstable = high_watermark, self._answered_at
@@ -95,12 +114,15 @@ class PartitionFeed(BatchReader):
         return self.next_fetch < self.end
 
     def add(self, data: PartitionData, leader_epoch: int = -1) -> None:
-        """Note the end too."""
+        """Buffer the batches of a fetch response, and raise `end` to its last stable offset."""
         self.end = max(self.end, data.last_stable_offset)
         super().add(data, leader_epoch)
 
     def truncate(self, end: Position) -> None:
-        """Read an input again from where its log diverges. A copy of a changelog cannot go back."""
+        """Handle a log truncation by fetching again from `end`.
+
+        The feed breaks if records beyond `end` were already restored into a store, or may be waiting in a channel.
+        """
         if self.heard_ms and end.offset < self.position:
             self.is_diverged, self.break_reason = True, f"{self.place} was truncated to offset {end.offset}"
         elif self.is_read_ahead and end.offset < self.position:
@@ -111,18 +133,19 @@ class PartitionFeed(BatchReader):
 
 
 class FeedFetcher(BatchFetcher[PartitionFeed]):
-    """Fills feeds. error: a refusal that no retry would change."""
+    """Sends the fetch requests that fill the feeds. Its `error` is a refusal that no retry would change."""
 
     def __init__(self, cluster: NetworkClient, buffer_bytes: int, wait_ms: int) -> None:
         super().__init__(cluster, wait_ms + min(cluster.settings.request_timeout_ms, FETCH_GRACE_MS))
         self.due: MonoNs | None = None
-        """The time at which the next feed may try again."""
+        """When the next feed that is backing off may be fetched again."""
         self._buffer_bytes = self._share = buffer_bytes
         self._wait_ms = wait_ms
         self._held: list[InFlightRequest] | None = None
+        """The responses that were set aside since `hold`, or None if responses are handled at once."""
 
     def hold(self) -> None:
-        """Leave the feeds alone until `release`."""
+        """Set responses aside until `release`, because the feeds are being read outside the engine's lock."""
         self._held = []
 
     def release(self, now: Now) -> None:

@@ -34,7 +34,7 @@ _Extents = dict[TopicPartition, PartitionExtent]
 
 
 class GlobalCopies:
-    """stores: the copies by name, for tasks; trouble: why they are not loaded."""
+    """Loads all partitions of the global tables into local stores, and keeps them up to date."""
 
     def __init__(
         self,
@@ -50,8 +50,11 @@ class GlobalCopies:
         self._opening: Pending[_Extents] | None = None
         self._copies: list[StoreRestoration] = []
         self.stores: dict[str, ByteStore] = {}
+        """The local copies by name, for the tasks to read."""
         self.is_loaded = not self._sources
+        """Whether all copies have reached the end offsets found at opening. No task starts before that."""
         self.trouble = ""
+        """Why the copies are not loaded yet, or empty."""
 
     @property
     def feeds(self) -> list[PartitionFeed]:
@@ -65,13 +68,16 @@ class GlobalCopies:
         return partitions > len(self._copies) or any(feed.break_reason for feed in self.feeds)
 
     def close(self) -> None:
-        """Forget the feeds. The next `advance` begins anew."""
+        """Write what was read and drop the feeds. The next `advance` opens the copies again."""
         for copy in self._copies:
             copy.write()
         self._copies, self.stores, self.is_loaded = [], {}, False
 
     def advance(self, budget: int, gathered_bytes: int, now: Now) -> bool:
-        """Read about `budget` records, and return whether anything has happened."""
+        """Read about `budget` records, and return whether there were any.
+
+        `gathered_bytes` is the memory that all copies together may use for records that are not yet written.
+        """
         if not self._sources:
             return False
         if not self._copies:
@@ -83,16 +89,16 @@ class GlobalCopies:
                 return False
             opening, self._opening = self._opening, None
             self._open(opening.result(), now.wall)
-        left = budget
+        remaining = budget
         for copy in self._copies:
-            left -= copy.read(left)
+            remaining -= copy.read(remaining)
             is_full = copy.size_bytes * len(self._copies) > gathered_bytes
             if not copy.is_written and (copy.is_complete or is_full):
                 copy.write()
         missing = sorted({copy.feed.place.topic for copy in self._copies if not copy.is_complete})
         self.trouble = f"loading the global table {', '.join(missing)}" if missing else ""
         self.is_loaded = not missing and not self.is_outdated()
-        return left < budget
+        return remaining < budget
 
     def _entries(self, place: TopicPartition, rows: Sequence[RecordRow]) -> dict[bytes, bytes | None]:
         source, left_out = self._sources[place.topic], list[Sequence[Any]]()
@@ -111,19 +117,19 @@ class GlobalCopies:
 
     def _open(self, extents: _Extents, wall_ms: int) -> None:
         storage = self._storage
-        for place, extent in extents.items():
-            source, known = self._sources[place.topic], storage.checkpoints.get(place)
+        for partition, extent in extents.items():
+            source, checkpoint = self._sources[partition.topic], storage.checkpoints.get(partition)
             if (
-                known
-                and is_usable(known, extent, wall_ms)
-                and storage.get(place, _FORMAT) == source.key.name.encode()
+                checkpoint
+                and is_usable(checkpoint, extent, wall_ms)
+                and storage.get(partition, _FORMAT) == source.key.name.encode()
             ):
-                position = known.offset
+                position = checkpoint.offset
             else:
-                storage.drop(place)
+                storage.drop(partition)
                 position = extent.start
-            feed = PartitionFeed(place, extent.topic_id, position, extent.end, self._codecs)
+            feed = PartitionFeed(partition, extent.topic_id, position, extent.end, self._codecs)
             self._copies.append(
-                StoreRestoration(storage, feed, extent.end, wall_ms, partial(self._entries, place))
+                StoreRestoration(storage, feed, extent.end, wall_ms, partial(self._entries, partition))
             )
-            self.stores[copy_name(*place)] = TransactionalStore(storage, place)
+            self.stores[copy_name(*partition)] = TransactionalStore(storage, partition)

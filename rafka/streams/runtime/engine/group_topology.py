@@ -13,8 +13,10 @@ from rafka.streams.plan import CHANGELOG_CONFIGS, REPARTITION_CONFIGS, Subtopolo
 
 
 def group_topology(plan: TopologyPlan, replication_factor: int) -> Topology:
-    """Return the topology of a join request. replication_factor: of internal topics, 0 for the default."""
-    return Topology(subtopologies=[_subtopology(part, replication_factor) for part in plan.subtopologies])
+    """Return the topology for a join request. `replication_factor` is for internal topics; 0 means the default."""
+    return Topology(
+        subtopologies=[_subtopology(subtopology, replication_factor) for subtopology in plan.subtopologies]
+    )
 
 
 def _subtopology(part: SubtopologyPlan, replication_factor: int) -> Subtopology:
@@ -25,7 +27,7 @@ def _subtopology(part: SubtopologyPlan, replication_factor: int) -> Subtopology:
         )
 
     sources = sorted(part.source_topics)
-    repartitioned = sorted(part.repartition_sources, key=lambda one: one.topic)
+    repartitioned = sorted(part.repartition_sources, key=lambda source: source.topic)
     changelogs = sorted(store.changelog_topic for store in part.stores)
     return Subtopology(
         subtopology_id=part.id,
@@ -33,12 +35,14 @@ def _subtopology(part: SubtopologyPlan, replication_factor: int) -> Subtopology:
         state_changelog_topics=[internal(name, 0, CHANGELOG_CONFIGS) for name in changelogs],
         repartition_sink_topics=sorted(part.repartition_sinks),
         repartition_source_topics=[
-            internal(one.topic, one.partitions, REPARTITION_CONFIGS) for one in repartitioned
+            internal(source.topic, source.partitions, REPARTITION_CONFIGS) for source in repartitioned
         ],
         copartition_groups=[
             CopartitionGroup(
-                source_topics=[at for at, name in enumerate(sources) if name in group],
-                repartition_source_topics=[at for at, one in enumerate(repartitioned) if one.topic in group],
+                source_topics=[index for index, name in enumerate(sources) if name in group],
+                repartition_source_topics=[
+                    index for index, source in enumerate(repartitioned) if source.topic in group
+                ],
             )
             for group in part.copartition_groups
         ],

@@ -21,7 +21,7 @@ from rafka.streams.runtime.engine.storage import StateStorage
 
 
 class StreamsHousekeeping:
-    """due: the time of the next round. A round that fails is made up for by the next."""
+    """The periodic clean-up of an instance. A round that fails is not retried, since the next one makes up for it."""
 
     def __init__(
         self,
@@ -31,6 +31,7 @@ class StreamsHousekeeping:
         settings: StreamsSettings,
     ) -> None:
         self.due = MonoNs(0)
+        """The time of the next round."""
         self._group, self._scripts, self._storage, self._settings = group, scripts, storage, settings
         self._purged: dict[TopicPartition, int] = {}
         self._purging: Pending[None] | None = None
@@ -39,22 +40,31 @@ class StreamsHousekeeping:
     def sweep(
         self, processed: Mapping[TopicPartition, int], used: Collection[TopicPartition], now: Now
     ) -> None:
-        """Make a round. processed: committed offsets of repartition topics; used: the changelogs of open tasks."""
+        """Run one round.
+
+        `processed` has the committed offsets of repartition topics. `used` names the changelogs whose local copies
+        must be kept.
+        """
         self.due = MonoNs(now.mono + self._settings.purge_interval_ms * MS)
-        news = [place for place, offset in processed.items() if offset != self._purged.get(place, 0)]
-        if news and (self._purging is None or self._purging.is_done):
+        purgeable = [
+            partition for partition, offset in processed.items() if offset != self._purged.get(partition, 0)
+        ]
+        if purgeable and (self._purging is None or self._purging.is_done):
             limit_ms = self._settings.transaction_timeout_ms
-            self._purging = self._scripts.run(self._purge(news), now, "purging repartition topics", limit_ms)
-        unused = [place for place in self._storage.checkpoints if place not in used]
-        self._unused_since = {place: self._unused_since.get(place, now.mono) for place in unused}
-        for place, since in self._unused_since.items():
+            self._purging = self._scripts.run(
+                self._purge(purgeable), now, "purging repartition topics", limit_ms
+            )
+        unused = [partition for partition in self._storage.checkpoints if partition not in used]
+        self._unused_since = {partition: self._unused_since.get(partition, now.mono) for partition in unused}
+        for partition, since in self._unused_since.items():
             if now.mono - since >= self._settings.state_cleanup_ms * MS:
-                self._storage.drop(place)
+                self._storage.drop(partition)
 
     def _purge(self, places: Collection[TopicPartition]) -> Steps[None]:
-        """Delete what the coordinator has just called committed.
+        """Delete the records below the committed offsets, which are fetched from the coordinator for this purpose.
 
-        The request names no topic id. Offsets that an instance remembers from before a reset would cut the new topic.
+        DeleteRecords names no topic id. So an offset that the instance remembers from before a reset of the
+        application would delete unprocessed records of the new topic.
         """
         offsets = yield from committed_offsets(self._group, places, require_stable=False)
         if not offsets:
@@ -73,5 +83,7 @@ class StreamsHousekeeping:
         ]
         for reply in replies:
             for reported in reply.topics if isinstance(reply, DeleteRecordsResponse) else ():
-                for one in reported.partitions:
-                    self._purged[TopicPartition(reported.name, one.partition_index)] = one.low_watermark
+                for partition in reported.partitions:
+                    self._purged[TopicPartition(reported.name, partition.partition_index)] = (
+                        partition.low_watermark
+                    )

@@ -1,12 +1,20 @@
-"""The order in which a task takes its records: by time, and among equal times tables first, then by topic and writer.
+"""Decides the order in which a task processes the records of its inputs.
 
-A record goes when no channel can still bring an earlier one. An empty channel is waited for until it has passed the
-record's time, or is idle: known to have had nothing for `idle_ms` since the record arrived. That knowledge is never
-assumed, and never lasts: it comes with each fetch of a source, and each mark of a writer. So a task that lags, waits,
-restores or is dead is not idle, and one that wakes together with the others is not overtaken.
+A lane merges a group of channels. A channel is a queue of records from one source partition or one upstream task
+(see `channels.py`). The order is by event time. Among equal times, tables go first, and then the topic and the
+upstream task decide.
 
-A channel that no step needs in order is waited for only while the broker has records of it (KIP-695).
-Sources: K. M. Chandy, J. Misra, Distributed Simulation (1979); FLIP-180 and FLIP-471, for the ways idleness goes wrong.
+A record is processed when no channel can still deliver an earlier one. So the lane waits for an empty channel until
+that channel has passed the record's time, or is idle. Idle means known to have had nothing for `idle_ms` since the
+record arrived. Idleness is never inferred from a timeout, and never carries over to later records: each fetch from
+a source partition and each mark (watermark record) of an upstream task has to prove it anew. So an upstream task
+that lags, is paused, restores or is dead is not idle, and one that wakes together with the others is not overtaken.
+
+If no operator needs a channel's records in order, the lane waits for it only while the broker has records of it
+(KIP-695).
+
+Sources: K. M. Chandy, J. Misra, Distributed Simulation (1979); FLIP-180 and FLIP-471, for the ways idleness goes
+wrong.
 """
 
 from bisect import bisect_left, bisect_right
@@ -22,13 +30,13 @@ from rafka.streams.timing.clock import NO_TIME, Watermark
 from rafka.streams.timing.clocks import StepTimes, TimeEvent, TimeHeld, TimeReached
 
 _Place = tuple[int, tuple[int, ...]]
-"""In the order of a lane: a time, and a channel's rank."""
+"""A sort key in the order of a lane: an event time, and the rank of a channel to break ties."""
 _FIRST: Final[_Place] = (-(1 << 62), ())
 _LAST: Final[_Place] = (1 << 62, ())
 
 
 class RecordProcessor(Protocol):
-    """The part of a task that takes records and time."""
+    """What a lane needs of a task. `StreamTask` implements it, and documents the methods."""
 
     @property
     def is_paused(self) -> bool: ...
@@ -48,9 +56,10 @@ class RecordProcessor(Protocol):
 
 
 class InputLane:
-    """Inputs that are merged. position: the time of what was taken last; steps: how many records and marks that was.
+    """A group of input partitions whose records are merged in event-time order.
 
-    is_alone: whether it is the task's only lane. awaited: the channel that holds up a record, if one does.
+    A task has more than one lane only if it reads a topic that its own output leads to. `is_alone` says that this
+    is the task's only lane.
     """
 
     def __init__(
@@ -59,27 +68,36 @@ class InputLane:
         self.inputs = inputs
         self.position = self._lifted = NO_TIME
         self.steps = 0
+        """How many records and marks have been taken."""
         self.active_at = NEVER
-        """The local time at which the latest of them arrived."""
+        """The local time at which the latest of those records and marks arrived."""
         self.has_moved_time = self.is_free = False
         self.others: list[InputLane] = []
+        """The task's other lanes."""
         self.awaited: InputChannel | None = None
+        """The empty channel that a buffered record is waiting for, if any."""
         self._task, self._idle_ms, self._is_alone = task, idle_ms, is_alone
         self._holds: dict[str, int | None] = {}
+        """The hold that the task was last told for each input topic. See `TimeHeld`."""
         self._is_plain = is_alone and len(inputs) == 1 and len(inputs[0].channels) == 1
+        """Whether the task has a single channel, so that there is nothing to merge."""
         self._tell_holds()
 
     @property
     def channels(self) -> list[InputChannel]:
-        return [channel for one in self.inputs for channel in one.channels]
+        return [channel for source in self.inputs for channel in source.channels]
 
     @property
     def reached(self) -> int:
-        """The time up to which it holds back no step that other lanes feed too."""
+        """The event time up to which this lane lets operators advance that other lanes feed too."""
         return max(self.position, self._lifted)
 
     def lift(self, time: int, *, is_free: bool = False) -> None:
-        """Let the steps go on to a time, because this lane is idle. is_free: and further, while all lanes are."""
+        """Let the operators advance to `time`, because this lane is idle.
+
+        With `is_free`, all lanes are idle, and the operators may advance without limit until a lane has input
+        again.
+        """
         self._lifted, self.is_free = max(self._lifted, time), is_free
         self._tell_holds()
 
@@ -87,46 +105,53 @@ class InputLane:
         """Process up to `budget` records, and return how many."""
         if self._is_plain:
             return self._process_plainly(budget, wall_ms)
-        done = 0
-        while done < budget and not self._task.is_paused:
+        processed = 0
+        while processed < budget and not self._task.is_paused:
             heads = self._heads(wall_ms)
-            share = (budget - done) // max(len(heads), 1) + 1
+            share = (budget - processed) // max(len(heads), 1) + 1
             stop, blocking = self._stop(heads, share)
             first = min(heads, key=_next_place, default=None)
             if first is None or _next_place(first) >= stop:
-                needed = [one for one in self.inputs if blocking is None or one.feed is blocking.feed]
-                self.awaited = blocking if any(one.runs[0].mark is None for one in heads) else None
-                if not any(one.pull(wall_ms) for one in needed):
+                needed = [
+                    source for source in self.inputs if blocking is None or source.feed is blocking.feed
+                ]
+                self.awaited = blocking if any(source.runs[0].mark is None for source in heads) else None
+                if not any(source.pull(wall_ms) for source in needed):
                     break
             elif self.is_free:
+                # Input has come after all lanes were idle, so the lanes hold each other back again.
                 for lane in (self, *self.others):
                     lane.lift(NO_TIME)
             elif first.runs[0].mark is not None:
                 self._take_mark(first)
             else:
-                done += self._take_records(heads, stop, budget - done)
-        for one in self.inputs:
-            one.feed.is_read_ahead = any(channel.runs for channel in one.channels)
-        return done
+                processed += self._take_records(heads, stop, budget - processed)
+        for source in self.inputs:
+            source.feed.is_read_ahead = any(channel.runs for channel in source.channels)
+        return processed
 
     def _process_plainly(self, budget: int, wall_ms: int) -> int:
-        (one,), done = self.inputs, 0
-        while done < budget and not self._task.is_paused and (rows := one.feed.peek(budget - done)):
-            count = self._task.process(one.topic, rows)
-            self.active_at = one.feed.arrival(rows[count - 1][OFFSET]).at
-            one.feed.advance(count)
-            done += count
-            if one.channels[0].is_awaited:
+        """Process the records of a single channel straight from its feed."""
+        (source,), processed = self.inputs, 0
+        while (
+            processed < budget and not self._task.is_paused and (rows := source.feed.peek(budget - processed))
+        ):
+            count = self._task.process(source.topic, rows)
+            self.active_at = source.feed.arrival(rows[count - 1][OFFSET]).at
+            source.feed.advance(count)
+            processed += count
+            if source.channels[0].is_awaited:
+                # The last record gives the position. The one before it shows whether its time is plausible.
                 for row in rows[max(count - 2, 0) : count]:
-                    self.position = plausible(one.clock(row), self.position, wall_ms)
-        self.steps += done
-        return done
+                    self.position = plausible(source.clock(row), self.position, wall_ms)
+        self.steps += processed
+        return processed
 
     def _heads(self, wall_ms: int) -> list[InputChannel]:
-        """Return the channels that have something to take. Marks that move no time are taken here."""
-        for one in self.inputs:
-            if len(one.channels) == 1 and not one.channels[0].runs:
-                one.pull(wall_ms)
+        """Return the channels that have a record or a mark to take. Marks that advance no time are consumed here."""
+        for source in self.inputs:
+            if len(source.channels) == 1 and not source.channels[0].runs:
+                source.pull(wall_ms)
         channels = self.channels
         for channel in channels:
             while channel.runs and (mark := (run := channel.runs[0]).mark) is not None:
@@ -140,7 +165,12 @@ class InputLane:
         return [channel for channel in channels if channel.runs]
 
     def _stop(self, heads: list[InputChannel], share: int) -> tuple[_Place, InputChannel | None]:
-        """Return the place before which all may go, and the empty channel that the first record waits for."""
+        """Return the sort key before which everything may be taken, and the empty channel that limits the earliest
+        head.
+
+        `heads` are the channels that are not empty. Each contributes about `share` records at most, and only from
+        its first run.
+        """
         empty = [channel for channel in self.channels if not channel.runs]
         limits: dict[int, tuple[_Place, InputChannel | None]] = {}
         stop, blocking = _LAST, None
@@ -149,28 +179,37 @@ class InputLane:
             if run.arrival.at not in limits:
                 limits[run.arrival.at] = self._limit(empty, run.arrival.at)
             limit, blocking = limits[run.arrival.at]
+            # The extra 0 makes the key sort just after that record's own, so the record is included.
             last = run.times[min(run.taken + share, len(run.times)) - 1], (*channel.rank, 0)
             stop = min(stop, last, max(limit, _next_place(channel)))
         return stop, blocking
 
     def _limit(self, empty: list[InputChannel], arrived: int) -> tuple[_Place, InputChannel | None]:
-        """Return how far the empty channels let records go that arrived at a local time, and which lets them least."""
+        """Return the sort key up to which the empty channels let records pass, and the channel that sets this
+        limit.
+
+        `arrived` is the local time at which those records arrived. Idleness is counted from then.
+        """
         limit, blocking = _LAST, None
         for channel in empty:
-            place: _Place
+            channel_limit: _Place
             if channel.stands_for_writers is not None:
-                place = (NO_TIME, ()) if channel.stands_for_writers else _LAST
+                # Until the first mark, it is unknown how many upstream tasks there are to wait for.
+                channel_limit = (NO_TIME, ()) if channel.stands_for_writers else _LAST
             elif not channel.is_awaited:
-                place = _FIRST if channel.feed.is_behind or channel.feed.has_records else _LAST
+                # Order does not matter, so wait only for records that already exist.
+                channel_limit = _FIRST if channel.feed.is_behind or channel.feed.has_records else _LAST
             elif channel.complete_at >= max(arrived, channel.active_at) + self._idle_ms:
-                place = _LAST
+                # The channel is idle.
+                channel_limit = _LAST
             else:
-                place = max(channel.position, channel.floor), channel.rank
-            if place < limit:
-                limit, blocking = place, channel
+                channel_limit = max(channel.position, channel.floor), channel.rank
+            if channel_limit < limit:
+                limit, blocking = channel_limit, channel
         return limit, blocking
 
     def _take_mark(self, channel: InputChannel) -> None:
+        """Consume the mark at the head of a channel, and pass its watermark on to the task if that has risen."""
         run = channel.runs.popleft()
         assert run.mark is not None
         self.position = channel.position = run.times[0]
@@ -180,10 +219,10 @@ class InputLane:
             self._task.move_time(TimeReached(channel.feed.place.topic, run.mark.time))
 
     def _take_records(self, heads: list[InputChannel], stop: _Place, budget: int) -> int:
-        """Process the records before a place, in their order."""
-        stop = min([stop, *(_next_place(one) for one in heads if one.runs[0].mark is not None)])
-        spans = [(one, one.runs[0], _end(one.runs[0], one.rank, stop)) for one in heads]
-        spans = [(one, run, end) for one, run, end in spans if end > run.taken]
+        """Process records in order, up to the sort key `stop` or the next mark, and return how many."""
+        stop = min([stop, *(_next_place(channel) for channel in heads if channel.runs[0].mark is not None)])
+        spans = [(channel, channel.runs[0], _end(channel.runs[0], channel.rank, stop)) for channel in heads]
+        spans = [(channel, run, end) for channel, run, end in spans if end > run.taken]
         times: list[int] = []
         rows: list[RecordRow] = []
         owners: list[InputChannel] = []
@@ -192,47 +231,54 @@ class InputLane:
             rows += run.rows[run.taken : end]
             owners += [channel] * (end - run.taken)
         if len(spans) > 1:
+            # The sort is stable and the channels are in the order of their ranks, so the rank breaks ties.
             pick = itemgetter(*sorted(range(len(times)), key=times.__getitem__))
             rows, owners = list(pick(rows)), list(pick(owners))
-        done = self._give(rows[:budget], owners, is_mixed=spans[0][0].feed is not spans[-1][0].feed)
+        processed = self._give(rows[:budget], owners, is_mixed=spans[0][0].feed is not spans[-1][0].feed)
         for channel, run, end in spans:
-            if count := end - run.taken if done == len(rows) else owners[:done].count(channel):
+            if count := end - run.taken if processed == len(rows) else owners[:processed].count(channel):
                 run.taken += count
                 channel.position = run.times[run.taken - 1]
                 channel.note_activity(run.arrival.at)
                 self.active_at = max(self.active_at, run.arrival.at)
                 if run.taken == len(run.rows):
                     channel.runs.popleft()
-        self.position = owners[done - 1].position
-        self.steps += done
-        return done
+        self.position = owners[processed - 1].position
+        self.steps += processed
+        return processed
 
     def _give(self, rows: list[RecordRow], owners: list[InputChannel], *, is_mixed: bool) -> int:
+        """Pass records to the task, and return how many it has processed before it paused.
+
+        `owners` has the channel of each record. `is_mixed` says that they come from more than one partition.
+        """
         if not is_mixed:
             return self._task.process(owners[0].feed.place.topic, rows)
-        done = 0
+        processed = 0
         for feed, group in groupby(owner.feed for owner in owners[: len(rows)]):
             size = len(list(group))
-            count = self._task.process(feed.place.topic, rows[done : done + size])
-            done += count
+            count = self._task.process(feed.place.topic, rows[processed : processed + size])
+            processed += count
             if count < size or self._task.is_paused:
                 break
-        return done
+        return processed
 
     def _tell_holds(self) -> None:
-        for one in self.inputs:
-            holds = [channel.hold for channel in one.channels if channel.hold is not None]
+        """Tell the task of each changed hold: the oldest event time that may still come from an input topic."""
+        for source in self.inputs:
+            holds = [channel.hold for channel in source.channels if channel.hold is not None]
             hold = min(holds if self._is_alone or self.is_free else [*holds, self.reached], default=None)
-            if hold != self._holds.get(one.topic):
-                self._holds[one.topic], self.has_moved_time = hold, True
-                self._task.move_time(TimeHeld(one.topic, hold))
+            if hold != self._holds.get(source.topic):
+                self._holds[source.topic], self.has_moved_time = hold, True
+                self._task.move_time(TimeHeld(source.topic, hold))
 
 
 def _next_place(channel: InputChannel) -> _Place:
+    """Return the sort key of a channel's next record or mark."""
     run = channel.runs[0]
     return run.times[run.taken], channel.rank
 
 
 def _end(run: ChannelRun, rank: tuple[int, ...], stop: _Place) -> int:
-    """Return the index of a run's first record that is not before a place."""
+    """Return the index of the first record in a run that does not sort before `stop`."""
     return (bisect_right if rank < stop[1] else bisect_left)(run.times, stop[0], run.taken)

@@ -1,13 +1,17 @@
 """The stream processor's state machine. Production and the simulator drive it as they drive any client.
 
-A turn settles the last commit, follows the assignment, restores, processes, begins the next commit, and fetches. While
-one transaction is committed, the next is gathered on top of it. State reaches the disk only after its commit, so the
-answer to every failure is the same: forget the active tasks, get a new epoch, and open them again.
+The engine advances in turns. A turn takes the result of the last commit, follows the group's assignment, restores
+state, begins the next commit, fetches, and hands out records to process. While one transaction is being committed,
+the next is gathered on top of it. State reaches the disk only after its commit, so the recovery from every failure
+is the same: close the active tasks, get a new producer epoch, and open them again.
 
-The user's functions may take any time, so a turn does not call them. It ends by setting `work`, which the driver runs
-without its lock, and answers with `end_work`. Until then the tasks and their feeds belong to the work. Turns go on, but
-only scripts advance in them: the heartbeats, and the commit that has begun. Calls of async functions are effects too:
-the driver takes them from `drain_calls` after each turn, and answers with `call_ended`.
+The user's functions may take any time, so a turn does not call them. It ends by setting `work`. The driver runs
+`work` without holding its lock, and then calls `end_work`. Until then, only the work may touch the tasks and their
+feeds. Turns go on meanwhile, but only scripts (generators that make a series of requests) advance in them: the
+heartbeats, and a commit that has already begun.
+
+The driver also runs the user's async functions. It takes the calls from `drain_calls` after each turn, and reports
+each outcome to `call_ended`.
 """
 
 from collections.abc import Callable
@@ -51,27 +55,32 @@ from rafka.streams.runtime.engine.transactions import (
 from rafka.streams.task import StreamTask
 
 STOP_MS: Final = 15_000
-"""The time for the last commit and for leaving the group."""
+"""The time allowed for the last commit and for leaving the group."""
 STANDBY_WRITE_MS: Final = 1_000
 RESTORE_RECORDS: Final = 20_000
-"""The changelog records of one turn."""
+"""The most changelog records to restore in one turn."""
 LET_GO_MS: Final = REBALANCE_TIMEOUT_MS // 2
-"""How long a function may keep a task that the group wants back, well before the group would remove the member."""
+"""How long a user's function may block a task that the group has revoked. It is well below the rebalance timeout."""
 REFUSAL_MS: Final = 60_000
-"""How long a refusal is believed. The topic's limits may be raised, and the future comes."""
+"""How long the engine remembers that the broker refused a record.
+
+Not for ever: the topic's limits may be raised, and a timestamp that was too far in the future becomes valid.
+"""
 REFUSALS_MAX: Final = 25
-"""The refusals without a commit between them that stop the application."""
+"""The application stops if the broker refuses more records than this without a commit in between."""
 
 
 class EngineIdentity(NamedTuple):
-    """An instance. id: stays with its state; endpoint: where it answers queries, if it does."""
+    """The identity of an instance of an application."""
 
     id: str
+    """The id, which is kept with the instance's local state and so survives a restart."""
     endpoint: tuple[str, int] | None = None
+    """The host and port at which the instance answers interactive queries, if it does."""
 
 
 class _SealedTask(NamedTuple):
-    """A task's part in the transaction that is being committed."""
+    """A task's share of the transaction that is being committed. "Sealed" means that nothing more is added to it."""
 
     replica: TaskReplica
     offsets: dict[TopicPartition, int]
@@ -80,7 +89,7 @@ class _SealedTask(NamedTuple):
 
 
 class StreamsEngine(ClientMachine):
-    """One instance of an application. ended: done once it has stopped; failure: what has stopped it, if not `stop`."""
+    """One instance of an application: its group membership, its tasks and its transactions."""
 
     def __init__(
         self,
@@ -97,12 +106,15 @@ class StreamsEngine(ClientMachine):
         self.plan, self.streaming, self.storage = plan, streaming, storage
         self.replicas: dict[TaskId, TaskReplica] = {}
         self.ended = Pending[None]()
+        """Completes once the engine has stopped."""
         self.failure: Exception | None = None
+        """The error that has stopped the engine. None if it is running, or was stopped by `stop`."""
         self.note: Callable[[str], None] = lambda _: None
-        """Takes a sentence for the log."""
+        """Called with each message for the log."""
         self.processed = self.commits = self.recoveries = self.work_ns = 0
         self.calls, self._cancelled = CallQueue(), list[PendingCall]()
         self.work: Callable[[], None] | None = None
+        """The processing that the driver must run next, outside its lock. None once `end_work` was called."""
         self.member = StreamsMembership(
             self.cluster,
             self.scripts,
@@ -113,14 +125,16 @@ class StreamsEngine(ClientMachine):
             note=self._note,
         )
         group = self.member.group
-        self._parts = {part.id: part for part in plan.subtopologies}
+        self._parts = {subtopology.id: subtopology for subtopology in plan.subtopologies}
         self._drops = DropLog(self._note)
         self.global_copies = GlobalCopies(plan, group, self.scripts, storage, codecs, self._drops)
         self._around = TaskEnvironment(
             group, storage, codecs, new_task, self._note, streaming, self.global_copies
         )
         self._alignment = TaskAlignment(group, self.scripts, streaming)
-        self._internal = {one.topic for part in plan.subtopologies for one in part.repartition_sources}
+        self._internal = {
+            source.topic for subtopology in plan.subtopologies for source in subtopology.repartition_sources
+        }
         self._writer = TransactionWriter(
             self.cluster, group, f"{plan.application}-{identity.id}", streaming, codecs, self._internal
         )
@@ -128,17 +142,20 @@ class StreamsEngine(ClientMachine):
         self._housekeeping = StreamsHousekeeping(group, self.scripts, storage, streaming)
         self._pacing = TurnPacing(streaming.turn_records, has_batches=plan.has_batches)
         self._writing: Pending[LogEnds] | None = None
-        """The script that commits `_sealed`, or that gets a new epoch if that is empty."""
+        """The script that commits `_sealed`. If `_sealed` is empty, the script gets a new producer epoch."""
         self._sealed: list[_SealedTask] = []
         self._recovery: str | None = ""
-        """Why a new epoch is needed; "" for the first."""
+        """Why a new producer epoch is needed, or None if none is. An empty reason, as at the start, is not logged."""
         self._refused: list[RefusedRow] = []
+        """Records that the broker has refused. After the recovery, tasks fail the inputs that produce such records."""
         self._outcome: int | Exception | None = None
+        """The result of `work`: a number of records, an error, or None for punctuations."""
         self._is_hurried = self._has_missed_turn = self._has_let_go = False
         self._failures = 0
         """The recoveries since the last commit."""
         self._commit_due = self._punctuation_due = self._standby_due = self._work_began = MonoNs(0)
         self._stop_due: MonoNs | None = None
+        """When a stopping engine gives up on a clean shutdown. None until `stop` is called."""
         self._leaving: Pending[None] | None = None
         self._needs_tick = True
 
@@ -158,14 +175,14 @@ class StreamsEngine(ClientMachine):
         self.out.settle(self.ended, None)
 
     def drain_calls(self, now: Now) -> tuple[list[PendingCall], list[PendingCall]]:
-        """Return the calls of which an attempt is to begin, and those whose attempts are to be cancelled."""
+        """Return the calls of async functions that the driver must start, and those that it must cancel."""
         cancelled, self._cancelled = self._cancelled, []
         return [] if self.is_closed or self._stop_due is not None else self.calls.start(
             now.mono // MS
         ), cancelled
 
     def call_ended(self, call: PendingCall, outcome: CallOutcome, now: Now) -> None:
-        """Take the outcome of an attempt."""
+        """Take the outcome of one attempt to call an async function."""
         self.calls.end(call, outcome, now.mono // MS)
         self._needs_tick = True
 
@@ -211,14 +228,27 @@ class StreamsEngine(ClientMachine):
         if self._stop_due is not None:
             return self._stop_due
         replicas = self.replicas.values()
-        dues = [self._housekeeping.due, self._fetcher.due, self._drops.due, self._alignment.due, retry_due]
-        if self._writing is None and any(one.is_dirty for one in replicas):
-            dues.append(self._commit_due)
-        if self._may_process() and any(one.task.wants_ticks for one in self._running() if one.task):
-            dues.append(self._punctuation_due)
-        if any(not copy.is_written for one in replicas for copy in one.restorations if not one.is_active):
-            dues.append(self._standby_due)
-        return min(due for due in dues if due is not None)
+        deadlines = [
+            self._housekeeping.due,
+            self._fetcher.due,
+            self._drops.due,
+            self._alignment.due,
+            retry_due,
+        ]
+        if self._writing is None and any(replica.is_dirty for replica in replicas):
+            deadlines.append(self._commit_due)
+        if self._may_process() and any(
+            replica.task.wants_ticks for replica in self._running() if replica.task
+        ):
+            deadlines.append(self._punctuation_due)
+        if any(
+            not copy.is_written
+            for replica in replicas
+            for copy in replica.restorations
+            if not replica.is_active
+        ):
+            deadlines.append(self._standby_due)
+        return min(due for due in deadlines if due is not None)
 
     # ---- failures ------------------------------------------------------------------------------------
 
@@ -250,6 +280,8 @@ class StreamsEngine(ClientMachine):
         self._recovery, self._needs_tick = reason, True
 
     def _recover(self, reason: str, now: Now) -> None:
+        """Go back to the last commit: close the active tasks and get a new producer epoch. They reopen after that."""
+
         def renew(steps: Steps[LogEnds]) -> Steps[LogEnds]:
             if self._failures > 1:
                 yield Sleep(None, self._failures)
@@ -261,12 +293,13 @@ class StreamsEngine(ClientMachine):
             self._failures += 1
         if self._writing is not None:
             self.scripts.stop(self._writing, Closed(reason))
-        for task in [task for task, one in self.replicas.items() if one.is_active]:
+        for task in [task for task, replica in self.replicas.items() if replica.is_active]:
             self._close(task)
         self._recovery, self._sealed, self._has_let_go = None, [], False
         self._writing = self.scripts.run(renew(self._writer.restart()), now, "getting a producer epoch")
 
     def _wind_down(self, due: MonoNs, now: Now) -> None:
+        """Leave the group once the last commit has ended, and stop when that is done or `due` has come."""
         is_settled = self._writing is None and self._recovery is None
         if self._leaving is None and (is_settled or (not self._sealed and not self.member.target)):
             self._leaving = self.scripts.run(self._leave(), now, "leaving the group")
@@ -282,13 +315,14 @@ class StreamsEngine(ClientMachine):
     # ---- tasks ---------------------------------------------------------------------------------------
 
     def _follow_assignment(self, now: Now) -> None:
+        """Close the tasks that are no longer assigned, once their work is committed, and open the new ones."""
         target = self.member.target
         for task, replica in list(self.replicas.items()):
             is_wanted = task in target and (target[task] == ACTIVE) == replica.is_active
             if (
                 not is_wanted
                 and not replica.is_dirty
-                and all(one.replica is not replica for one in self._sealed)
+                and all(sealed.replica is not replica for sealed in self._sealed)
             ):
                 self._close(task)
                 self.member.report_soon()
@@ -312,37 +346,49 @@ class StreamsEngine(ClientMachine):
             copy.write()
 
     def _kept_tasks(self) -> list[TaskId]:
-        """Return the active tasks that the group must not give to another."""
-        return [task for task, one in self.replicas.items() if one.is_active and not self._has_let_go]
+        """Return the active tasks that the group must not give to another member yet."""
+        return [task for task, replica in self.replicas.items() if replica.is_active and not self._has_let_go]
 
     def _running(self) -> list[TaskReplica]:
         """Return the tasks that may take more records."""
         target = self.member.target
         return [
-            one for task, one in self.replicas.items() if one.task is not None and target.get(task) == ACTIVE
+            replica
+            for task, replica in self.replicas.items()
+            if replica.task is not None and target.get(task) == ACTIVE
         ]
 
     def _stored_offsets(self) -> dict[TaskId, int]:
-        parts = {store.changelog_topic: store.subtopology for store in self.plan.stores.values()}
+        """Return the sum of the changelog offsets on this disk for each task, which the group's assignor takes into
+        account.
+        """
+        subtopology_of = {store.changelog_topic: store.subtopology for store in self.plan.stores.values()}
         sums: dict[TaskId, int] = {}
         for (topic, partition), checkpoint in self.storage.checkpoints.items():
-            if topic in parts:
-                sums[parts[topic], partition] = sums.get((parts[topic], partition), 0) + checkpoint.offset
+            if topic in subtopology_of:
+                sums[subtopology_of[topic], partition] = (
+                    sums.get((subtopology_of[topic], partition), 0) + checkpoint.offset
+                )
         return sums
 
     def _restore(self, now: Now) -> int:
-        """Read changelogs, and return the number of records.
+        """Restore from the changelogs, and return the number of records that were read.
 
-        Active tasks go first, and then the copy that has gathered most, since a write may touch all its pages.
+        Active tasks go first. Among them, the store that has gathered most goes first, so that writes are few and
+        large: each write may touch all of a store's pages.
         """
         replicas = list(self.replicas.values())
-        ranks = {copy: (not one.is_active, -copy.size_bytes) for one in replicas for copy in one.restorations}
+        ranks = {
+            copy: (not replica.is_active, -copy.size_bytes)
+            for replica in replicas
+            for copy in replica.restorations
+        }
         copies, budget = sorted(ranks, key=ranks.__getitem__), RESTORE_RECORDS
         for copy in copies:
             budget -= copy.read(budget)
         if sum(copy.size_bytes for copy in copies) > self.streaming.restore_bytes:
             max(copies, key=lambda copy: copy.size_bytes).write()
-        standbys = [copy for one in replicas for copy in one.restorations if not one.is_active]
+        standbys = [copy for replica in replicas for copy in replica.restorations if not replica.is_active]
         if self._standby_due <= now.mono:
             self._standby_due = MonoNs(now.mono + STANDBY_WRITE_MS * MS)
             for copy in standbys:
@@ -353,7 +399,8 @@ class StreamsEngine(ClientMachine):
         return RESTORE_RECORDS - budget
 
     def _fetch(self, now: Now) -> None:
-        feeds = [feed for one in self.replicas.values() for feed in one.feeds]
+        """Fetch for all feeds, and reopen the tasks that have a broken feed."""
+        feeds = [feed for replica in self.replicas.values() for feed in replica.feeds]
         self._fetcher.tick(feeds + self.global_copies.feeds, now)
         if self.global_copies.is_outdated():
             self.global_copies.close()
@@ -367,21 +414,29 @@ class StreamsEngine(ClientMachine):
                     self._request_recovery(reason)
 
     def _sweep(self, now: Now) -> None:
+        """Check for new input partitions, and delete the repartition records and local state that are no longer
+        needed.
+        """
         replicas = self.replicas.values()
-        if any(one.lacks_an_input(self.cluster.topology.counts(one.plan.source_topics)) for one in replicas):
+        if any(
+            replica.lacks_an_input(self.cluster.topology.counts(replica.plan.source_topics))
+            for replica in replicas
+        ):
             self._request_recovery("a source topic has more partitions")
         processed = {
-            at: offset
-            for one in replicas
-            for at, offset in one.committed.items()
-            if at.topic in self._internal
+            partition: offset
+            for replica in replicas
+            for partition, offset in replica.committed.items()
+            if partition.topic in self._internal
         }
         used = {
             TopicPartition(store.changelog_topic, partition)
-            for name, partition in (*self.replicas, *self.member.target)
-            for store in self._parts[name].stores
+            for subtopology_id, partition in (*self.replicas, *self.member.target)
+            for store in self._parts[subtopology_id].stores
         }
-        used |= {place for place in self.storage.checkpoints if place.topic in self.plan.global_tables}
+        used |= {
+            partition for partition in self.storage.checkpoints if partition.topic in self.plan.global_tables
+        }
         self._housekeeping.sweep(
             processed, used if self.member.target else list(self.storage.checkpoints), now
         )
@@ -389,26 +444,36 @@ class StreamsEngine(ClientMachine):
     # ---- processing and committing ---------------------------------------------------------------------
 
     def _is_full(self) -> bool:
-        state = sum(store.size_bytes for one in self.replicas.values() for store in one.stores.values())
-        return self._writer.size_bytes + state >= self.streaming.transaction_bytes
+        state_bytes = sum(
+            store.size_bytes for replica in self.replicas.values() for store in replica.stores.values()
+        )
+        return self._writer.size_bytes + state_bytes >= self.streaming.transaction_bytes
 
     def _may_process(self) -> bool:
-        """Return whether there is room, and a slow function would hold up no commit, as it may have the last."""
+        """Return whether records may be processed now.
+
+        During a commit they may only if the next transaction has room, the user's functions are fast, and there was
+        no recovery since the last commit. A slow function could hold up the commit, and may have made the last one
+        fail.
+        """
         return self._writing is None or not (self._pacing.is_slow or self._failures or self._is_full())
 
     def _hand_out_work(self, now: Now) -> None:
+        """Set `work` to the next piece of processing: either wall-clock punctuations or a number of records."""
         running = self._running()
         self._alignment.rest()
         if not running or self._recovery is not None or not self._may_process():
             return
         self._refused = [
-            one for one in self._refused if now.wall < one.wall_ms + REFUSAL_MS or self._failures
+            refusal for refusal in self._refused if now.wall < refusal.wall_ms + REFUSAL_MS or self._failures
         ]
-        mergers = {(one.plan.id, one.partition): one.merger for one in running if one.merger}
+        mergers = {
+            (replica.plan.id, replica.partition): replica.merger for replica in running if replica.merger
+        }
         for merger in mergers.values():
             merger.observe(now)
         self._alignment.align(mergers, now)
-        ticking = [one for one in running if one.task and one.task.wants_ticks]
+        ticking = [replica for replica in running if replica.task and replica.task.wants_ticks]
         if ticking and self._punctuation_due <= now.mono and self._pacing.may_punctuate(now):
             self._punctuation_due = MonoNs(now.mono + self.streaming.commit_interval_ms * MS)
             self.work = partial(self._perform, partial(_punctuate, ticking))
@@ -425,14 +490,16 @@ class StreamsEngine(ClientMachine):
         self._fetcher.hold()
 
     def _perform(self, piece: Callable[[], int | None]) -> None:
-        """Keep the number of records that a piece has processed, or its error; None for punctuations."""
+        """Run a piece of work, and keep its result or its error for `end_work`."""
         try:
             self._outcome = piece()
         except (RegistryUnavailable, ProcessingFailed, RafkaError) as error:
             self._outcome = error
 
     def _wait_for_work(self, now: Now) -> None:
-        """End work that has become slow after its record at hand, and give up tasks that it keeps too long."""
+        """Watch the running work: ask slow work to return after its current record, and give up revoked tasks that
+        it blocks.
+        """
         self._has_missed_turn, taken_ns = True, now.mono - self._work_began
         if taken_ns >= SLOW_NS and not self._is_hurried:
             self._is_hurried = True
@@ -441,13 +508,13 @@ class StreamsEngine(ClientMachine):
                     replica.task.pause()
         target = self.member.target
         is_wanted_back = any(
-            one.is_active and target.get(task) != ACTIVE for task, one in self.replicas.items()
+            replica.is_active and target.get(task) != ACTIVE for task, replica in self.replicas.items()
         )
         if taken_ns >= LET_GO_MS * MS and is_wanted_back and (self._writing is None or self._writing.is_done):
             self._has_let_go, self._recovery = True, "a function has kept a task that has moved"
 
     def end_work(self, now: Now, taken_ns: int) -> None:
-        """Take what `work` has done in so much time."""
+        """Collect the output of `work`, which has returned after `taken_ns` nanoseconds."""
         outcome, self.work = self._outcome, None
         self.work_ns += taken_ns
         self._fetcher.release(now)
@@ -472,37 +539,49 @@ class StreamsEngine(ClientMachine):
                     self._writer.add(topic, partition, rows)
 
     def _is_commit_due(self, now: Now) -> bool:
-        dirty = [task for task, one in self.replicas.items() if one.is_dirty]
+        dirty = [task for task, replica in self.replicas.items() if replica.is_dirty]
         is_leaving = self._stop_due is not None or any(
             self.member.target.get(task) != ACTIVE for task in dirty
         )
         return bool(dirty) and (self._commit_due <= now.mono or is_leaving or self._is_full())
 
     def _commit(self, now: Now) -> None:
+        """Seal the open transaction, and start the script that commits it."""
         self._commit_due = MonoNs(now.mono + self.streaming.commit_interval_ms * MS)
-        dirty = [one for one in self.replicas.values() if one.is_dirty]
+        dirty = [replica for replica in self.replicas.values() if replica.is_dirty]
         for replica in dirty:
             for (topic, partition), rows in replica.take_marks(now).items():
                 self._writer.add(topic, partition, rows)
-        parts = [_SealedTask(one, *one.seal(), now.wall) for one in dirty]
-        self._sealed = [part for part in parts if part.offsets]
+        shares = [_SealedTask(replica, *replica.seal(), now.wall) for replica in dirty]
+        self._sealed = [share for share in shares if share.offsets]
         self._needs_tick = True
         if not self._sealed:
             return
-        for part in self._sealed:
-            for (topic, partition), changes in part.changes.items():
+        for share in self._sealed:
+            for (topic, partition), changes in share.changes.items():
                 self._writer.add(
                     topic, partition, [(key, value, (), now.wall) for key, value in changes.items()]
                 )
-        epoch = min(self.member.epochs[part.replica.plan.id, part.replica.partition] for part in self._sealed)
+        epoch = min(
+            self.member.epochs[share.replica.plan.id, share.replica.partition] for share in self._sealed
+        )
         consumed = partial(self._consumed, self._sealed, epoch)
         limit_ms = self.streaming.transaction_timeout_ms + self.settings.request_timeout_ms
         self._writing = self.scripts.run(self._writer.commit(consumed), now, "the commit", limit_ms)
 
     def _consumed(self, sealed: list[_SealedTask], epoch: int, ends: LogEnds) -> ConsumedOffsets:
-        offsets = {place: Position(offset) for part in sealed for place, offset in part.offsets.items()}
-        texts = {place: text for part in sealed for place, text in part.replica.metadata(ends).items()}
-        return ConsumedOffsets(self.plan.application, offsets, epoch, self.member.member_id, metadata=texts)
+        """Return the input offsets to commit, with metadata that says where the transaction's changelog records
+        end.
+        """
+        offsets = {
+            partition: Position(offset) for share in sealed for partition, offset in share.offsets.items()
+        }
+        metadata = {
+            partition: text for share in sealed for partition, text in share.replica.metadata(ends).items()
+        }
+        return ConsumedOffsets(
+            self.plan.application, offsets, epoch, self.member.member_id, metadata=metadata
+        )
 
     def _take_result(self, now: Now) -> None:
         """Write the state of a committed transaction to the disk, or plan the recovery from a failed one."""
@@ -525,26 +604,30 @@ class StreamsEngine(ClientMachine):
         self.storage.write(
             [
                 StateUpdate(
-                    at, changes, self.storage.checkpoints[at]._replace(offset=ends[at], wall_ms=part.wall_ms)
+                    changelog,
+                    changes,
+                    self.storage.checkpoints[changelog]._replace(
+                        offset=ends[changelog], wall_ms=share.wall_ms
+                    ),
                 )
-                for part in sealed
-                for at, changes in part.changes.items()
+                for share in sealed
+                for changelog, changes in share.changes.items()
             ]
         )
-        for part in sealed:
-            part.replica.committed, part.replica.committed_calls = part.offsets, part.replica.sealed_calls
-            for place in part.changes:
-                part.replica.stores[place].forget_sealed()
+        for share in sealed:
+            share.replica.committed, share.replica.committed_calls = share.offsets, share.replica.sealed_calls
+            for changelog in share.changes:
+                share.replica.stores[changelog].forget_sealed()
         if sealed:
             self.commits, self._failures = self.commits + 1, 0
 
 
 def _process(replicas: list[TaskReplica], budget: int) -> int:
-    done = 0
+    processed = 0
     for replica in replicas:
-        if done < budget:
-            done += replica.process(budget - done)
-    return done
+        if processed < budget:
+            processed += replica.process(budget - processed)
+    return processed
 
 
 def _punctuate(replicas: list[TaskReplica]) -> None:

@@ -1,8 +1,8 @@
 """The engine's membership of its streams group (KIP-1071): heartbeats, and the tasks that the broker assigns.
 
 The member reports a task from the moment it is assigned until the engine has committed and closed it, so the broker
-never hands on a task that is still running here. The member id is that of the state directory: a process that restarts
-takes its own place, and nobody waits for a session to expire.
+never reassigns a task that is still running here. The member id is kept in the state directory. A process that
+restarts therefore replaces its former self, and nobody waits for a session to expire.
 """
 
 from collections.abc import Callable, Iterable, Mapping
@@ -38,17 +38,22 @@ from rafka.streams.runtime.engine.group_topology import group_topology
 REBALANCE_TIMEOUT_MS: Final = 300_000
 OUTPUTS_TAG: Final = "rafka.outputs"
 OUTPUTS_MAX: Final = 16
-"""A member names so many of its output topics, by their checksums."""
+"""The most output topics that a member lists, as checksums, in its `OUTPUTS_TAG` client tag."""
 FIRST_INTERVAL_MS: Final = 20
 LONGEST_INTERVAL_MS: Final = 1_000
-"""After a change the interval doubles from the first to the longest, unless the broker asks for a shorter one."""
+"""After a change, the heartbeat interval doubles up to this, unless the broker asks for a shorter one."""
 
 
 class StreamsMembership:
-    """One member. target: its tasks and their roles; error: the refusal that has ended the membership.
+    """One member of a streams group, which sends heartbeats and keeps the latest assignment.
 
-    running: returns the active tasks that are still open. stored: returns how much of each task's changelogs is on
-    this disk, which the assignor prefers. on_removal: called when the member has lost all its tasks.
+    It takes these callbacks from the engine:
+
+    - `running` returns the active tasks that are still open.
+    - `stored` returns how much of each task's changelogs is on this disk. The assignor prefers a member that has
+      the state.
+    - `on_removal` is called with the reason when the group has removed the member, which so loses all its tasks.
+    - `note` is called with each message for the log.
     """
 
     def __init__(
@@ -66,6 +71,7 @@ class StreamsMembership:
         self.member_id = template.member_id
         self.epoch = JOIN
         self.target: dict[TaskId, int] = {}
+        """The assigned tasks, each with its role: active, standby or warm-up."""
         self.epochs: dict[TaskId, int] = {}
         """For each active task, the last member epoch in which it was assigned. A commit names no later one."""
         self.statuses: dict[int, str] = {}
@@ -89,7 +95,7 @@ class StreamsMembership:
 
     @property
     def obstacle(self) -> str:
-        """What keeps the group from having tasks; "" for nothing."""
+        """Why the group cannot assign tasks, as the coordinator reports it. Empty if nothing is in the way."""
         texts = [text for code, text in self.statuses.items() if code != StreamsStatus.ASSIGNMENT_DELAYED]
         if StreamsStatus.INCORRECTLY_PARTITIONED_TOPICS in self.statuses:
             texts.append("`rafka streams upgrade` shows how the state can be kept.")
@@ -148,7 +154,11 @@ class StreamsMembership:
             self._is_resting = False
 
     def _compare_with_others(self) -> Steps[None]:
-        """Refuse to share the input with another program of the same name. The broker compares no outputs."""
+        """Raise if another member writes entirely different topics, and warn if they differ in part.
+
+        Such a member is probably another program under the same application name, and each would get only a part of
+        the input. The broker cannot notice, because it does not compare output topics.
+        """
         self._has_met_others, name = True, self.group.group_id
         try:
             node = yield from self.group.coordinator()
@@ -156,12 +166,12 @@ class StreamsMembership:
             answer = yield from call(request, StreamsGroupDescribeResponse, node=node, lane=GROUP_LANE)
         except ClientError:
             return
-        own = _outputs_in(self._template.client_tags)
+        our_outputs = _outputs_in(self._template.client_tags)
         for member in (member for group in answer.groups for member in group.members):
             theirs = _outputs_in(member.client_tags)
-            if own and theirs and own != theirs:
+            if our_outputs and theirs and our_outputs != theirs:
                 other = f"an instance of {name} at {member.client_host}"
-                if own.isdisjoint(theirs):
+                if our_outputs.isdisjoint(theirs):
                     raise ClientError(
                         f"{other} writes none of this one's topics, and each would get only a part of the input: "
                         "give this application another name with --name, or stop that one first"
@@ -202,26 +212,31 @@ class StreamsMembership:
             self.target = roles_of(answer.active_tasks, answer.standby_tasks or (), answer.warmup_tasks or ())
         self.epochs |= {task: self.epoch for task, role in self.target.items() if role == ACTIVE}
         if answer.status is not None:
-            self.statuses = {one.status_code: one.status_detail for one in answer.status}
+            self.statuses = {status.status_code: status.status_detail for status in answer.status}
         if answer.partitions_by_user_endpoint is not None:
             self._endpoints_epoch = answer.endpoint_information_epoch
             self.endpoints = {
-                TopicPartition(topic.topic, index): (one.user_endpoint.host, one.user_endpoint.port)
-                for one in answer.partitions_by_user_endpoint
-                for topic in one.active_partitions
+                TopicPartition(topic.topic, index): (member.user_endpoint.host, member.user_endpoint.port)
+                for member in answer.partitions_by_user_endpoint
+                for topic in member.active_partitions
                 for index in topic.partitions
             }
 
 
 def _outputs_in(tags: Iterable[KeyValue | DescribedTag] | None) -> set[str]:
-    return {one for tag in tags or () if tag.key == OUTPUTS_TAG for one in tag.value.split()}
+    return {checksum for tag in tags or () if tag.key == OUTPUTS_TAG for checksum in tag.value.split()}
 
 
 def join_request(
     plan: TopologyPlan, member_id: str, endpoint: tuple[str, int] | None, replication_factor: int
 ) -> StreamsGroupHeartbeatRequest:
-    """Return what a member says about itself when it joins. endpoint: where it answers queries."""
-    outputs = {one.topic or "" for part in plan.subtopologies for one in part.operations if one.kind == "to"}
+    """Return what a member says about itself when it joins. `endpoint` is where it answers interactive queries."""
+    outputs = {
+        operation.topic or ""
+        for subtopology in plan.subtopologies
+        for operation in subtopology.operations
+        if operation.kind == "to"
+    }
     checksums = sorted(f"{crc32c(topic.encode()):08x}" for topic in outputs)[:OUTPUTS_MAX]
     return StreamsGroupHeartbeatRequest(
         group_id=plan.application,

@@ -1,7 +1,22 @@
-"""Feeds one task with records and with time, and says in marks how far it has come.
+"""Merges a task's input partitions in event-time order, and sends watermarks to the tasks downstream.
 
-Its inputs are one lane. Only a topic that the task's own output leads to has a lane to itself, since the task would
-otherwise wait for itself. Steps that two lanes feed follow the slower one.
+The merging itself is done by lanes (see `lanes.py`). A lane is a group of input partitions that wait for each
+other, and normally a task has just one. The exception is a feedback topic: a repartition topic that the task's own
+output leads to. It gets a lane to itself, because the task would otherwise wait for records that it has yet to
+write. An operator that is fed by two lanes follows the event time of the slower lane.
+
+Besides running the lanes, `InputMerger` has three jobs:
+
+- Idleness. It tells the operators for how long the task has been caught up, so that windows close although no more
+  records come. It also keeps an idle lane from holding back the other lanes.
+- Watermarks. At a commit it makes a mark for each repartition topic that needs one. A mark is a control record that
+  carries the task's watermark, and says whether the task is idle.
+- Watermark alignment. It pauses a task that has run too far ahead of the other tasks of its subtopology (see
+  `alignment.py`).
+
+A "position" is the event time that a lane has reached. A name that ends in `_at` is a local time, in milliseconds
+of the monotonic clock. An input is "complete" up to a local time if all records that were written to it before then
+have been processed.
 """
 
 from collections import deque
@@ -22,11 +37,11 @@ from rafka.streams.timing.clocks import TimePassed, TimeResumed
 from rafka.streams.timing.marks import ProgressMark
 
 CURRENT_MS: Final = 2_000
-"""With the waits that the settings cause, how long a task that keeps up may go without news of its inputs."""
+"""How long a task that keeps up may go without news of its inputs, on top of the waits that the settings cause."""
 
 
 class InputMerger:
-    """feeds: in the order that breaks ties. tasks: how many its subtopology has. found: the last owner's progress."""
+    """The input side of one running task: its lanes, the watermarks that it sends, and whether it is paused."""
 
     def __init__(
         self,
@@ -37,9 +52,15 @@ class InputMerger:
         found: Mapping[TopicPartition, InputProgress],
         settings: StreamsSettings,
     ) -> None:
+        """Build the lanes.
+
+        `tasks` is the number of tasks in the subtopology. `feeds` are the input partitions; among records of equal
+        time, those of an earlier feed go first. `found` is the progress that the task's previous owner committed
+        with the offsets.
+        """
         self.plan, self.tasks = plan, tasks
         self.is_touched = False
-        """Whether the last `process` may have left something to commit, apart from its records."""
+        """Whether the last `process` may have left something to commit, even if it processed no record."""
         self._task, self._settings, order = task, settings, plan.order
         self._inputs = [
             FeedChannels(
@@ -57,28 +78,36 @@ class InputMerger:
         groups = ([main] if main else []) + [[one] for one in self._inputs if one not in main]
         self._lanes = [InputLane(task, some, settings.idle_ms, is_alone=len(groups) == 1) for some in groups]
         for lane in self._lanes:
-            lane.others = [one for one in self._lanes if one is not lane]
-        self._resumed = next((one.times for one in found.values() if one.times), None)
+            lane.others = [other for other in self._lanes if other is not lane]
+        self._resumed = next((progress.times for progress in found.values() if progress.times), None)
+        """The operators' times under the previous owner. None once they have been handed to the task."""
         self._at = self._wall_ms = 0
         self._complete_at = self._marked_at = NEVER
         self._lifting = NEVER, NO_TIME
+        """When the lanes were last checked for idleness, and the highest position that a lane had reached by then."""
         self._advance = NEVER, NEVER
-        """When the first lane last became complete for a further `idle_ms`, and up to which time."""
+        """When the main lane last became complete for a further `idle_ms`, and up to which local time."""
         self._marked: dict[str, tuple[int, Watermark]] = {}
-        """By topic, the steps of its lanes and the watermark at the last mark."""
+        """For each output topic, as of its last mark: how many records and marks its lanes had taken, and the
+        watermark.
+        """
         self._sent: deque[tuple[int, int]] = deque()
-        """Positions that the slowest other task may not have reached, and the records written at each."""
+        """Positions that the slowest other task may not have reached, each with the number of records written
+        there.
+        """
         self._ahead = 0
+        """The total number of records in `_sent`. The tasks downstream have to buffer these."""
         self._is_waiting = False
+        """Whether the main lane is paused, because this task is too far ahead of the slowest other task."""
         self._partition = feeds[0].place.partition
 
     def observe(self, now: Now) -> None:
-        """Take the time of the calls that follow."""
+        """Set the current time, which the other methods use until the next call."""
         self._at, self._wall_ms = now.mono // MS, now.wall
 
     def process(self, budget: int) -> int:
         """Process up to `budget` records, and return how many."""
-        steps = sum(lane.steps for lane in self._lanes)
+        taken_before = sum(lane.steps for lane in self._lanes)
         if self._resumed:
             self._task.move_time(TimeResumed(self._resumed))
         done = 0
@@ -89,7 +118,7 @@ class InputMerger:
             has_passed
             or bool(self._resumed)
             or any(lane.has_moved_time for lane in self._lanes)
-            or steps != sum(lane.steps for lane in self._lanes)
+            or taken_before != sum(lane.steps for lane in self._lanes)
             or self._has_news()
         )
         self._resumed = None
@@ -98,9 +127,9 @@ class InputMerger:
         return done
 
     def _pass_time(self) -> bool:
-        """Tell the steps for how long the task has been up to date. Return whether they were told anything."""
-        before, settings = self._complete_at, self._settings
-        complete_at = self._complete_at = max(self._complete(self._lanes), before)
+        """Advance event time where inputs are idle. Return whether the operators were told that time has passed."""
+        previous_complete_at, settings = self._complete_at, self._settings
+        complete_at = self._complete_at = max(self._complete(self._lanes), previous_complete_at)
         if (first_at := self._complete(self._lanes[:1])) >= self._advance[1] + max(settings.idle_ms, 1):
             self._advance = self._at, first_at
         if len(self._lanes) > 1 and complete_at >= self._lifting[0] + settings.idle_ms:
@@ -108,24 +137,27 @@ class InputMerger:
             for lane in idle:
                 lane.lift(self._lifting[1], is_free=len(idle) == len(self._lanes))
             self._lifting = self._at, max(lane.reached for lane in self._lanes)
-        if before in (NEVER, complete_at) or not (settings.quiet_ms and self._task.awaits_quiet):
+        if previous_complete_at in (NEVER, complete_at) or not (
+            settings.quiet_ms and self._task.awaits_quiet
+        ):
             return False
-        early_ms = max(0, *(lane.active_at - before for lane in self._lanes))
-        self._task.move_time(TimePassed(complete_at - before, settings.quiet_ms, early_ms))
+        early_ms = max(0, *(lane.active_at - previous_complete_at for lane in self._lanes))
+        self._task.move_time(TimePassed(complete_at - previous_complete_at, settings.quiet_ms, early_ms))
         return True
 
     @staticmethod
     def _complete(lanes: Sequence[InputLane]) -> int:
+        """Return the local time up to which all channels of these lanes are complete."""
         return min((channel.complete_at for lane in lanes for channel in lane.channels), default=NEVER)
 
     @property
     def is_level(self) -> bool:
-        """Whether no lane holds back the time of a step."""
+        """Whether no lane holds back an operator's event time: there is only one lane, or all lanes are idle."""
         return len(self._lanes) == 1 or all(lane.is_free for lane in self._lanes)
 
     @property
     def awaited(self) -> str:
-        """The input that records wait for; "" for none."""
+        """What the task's buffered records are waiting for, in words for its status. Empty if they are not waiting."""
         if self._is_waiting:
             return "slower tasks of its subtopology"
         channel = next(filter(None, (lane.awaited for lane in self._lanes)), None)
@@ -134,7 +166,10 @@ class InputMerger:
         return str(channel.feed.place) + (f", from task {channel.rank[1]}" if channel.rank[1] >= 0 else "")
 
     def wall_ms(self) -> int | None:
-        """Return the time for wall-clock punctuations: for a task that lags, that up to which it has read its input."""
+        """Return the time for wall-clock punctuations, or None while it is unknown how far the inputs are complete.
+
+        For a task that lags, this is not the current time, but the time up to which it has read its input.
+        """
         if self._complete_at == NEVER:
             return None
         lag_ms, settings = self._at - self._complete_at, self._settings
@@ -144,28 +179,37 @@ class InputMerger:
     # ---- marks -----------------------------------------------------------------------------------------
 
     def _lanes_of(self, topic: str) -> list[InputLane]:
-        reaching = self.plan.order.writes[topic]
-        return [lane for lane in self._lanes if any(one.topic in reaching for one in lane.inputs)]
+        """Return the lanes whose records can reach an output topic."""
+        input_topics = self.plan.order.writes[topic]
+        return [lane for lane in self._lanes if any(source.topic in input_topics for source in lane.inputs)]
 
     def _standing(self) -> dict[str, tuple[int, Watermark]]:
-        marks = self._task.watermarks().items()
-        return {topic: (sum(lane.steps for lane in self._lanes_of(topic)), mark) for topic, mark in marks}
+        """Return for each output topic how many records and marks its lanes have taken, and its current watermark."""
+        watermarks = self._task.watermarks().items()
+        return {
+            topic: (sum(lane.steps for lane in self._lanes_of(topic)), watermark)
+            for topic, watermark in watermarks
+        }
 
     def _has_news(self) -> bool:
+        """Return whether marks are due: the task has made progress, or has sent none for `beat_ms`."""
         return bool(self.plan.order.writes) and (
             self._at - self._marked_at >= self._settings.beat_ms or self._standing() != self._marked
         )
 
     def marks(self) -> dict[str, ProgressMark]:
-        """Return, by topic, the marks that are to follow the records written so far."""
+        """Return a mark for each output topic with watermarks, to be written after the records so far.
+
+        The result is empty if no marks are due, or if the task has not yet been given the previous owner's times.
+        """
         if self._resumed or not self._has_news():
             return {}
-        before, self._marked, self._marked_at = self._marked, self._standing(), self._at
+        previous, self._marked, self._marked_at = self._marked, self._standing(), self._at
         marks = {}
         for topic, (steps, watermark) in self._marked.items():
             lanes = self._lanes_of(topic)
             position = min((lane.reached for lane in lanes), default=NO_TIME)
-            is_active = topic not in before or steps != before[topic][0]
+            is_active = topic not in previous or steps != previous[topic][0]
             # A task that has none of the inputs in question will never write the topic.
             lag_ms = max(self._at - self._complete(lanes), 0) if lanes else 0
             marks[topic] = ProgressMark(self.tasks, position, *watermark, is_active, lag_ms, self._wall_ms)
@@ -173,21 +217,22 @@ class InputMerger:
 
     def offsets(self) -> dict[TopicPartition, int]:
         """Return the offsets to commit."""
-        return {one.feed.place: one.offset for one in self._inputs}
+        return {source.feed.place: source.offset for source in self._inputs}
 
     def progress(self) -> dict[TopicPartition, InputProgress]:
-        """Return what is committed with each offset."""
+        """Return the progress to commit with each offset, from which the task's next owner resumes."""
         times = self._resumed or self._task.times()
         pace = self.pace if self.plan.order.writes else None
-        return {one.feed.place: InputProgress(one.progress(), times, pace) for one in self._inputs}
+        return {source.feed.place: InputProgress(source.progress(), times, pace) for source in self._inputs}
 
     # ---- alignment -------------------------------------------------------------------------------------
 
     @property
     def pace(self) -> TaskPace:
-        """How far it is, for the other tasks of its subtopology.
+        """The task's position and whether it is idle, for the other tasks of its subtopology to align with.
 
-        It is idle only while news of its inputs keeps coming. That may lag by any time: each task above adds to it.
+        A task counts as idle only while news of its inputs keeps coming in. The news itself may be of any age,
+        because each upstream task adds a delay.
         """
         lane, settings = self._lanes[0], self._settings
         complete_at = self._complete([lane])
@@ -197,23 +242,28 @@ class InputMerger:
         return TaskPace(lane.position, is_idle, self._wall_ms)
 
     def count_sent(self, records: int) -> None:
-        """Note records that were written to topics with watermarks."""
+        """Count records that were just written to topics with watermarks, at the main lane's current position."""
         position = self._lanes[0].position
         if self._sent and self._sent[-1][0] >= position:
-            position, earlier = self._sent.pop()
+            position, earlier_records = self._sent.pop()
         else:
-            earlier = 0
-        self._sent.append((position, earlier + records))
+            earlier_records = 0
+        self._sent.append((position, earlier_records + records))
         self._ahead += records
 
     @property
     def is_far_out(self) -> bool:
-        """Whether it is time to learn how far the other tasks are."""
+        """Whether the task is paused, or has used half of `ahead_records`, and so needs the other tasks' positions."""
         return self._is_waiting or 2 * self._ahead > self._settings.ahead_records
 
     def follow(self, slowest: tuple[int, int] | None) -> None:
-        """Take the position and the partition of the slowest other task that is not idle, and wait if it is far."""
-        is_behind = slowest is None or (self._lanes[0].position, self._partition) < slowest
-        while self._sent and (is_behind or (slowest and (self._sent[0][0], self._partition) < slowest)):
+        """Pause the main lane if more than `ahead_records` records were written ahead of the slowest other task.
+
+        `slowest` is the position and the partition number of the slowest other task that is not idle, or None if
+        there is no such task. The partition number breaks ties, so that two tasks never wait for each other.
+        """
+        is_slowest = slowest is None or (self._lanes[0].position, self._partition) < slowest
+        # Forget the records that the slowest task has passed. If this task is the slowest, none is ahead.
+        while self._sent and (is_slowest or (slowest and (self._sent[0][0], self._partition) < slowest)):
             self._ahead -= self._sent.popleft()[1]
         self._is_waiting = self._ahead > self._settings.ahead_records

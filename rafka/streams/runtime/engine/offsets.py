@@ -1,8 +1,8 @@
-"""An application's committed offsets. Their metadata names the stores, inputs and times that go with them.
+"""An application's committed offsets, and the JSON metadata that ties them to its stores, inputs and event times.
 
-State and offsets are only right together. So a task refuses to start on a changelog that was created anew, or whose
-entries mean something else, while the offsets are still those of the old one. And it restores up to the offset that was
-committed with them, whatever a deposed leader may say of the changelog's end.
+State and offsets are only right together. So each offset is committed with a "stamp" for every store of its task. A
+task refuses to start if a stamp shows that the changelog was created anew, or that its entries mean something else.
+It restores up to the changelog offset in the stamp, whatever a deposed leader may say about the changelog's end.
 """
 
 import json
@@ -25,44 +25,58 @@ from rafka.streams.timing.clocks import StepTimes
 METADATA_BYTES: Final = 4096
 """The default of the broker's offset.metadata.max.bytes."""
 KEY_FORM: Final = 1
+"""The version of the encoding of keys in stores."""
 
 
 class StoreStamp(NamedTuple):
-    """changelog_id: the beginning of the topic's id; meaning: the store's, or its checksum where space is short."""
+    """Identifies the state of one store partition that belongs to a committed offset."""
 
     changelog_id: str
+    """The `brief_id` of the changelog topic."""
     changelog_end: int
+    """The changelog offset up to which the store must be restored."""
     meaning: str
+    """The store's `StorePlan.meaning`, or its checksum if the metadata would be too long."""
     key_form: int = 0
-    """`KEY_FORM`, once the store's keys are known to have it."""
+    """`KEY_FORM` if the store's keys are known to be in that encoding, and otherwise 0."""
 
     def describes(self, store: StorePlan) -> bool:
-        """Return whether the entries mean what this store takes them for."""
+        """Return whether the stamped entries have the meaning that `store` expects."""
         return self.meaning in (store.meaning, _checksum(store.meaning))
 
 
 class TaskPace(NamedTuple):
-    """position: the time of the input that a task has reached. wall_ms: its clock, which shows that it is alive."""
+    """How far a task has come, for watermark alignment with the other tasks of its subtopology."""
 
     position: int
+    """The event time that the task has reached in its input."""
     is_idle: bool
     wall_ms: int
+    """The task's wall clock. A new value shows that the task is alive."""
 
 
 class InputProgress(NamedTuple):
-    """ahead: for each channel of the partition, how far beyond the offset it was processed."""
+    """What is committed with an input offset, for the task's next owner and for the other tasks."""
 
     ahead: Sequence[int] = ()
+    """For each channel of the partition, by how many offsets it is ahead of the committed offset.
+
+    The records of several upstream tasks are processed in event-time order, not in offset order. So some records
+    after the committed offset may already be processed, and the next owner must skip them.
+    """
     times: StepTimes | None = None
+    """The event times of the task's operators."""
     pace: TaskPace | None = None
 
 
 class StampedOffset(NamedTuple):
-    """A committed offset. stamps: of its task's stores, by name; inputs: the task's topics, with their brief ids."""
+    """A committed offset with its parsed metadata."""
 
     offset: int
     stamps: dict[str, StoreStamp]
+    """The stamp of each store of the task, by the store's name."""
     inputs: dict[str, str]
+    """The `brief_id` of each input topic of the task."""
     progress: InputProgress
 
 
@@ -77,7 +91,11 @@ def stamp_of(store: StorePlan, topic_id: Uuid, changelog_end: int) -> StoreStamp
 
 
 def metadata_of(stamps: Mapping[str, StoreStamp], inputs: Mapping[str, str], progress: InputProgress) -> str:
-    """Return the text that is committed with an offset. Where space is short, checks go before what is needed."""
+    """Return the metadata to commit with an offset.
+
+    If it is too long, the parts that only serve checks are shortened or left out first, and the operators' times
+    last.
+    """
     brief = {name: stamp._replace(meaning=_checksum(stamp.meaning)) for name, stamp in stamps.items()}
     needed = progress._asdict()
     forms: list[dict[str, Any]] = [
@@ -96,7 +114,10 @@ def metadata_of(stamps: Mapping[str, StoreStamp], inputs: Mapping[str, str], pro
 def committed_offsets(
     group: CoordinatorClient, places: Iterable[TopicPartition] | None, *, require_stable: bool = True
 ) -> Steps[dict[TopicPartition, StampedOffset]]:
-    """Return the offsets of some or all partitions. require_stable: raise a retriable error during a commit."""
+    """Fetch the committed offsets of some partitions, or of all if `places` is None.
+
+    With `require_stable`, a retriable error is raised while a transaction has offsets pending.
+    """
     topology = group.cluster.topology
     request = offset_fetch_request(topology, group.group_id, places, require_stable=require_stable)
     if group.member_id:  # a deposed coordinator does not know the member's epoch
@@ -105,12 +126,15 @@ def committed_offsets(
     if response.groups[0].error_code in (ErrorCode.STALE_MEMBER_EPOCH, ErrorCode.UNKNOWN_MEMBER_ID):
         raise Unanswered(f"group {group.group_id} is rebalancing")
     texts = {
-        (topology.name_of(topic.name, topic.topic_id), one.partition_index): one.metadata
+        (topology.name_of(topic.name, topic.topic_id), partition.partition_index): partition.metadata
         for topic in response.groups[0].topics
-        for one in topic.partitions
+        for partition in topic.partitions
     }
-    found = read_offsets(topology, response, group.group_id)
-    return {place: _stamped(at.offset, texts[place] or "") for place, at in found.items()}
+    offsets = read_offsets(topology, response, group.group_id)
+    return {
+        partition: _stamped(position.offset, texts[partition] or "")
+        for partition, position in offsets.items()
+    }
 
 
 def _stamped(offset: int, metadata: str) -> StampedOffset:

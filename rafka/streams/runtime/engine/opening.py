@@ -1,9 +1,10 @@
-"""The script that finds where a task begins: its input offsets, and the ends of its changelogs.
+"""Looks up where a task begins: its committed input offsets, and the ends of its changelogs.
 
-The order matters. The offsets come first, and only once no transaction has any pending. Every transaction of a task
-commits its offsets, so from then on no former owner can commit, and the offsets' stamps say where its changes end.
-Without stamps, they lie below the changelog's high watermark, which is read next. The last stable offset would not do:
-a zombie's open transaction holds that back.
+The order of the requests matters. The offsets are fetched first, and only once no transaction has offsets pending.
+Every transaction of a task commits offsets, so from then on no former owner can commit. The offsets' metadata says
+where the former owner's changelog records end (see `offsets.py`). Without that metadata, the records lie below the
+changelog's high watermark, which is read next. The last stable offset would not do, because a zombie's open
+transaction holds it back.
 """
 
 from collections.abc import Iterable
@@ -24,29 +25,34 @@ from rafka.streams.runtime.engine.offsets import StampedOffset, committed_offset
 
 
 class PartitionExtent(NamedTuple):
-    """end: the last stable offset of an input, or the high watermark of a changelog."""
+    """The range of offsets in a partition, and the id of its topic."""
 
     topic_id: Uuid
     start: int
     end: int
+    """The last stable offset of an input, or the high watermark of a changelog."""
 
 
 class TaskOpening(NamedTuple):
-    """What the cluster says about a task. A standby has only changelogs."""
+    """What the cluster says about a task that is being opened. A standby task has only changelogs."""
 
     committed: dict[TopicPartition, StampedOffset]
     inputs: dict[TopicPartition, PartitionExtent]
     changelogs: dict[TopicPartition, PartitionExtent]
     partitions: dict[str, int]
+    """The number of partitions of each topic that the task reads or writes."""
 
 
 def look_up_task(
     group: CoordinatorClient, plan: SubtopologyPlan, partition: int, *, is_active: bool
 ) -> Steps[TaskOpening]:
-    """Make one attempt. Sink topics are created if the broker does that on demand. Raises ClientError."""
+    """Look up a task's offsets and partitions, without retrying. Raises ClientError.
+
+    Missing sink topics are created if the broker creates topics on demand.
+    """
     cluster = group.cluster
-    logs = [TopicPartition(store.changelog_topic, partition) for store in plan.stores]
-    names = [place.topic for place in logs]
+    changelogs = [TopicPartition(store.changelog_topic, partition) for store in plan.stores]
+    names = [topic_partition.topic for topic_partition in changelogs]
     if is_active:
         names += [*plan.input_topics, *plan.repartition_sinks]
     yield from _learn(cluster, names, may_create=False)
@@ -69,16 +75,24 @@ def look_up_task(
             ErrorCode.UNKNOWN_TOPIC_OR_PARTITION, f"partition {partition} of {plan.input_topics[0]}"
         )
     committed = (yield from committed_offsets(group, inputs)) if inputs else {}
-    highs = yield from _offsets(cluster, inputs + logs, LATEST)
-    for place, (offset, *_) in committed.items():
-        if offset > highs[place]:  # a deposed leader says so only for a while
-            why = f"it ends at offset {highs[place]}, before the committed {offset}: see `rafka group reset-offsets`"
-            raise BrokerError(ErrorCode.OFFSET_NOT_AVAILABLE, str(place), why)
-    starts = yield from _offsets(cluster, inputs + logs, EARLIEST)
+    highs = yield from _offsets(cluster, inputs + changelogs, LATEST)
+    for topic_partition, (offset, *_) in committed.items():
+        if offset > highs[topic_partition]:  # a deposed leader says so only for a while
+            why = f"it ends at offset {highs[topic_partition]}, before the committed {offset}: see `rafka group reset-offsets`"
+            raise BrokerError(ErrorCode.OFFSET_NOT_AVAILABLE, str(topic_partition), why)
+    starts = yield from _offsets(cluster, inputs + changelogs, EARLIEST)
     ends = highs | (yield from _offsets(cluster, inputs, LATEST, READ_COMMITTED))
-    extents = {at: PartitionExtent(ids[at.topic], starts[at], ends[at]) for at in inputs + logs}
+    extents = {
+        topic_partition: PartitionExtent(
+            ids[topic_partition.topic], starts[topic_partition], ends[topic_partition]
+        )
+        for topic_partition in inputs + changelogs
+    }
     return TaskOpening(
-        committed, {at: extents[at] for at in inputs}, {at: extents[at] for at in logs}, counts
+        committed,
+        {topic_partition: extents[topic_partition] for topic_partition in inputs},
+        {topic_partition: extents[topic_partition] for topic_partition in changelogs},
+        counts,
     )
 
 
@@ -89,10 +103,13 @@ def look_up_topics(cluster: NetworkClient, names: list[str]) -> Steps[dict[Topic
     counts, ids = cluster.topology.counts(names), {name: cluster.topology.topic_id(name) for name in names}
     if forgotten := [name for name in names if name not in counts]:
         raise BrokerError(ErrorCode.UNKNOWN_TOPIC_OR_PARTITION, f"topic {forgotten[0]}")
-    places = [TopicPartition(name, at) for name in names for at in range(counts[name])]
-    starts = yield from _offsets(cluster, places, EARLIEST)
-    ends = yield from _offsets(cluster, places, LATEST, READ_COMMITTED)
-    return {at: PartitionExtent(ids[at.topic], starts[at], ends[at]) for at in places}
+    partitions = [TopicPartition(name, index) for name in names for index in range(counts[name])]
+    starts = yield from _offsets(cluster, partitions, EARLIEST)
+    ends = yield from _offsets(cluster, partitions, LATEST, READ_COMMITTED)
+    return {
+        partition: PartitionExtent(ids[partition.topic], starts[partition], ends[partition])
+        for partition in partitions
+    }
 
 
 def _learn(cluster: NetworkClient, names: Iterable[str], *, may_create: bool) -> Steps[None]:
@@ -113,7 +130,7 @@ def _learn(cluster: NetworkClient, names: Iterable[str], *, may_create: bool) ->
 def _offsets(
     cluster: NetworkClient, places: list[TopicPartition], time: int, isolation: int = 0
 ) -> Steps[dict[TopicPartition, int]]:
-    found, errors = yield from ask_leaders(cluster.topology, dict.fromkeys(places, time), isolation)
+    listed, errors = yield from ask_leaders(cluster.topology, dict.fromkeys(places, time), isolation)
     if errors:
         raise errors[0]
-    return {place: one.offset for place, one in found.items()}
+    return {partition: answer.offset for partition, answer in listed.items()}

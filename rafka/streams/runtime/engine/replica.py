@@ -1,4 +1,8 @@
-"""A task as one instance holds it: opened, restored from its changelogs and, if it is active, then running."""
+"""The life cycle of a task on one instance.
+
+A task is first opened (its offsets are looked up), and then restored from its changelogs. An active task then runs.
+A standby task keeps following the changelogs.
+"""
 
 from collections.abc import Callable, Mapping
 from typing import Literal
@@ -33,37 +37,44 @@ TaskState = Literal["opening", "restoring", "running", "standby"]
 
 @attrs.frozen
 class TaskStatus:
-    """lag: the input offsets and calls yet to be committed. restored, to_restore: changelog offsets, done and in all.
-
-    dropped: the records left out since the task was opened, by reason. trouble: why it cannot be opened yet.
-    waits_for: the slower input or tasks that it waits for.
-    """
+    """The state and progress of a task, as shown to the user."""
 
     id: str
     state: TaskState
     lag: int
+    """The input offsets and the calls of async functions that are yet to be committed."""
     restored: int
+    """The changelog offsets that have been restored."""
     to_restore: int
+    """The changelog offsets to restore in all, including those that are done."""
     dropped: dict[str, int]
+    """The number of records dropped since the task was opened, by reason."""
     trouble: str
+    """Why the task cannot be opened yet, or empty."""
     waits_for: str = ""
+    """The slower input or tasks that the task is waiting for, or empty."""
 
 
 @attrs.frozen
 class TaskEnvironment:
-    """What the tasks of an engine share. note: takes a sentence for the log."""
+    """The objects that all tasks of an engine share."""
 
     group: CoordinatorClient
     storage: StateStorage
     codecs: Codecs
     new_task: TaskFactory
     note: Callable[[str], None]
+    """Called with each message for the log."""
     settings: StreamsSettings
     global_copies: GlobalCopies
 
 
 class TaskReplica:
-    """An active or a standby task. A change of role, or any failed commit, closes it and opens another."""
+    """One instance's copy of a task, either active or standby.
+
+    A replica never changes its role or rolls back. After a new role or a failed commit, the engine closes it and
+    opens another.
+    """
 
     def __init__(
         self, plan: SubtopologyPlan, partition: int, around: TaskEnvironment, *, is_active: bool
@@ -71,7 +82,7 @@ class TaskReplica:
         self.plan, self.partition, self.is_active = plan, partition, is_active
         self.name = f"{plan.id}_{partition}"
         self.opening: Pending[TaskOpening] | None = None
-        """The look-up, until its result is taken."""
+        """The result of `look_up`, until it is passed to `open`."""
         self.restorations: list[StoreRestoration] = []
         self.inputs: list[PartitionFeed] = []
         self.task: StreamTask | None = None
@@ -79,29 +90,35 @@ class TaskReplica:
         self.stores: dict[TopicPartition, TransactionalStore] = {}
         self.committed: dict[TopicPartition, int] = {}
         self.is_touched = False
-        """Whether it has had a record or a tick since the last `seal`."""
+        """Whether the task has processed a record, a punctuation or a change of time since the last `seal`."""
         self.has_output = False
         self.sealed_calls = self.committed_calls = 0
-        """The calls that were pending at the last `seal`, and at the last commit."""
+        """How many calls of async functions were pending at the last `seal`, and at the last commit."""
         self.trouble = ""
         self._around = around
         self._sealed: dict[TopicPartition, int] = {}
+        """The input offsets at the last `seal`."""
         self._partitions: Mapping[str, int] = {}
         self.merger: InputMerger | None = None
         self._progress: dict[TopicPartition, InputProgress] = {}
-        """What was found with the offsets, and later what was sealed with them."""
+        """The progress that goes with each input offset: at first the previous owner's, then that of the last
+        `seal`.
+        """
         self._restored = 0
         self._has_no_offsets = False
         self._to_rekey: list[StorePlan] = []
+        """The stores that may still have keys in an earlier encoding. They are converted before the task runs."""
 
     @property
     def feeds(self) -> list[PartitionFeed]:
-        """What it reads now."""
-        return self.inputs if self.task is not None else [one.feed for one in self.restorations]
+        """The partitions that the task reads now: its inputs if it runs, and otherwise its changelogs."""
+        return (
+            self.inputs if self.task is not None else [restoration.feed for restoration in self.restorations]
+        )
 
     @property
     def is_dirty(self) -> bool:
-        """Whether it may have something to commit."""
+        """Whether the task may have something to commit."""
         return self.merger is not None and (self.is_touched or self.merger.offsets() != self._sealed)
 
     def lacks_an_input(self, counts: Mapping[str, int]) -> bool:
@@ -111,15 +128,17 @@ class TaskReplica:
         )
 
     def status(self) -> TaskStatus:
-        """Return how far it is."""
+        """Return the task's state and progress."""
         state: TaskState = "running" if self.task else "restoring" if self.is_active else "standby"
         return TaskStatus(
             id=self.name,
             state="opening" if self.opening else state,
             lag=self.committed_calls
             + sum(max(feed.end - self.committed[feed.place], 0) for feed in self.inputs),
-            restored=self._restored + sum(one.feed.position - one.start for one in self.restorations),
-            to_restore=self._restored + sum(one.feed.end - one.start for one in self.restorations),
+            restored=self._restored
+            + sum(restoration.feed.position - restoration.start for restoration in self.restorations),
+            to_restore=self._restored
+            + sum(restoration.feed.end - restoration.start for restoration in self.restorations),
             dropped=dict(self.task.dropped) if self.task else {},
             trouble=self.trouble,
             waits_for=self.merger.awaited if self.merger else "",
@@ -128,7 +147,7 @@ class TaskReplica:
     # ---- opening and restoring -------------------------------------------------------------------------
 
     def look_up(self) -> Steps[TaskOpening]:
-        """Return the script whose result `open` takes."""
+        """Return the script that looks up the task's offsets, with retries. Pass its result to `open`."""
 
         def attempt() -> Steps[TaskOpening]:
             try:
@@ -152,34 +171,43 @@ class TaskReplica:
                 "with `rafka group reset-offsets`, or start anew with `rafka streams reset`"
             )
         self._check_inputs(found)
-        for place in sorted(found.inputs, key=lambda place: place.topic not in self.plan.table_topics):
-            topic_id, start, end = found.inputs[place]
-            offset = found.committed[place].offset if place in found.committed else start
-            self.committed[place] = self._sealed[place] = offset
-            if place in found.committed and offset >= start:
-                self._progress[place] = found.committed[place].progress
+        # Tables come first, because the order of the inputs breaks ties between records of equal time.
+        for partition in sorted(
+            found.inputs, key=lambda partition: partition.topic not in self.plan.table_topics
+        ):
+            topic_id, start, end = found.inputs[partition]
+            offset = found.committed[partition].offset if partition in found.committed else start
+            self.committed[partition] = self._sealed[partition] = offset
+            if partition in found.committed and offset >= start:
+                self._progress[partition] = found.committed[partition].progress
             if offset < start:
                 self._around.note(
-                    f"{place}: offsets {offset} to {start - 1} were deleted before they were read"
+                    f"{partition}: offsets {offset} to {start - 1} were deleted before they were read"
                 )
-            self.inputs.append(PartitionFeed(place, topic_id, max(offset, start), end, self._around.codecs))
+            self.inputs.append(
+                PartitionFeed(partition, topic_id, max(offset, start), end, self._around.codecs)
+            )
 
     def _check_inputs(self, found: TaskOpening) -> None:
-        """Refuse to go on with the state of a source topic that is gone, or to read an input a second time."""
-        named = {topic: one for stamped in found.committed.values() for topic, one in stamped.inputs.items()}
-        for place, extent in found.inputs.items():
-            own = found.committed.get(place)
-            before = (named if own is None else own.inputs).get(place.topic)
-            if before == brief_id(extent.topic_id) and own is None:
-                lost = f"its offset of {place} is gone, so it would count that input twice"
+        """Raise StateUnusable if the state comes from a deleted source topic, or an input would be read a second
+        time.
+        """
+        committed_topic_ids = {
+            topic: restoration
+            for stamped in found.committed.values()
+            for topic, restoration in stamped.inputs.items()
+        }
+        for partition, extent in found.inputs.items():
+            committed = found.committed.get(partition)
+            before = (committed_topic_ids if committed is None else committed.inputs).get(partition.topic)
+            if before == brief_id(extent.topic_id) and committed is None:
+                lost = f"its offset of {partition} is gone, so it would count that input twice"
             elif (
                 before not in (None, brief_id(extent.topic_id))
-                and place.topic in self.plan.source_topics
+                and partition.topic in self.plan.source_topics
                 and self.plan.stores
             ):
-                lost = (
-                    f"topic {place.topic} was deleted and created again, and its state is that of the old one"
-                )
+                lost = f"topic {partition.topic} was deleted and created again, and its state is that of the old one"
             else:
                 continue
             raise StateUnusable(
@@ -188,27 +216,40 @@ class TaskReplica:
             )
 
     def _open_store(self, store: StorePlan, found: TaskOpening, wall_ms: int) -> None:
-        place, storage = TopicPartition(store.changelog_topic, self.partition), self._around.storage
-        topic_id, position, end = found.changelogs[place]
-        stamps = [one.stamps[store.name] for one in found.committed.values() if store.name in one.stamps]
+        """Begin to restore a store: from its local copy if that is usable, and otherwise from the start of its
+        changelog.
+        """
+        changelog, storage = TopicPartition(store.changelog_topic, self.partition), self._around.storage
+        topic_id, position, end = found.changelogs[changelog]
+        stamps = [
+            restoration.stamps[store.name]
+            for restoration in found.committed.values()
+            if store.name in restoration.stamps
+        ]
         for stamp in stamps:
             _check_stamp(stamp, store, topic_id)
         if found.committed and not (stamps and all(stamp.key_form for stamp in stamps)):
             self._to_rekey.append(store)
         goal = max((stamp.changelog_end for stamp in stamps), default=end)
         extent = PartitionExtent(topic_id, position, max(end, goal))
-        checkpoint = storage.checkpoints.get(place)
+        checkpoint = storage.checkpoints.get(changelog)
         if checkpoint is not None and is_usable(checkpoint, extent, wall_ms):
             position = checkpoint.offset
         elif checkpoint is not None:
-            self._around.note(f"task {self.name}: the local copy of {place} is stale, and is built again")
-            storage.drop(place)
-        feed = PartitionFeed(place, topic_id, position, extent.end, self._around.codecs)
+            self._around.note(f"task {self.name}: the local copy of {changelog} is stale, and is built again")
+            storage.drop(changelog)
+        feed = PartitionFeed(changelog, topic_id, position, extent.end, self._around.codecs)
         self.restorations.append(StoreRestoration(storage, feed, goal, wall_ms))
 
     def _has_state(self) -> bool:
-        storage, places = self._around.storage, (one.feed.place for one in self.restorations)
-        return any(place in storage.checkpoints and storage.range(place, b"", b"\xff", 1) for place in places)
+        storage, changelogs = (
+            self._around.storage,
+            (restoration.feed.place for restoration in self.restorations),
+        )
+        return any(
+            changelog in storage.checkpoints and storage.range(changelog, b"", b"\xff", 1)
+            for changelog in changelogs
+        )
 
     def run_if_restored(self) -> None:
         """Start an active task whose stores are complete."""
@@ -217,23 +258,25 @@ class TaskReplica:
             or self.opening
             or not self.is_active
             or not self._around.global_copies.is_loaded
-            or not all(one.is_complete for one in self.restorations)
+            or not all(restoration.is_complete for restoration in self.restorations)
         ):
             return
-        for one in self.restorations:
-            one.write()
+        for restoration in self.restorations:
+            restoration.write()
         if self._has_no_offsets and self._has_state():
             self.restorations[0].feed.break_reason = "the offsets must be looked up again, after the state"
             return
-        self._restored = sum(one.feed.position - one.start for one in self.restorations)
+        self._restored = sum(
+            restoration.feed.position - restoration.start for restoration in self.restorations
+        )
         self.stores = {
-            one.feed.place: TransactionalStore(self._around.storage, one.feed.place)
-            for one in self.restorations
+            restoration.feed.place: TransactionalStore(self._around.storage, restoration.feed.place)
+            for restoration in self.restorations
         }
         self.restorations = []
         named = {
-            one.name: self.stores[TopicPartition(one.changelog_topic, self.partition)]
-            for one in self.plan.stores
+            store.name: self.stores[TopicPartition(store.changelog_topic, self.partition)]
+            for store in self.plan.stores
         }
         for store in self._to_rekey:
             self.is_touched |= rekey(named[store.name], store.layout, store.merge) > 0
@@ -270,20 +313,29 @@ class TaskReplica:
         return output
 
     def take_marks(self, now: Now) -> dict[tuple[str, int], list[OutputRow]]:
-        """Return the marks that end its part of a transaction."""
+        """Return the marks (watermark records) that end the task's share of a transaction, for every output
+        partition.
+        """
         assert self.merger is not None
         self.merger.observe(now)
         rows = {topic: mark.row(self.partition) for topic, mark in self.merger.marks().items()}
         self.has_output |= bool(rows)
-        return {(topic, at): [row] for topic, row in rows.items() for at in range(self._partitions[topic])}
+        return {
+            (topic, partition): [row]
+            for topic, row in rows.items()
+            for partition in range(self._partitions[topic])
+        }
 
     def seal(self) -> tuple[dict[TopicPartition, int], dict[TopicPartition, Changes]]:
-        """End its part of a transaction: return the input offsets and the stores' changes, or nothing if idle."""
+        """End the task's share of a transaction, and return its input offsets and the changes to its stores.
+
+        Both are empty if the task has nothing to commit.
+        """
         assert self.task is not None
         assert self.merger is not None
         self.task.flush()
         self.sealed_calls = self.task.pending_calls
-        changes = {place: some for place, store in self.stores.items() if (some := store.seal())}
+        changes = {changelog: some for changelog, store in self.stores.items() if (some := store.seal())}
         offsets, progress = self.merger.offsets(), self.merger.progress()
         has_moved = any(
             one.ahead != self._progress.get(at, one).ahead for at, one in progress.items() if one.ahead
@@ -294,17 +346,22 @@ class TaskReplica:
         return {} if is_idle else offsets, changes
 
     def metadata(self, ends: Mapping[TopicPartition, int]) -> dict[TopicPartition, str]:
-        """Return the texts for the offsets of the sealed transaction whose changelog records end there."""
+        """Return the metadata to commit with each input offset, given where the transaction's changelog records
+        end.
+        """
         stamps = {}
         for store in self.plan.stores:
-            place = TopicPartition(store.changelog_topic, self.partition)
-            checkpoint = self._around.storage.checkpoints[place]
-            stamps[store.name] = stamp_of(store, checkpoint.topic_id, ends.get(place, checkpoint.offset))
+            changelog = TopicPartition(store.changelog_topic, self.partition)
+            checkpoint = self._around.storage.checkpoints[changelog]
+            stamps[store.name] = stamp_of(store, checkpoint.topic_id, ends.get(changelog, checkpoint.offset))
         inputs = {feed.place.topic: brief_id(feed.topic_id) for feed in self.inputs}
-        return {place: metadata_of(stamps, inputs, progress) for place, progress in self._progress.items()}
+        return {
+            partition: metadata_of(stamps, inputs, progress) for partition, progress in self._progress.items()
+        }
 
 
 def _check_stamp(stamp: StoreStamp, store: StorePlan, topic_id: Uuid) -> None:
+    """Raise if the committed offsets belong to a store with another meaning, or to a changelog that was deleted."""
     if not stamp.describes(store):
         raise TopologyChanged(
             f"the store {store.name} holds '{stamp.meaning}', and would be read as '{store.meaning}': "

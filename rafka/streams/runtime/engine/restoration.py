@@ -12,7 +12,11 @@ _ALL: Final = 1 << 31
 
 
 def is_usable(checkpoint: ChangelogCheckpoint, log: PartitionExtent, wall_ms: int) -> bool:
-    """Return whether a local copy can be continued from a changelog."""
+    """Return whether restoration can continue from a local copy.
+
+    The copy must be of the same topic and within the log's offsets. Unless it lacks at most a transaction marker,
+    it must also be so recent that no tombstone which it has missed can have been compacted away.
+    """
     lacks_only_marker = log.end - checkpoint.offset <= 1
     is_recent = lacks_only_marker or wall_ms - checkpoint.wall_ms < TOMBSTONE_MS
     return checkpoint.topic_id == log.topic_id and log.start <= checkpoint.offset <= log.end and is_recent
@@ -23,7 +27,11 @@ def _logged_entries(rows: Sequence[RecordRow]) -> dict[bytes, bytes | None]:
 
 
 class StoreRestoration:
-    """Gathers a feed's records and writes them in large steps. goal: the offset at which the store is complete."""
+    """Restores one store partition: gathers the records of a changelog feed in memory, and writes them in large
+    batches.
+
+    The store is complete once the feed has reached the offset `goal`.
+    """
 
     def __init__(
         self,
@@ -65,14 +73,18 @@ class StoreRestoration:
         return count
 
     def write(self) -> None:
-        """Write what was read, with the offset that it reaches. It is as old as the broker's last answer."""
+        """Write the gathered records, with a checkpoint at the feed's position.
+
+        The checkpoint gets the time of the last fetch, but keeps its old time while the copy is behind the
+        changelog's end.
+        """
         feed, wall_ms = self.feed, self.feed.heard_ms
         if feed.is_diverged:
             self._storage.drop(feed.place)
             return
-        before = self._storage.checkpoints.get(feed.place)
-        if before is not None and feed.position < feed.end:
-            wall_ms = before.wall_ms
+        previous = self._storage.checkpoints.get(feed.place)
+        if previous is not None and feed.position < feed.end:
+            wall_ms = previous.wall_ms
         checkpoint = ChangelogCheckpoint(feed.topic_id, feed.position, wall_ms)
         self._storage.write([StateUpdate(feed.place, self._changes, checkpoint)])
         self._changes, self.size_bytes = {}, 0

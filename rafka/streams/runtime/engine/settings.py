@@ -10,15 +10,15 @@ from rafka.core.errors import ConfigError
 
 @attrs.frozen
 class StreamsSettings:
-    """Times in ms. Raises ConfigError."""
+    """The settings of a stream processor. An invalid value raises ConfigError."""
 
     commit_interval_ms: int = 100
     """The least time between two transactions, and the resolution of wall-clock punctuations."""
     transaction_timeout_ms: int = 10_000
     transaction_bytes: int = 16 << 20
-    """The output and changed state at which a transaction commits early."""
+    """The size of output and changed state at which a transaction commits early."""
     buffer_bytes: int = 32 << 20
-    """The fetched records that wait, over all partitions."""
+    """The memory for fetched records that wait to be processed, over all partitions."""
     restore_bytes: int = 64 << 20
     """The memory in which changelog records are gathered and sorted before they are written."""
     batch_bytes: int = 1_000_000
@@ -26,31 +26,31 @@ class StreamsSettings:
     compression_type: str = "none"
     fetch_wait_ms: int = 250
     turn_records: int = 4096
-    """The most records between two looks at the network."""
+    """The most records to process before the engine attends to the network again."""
     replication_factor: int = 0
-    """That of internal topics; 0 for the broker's default."""
+    """The replication factor of internal topics; 0 for the broker's default."""
     purge_interval_ms: int = 30_000
     """How often the processed records of repartition topics are deleted."""
     state_cleanup_ms: int = 600_000
     """How long the state of a task that has moved away stays on the disk."""
     transaction_version_max: int = 2
     idle_ms: int = 1_000
-    """How long a record waits for an input that has nothing to read, and might yet bring an earlier one."""
+    """How long a record waits for an empty input that might still deliver an earlier record."""
     quiet_ms: int = 60_000
-    """How long a step gets no record before its time goes on with the clock; 0 for never."""
+    """After an operator has had no record for this long, its event time advances with the clock. 0 for never."""
     ahead_records: int = 50_000
-    """How many records a task may repartition beyond the time of the slowest task beside it."""
+    """How many records a task may repartition ahead of the event time of the slowest task in its subtopology."""
 
     @property
     def beat_ms(self) -> int:
-        """The longest time between two marks of a task."""
+        """The longest time between two marks (watermark records) of a task."""
         return max(min(self.idle_ms // 2, 1_000), self.commit_interval_ms)
 
     def __attrs_post_init__(self) -> None:
-        for name, given in attrs.asdict(self).items():
+        for name, value in attrs.asdict(self).items():
             least = 0 if name in ("replication_factor", "idle_ms", "quiet_ms") else 1
-            if name != "compression_type" and (type(given) is not int or not least <= given < 1 << 31):
-                raise ConfigError(name, str(given), "invalid value", f"a whole number, {least} or more")
+            if name != "compression_type" and (type(value) is not int or not least <= value < 1 << 31):
+                raise ConfigError(name, str(value), "invalid value", f"a whole number, {least} or more")
         if self.compression_type not in CODECS:
             raise ConfigError("compression_type", self.compression_type, "no such codec", ", ".join(CODECS))
 

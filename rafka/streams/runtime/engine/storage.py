@@ -1,4 +1,4 @@
-"""What the engine needs of a disk, and the layer that keeps uncommitted changes away from it."""
+"""The interface to local state on disk, and the layer that keeps uncommitted changes in memory above it."""
 
 from bisect import bisect_left, insort
 from collections.abc import Mapping, Sequence
@@ -13,15 +13,17 @@ ENTRY_BYTES: Final = 120
 """The memory that Python needs for an entry of a dict of bytes, beyond their lengths."""
 _FEW: Final = 32
 RECENT_KEYS: Final = 32_768
-"""The longest list into which keys are inserted one by one, since that moves all behind them."""
+"""The maximum length of the list into which new keys are inserted one by one. Each insert moves the keys after it."""
 
 
 class ChangelogCheckpoint(NamedTuple):
-    """A local copy holds its changelog up to `offset`. wall_ms: when that was last true of the changelog's end."""
+    """How far the local copy of a changelog partition has come."""
 
     topic_id: Uuid
     offset: int
+    """The copy contains all records before this offset."""
     wall_ms: int
+    """The wall-clock time at which the copy was last level with the end of the changelog."""
 
 
 class StateUpdate(NamedTuple):
@@ -40,7 +42,7 @@ class StateStorage(Protocol):
 
     @property
     def checkpoints(self) -> Mapping[TopicPartition, ChangelogCheckpoint]:
-        """The copies that exist."""
+        """The checkpoint of each copy that exists."""
 
     def get(self, changelog: TopicPartition, key: bytes) -> bytes | None: ...
 
@@ -57,25 +59,36 @@ class StateStorage(Protocol):
 
 
 class TransactionalStore:
-    """A task's ByteStore: the committed copy, under the changes of the open and of the committing transaction."""
+    """The `ByteStore` of a running task.
+
+    Reads see three layers: the changes of the open transaction, those of the transaction that is being committed
+    ("sealed"), and the committed copy on disk. Writes go to the first.
+    """
 
     def __init__(self, storage: StateStorage, changelog: TopicPartition) -> None:
         self.size_bytes = 0
-        """An estimate of the open transaction's changes."""
+        """An estimate of the memory that the open transaction's changes use."""
         self._storage = storage
         self._changelog = changelog
         self._open: dict[bytes, bytes | None] = {}
         self._uncommitted: dict[bytes, bytes | None] = {}
+        """The sealed and the open changes together."""
         self._order: list[bytes] = []
         self._recent: list[bytes] = []
         self._unordered: list[bytes] = []
-        """With `_order` and `_recent`, the keys of `_uncommitted`. They are sorted only when a range is read."""
+        """Each key of `_uncommitted` is in one of three lists, so that sorting is put off until a range is read.
+
+        New keys go to `_unordered`. A range read moves them to `_recent`, which is sorted and short, and merges
+        that into `_order` when it grows too long.
+        """
         self._vacant = b"", b""
-        """A range without entries. Expiry would otherwise step over the same deleted ones for every record."""
+        """A range of keys known to have no entries. Without it, expiry would scan the same tombstones for every
+        record.
+        """
 
     @property
     def is_committed(self) -> bool:
-        """Whether the storage has all its changes."""
+        """Whether all changes have reached the storage."""
         return not self._uncommitted
 
     def get(self, key: bytes) -> bytes | None:
@@ -86,8 +99,10 @@ class TransactionalStore:
     def put(self, key: bytes, value: bytes | None) -> None:
         if key not in self._uncommitted:
             self._unordered.append(key)
-        before = self._open.get(key)
-        self.size_bytes += len(value or b"") + (ENTRY_BYTES + len(key) if before is None else -len(before))
+        old_value = self._open.get(key)
+        self.size_bytes += len(value or b"") + (
+            ENTRY_BYTES + len(key) if old_value is None else -len(old_value)
+        )
         self._open[key] = self._uncommitted[key] = value
         if value is not None and self._vacant[0] <= key < self._vacant[1]:
             self._vacant = self._vacant[0], key
@@ -99,20 +114,22 @@ class TransactionalStore:
         first, skipped = start, 0
         if self._vacant[0] <= start < self._vacant[1]:
             first, start, skipped = self._vacant[0], self._vacant[1], _FEW
-        found: list[tuple[bytes, bytes]] = []
-        while start < end and len(found) < limit:
+        entries: list[tuple[bytes, bytes]] = []
+        while start < end and len(entries) < limit:
             page, start = self._page(start, end, limit + skipped)
             live = [(key, value) for key, value in page if value is not None]
             skipped += len(page) - len(live)
-            found += live
+            entries += live
         if skipped >= _FEW and limit:
-            self._vacant = first, found[0][0] if found else start
-        return found[:limit]
+            self._vacant = first, entries[0][0] if entries else start
+        return entries[:limit]
 
     def _page(
         self, start: bytes, end: bytes, limit: int
     ) -> tuple[Sequence[tuple[bytes, bytes | None]], bytes]:
-        """Return all entries and deletions from `start` up to some key, and that key."""
+        """Return about `limit` entries from `start` on, including uncommitted deletions, and the key to continue
+        from.
+        """
         following = self._changed_from(start, limit + 1)
         if len(following) > limit:
             end = min(end, following[limit])

@@ -1,8 +1,11 @@
-"""The engine's transactions: output, changelogs and input offsets are committed together, one transaction at a time.
+"""The engine's transactions: output, changelogs and input offsets are committed together, one transaction at a
+time.
 
-Nothing is sent before a transaction is complete, so it is open at the broker for a few round trips only. A batch
-is repeated until it is answered. Whatever else goes wrong has one remedy: a new epoch, which settles the transaction
-one way or the other and fences its delayed requests. The engine then reads from the broker which way it went.
+Nothing is sent before a transaction is complete, so it is open at the broker for only a few round trips. A batch is
+retried until it is answered. Every other failure has one remedy: a new producer epoch, which makes the broker
+either commit or abort the transaction, and fences its delayed requests. The engine then reads the committed offsets
+to learn which happened.
+
 Sources: KIP-98, KIP-447, KIP-890.
 """
 
@@ -60,8 +63,9 @@ ROUND_BYTES: Final = 8 << 20
 REFUSALS: Final = (*TOO_LARGE, ErrorCode.INVALID_TIMESTAMP, ErrorCode.INVALID_RECORD)
 """The errors for which single records of a batch may be to blame."""
 ANY_TIME: Final = {f"message.timestamp.{side}.max.ms": str((1 << 63) - 1) for side in ("before", "after")}
+"""The topic configs that allow any timestamp. Repartition topics need them, since their records carry event times."""
 WIDENINGS: Final = 8
-"""How often a record is tried again after its repartition topic was told to take any time."""
+"""How often the engine sets `ANY_TIME` on a repartition topic and retries, before the record counts as refused."""
 
 LogEnds = dict[TopicPartition, int]
 """The offset after a transaction's last record, in each partition that it writes."""
@@ -69,7 +73,7 @@ _Outputs = dict[TopicPartition, BatchEncoder]
 
 
 class RecordRefused(BrokerError):
-    """The broker does not take one record."""
+    """The broker has refused one particular record. `flaw` says which property of the record is to blame."""
 
     topic: str
     row: OutputRow
@@ -84,7 +88,7 @@ def is_recoverable(error: ClientError) -> bool:
 
 
 class TransactionWriter:
-    """Gathers the records of the open transaction, and has the scripts that commit it. size_bytes: their size."""
+    """Buffers the records of the open transaction, and provides the scripts that commit it or get a new epoch."""
 
     def __init__(
         self,
@@ -96,6 +100,7 @@ class TransactionWriter:
         repartition_topics: Collection[str] = (),
     ) -> None:
         self.size_bytes = 0
+        """The size of the buffered records."""
         self._cluster = cluster
         self._group = group
         self._coordinator = CoordinatorClient(cluster, transactional_id, key_type=TRANSACTION_KEY)
@@ -105,19 +110,19 @@ class TransactionWriter:
         self._writer = BatchWriter(self._requests, CODECS[settings.compression_type], codecs)
         self._batch_bytes = settings.batch_bytes
         self._limits: dict[str, int] = {}
-        """The batch sizes of topics that have refused `batch_bytes`."""
+        """Smaller batch sizes for the topics that have refused a batch of `batch_bytes`."""
         self._is_compressing = settings.compression_type != "none"
         self._widenings = dict.fromkeys(repartition_topics, WIDENINGS)
         self._open: _Outputs = {}
         self._has_doubts = False
-        """Whether a request of this epoch may still be on its way."""
+        """Whether a request of this epoch has failed in a way that may yet let it reach the broker."""
 
     def add(self, topic: str, partition: int, rows: Sequence[OutputRow]) -> None:
         """Add records to the open transaction."""
-        place = TopicPartition(topic, partition)
-        if place not in self._open:
-            self._open[place] = BatchEncoder(self._limits.get(topic, self._batch_bytes))
-        self.size_bytes += self._open[place].add(rows)
+        topic_partition = TopicPartition(topic, partition)
+        if topic_partition not in self._open:
+            self._open[topic_partition] = BatchEncoder(self._limits.get(topic, self._batch_bytes))
+        self.size_bytes += self._open[topic_partition].add(rows)
 
     def restart(self) -> Steps[LogEnds]:
         """Discard the open transaction, and return the script that gets a new epoch."""
@@ -125,7 +130,11 @@ class TransactionWriter:
         return self._renewing()
 
     def commit(self, consumed: Callable[[LogEnds], ConsumedOffsets]) -> Steps[LogEnds]:
-        """Begin the next transaction, and return the script that commits this one. consumed: gives its offsets."""
+        """Begin the next transaction, and return the script that commits the current one.
+
+        `consumed` is called once the records are written, with their end offsets, and returns the input offsets to
+        commit.
+        """
         outputs, self._open, self.size_bytes = self._open, {}, 0
         return self._committing(outputs, consumed)
 
@@ -163,6 +172,7 @@ class TransactionWriter:
     def _ask(
         self, request: Callable[[int], Steps[None]], group: CoordinatorClient | None = None
     ) -> Steps[None]:
+        """Send a request with retries, to the transaction coordinator or else to the coordinator of `group`."""
         target = group or self._coordinator
 
         def attempt() -> Steps[None]:
@@ -171,6 +181,7 @@ class TransactionWriter:
         return target.persist(partial(self._noting_doubts, attempt))
 
     def _noting_doubts(self, attempt: Callable[[], Steps[None]]) -> Steps[None]:
+        """Run one attempt. If it fails and may still take effect, set `_has_doubts` and refresh the metadata."""
         try:
             yield from attempt()
         except ClientError as error:
@@ -181,38 +192,43 @@ class TransactionWriter:
             raise
 
     def _produce(self, outputs: _Outputs, ends: LogEnds) -> Steps[None]:
-        """Send the first batch of each partition, and remove or split it. Raises the gravest error."""
+        """Send the first batch of each partition. An accepted batch is removed, and a refused one is split in two.
+
+        Splitting goes on until the refused record is alone. If several partitions fail, the least recoverable error
+        is raised.
+        """
         batches, size, cluster = {}, 0, self._cluster
-        for place, encoder in outputs.items():
+        for topic_partition, encoder in outputs.items():
             if encoder.batches and size < ROUND_BYTES:
-                batches[place] = self._writer.build(place, encoder.batches[0], 0)
-                size += len(batches[place])
+                batches[topic_partition] = self._writer.build(topic_partition, encoder.batches[0], 0)
+                size += len(batches[topic_partition])
         outcomes = yield from self._writer.send(
             cluster.topology, batches, cluster.settings.request_timeout_ms
         )
         errors: list[ClientError] = []
-        for place, outcome in outcomes.items():
-            encoder = outputs[place]
+        for topic_partition, outcome in outcomes.items():
+            encoder = outputs[topic_partition]
             if isinstance(outcome, int):
-                ends[place] = outcome + encoder.batches.popleft().count
+                ends[topic_partition] = outcome + encoder.batches.popleft().count
             elif not isinstance(outcome, BrokerError) or outcome.code not in REFUSALS:
                 errors.append(outcome)
-            elif outcome.code == ErrorCode.INVALID_TIMESTAMP and self._widenings.get(place.topic):
-                yield from self._widen(place.topic)
-                errors.append(Unanswered(f"{place} does not take any time yet"))
+            elif outcome.code == ErrorCode.INVALID_TIMESTAMP and self._widenings.get(topic_partition.topic):
+                yield from self._widen(topic_partition.topic)
+                errors.append(Unanswered(f"{topic_partition} does not take any time yet"))
             elif encoder.batches[0].count > 1:
                 encoder.halve()
                 if outcome.code in TOO_LARGE:
-                    self._limits[place.topic] = encoder.limit
+                    self._limits[topic_partition.topic] = encoder.limit
             else:
-                errors.append(self._refusal(place, encoder, outcome))
+                errors.append(self._refusal(topic_partition, encoder, outcome))
         if errors:
             raise min(errors, key=lambda error: (is_recoverable(error), is_retriable(error)))
 
     def _widen(self, topic: str) -> Steps[None]:
-        """Ask that a repartition topic take any time. If that is denied, the record is refused in the end.
+        """Set `ANY_TIME` on a repartition topic. If that is denied, the record is refused in the end.
 
-        The topic is not created so: its configs are part of the group's topology, which must stay the same.
+        The topic is not created with these configs, because its configs are part of the group's topology, which
+        must stay the same.
         """
         self._widenings[topic] -= 1
         configs = [AlterableConfig(name=name, value=text) for name, text in ANY_TIME.items()]
@@ -220,7 +236,7 @@ class TransactionWriter:
         yield from call(IncrementalAlterConfigsRequest(resources=[resource]), IncrementalAlterConfigsResponse)
 
     def _refusal(self, place: TopicPartition, encoder: BatchEncoder, error: BrokerError) -> RecordRefused:
-        """Return the error of a batch of one record."""
+        """Return the error for a refused batch that holds a single record."""
         batch, why = encoder.batches[0], error.message
         row = rows_of(build_batch(batch, timestamp=0))[0][:4]
         flaw: RefusedFor = "content"
