@@ -201,7 +201,8 @@ class StreamTask:
         self, guard: TaskGuard, step: Callable[[], object], origin: StreamOrigin | None
     ) -> Exception | None:
         """Run `step` completely, or undo it and return its error. Errors that cannot be undone this way are raised."""
-        times, self._origin = self.times(), origin
+        times = self.times()
+        self._origin = origin
         try:
             guard.run(step, self.flush, origin)
         except (UnreadableRecord, RegistryUnavailable, TimeFailed):

@@ -39,12 +39,24 @@ class StepClock:
     """
 
     def __init__(self, run: Callable[[Callable[[int], None], int], None]) -> None:
-        self.time = self.high = self.hold = NO_TIME
+        self.time = NO_TIME
+        """The step's watermark. It never goes back."""
+        self.high = NO_TIME
+        """The highest event time that the step has seen."""
+        self.hold = NO_TIME
+        """The step's own hold, which `release` raises."""
         self.on_advance: Callable[[int], None] | None = None
         """Called with each new `time`, before the step gets the record that brought it."""
-        self.due, self.reach, self.needs_keys = 0, FOR_EVER, False
-        self.silence = self.drift = 0
-        """For how long no record has come, and how far that has carried the time beyond `high`."""
+        self.due = 0
+        """`on_advance` is not called for times before this one."""
+        self.reach = FOR_EVER
+        """How far beyond `high` the time must advance for all of the step's windows to close."""
+        self.needs_keys = False
+        """Whether the step ignores records without a key, so that they must not advance its time."""
+        self.silence = 0
+        """For how many milliseconds no record has come."""
+        self.drift = 0
+        """How far that silence has carried the time beyond `high`. It is at most `reach`."""
         self.origins: list[StepClock] = []
         """The clocks of the nearest upstream steps that hold results back."""
         self.inputs: list[InputHold] = []
@@ -93,7 +105,8 @@ class StepClock:
         Once the silence has lasted `quiet_ms`, event time advances as fast as the wall clock.
         """
         if self.high != NO_TIME:
-            self.silence = (quiet_ms + self.drift if self.drift else self.silence or -early_ms) + span
+            silence_so_far = quiet_ms + self.drift if self.drift else (self.silence or -early_ms)
+            self.silence = silence_so_far + span
             self.drift = min(max(self.silence - quiet_ms, 0), self.reach)
         self.refresh()
 

@@ -76,7 +76,9 @@ class TaskClocks:
                 continue
             clock = self.steps[operation] = StepClock(self._run)
             if is_writer:
-                self._writers[plan.topics[operation]], clock.reach, clock.due = clock, 0, FOR_EVER
+                self._writers[plan.topics[operation]] = clock
+                clock.reach = 0  # silence does not advance a watermark
+                clock.due = FOR_EVER
             topics = topics_above(operation, plan)
             has_lanes = len(topics) > 1 and bool(topics & order.feedback)
             for source, is_direct in dict.fromkeys(time_sources(operation)):
@@ -95,8 +97,10 @@ class TaskClocks:
         blames none.
         """
         context = self._context
-        headers, row, context.headers, context.row = context.headers, context.row, (), None
-        was_set_off, context.is_set_off = context.is_set_off, True
+        headers, row, was_set_off = context.headers, context.row, context.is_set_off
+        context.headers = ()
+        context.row = None
+        context.is_set_off = True
         try:
             advance(time)
         except (RegistryUnavailable, ProcessingFailed, StoreFailed):
@@ -132,8 +136,8 @@ class TaskClocks:
         for clock in self.steps.values():
             clock.refresh()
 
-    def _name(self, one: Operation) -> str:
-        return (">" if one.is_repartition else "") + self._plan.operations[one]
+    def _name(self, operation: Operation) -> str:
+        return (">" if operation.is_repartition else "") + self._plan.operations[operation]
 
     def times(self) -> StepTimes:
         """Return the times that the task's next owner needs to resume."""

@@ -59,8 +59,10 @@ def time_sources(one: Operation, *, is_direct: bool = True) -> Iterator[tuple[Op
             yield from time_sources(step, is_direct=passes and step.kind not in _FILTERS)
 
 
-def _needs_order(one: Operation) -> bool:
-    return one.timing != "any" if one.timing else bool(one.store) or one.kind == "join"
+def _needs_order(operation: Operation) -> bool:
+    return (
+        operation.timing != "any" if operation.timing else bool(operation.store) or operation.kind == "join"
+    )
 
 
 def _is_feedback(topic: str, parts: Sequence[SubtopologyPlan]) -> bool:

@@ -84,25 +84,27 @@ class TaskAlignment:
             self._asking = self._scripts.run(steps, now, "asking how far other tasks are", limit_ms)
             self._asked, self._asked_at = wanted, now_ms
 
-    def _places(self, part: SubtopologyPlan, tasks: Sequence[TaskId]) -> dict[TopicPartition, TaskId]:
+    def _places(self, subtopology: SubtopologyPlan, tasks: Sequence[TaskId]) -> dict[TopicPartition, TaskId]:
         """Return an input partition for each task. The input with most partitions is used, as it has one for every
         task.
         """
-        counts = self._group.cluster.topology.counts(part.input_topics)
+        counts = self._group.cluster.topology.counts(subtopology.input_topics)
         widest = max(counts, key=counts.__getitem__, default=None)
         return {TopicPartition(widest, task[1]): task for task in tasks} if widest else {}
 
-    def _pace(self, task: TaskId, at: int) -> TaskPace:
+    def _pace(self, task: TaskId, now_ms: int) -> TaskPace:
         """Return the last known pace of a task on another instance."""
         pace, heard_at = self._paces.get(task, (_UNKNOWN, NEVER))
-        is_fresh = at - heard_at <= _MISSED_BEATS * (self._settings.beat_ms + self._settings.fetch_wait_ms)
+        is_fresh = now_ms - heard_at <= _MISSED_BEATS * (
+            self._settings.beat_ms + self._settings.fetch_wait_ms
+        )
         return pace if is_fresh else pace._replace(is_idle=False)
 
-    def _take_answer(self, at: int) -> None:
+    def _take_answer(self, now_ms: int) -> None:
         if self._asking is None or not self._asking.is_done:
             return
         asking, self._asking = self._asking, None
         for partition, committed in asking.result().items() if asking.error is None else ():
             task, pace = self._asked[partition], committed.progress.pace
             if pace is not None and pace != self._paces.get(task, (None,))[0]:
-                self._paces[task] = pace, at
+                self._paces[task] = pace, now_ms

@@ -50,9 +50,20 @@ class InputChannel:
     def __init__(
         self, feed: PartitionFeed, rank: tuple[int, int], *, is_awaited: bool, is_held: bool
     ) -> None:
-        self.feed, self.rank, self.is_awaited, self.is_held = feed, rank, is_awaited, is_held
+        self.feed = feed
+        self.rank = rank
+        """Breaks ties between equal times: the index of the input, and the number of the upstream task."""
+        self.is_awaited = is_awaited
+        """Whether other channels wait for this one while it is empty."""
+        self.is_held = is_held
+        """Whether records may come later than their event times, as the results of an upstream window do."""
         self.runs: deque[ChannelRun] = deque()
-        self.position = self.last_time = self.watermark = NO_TIME
+        self.position = NO_TIME
+        """The event time of the last record or mark that was taken from the queue."""
+        self.last_time = NO_TIME
+        """The event time of the last record or mark that was added to the queue."""
+        self.watermark = NO_TIME
+        """The highest watermark in the marks that were taken."""
         self.hold = NO_TIME if is_held else None
         """The oldest event time that may still come, or None if records come in order. See `TimeHeld`."""
         self.floor = NO_TIME
@@ -149,8 +160,10 @@ class FeedChannels:
         untagged = InputChannel(
             feed, (rank, UNTAGGED), is_awaited=is_awaited and not is_marked, is_held=False
         )
-        self.channels, untagged.stands_for_writers = [untagged], is_marked or None
-        self._add_writers(max(len(done) - 1, is_marked))
+        untagged.stands_for_writers = True if is_marked else None
+        self.channels = [untagged]
+        least_writers = 1 if is_marked else 0
+        self._add_writers(max(len(done) - 1, least_writers))
         for channel, ahead in zip(self.channels, done, strict=False):
             channel.resumes_at = feed.position + ahead
         self._resumes_at = feed.position + max(done, default=0)
@@ -207,8 +220,9 @@ class FeedChannels:
         for task, rows in gathered.items():
             self._add_writers(task + 1)
             channel = self.channels[task + 1]
-            if new := rows if rows[0][OFFSET] >= self._resumes_at else _from(channel.resumes_at, rows):
-                self._append(channel, new, arrival, wall_ms)
+            unprocessed = rows if rows[0][OFFSET] >= self._resumes_at else _from(channel.resumes_at, rows)
+            if unprocessed:
+                self._append(channel, unprocessed, arrival, wall_ms)
         gathered.clear()
 
     def _append(self, channel: InputChannel, rows: list[RecordRow], arrival: Arrival, wall_ms: int) -> None:
@@ -232,9 +246,11 @@ class FeedChannels:
     def _append_mark(self, task: int, row: RecordRow, arrival: Arrival, wall_ms: int) -> None:
         mark = mark_in(row[1])
         self._add_writers(max(mark.tasks, task + 1))
-        channel, self.channels[0].stands_for_writers = self.channels[task + 1], False
+        channel = self.channels[task + 1]
+        self.channels[0].stands_for_writers = False
         time = max(mark.position, plausible(mark.time, mark.position, wall_ms))
-        channel.last_time, self._top = time, max(self._top, time)
+        channel.last_time = time
+        self._top = max(self._top, time)
         if row[OFFSET] >= channel.resumes_at:
             channel.runs.append(ChannelRun([row], [time], arrival, mark, self._top))
 

@@ -70,7 +70,10 @@ class PartitionFeed(BatchReader):
         self.is_read_ahead = False
         """Whether records were taken from the feed that still wait in a channel to be processed."""
         self._arrivals: deque[Arrival] = deque()
-        self._answered_at = self._checked_at = NEVER
+        self._answered_at = NEVER
+        """The local time of the last fetch response."""
+        self._checked_at = NEVER
+        """Every record that was written before this local time lies below `end`."""
         self._unstable: tuple[int, int] | None = None
         """A high watermark that is beyond `end` because of open transactions, and the `_checked_at` that it will
         prove.
@@ -94,7 +97,8 @@ class PartitionFeed(BatchReader):
         The response may have been delayed, so it does not prove anything about the time `at`. But it was requested
         after the previous response came, so it covers everything that was written before then.
         """
-        arrivals, self.end = self._arrivals, max(self.end, self.next_fetch)
+        arrivals = self._arrivals
+        self.end = max(self.end, self.next_fetch)
         if self.end > (arrivals[-1].end if arrivals else -1):
             # To bound the memory, the newest arrival is extended once there are too many.
             before = arrivals.pop().complete_before if len(arrivals) >= _ARRIVALS_MAX else self._checked_at

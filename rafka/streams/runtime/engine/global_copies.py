@@ -100,12 +100,12 @@ class GlobalCopies:
         self.is_loaded = not missing and not self.is_outdated()
         return remaining < budget
 
-    def _entries(self, place: TopicPartition, rows: Sequence[RecordRow]) -> dict[bytes, bytes | None]:
-        source, left_out = self._sources[place.topic], list[Sequence[Any]]()
+    def _entries(self, partition: TopicPartition, rows: Sequence[RecordRow]) -> dict[bytes, bytes | None]:
+        source, left_out = self._sources[partition.topic], list[Sequence[Any]]()
         changes = changes_of(source, rows, left_out)
         if left_out:
             report = DropReport(f"at offset {left_out[0][OFFSET]}", len(left_out))
-            self._drops.add(str(place), {"keyless": report})
+            self._drops.add(str(partition), {"keyless": report})
         return {_FORMAT: source.key.name.encode(), **changes}
 
     def _look_up(self) -> Steps[_Extents]:

@@ -19,21 +19,21 @@ def group_topology(plan: TopologyPlan, replication_factor: int) -> Topology:
     )
 
 
-def _subtopology(part: SubtopologyPlan, replication_factor: int) -> Subtopology:
+def _subtopology(subtopology: SubtopologyPlan, replication_factor: int) -> Subtopology:
     def internal(name: str, partitions: int, configs: Mapping[str, str]) -> TopicInfo:
         pairs = [KeyValue(key=key, value=text) for key, text in sorted(configs.items())]
         return TopicInfo(
             name=name, partitions=partitions, replication_factor=replication_factor, topic_configs=pairs
         )
 
-    sources = sorted(part.source_topics)
-    repartitioned = sorted(part.repartition_sources, key=lambda source: source.topic)
-    changelogs = sorted(store.changelog_topic for store in part.stores)
+    sources = sorted(subtopology.source_topics)
+    repartitioned = sorted(subtopology.repartition_sources, key=lambda source: source.topic)
+    changelogs = sorted(store.changelog_topic for store in subtopology.stores)
     return Subtopology(
-        subtopology_id=part.id,
+        subtopology_id=subtopology.id,
         source_topics=sources,
         state_changelog_topics=[internal(name, 0, CHANGELOG_CONFIGS) for name in changelogs],
-        repartition_sink_topics=sorted(part.repartition_sinks),
+        repartition_sink_topics=sorted(subtopology.repartition_sinks),
         repartition_source_topics=[
             internal(source.topic, source.partitions, REPARTITION_CONFIGS) for source in repartitioned
         ],
@@ -44,6 +44,6 @@ def _subtopology(part: SubtopologyPlan, replication_factor: int) -> Subtopology:
                     index for index, source in enumerate(repartitioned) if source.topic in group
                 ],
             )
-            for group in part.copartition_groups
+            for group in subtopology.copartition_groups
         ],
     )

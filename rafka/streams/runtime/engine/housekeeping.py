@@ -60,13 +60,13 @@ class StreamsHousekeeping:
             if now.mono - since >= self._settings.state_cleanup_ms * MS:
                 self._storage.drop(partition)
 
-    def _purge(self, places: Collection[TopicPartition]) -> Steps[None]:
+    def _purge(self, partitions: Collection[TopicPartition]) -> Steps[None]:
         """Delete the records below the committed offsets, which are fetched from the coordinator for this purpose.
 
         DeleteRecords names no topic id. So an offset that the instance remembers from before a reset of the
         application would delete unprocessed records of the new topic.
         """
-        offsets = yield from committed_offsets(self._group, places, require_stable=False)
+        offsets = yield from committed_offsets(self._group, partitions, require_stable=False)
         if not offsets:
             return
         # The deadline is checked here: the process may have been frozen with the answer unread.

@@ -66,12 +66,18 @@ class InputLane:
         self, task: RecordProcessor, inputs: Sequence[FeedChannels], idle_ms: int, *, is_alone: bool
     ) -> None:
         self.inputs = inputs
-        self.position = self._lifted = NO_TIME
+        self.position = NO_TIME
+        """The event time of the record or mark that was taken last."""
+        self._lifted = NO_TIME
+        """The event time up to which `lift` has let the operators advance."""
         self.steps = 0
         """How many records and marks have been taken."""
         self.active_at = NEVER
         """The local time at which the latest of those records and marks arrived."""
-        self.has_moved_time = self.is_free = False
+        self.has_moved_time = False
+        """Whether the task was told of a new hold. The merger resets this."""
+        self.is_free = False
+        """Whether all lanes of the task are idle, so that this one holds back nothing."""
         self.others: list[InputLane] = []
         """The task's other lanes."""
         self.awaited: InputChannel | None = None
@@ -112,10 +118,12 @@ class InputLane:
             stop, blocking = self._stop(heads, share)
             first = min(heads, key=_next_place, default=None)
             if first is None or _next_place(first) >= stop:
+                # Nothing may be processed yet. Read on in the input that blocks, or in all inputs if none does.
                 needed = [
                     source for source in self.inputs if blocking is None or source.feed is blocking.feed
                 ]
-                self.awaited = blocking if any(source.runs[0].mark is None for source in heads) else None
+                has_records = any(channel.runs[0].mark is None for channel in heads)
+                self.awaited = blocking if has_records else None
                 if not any(source.pull(wall_ms) for source in needed):
                     break
             elif self.is_free:
@@ -132,7 +140,8 @@ class InputLane:
 
     def _process_plainly(self, budget: int, wall_ms: int) -> int:
         """Process the records of a single channel straight from its feed."""
-        (source,), processed = self.inputs, 0
+        (source,) = self.inputs
+        processed = 0
         while (
             processed < budget and not self._task.is_paused and (rows := source.feed.peek(budget - processed))
         ):
@@ -160,7 +169,8 @@ class InputLane:
                     break
                 channel.runs.popleft()
             if channel.is_held and channel.runs and channel.runs[0].mark is None and channel.hold is None:
-                channel.hold = NO_TIME  # what its writer holds now, only the mark after these records says
+                # Only the mark after these records says how old the upstream task's next results may be.
+                channel.hold = NO_TIME
         self._tell_holds()
         return [channel for channel in channels if channel.runs]
 
@@ -213,7 +223,8 @@ class InputLane:
         run = channel.runs.popleft()
         assert run.mark is not None
         self.position = channel.position = run.times[0]
-        self.steps, self.active_at = self.steps + 1, max(self.active_at, run.arrival.at)
+        self.steps += 1
+        self.active_at = max(self.active_at, run.arrival.at)
         if run.mark.time > channel.watermark:
             channel.watermark = run.mark.time
             self._task.move_time(TimeReached(channel.feed.place.topic, run.mark.time))
@@ -236,7 +247,9 @@ class InputLane:
             rows, owners = list(pick(rows)), list(pick(owners))
         processed = self._give(rows[:budget], owners, is_mixed=spans[0][0].feed is not spans[-1][0].feed)
         for channel, run, end in spans:
-            if count := end - run.taken if processed == len(rows) else owners[:processed].count(channel):
+            # The task may have stopped early, so count how many records of this channel it has processed.
+            count = end - run.taken if processed == len(rows) else owners[:processed].count(channel)
+            if count:
                 run.taken += count
                 channel.position = run.times[run.taken - 1]
                 channel.note_activity(run.arrival.at)

@@ -112,7 +112,8 @@ class StreamsEngine(ClientMachine):
         self.note: Callable[[str], None] = lambda _: None
         """Called with each message for the log."""
         self.processed = self.commits = self.recoveries = self.work_ns = 0
-        self.calls, self._cancelled = CallQueue(), list[PendingCall]()
+        self.calls = CallQueue()
+        self._cancelled: list[PendingCall] = []
         self.work: Callable[[], None] | None = None
         """The processing that the driver must run next, outside its lock. None once `end_work` was called."""
         self.member = StreamsMembership(
@@ -150,7 +151,12 @@ class StreamsEngine(ClientMachine):
         """Records that the broker has refused. After the recovery, tasks fail the inputs that produce such records."""
         self._outcome: int | Exception | None = None
         """The result of `work`: a number of records, an error, or None for punctuations."""
-        self._is_hurried = self._has_missed_turn = self._has_let_go = False
+        self._is_hurried = False
+        """Whether the running work was told to return after its current record."""
+        self._has_missed_turn = False
+        """Whether a turn was due while the work ran."""
+        self._has_let_go = False
+        """Whether the active tasks were given up, because a user's function blocked one that was revoked."""
         self._failures = 0
         """The recoveries since the last commit."""
         self._commit_due = self._punctuation_due = self._standby_due = self._work_began = MonoNs(0)
@@ -177,9 +183,9 @@ class StreamsEngine(ClientMachine):
     def drain_calls(self, now: Now) -> tuple[list[PendingCall], list[PendingCall]]:
         """Return the calls of async functions that the driver must start, and those that it must cancel."""
         cancelled, self._cancelled = self._cancelled, []
-        return [] if self.is_closed or self._stop_due is not None else self.calls.start(
-            now.mono // MS
-        ), cancelled
+        if self.is_closed or self._stop_due is not None:
+            return [], cancelled
+        return self.calls.start(now.mono // MS), cancelled
 
     def call_ended(self, call: PendingCall, outcome: CallOutcome, now: Now) -> None:
         """Take the outcome of one attempt to call an async function."""
@@ -383,7 +389,8 @@ class StreamsEngine(ClientMachine):
             for replica in replicas
             for copy in replica.restorations
         }
-        copies, budget = sorted(ranks, key=ranks.__getitem__), RESTORE_RECORDS
+        copies = sorted(ranks, key=ranks.__getitem__)
+        budget = RESTORE_RECORDS
         for copy in copies:
             budget -= copy.read(budget)
         if sum(copy.size_bytes for copy in copies) > self.streaming.restore_bytes:
@@ -500,7 +507,8 @@ class StreamsEngine(ClientMachine):
         """Watch the running work: ask slow work to return after its current record, and give up revoked tasks that
         it blocks.
         """
-        self._has_missed_turn, taken_ns = True, now.mono - self._work_began
+        self._has_missed_turn = True
+        taken_ns = now.mono - self._work_began
         if taken_ns >= SLOW_NS and not self._is_hurried:
             self._is_hurried = True
             for replica in self.replicas.values():
@@ -587,7 +595,8 @@ class StreamsEngine(ClientMachine):
         """Write the state of a committed transaction to the disk, or plan the recovery from a failed one."""
         if self._writing is None or not self._writing.is_done:
             return
-        writing, sealed, self._writing, self._sealed = self._writing, self._sealed, None, []
+        writing, self._writing = self._writing, None
+        sealed, self._sealed = self._sealed, []
         try:
             ends = writing.result()
         except ClientError as error:
@@ -615,11 +624,13 @@ class StreamsEngine(ClientMachine):
             ]
         )
         for share in sealed:
-            share.replica.committed, share.replica.committed_calls = share.offsets, share.replica.sealed_calls
+            share.replica.committed = share.offsets
+            share.replica.committed_calls = share.replica.sealed_calls
             for changelog in share.changes:
                 share.replica.stores[changelog].forget_sealed()
         if sealed:
-            self.commits, self._failures = self.commits + 1, 0
+            self.commits += 1
+            self._failures = 0
 
 
 def _process(replicas: list[TaskReplica], budget: int) -> int:

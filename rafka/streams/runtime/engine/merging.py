@@ -58,10 +58,13 @@ class InputMerger:
         time, those of an earlier feed go first. `found` is the progress that the task's previous owner committed
         with the offsets.
         """
-        self.plan, self.tasks = plan, tasks
+        self.plan = plan
+        self.tasks = tasks
         self.is_touched = False
         """Whether the last `process` may have left something to commit, even if it processed no record."""
-        self._task, self._settings, order = task, settings, plan.order
+        self._task = task
+        self._settings = settings
+        order = plan.order
         self._inputs = [
             FeedChannels(
                 feed,
@@ -74,15 +77,24 @@ class InputMerger:
             )
             for rank, feed in enumerate(feeds)
         ]
-        main = [one for one in self._inputs if one.topic not in order.feedback]
-        groups = ([main] if main else []) + [[one] for one in self._inputs if one not in main]
-        self._lanes = [InputLane(task, some, settings.idle_ms, is_alone=len(groups) == 1) for some in groups]
+        main_inputs = [source for source in self._inputs if source.topic not in order.feedback]
+        groups = [main_inputs] if main_inputs else []
+        groups += [[source] for source in self._inputs if source not in main_inputs]
+        self._lanes = [
+            InputLane(task, group, settings.idle_ms, is_alone=len(groups) == 1) for group in groups
+        ]
+        """The main lane comes first, followed by one lane for each feedback topic."""
         for lane in self._lanes:
             lane.others = [other for other in self._lanes if other is not lane]
         self._resumed = next((progress.times for progress in found.values() if progress.times), None)
         """The operators' times under the previous owner. None once they have been handed to the task."""
-        self._at = self._wall_ms = 0
-        self._complete_at = self._marked_at = NEVER
+        self._at = 0
+        """The local time of the last `observe`."""
+        self._wall_ms = 0
+        self._complete_at = NEVER
+        """The local time up to which all inputs are complete. It never goes back."""
+        self._marked_at = NEVER
+        """When the last marks were made."""
         self._lifting = NEVER, NO_TIME
         """When the lanes were last checked for idleness, and the highest position that a lane had reached by then."""
         self._advance = NEVER, NEVER
@@ -103,7 +115,8 @@ class InputMerger:
 
     def observe(self, now: Now) -> None:
         """Set the current time, which the other methods use until the next call."""
-        self._at, self._wall_ms = now.mono // MS, now.wall
+        self._at = now.mono // MS
+        self._wall_ms = now.wall
 
     def process(self, budget: int) -> int:
         """Process up to `budget` records, and return how many."""
@@ -111,7 +124,9 @@ class InputMerger:
         if self._resumed:
             self._task.move_time(TimeResumed(self._resumed))
         done = 0
-        for lane in self._lanes[::-1][: len(self._lanes) - self._is_waiting]:
+        # Feedback lanes go first, and go on while the task waits for slower tasks. Only the main lane pauses.
+        runnable_lanes = self._lanes[1:] if self._is_waiting else self._lanes
+        for lane in reversed(runnable_lanes):
             done += lane.process(budget - done, self._wall_ms)
         has_passed = self._pass_time()
         self.is_touched = (
@@ -128,18 +143,30 @@ class InputMerger:
 
     def _pass_time(self) -> bool:
         """Advance event time where inputs are idle. Return whether the operators were told that time has passed."""
-        previous_complete_at, settings = self._complete_at, self._settings
-        complete_at = self._complete_at = max(self._complete(self._lanes), previous_complete_at)
-        if (first_at := self._complete(self._lanes[:1])) >= self._advance[1] + max(settings.idle_ms, 1):
-            self._advance = self._at, first_at
-        if len(self._lanes) > 1 and complete_at >= self._lifting[0] + settings.idle_ms:
-            idle = [lane for lane in self._lanes if lane.active_at < self._lifting[0]]
-            for lane in idle:
-                lane.lift(self._lifting[1], is_free=len(idle) == len(self._lanes))
+        settings = self._settings
+        previous_complete_at = self._complete_at
+        complete_at = max(self._complete(self._lanes), previous_complete_at)
+        self._complete_at = complete_at
+
+        # Note that news of the main lane's inputs is still coming in. `pace` needs this to call the task idle.
+        main_complete_at = self._complete(self._lanes[:1])
+        if main_complete_at >= self._advance[1] + max(settings.idle_ms, 1):
+            self._advance = self._at, main_complete_at
+
+        # A lane that has had nothing since the last check must not hold back the operators that it shares with
+        # other lanes. It lets them advance to the position that the fastest lane had reached at that check.
+        checked_at, fastest_position = self._lifting
+        if len(self._lanes) > 1 and complete_at >= checked_at + settings.idle_ms:
+            idle_lanes = [lane for lane in self._lanes if lane.active_at < checked_at]
+            for lane in idle_lanes:
+                lane.lift(fastest_position, is_free=len(idle_lanes) == len(self._lanes))
             self._lifting = self._at, max(lane.reached for lane in self._lanes)
-        if previous_complete_at in (NEVER, complete_at) or not (
-            settings.quiet_ms and self._task.awaits_quiet
-        ):
+
+        # Only the time for which the inputs are known to be complete counts as silence. If the clock counted, a
+        # task that lags would close windows whose records it has not read yet.
+        if previous_complete_at in (NEVER, complete_at):
+            return False
+        if not (settings.quiet_ms and self._task.awaits_quiet):
             return False
         early_ms = max(0, *(lane.active_at - previous_complete_at for lane in self._lanes))
         self._task.move_time(TimePassed(complete_at - previous_complete_at, settings.quiet_ms, early_ms))
@@ -163,7 +190,9 @@ class InputMerger:
         channel = next(filter(None, (lane.awaited for lane in self._lanes)), None)
         if channel is None:
             return ""
-        return str(channel.feed.place) + (f", from task {channel.rank[1]}" if channel.rank[1] >= 0 else "")
+        partition = str(channel.feed.place)
+        upstream_task = channel.rank[1]
+        return f"{partition}, from task {upstream_task}" if upstream_task >= 0 else partition
 
     def wall_ms(self) -> int | None:
         """Return the time for wall-clock punctuations, or None while it is unknown how far the inputs are complete.
@@ -172,7 +201,8 @@ class InputMerger:
         """
         if self._complete_at == NEVER:
             return None
-        lag_ms, settings = self._at - self._complete_at, self._settings
+        settings = self._settings
+        lag_ms = self._at - self._complete_at
         is_current = lag_ms <= 3 * settings.fetch_wait_ms + settings.commit_interval_ms
         return self._wall_ms - (0 if is_current else lag_ms)
 
@@ -204,7 +234,9 @@ class InputMerger:
         """
         if self._resumed or not self._has_news():
             return {}
-        previous, self._marked, self._marked_at = self._marked, self._standing(), self._at
+        previous = self._marked
+        self._marked = self._standing()
+        self._marked_at = self._at
         marks = {}
         for topic, (steps, watermark) in self._marked.items():
             lanes = self._lanes_of(topic)
@@ -234,7 +266,8 @@ class InputMerger:
         A task counts as idle only while news of its inputs keeps coming in. The news itself may be of any age,
         because each upstream task adds a delay.
         """
-        lane, settings = self._lanes[0], self._settings
+        lane = self._lanes[0]
+        settings = self._settings
         complete_at = self._complete([lane])
         heard_at = max(complete_at, self._advance[0])
         is_current = self._at - heard_at <= CURRENT_MS + settings.idle_ms + 3 * settings.fetch_wait_ms

@@ -52,7 +52,7 @@ def look_up_task(
     """
     cluster = group.cluster
     changelogs = [TopicPartition(store.changelog_topic, partition) for store in plan.stores]
-    names = [topic_partition.topic for topic_partition in changelogs]
+    names = [tp.topic for tp in changelogs]
     if is_active:
         names += [*plan.input_topics, *plan.repartition_sinks]
     yield from _learn(cluster, names, may_create=False)
@@ -76,22 +76,17 @@ def look_up_task(
         )
     committed = (yield from committed_offsets(group, inputs)) if inputs else {}
     highs = yield from _offsets(cluster, inputs + changelogs, LATEST)
-    for topic_partition, (offset, *_) in committed.items():
-        if offset > highs[topic_partition]:  # a deposed leader says so only for a while
-            why = f"it ends at offset {highs[topic_partition]}, before the committed {offset}: see `rafka group reset-offsets`"
-            raise BrokerError(ErrorCode.OFFSET_NOT_AVAILABLE, str(topic_partition), why)
+    for tp, (offset, *_) in committed.items():
+        if offset > highs[tp]:  # a deposed leader says so only for a while
+            why = f"it ends at offset {highs[tp]}, before the committed {offset}: see `rafka group reset-offsets`"
+            raise BrokerError(ErrorCode.OFFSET_NOT_AVAILABLE, str(tp), why)
     starts = yield from _offsets(cluster, inputs + changelogs, EARLIEST)
     ends = highs | (yield from _offsets(cluster, inputs, LATEST, READ_COMMITTED))
-    extents = {
-        topic_partition: PartitionExtent(
-            ids[topic_partition.topic], starts[topic_partition], ends[topic_partition]
-        )
-        for topic_partition in inputs + changelogs
-    }
+    extents = {tp: PartitionExtent(ids[tp.topic], starts[tp], ends[tp]) for tp in inputs + changelogs}
     return TaskOpening(
         committed,
-        {topic_partition: extents[topic_partition] for topic_partition in inputs},
-        {topic_partition: extents[topic_partition] for topic_partition in changelogs},
+        {tp: extents[tp] for tp in inputs},
+        {tp: extents[tp] for tp in changelogs},
         counts,
     )
 
@@ -128,9 +123,9 @@ def _learn(cluster: NetworkClient, names: Iterable[str], *, may_create: bool) ->
 
 
 def _offsets(
-    cluster: NetworkClient, places: list[TopicPartition], time: int, isolation: int = 0
+    cluster: NetworkClient, partitions: list[TopicPartition], time: int, isolation: int = 0
 ) -> Steps[dict[TopicPartition, int]]:
-    listed, errors = yield from ask_leaders(cluster.topology, dict.fromkeys(places, time), isolation)
+    listed, errors = yield from ask_leaders(cluster.topology, dict.fromkeys(partitions, time), isolation)
     if errors:
         raise errors[0]
     return {partition: answer.offset for partition, answer in listed.items()}

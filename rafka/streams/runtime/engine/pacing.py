@@ -37,10 +37,8 @@ class TurnPacing:
         if count:
             record_ns = max(taken_ns // count, 1)
             ceiling = min(max(2 * count, self.budget), self._most)
-            self.budget, self.is_slow = (
-                max(min(TURN_NS // record_ns, ceiling), self._least),
-                record_ns > SLOW_NS,
-            )
+            self.budget = max(min(TURN_NS // record_ns, ceiling), self._least)
+            self.is_slow = record_ns > SLOW_NS
 
     def end_punctuations(self, now: Now, taken_ns: int) -> None:
         """Note that punctuations took `taken_ns`, and reserve the time that follows for records."""

@@ -188,17 +188,17 @@ class TaskReplica:
                 PartitionFeed(partition, topic_id, max(offset, start), end, self._around.codecs)
             )
 
-    def _check_inputs(self, found: TaskOpening) -> None:
+    def _check_inputs(self, opening: TaskOpening) -> None:
         """Raise StateUnusable if the state comes from a deleted source topic, or an input would be read a second
         time.
         """
         committed_topic_ids = {
-            topic: restoration
-            for stamped in found.committed.values()
-            for topic, restoration in stamped.inputs.items()
+            topic: topic_id
+            for stamped in opening.committed.values()
+            for topic, topic_id in stamped.inputs.items()
         }
-        for partition, extent in found.inputs.items():
-            committed = found.committed.get(partition)
+        for partition, extent in opening.inputs.items():
+            committed = opening.committed.get(partition)
             before = (committed_topic_ids if committed is None else committed.inputs).get(partition.topic)
             if before == brief_id(extent.topic_id) and committed is None:
                 lost = f"its offset of {partition} is gone, so it would count that input twice"
@@ -215,20 +215,20 @@ class TaskReplica:
                 "or start anew with `rafka streams reset`"
             )
 
-    def _open_store(self, store: StorePlan, found: TaskOpening, wall_ms: int) -> None:
+    def _open_store(self, store: StorePlan, opening: TaskOpening, wall_ms: int) -> None:
         """Begin to restore a store: from its local copy if that is usable, and otherwise from the start of its
         changelog.
         """
         changelog, storage = TopicPartition(store.changelog_topic, self.partition), self._around.storage
-        topic_id, position, end = found.changelogs[changelog]
+        topic_id, position, end = opening.changelogs[changelog]
         stamps = [
-            restoration.stamps[store.name]
-            for restoration in found.committed.values()
-            if store.name in restoration.stamps
+            stamped.stamps[store.name]
+            for stamped in opening.committed.values()
+            if store.name in stamped.stamps
         ]
         for stamp in stamps:
             _check_stamp(stamp, store, topic_id)
-        if found.committed and not (stamps and all(stamp.key_form for stamp in stamps)):
+        if opening.committed and not (stamps and all(stamp.key_form for stamp in stamps)):
             self._to_rekey.append(store)
         goal = max((stamp.changelog_end for stamp in stamps), default=end)
         extent = PartitionExtent(topic_id, position, max(end, goal))
@@ -335,14 +335,20 @@ class TaskReplica:
         assert self.merger is not None
         self.task.flush()
         self.sealed_calls = self.task.pending_calls
-        changes = {changelog: some for changelog, store in self.stores.items() if (some := store.seal())}
+        changes = {
+            changelog: entries for changelog, store in self.stores.items() if (entries := store.seal())
+        }
         offsets, progress = self.merger.offsets(), self.merger.progress()
+        # A channel may have advanced although the partition's offset has not, because another channel lags.
         has_moved = any(
-            one.ahead != self._progress.get(at, one).ahead for at, one in progress.items() if one.ahead
+            current.ahead != self._progress.get(partition, current).ahead
+            for partition, current in progress.items()
+            if current.ahead
         )
         self._progress = progress
         is_idle = not changes and not self.has_output and not has_moved and offsets == self._sealed
-        self._sealed, self.is_touched, self.has_output = offsets, False, False
+        self._sealed = offsets
+        self.is_touched = self.has_output = False
         return {} if is_idle else offsets, changes
 
     def metadata(self, ends: Mapping[TopicPartition, int]) -> dict[TopicPartition, str]:

@@ -197,7 +197,9 @@ class TransactionWriter:
         Splitting goes on until the refused record is alone. If several partitions fail, the least recoverable error
         is raised.
         """
-        batches, size, cluster = {}, 0, self._cluster
+        cluster = self._cluster
+        batches = {}
+        size = 0
         for topic_partition, encoder in outputs.items():
             if encoder.batches and size < ROUND_BYTES:
                 batches[topic_partition] = self._writer.build(topic_partition, encoder.batches[0], 0)
@@ -235,7 +237,9 @@ class TransactionWriter:
         resource = AlterConfigsResource(resource_type=TOPIC, resource_name=topic, configs=configs)
         yield from call(IncrementalAlterConfigsRequest(resources=[resource]), IncrementalAlterConfigsResponse)
 
-    def _refusal(self, place: TopicPartition, encoder: BatchEncoder, error: BrokerError) -> RecordRefused:
+    def _refusal(
+        self, topic_partition: TopicPartition, encoder: BatchEncoder, error: BrokerError
+    ) -> RecordRefused:
         """Return the error for a refused batch that holds a single record."""
         batch, why = encoder.batches[0], error.message
         row = rows_of(build_batch(batch, timestamp=0))[0][:4]
@@ -247,6 +251,6 @@ class TransactionWriter:
             flaw = "time"
         elif row[0] is None and "compacted" in (why or "").lower():
             flaw = "no key"
-        refusal = RecordRefused(error.code, str(place), why)
-        refusal.topic, refusal.row, refusal.flaw = place.topic, row, flaw
+        refusal = RecordRefused(error.code, str(topic_partition), why)
+        refusal.topic, refusal.row, refusal.flaw = topic_partition.topic, row, flaw
         return refusal
