@@ -1,4 +1,8 @@
-"""How values of any SQL type pass in and out of DuckDB unchanged: as JSON, with text in place of every scalar."""
+"""Passes values of any SQL type in and out of DuckDB without changing them.
+
+A value's "carried form" is JSON in which every scalar is replaced by its text, which DuckDB casts back to the exact
+type. A "packed row" is a JSON object of carried values, keyed by column number.
+"""
 
 import json
 from collections.abc import Callable, Mapping
@@ -16,11 +20,11 @@ INTEGERS = frozenset(
 )
 FLOATING = frozenset({"float", "double"})
 _NUMBERS = INTEGERS | FLOATING | {"decimal"}
-_encode = msgspec.json.Encoder(decimal_format="number", enc_hook=lambda one: one.text).encode
+_encode = msgspec.json.Encoder(decimal_format="number", enc_hook=lambda value: value.text).encode
 
 Columns = Mapping[str, DuckDBPyType]
 Carrier = Callable[[Any], Any]
-"""Turns a record's value, but not None, into its carried form. Raises ValueError if the type cannot hold it."""
+"""Converts a record's value, other than None, to its carried form. Raises ValueError if the type cannot hold it."""
 
 
 def parts_of(kind: DuckDBPyType) -> list[tuple[str, DuckDBPyType]]:
@@ -30,10 +34,10 @@ def parts_of(kind: DuckDBPyType) -> list[tuple[str, DuckDBPyType]]:
 
 
 def with_scalars(kind: DuckDBPyType, replace: Callable[[DuckDBPyType], str]) -> str:
-    """Return a type with others in place of its scalars."""
-    parts = {name: with_scalars(one, replace) for name, one in parts_of(kind)}
+    """Return the SQL of a type, with each scalar type in it replaced by the result of `replace`."""
+    parts = {name: with_scalars(inner, replace) for name, inner in parts_of(kind)}
     if kind.id == "struct":
-        return f"STRUCT({', '.join(f'{quoted(name)} {one}' for name, one in parts.items())})"
+        return f"STRUCT({', '.join(f'{quoted(name)} {inner}' for name, inner in parts.items())})"
     if kind.id == "map":
         return f"MAP({', '.join(parts.values())})"
     return f"{next(iter(parts.values()))}[]" if parts else replace(kind)
@@ -46,25 +50,28 @@ def _text(kind: DuckDBPyType) -> str:
 
 
 def packed(columns: Columns) -> str:
-    """Return the expression that makes one text of a row."""
+    """Return the SQL expression that turns a row with these columns into a packed row."""
     cells = (
-        f'"{at}" := CAST({quoted(name)} AS {with_scalars(kind, _text)})'
-        for at, (name, kind) in enumerate(columns.items())
+        f'"{index}" := CAST({quoted(name)} AS {with_scalars(kind, _text)})'
+        for index, (name, kind) in enumerate(columns.items())
     )
     return f"to_json(struct_pack({', '.join(cells)}))::VARCHAR"
 
 
 def unpacked(columns: Columns, rows: str) -> str:
-    """Return the query for a table. rows: an expression for a JSON array of packed rows."""
-    form = json.dumps([{str(at): with_scalars(kind, _text) for at, kind in enumerate(columns.values())}])
-    cells = (
-        f'CAST(__row."{at}" AS {kind}) AS {quoted(name)}' for at, (name, kind) in enumerate(columns.items())
+    """Return the query that turns packed rows into a table. `rows` is an SQL expression for a JSON array of them."""
+    structure = json.dumps(
+        [{str(index): with_scalars(kind, _text) for index, kind in enumerate(columns.values())}]
     )
-    return f"SELECT {', '.join(cells)} FROM (SELECT unnest(from_json({rows}, {literal(form)})) AS __row)"
+    cells = (
+        f'CAST(__row."{index}" AS {kind}) AS {quoted(name)}'
+        for index, (name, kind) in enumerate(columns.items())
+    )
+    return f"SELECT {', '.join(cells)} FROM (SELECT unnest(from_json({rows}, {literal(structure)})) AS __row)"
 
 
 def uncarried(value: str, kind: DuckDBPyType) -> str:
-    """Return the expression for a value, given one for the JSON of its carried form."""
+    """Return the SQL expression that casts a carried value to its type. `value` is an expression for its JSON."""
     return f"CAST(json_transform({value}, {literal(json.dumps(with_scalars(kind, _text)))}) AS {kind})"
 
 
@@ -78,27 +85,28 @@ def _as_text(value: Any) -> str:
 
 
 def carrier_of(kind: DuckDBPyType) -> Carrier:
-    """Return the carrier into a type. It refuses what a cast would change silently, such as 7.5 as an integer."""
-    parts = {name: carrier_of(one) for name, one in parts_of(kind)}
-    item = list(parts.values())[-1] if parts else _as_text
-    form, is_json = kind.id, str(kind) == "JSON"
+    """Return the `Carrier` for a type. It refuses what a cast would change silently, such as 7.5 as an integer."""
+    parts = {name: carrier_of(inner) for name, inner in parts_of(kind)}
+    carry_item = list(parts.values())[-1] if parts else _as_text
+    type_id, is_json = kind.id, str(kind) == "JSON"
 
     def carry(value: Any) -> Any:
         if is_json:
             return _encode(value).decode()
-        if form == "struct" and isinstance(value, dict):
+        if type_id == "struct" and isinstance(value, dict):
             return {
-                name: None if value.get(name) is None else one(value[name]) for name, one in parts.items()
+                name: None if value.get(name) is None else carry_field(value[name])
+                for name, carry_field in parts.items()
             }
-        if form == "map" and isinstance(value, dict):
-            return {name: None if one is None else item(one) for name, one in value.items()}
-        if form in ("list", "array") and isinstance(value, list):
-            return [None if one is None else item(one) for one in value]
+        if type_id == "map" and isinstance(value, dict):
+            return {name: None if element is None else carry_item(element) for name, element in value.items()}
+        if type_id in ("list", "array") and isinstance(value, list):
+            return [None if element is None else carry_item(element) for element in value]
         text = _as_text(value)
         if (
             parts
-            or (form in _NUMBERS and isinstance(value, bool))
-            or (form in INTEGERS and _has_fraction(text))
+            or (type_id in _NUMBERS and isinstance(value, bool))
+            or (type_id in INTEGERS and _has_fraction(text))
         ):
             raise ValueError(f"{text:.60} is no {kind}")
         return text

@@ -8,13 +8,13 @@ from typing import Any
 from rafka.formats.datatypes import INTEGER_BITS, DataType
 
 FIELDS_MAX = 500
-"""An object with more distinct fields is a map of data, not a record."""
+"""An object with more distinct fields than this is taken for a map, and its further fields get no columns."""
 NESTED_MAX = 1000
-"""A column with more fields inside it, at any depth, is one too. DuckDB takes memory for each."""
+"""A column with more nested fields than this, at any depth, becomes JSON. DuckDB needs memory for each field."""
 DEPTH_MAX = 20
 _PLAIN = {str: "VARCHAR", bool: "BOOLEAN", float: "DOUBLE", date: "DATE", time: "TIME"}
 _NUMBERS = ("BIGINT", "HUGEINT", "DOUBLE")
-"""Each holds those before it."""
+"""The numeric types, from the narrowest to the widest."""
 _DECIMAL = "DECIMAL"
 _CONTAINERS = ("STRUCT", "LIST")
 _DECLARED = {
@@ -24,7 +24,7 @@ _DECLARED = {
 
 
 class SpelledValue:
-    """A value that JSON has no form for: its SQL type, and the text that a cast reads."""
+    """A value that JSON cannot represent, given as its SQL type and the text from which a cast reads it."""
 
     __slots__ = ("kind", "text")  # no class of records, which msgspec would write as an object
 
@@ -33,7 +33,7 @@ class SpelledValue:
 
 
 def scalar_type(declared: DataType) -> str | None:
-    """Return the kind of column for a schema's type; None if only the values can tell."""
+    """Return the column type for a schema's type, or None if only the values can tell."""
     nanoseconds = "_NS" if (declared.precision or 0) > 6 else ""
     if declared.kind == "timestamp":
         return f"TIMESTAMP{'TZ' if declared.has_zone else ''}{nanoseconds}"
@@ -72,33 +72,38 @@ def _kind_of(value: Any) -> str:
 
 
 class ValueShape:
-    """The narrowest type of all values seen at one place.
+    """The narrowest SQL type that holds all values seen at one position in the records, such as one field.
 
-    Scalars of unlike types make it text, and with an object or an array among them JSON.
+    Shapes form a tree. The root is the record's value, its fields are the columns, and their fields are nested.
+    Scalars of different types make a shape VARCHAR. If an object or an array is among them, it becomes JSON.
     """
 
     def __init__(self, depth: int = 0, column: "ValueShape | None" = None) -> None:
         self.kind: str | None = None
+        """The type so far, or None if there have only been nulls."""
         self.fields: dict[str, ValueShape] = {}
         self.has_more_fields = False
         self._item: ValueShape | None = None
+        """The shape of a list's elements."""
         self._entry: ValueShape | None = None
-        """The values of what a schema calls a map."""
+        """The shape of a map's values, if a schema declares a map."""
         self._scale = self._digits = 0
         self._depth = depth
         self._column = column or self
+        """The shape of the column that this shape is part of."""
         self._nested = 0
+        """On a column: the number of shapes nested in it."""
         self._is_fixed = False
         self.is_mixed = False
-        """Of a column: whether it has had unlike types, at any depth."""
+        """On a column: whether it has had values of different types, at any depth."""
         self.has_misfits = False
-        """Of a column: whether it has had a value that its fixed type cannot hold."""
+        """On a column: whether it has had a value that its frozen type cannot hold."""
 
     def fix(self) -> None:
-        """Keep the types so far, but for the width of numbers. Further fields may still come."""
+        """Freeze the types so far, except that numbers may still widen. New fields may still be added."""
         self._is_fixed = self.kind is not None
-        for one in (*self.fields.values(), *filter(None, [self._item])):
-            one.fix()
+        for child in (*self.fields.values(), *filter(None, [self._item])):
+            child.fix()
 
     def declare(self, declared: DataType) -> None:
         """Take a schema's type, which also holds for fields that have only been null."""
@@ -120,6 +125,7 @@ class ValueShape:
             self._scale = max(self._scale, declared.scale or 0)
 
     def add(self, value: Any) -> None:
+        """Widen the shape to hold a value."""
         if value is None or self.kind == "JSON":
             return
         kind = _PLAIN.get(type(value)) or _kind_of(value)
@@ -131,8 +137,8 @@ class ValueShape:
             self._add_fields(value)
         elif self.kind == "LIST":
             self._item = self._item or self._inner()
-            for one in value:
-                self._item.add(one)
+            for element in value:
+                self._item.add(element)
         elif self.kind == _DECIMAL:
             self._scale = max(self._scale, -value.as_tuple().exponent)
             self._digits = max(self._digits, value.adjusted() + 1)
@@ -151,14 +157,14 @@ class ValueShape:
 
     def _add_fields(self, value: dict[Any, Any]) -> None:
         fields = self.fields
-        for name, one in value.items():
+        for name, field in value.items():
             shape = fields.get(name)
             if shape is None:
                 if len(fields) >= FIELDS_MAX or not is_nameable(name):
                     self.has_more_fields = True
                     continue
                 shape = fields[name] = self._inner()
-            shape.add(one)
+            shape.add(field)
 
     def _inner(self) -> "ValueShape":
         if not self._depth:
@@ -169,7 +175,11 @@ class ValueShape:
         return ValueShape(self._depth + 1, self._column)
 
     def sql(self, unknown: str = "VARCHAR", *, has_maps: bool = False) -> str:
-        """Return the type. unknown: that of a place that has had only nulls. has_maps: with room for unseen keys."""
+        """Return the SQL type.
+
+        `unknown` is the type for a position that has only had nulls. With `has_maps`, what a schema declares as a
+        map becomes a MAP, which has room for keys that were not seen yet.
+        """
         inner = partial(ValueShape.sql, unknown=unknown, has_maps=has_maps)
         if has_maps and self._entry:
             return f"MAP(VARCHAR, {inner(self._entry, unknown='JSON')})"
@@ -177,7 +187,7 @@ class ValueShape:
             are_distinct = len({name.lower() for name in self.fields}) == len(self.fields)
             if self.has_more_fields or not self.fields or not are_distinct:
                 return "JSON"
-            return f"STRUCT({', '.join(f'{quoted(name)} {inner(one)}' for name, one in self.fields.items())})"
+            return f"STRUCT({', '.join(f'{quoted(name)} {inner(shape)}' for name, shape in self.fields.items())})"
         if self.kind == "LIST" and self._item:
             return f"{inner(self._item)}[]"
         if self.kind == _DECIMAL:

@@ -1,4 +1,6 @@
-"""Keys and values as the plain values from which columns are made."""
+"""Decodes the keys and values of records, from JSON or by their schemas, into the values that SQL columns are made
+of.
+"""
 
 import json
 import math
@@ -36,7 +38,7 @@ KEY_TYPES = {
     "float": "FLOAT",
     "double": "DOUBLE",
 }
-"""The type of `_key` in each format."""
+"""The SQL type of the column `_key` for each key format."""
 OWN_TYPES = {
     "_partition": "INTEGER",
     "_offset": "BIGINT",
@@ -45,7 +47,8 @@ OWN_TYPES = {
     "_headers": "MAP(VARCHAR, VARCHAR)",
     "_value": "VARCHAR",
 }
-encode = msgspec.json.Encoder(enc_hook=lambda one: one.text).encode
+"""The SQL types of the columns that every topic has, beside the fields of its values."""
+encode = msgspec.json.Encoder(enc_hook=lambda value: value.text).encode
 _BOM = b"\xef\xbb\xbf"
 _MOMENT = re.compile(r"(\d{4}-\d\d-\d\dT?)?(\d\d:\d\d:\d\d(\.\d+)?(Z|[-+]\d\d:\d\d)?)?|-?infinity")
 _read_plain = msgspec.json.Decoder().decode
@@ -74,7 +77,10 @@ def _double(text: str | float) -> float | SpelledValue:
 
 
 def read_json(data: bytes, *, is_exact: bool = False) -> Any:
-    """Return a JSON value, which may have Python's NaN. is_exact: fractions are Decimal. Raises ValueError."""
+    """Parse JSON, also with the NaN and Infinity that Python writes. Raises ValueError.
+
+    With `is_exact`, fractions become Decimal.
+    """
     data = data.removeprefix(_BOM)
     try:
         return (_read_exact if is_exact else _read_plain)(data)
@@ -97,7 +103,7 @@ def looks_like_object(data: bytes) -> bool:
 
 
 def _typed(value: Any, declared: DataType | None) -> Any:
-    """Return a value of the shared typed model in a form that tells its SQL type."""
+    """Convert a value of Connect's typed model into one from which `ValueShape` can tell the SQL type."""
     if value is None:
         return None
     if isinstance(value, UnionValue):
@@ -106,9 +112,9 @@ def _typed(value: Any, declared: DataType | None) -> Any:
         return read_json(value.data)
     if isinstance(value, dict):
         fields, item = (declared.by_name, declared.item) if declared else ({}, None)
-        return {str(name): _typed(one, fields.get(name, item)) for name, one in value.items()}
+        return {str(name): _typed(element, fields.get(name, item)) for name, element in value.items()}
     if isinstance(value, list):
-        return [_typed(one, declared and declared.item) for one in value]
+        return [_typed(element, declared and declared.item) for element in value]
     return SpelledValue("BLOB", _blob(value)) if isinstance(value, bytes) else _typed_scalar(value, declared)
 
 
@@ -137,7 +143,7 @@ class SchemaReaders:
         self._reader = cache(self._new_reader)
 
     def read(self, data: SchemaData) -> tuple[Any, DataType | None]:
-        """Raises Unreadable and RegistryUnavailable."""
+        """Return a record's value and its declared type. Raises Unreadable and RegistryUnavailable."""
         try:
             read, declared = self._reader(data.schema_id)
             return _typed(read(data.body), declared), declared
@@ -168,11 +174,13 @@ class SchemaReaders:
 
 
 def framed(data: bytes | None, headers: Headers, side: str = "value") -> SchemaData | None:
-    """Take a key or value apart if it begins with the id of a schema, or a header names one."""
+    """Return the schema id and the body of a key or value, or None if neither its prefix nor a header names a
+    schema.
+    """
     if not headers and (data is None or data[:1] != b"\0"):
         return None
-    found = schema_data(data, headers, side=side)
-    return found if found and found.schema_id else None
+    parsed = schema_data(data, headers, side=side)
+    return parsed if parsed and parsed.schema_id else None
 
 
 def key_text(key: bytes, headers: Headers, form: str, schemas: SchemaReaders | None) -> str | None:
@@ -181,9 +189,9 @@ def key_text(key: bytes, headers: Headers, form: str, schemas: SchemaReaders | N
         return str(read_number(key, form))
     if form == "bytes":
         return _blob(key)
-    if schemas and (named := framed(key, headers, "key")):
+    if schemas and (with_schema := framed(key, headers, "key")):
         with suppress(Unreadable):
-            value = schemas.read(named)[0]
+            value = schemas.read(with_schema)[0]
             return encode(value).decode() if form == "json" else spelled(value)
     if form == "json":
         read_json(key)

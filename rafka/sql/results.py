@@ -1,4 +1,7 @@
-"""A query's result, a page at a time: as cells, JSON lines or CSV; or as a Parquet file. DuckDB spells every value."""
+"""Returns a query's result a page at a time, as cells, JSON lines or CSV, or writes it to a Parquet file.
+
+DuckDB converts every value to text, so no value passes through a Python type that could change it.
+"""
 
 import re
 from collections.abc import Callable, Iterator, Sequence
@@ -36,27 +39,30 @@ def as_json(column: str, kind: str) -> str:
     if kind in _EXACT:
         return f"{column}::VARCHAR"
     if kind in FLOATING:
-        odd = f"WHEN isnan({column}) THEN 'NaN' WHEN isinf({column}) THEN to_json({column})::VARCHAR"
-        return f"CASE {odd} ELSE {column}::VARCHAR END"
+        not_finite = f"WHEN isnan({column}) THEN 'NaN' WHEN isinf({column}) THEN to_json({column})::VARCHAR"
+        return f"CASE {not_finite} ELSE {column}::VARCHAR END"
     return f"to_json({_as_text(column, kind) if kind.startswith('timestamp') else column})::VARCHAR"
 
 
 def json_writer(names: Sequence[str], not_finite: str = "null") -> Callable[[TextRow], str]:
-    """Return what makes an object of cells. not_finite: the format of NaN and the infinities, which JSON lacks."""
+    """Return a function that writes a row of cells as a JSON object.
+
+    `not_finite` is a format string for NaN and the infinities, which JSON lacks.
+    """
     labels = [JSON.encode(name).decode() for name in names]
 
     def write(row: TextRow) -> str:
         fields = (f"{label}:{cell or 'null'}" for label, cell in zip(labels, row, strict=True))
         text = "{" + ",".join(fields) + "}"
         if "NaN" in text or "Infinity" in text:
-            return _STRING_OR_NOT_FINITE.sub(lambda found: found[1] or not_finite.format(found[0]), text)
+            return _STRING_OR_NOT_FINITE.sub(lambda match: match[1] or not_finite.format(match[0]), text)
         return text
 
     return write
 
 
 def distinct_names(columns: Sequence[str]) -> list[str]:
-    """Return the names of a result's columns, with a `_` after each that has come before."""
+    """Return the names of a result's columns, with `_` appended to a repeated name until it is unique."""
     names: dict[str, str] = {}
     for column in columns:
         name = column
@@ -67,13 +73,17 @@ def distinct_names(columns: Sequence[str]) -> list[str]:
 
 
 def _for_parquet(column: str, kind: DuckDBPyType) -> str:
-    """DuckDB would round integers of 128 bits to doubles, cut intervals to milliseconds, and drop a time's zone."""
+    """Return an expression for a column that Parquet stores exactly.
+
+    Without it, DuckDB would round 128-bit integers to doubles, cut intervals to milliseconds, and drop a time's
+    zone.
+    """
     if kind.id == "interval":
         refusal = "error('Parquet keeps whole milliseconds of an INTERVAL: cast it to VARCHAR')"
         return f"CASE WHEN microsecond({column}) % 1000 <> 0 THEN {refusal} ELSE {column} END"
     wider = dict.fromkeys(("hugeint", "uhugeint"), "DECIMAL(38, 0)")
     wider |= dict.fromkeys(("bignum", "interval", "time with time zone"), "VARCHAR")
-    exact = with_scalars(kind, lambda one: wider.get(one.id, str(one)))
+    exact = with_scalars(kind, lambda scalar: wider.get(scalar.id, str(scalar)))
     return column if exact == with_scalars(kind, str) else f"CAST({column} AS {exact})"
 
 
@@ -84,13 +94,14 @@ def _csv_text(text: str) -> str:
 
 
 class QueryResult:
-    """Each method runs the query. names: those of the columns, made distinct."""
+    """The result of a query. Nothing is cached: each method that returns rows runs the query again."""
 
     def __init__(self, database: DuckDBPyConnection, relation: DuckDBPyRelation) -> None:
         self._database = database
         self._relation = relation
         self._kinds: list[str] = [kind.id for kind in relation.types]
         self.names = distinct_names(relation.columns)
+        """The column names, made distinct."""
 
     def first(self, count: int) -> "QueryResult":
         return QueryResult(self._database, self._relation.limit(count))
@@ -99,7 +110,7 @@ class QueryResult:
         return int(self._run(self._relation.count("*").fetchall)[0][0])
 
     def _run(self, work: Callable[[], T]) -> T:
-        """Wait for work in another thread. A thread that computes a query hears no signal, not even Ctrl-C."""
+        """Run work in another thread and wait for it, because a thread that computes a query cannot receive Ctrl-C."""
         running: Future[T] = Future()
 
         def compute() -> None:
@@ -120,7 +131,7 @@ class QueryResult:
                 wait([running], 0.05)
 
     def _pages(self, spell: Callable[[str, str], str]) -> Iterator[Sequence[TextRow]]:
-        columns = ", ".join(spell(f"#{at}", kind) for at, kind in enumerate(self._kinds, 1))
+        columns = ", ".join(spell(f"#{position}", kind) for position, kind in enumerate(self._kinds, 1))
         # A relation would compute all rows before its first, whatever the limit of memory.
         cursor = self._run(lambda: self._database.execute(self._relation.project(columns).sql_query()))
         while page := self._run(lambda: cursor.fetchmany(PAGE_ROWS)):
@@ -151,7 +162,7 @@ class QueryResult:
     def write_parquet(self, path: str) -> None:
         """Write a file, in types that hold all of each value."""
         columns = (
-            f"{_for_parquet(f'#{at}', kind)} AS {quoted(name)}"
-            for at, (name, kind) in enumerate(zip(self.names, self._relation.types, strict=True), 1)
+            f"{_for_parquet(f'#{position}', kind)} AS {quoted(name)}"
+            for position, (name, kind) in enumerate(zip(self.names, self._relation.types, strict=True), 1)
         )
         self._run(lambda: self._relation.project(", ".join(columns)).write_parquet(path))

@@ -1,4 +1,4 @@
-"""One query with its database and its spools. What does not fit into memory goes to one directory."""
+"""Runs one query: its DuckDB database, and a spool file for each topic. All files are in one temporary directory."""
 
 import os
 from collections.abc import Collection, Iterator, Mapping
@@ -28,7 +28,7 @@ _UNKNOWN_FIELD = (
     "Could not find key",
     "Referenced table",
 )
-"""The words of DuckDB for a name that is no column, or no field of one."""
+"""Parts of DuckDB's error messages for an unknown column or field."""
 
 
 class UnknownField(RafkaError):
@@ -37,48 +37,60 @@ class UnknownField(RafkaError):
 
 @attrs.frozen
 class TableChoices:
-    """What the user says of tables. keys: formats by topic, "" for all; columns: SQL types by TOPIC.FIELD or FIELD."""
+    """The user's options for reading topics as tables."""
 
     schemas: SchemaReaders | None = None
     keys: Mapping[str, str] = attrs.Factory(dict)
+    """The key format by topic. The entry "" applies to all other topics."""
     columns: Mapping[str, str] = attrs.Factory(dict)
+    """Declared SQL types, by TOPIC.FIELD or by FIELD."""
 
     def types_in(self, topic: str, topics: Collection[str]) -> dict[str, str]:
         """Return the declared fields of one of a query's topics."""
-        prefixes = tuple(f"{one}." for one in topics)
-        own = {
+        prefixes = tuple(f"{name}." for name in topics)
+        topic_types = {
             name[len(topic) + 1 :]: kind
             for name, kind in self.columns.items()
             if name.startswith(f"{topic}.")
         }
-        return {name: kind for name, kind in self.columns.items() if not name.startswith(prefixes)} | own
+        return {
+            name: kind for name, kind in self.columns.items() if not name.startswith(prefixes)
+        } | topic_types
 
 
 def _topic_of(path: tuple[str, ...], topics: Collection[str]) -> str | None:
     """Return the topic that a table's name means; None for a file."""
     name = ".".join(path)
     name = latest[1] if (latest := LATEST.fullmatch(name)) else name
-    alike = [name] if name in topics else [one for one in topics if one.lower() == name.lower()]
-    if len(alike) == 1 and len(path) > 1:
-        raise RafkaError(f'write the topic in double quotes: "{alike[0]}"')
-    if len(alike) == 1:
-        return alike[0]
+    matches = [name] if name in topics else [topic for topic in topics if topic.lower() == name.lower()]
+    if len(matches) == 1 and len(path) > 1:
+        raise RafkaError(f'write the topic in double quotes: "{matches[0]}"')
+    if len(matches) == 1:
+        return matches[0]
     if latest or "." not in name or not glob(name):  # noqa: PTH207 – the pattern may be absolute
-        near = alike or get_close_matches(name, topics)
-        hint = f"did you mean {' or '.join(near)}?" if near else "`rafka topic list` shows the topics"
+        suggestions = matches or get_close_matches(name, topics)
+        hint = (
+            f"did you mean {' or '.join(suggestions)}?"
+            if suggestions
+            else "`rafka topic list` shows the topics"
+        )
         raise RafkaError(f"there is no topic {name}: {hint}")
     return None
 
 
 class SqlSession:
-    """After `choose_topics`, spools: by topic; tables: the topic of each table that has one."""
+    """One query and the spools of the topics that it reads. Call `choose_topics`, fill the spools, then get
+    `result`.
+    """
 
     def __init__(self, database: duckdb.DuckDBPyConnection, directory: Path, text: str) -> None:
         self._database = database
         self._directory = directory
         self.statement = SqlStatement(database, text)
         self.spools: dict[str, TopicSpool] = {}
+        """The spool of each topic."""
         self.tables: dict[str, str] = {}
+        """The topic behind each table of the query, by the table's name in lower case."""
 
     def choose_topics(
         self, topics: Collection[str], choices: TableChoices, views: Mapping[str, ViewDefinition]
@@ -103,7 +115,7 @@ class SqlSession:
             self.spools[topic] = TopicSpool(file, self.statement.columns, choices.schemas, form)
 
     def is_bound(self) -> bool:
-        """Return whether the columns so far fit the query."""
+        """Return whether the query is valid with the columns that are known so far."""
         try:
             self.result()
         except (UnknownField, duckdb.BinderException):
@@ -125,7 +137,7 @@ class SqlSession:
         try:
             return QueryResult(self._database, self._database.sql(self.statement.text))
         except duckdb.BinderException as error:
-            if any(words in str(error) for words in _UNKNOWN_FIELD):
+            if any(phrase in str(error) for phrase in _UNKNOWN_FIELD):
                 raise UnknownField(str(error)) from None
             raise
 

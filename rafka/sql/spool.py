@@ -1,4 +1,8 @@
-"""A topic's records in a file of JSON lines, and the SELECT that shows that file as the topic's table."""
+"""Spools a topic's records to a file of JSON lines, and builds the SELECT that presents this file as the topic's
+table.
+
+The table's columns are inferred while the records are written (see `columns.py`).
+"""
 
 import re
 from collections import Counter
@@ -32,7 +36,11 @@ _LINE = (
     "{p: 'INTEGER', o: 'BIGINT', t: 'BIGINT', k: 'VARCHAR', h: 'MAP(VARCHAR, VARCHAR)', v: 'VARCHAR', f: 'JSON', "
     "d: 'JSON'}"
 )
-"""Partition, offset, time, key, headers, the value as text, its fields, and those that have a declared type."""
+"""The fields of a line in the file.
+
+They are the partition, offset, time, key, headers, the value as text, the value's fields, and the fields whose
+types were declared.
+"""
 _OWN_COLUMNS = {
     "_partition": "line.p",
     "_offset": "line.o",
@@ -55,20 +63,26 @@ _LOSSES = {
     "key": " that the format of keys cannot read, and so NULL",
     "field": " that the declared type cannot hold, and so NULL",
 }
-"""What is said after a count of each."""
+"""The end of the warning for each kind of data that could not be read. It follows a count, such as "3 values"."""
 
 
 @attrs.frozen
 class SpoolFormat:
-    """types: of the fields that are declared. is_view: they are all columns, and a key's last record is its row."""
+    """How to read a topic's records."""
 
     types: Columns = attrs.Factory(dict)
+    """The types of the fields that the user or a view has declared."""
     key: str = "text"
+    """The format of the keys."""
     is_view: bool = False
+    """Whether the topic is a view. Then `types` are all of its columns, and each key's last record is a row."""
 
 
 class TopicSpool:
-    """mentioned: the query's columns; `_headers` is kept only if it is one. rows: how many the file has."""
+    """The spool file of one topic, and the columns inferred from its records.
+
+    `mentioned` has the column names in the query. Headers are kept only if `_headers` is among them.
+    """
 
     def __init__(
         self, path: Path, mentioned: Container[str], schemas: SchemaReaders | None, form: SpoolFormat
@@ -83,6 +97,7 @@ class TopicSpool:
         self._longest = _LINE_BYTES_LEAST
         self._losses: Counter[str] = Counter()
         self.rows = 0
+        """The number of rows in the file."""
         self.clear()
 
     def clear(self) -> None:
@@ -91,11 +106,11 @@ class TopicSpool:
         self.rows = 0
 
     def fix_types(self) -> None:
-        """Keep the columns' types, so that a running query keeps its meaning."""
+        """Freeze the columns' types, so that a running query keeps its meaning."""
         self._shape.fix()
 
     def learn(self, rows: Iterable[RecordRow]) -> None:
-        """Take only the columns of records. Raises RegistryUnavailable."""
+        """Infer columns from records without adding them as rows. Raises RegistryUnavailable."""
         losses = self._losses.copy()
         for row in rows:
             self._line(0, row)
@@ -135,7 +150,7 @@ class TopicSpool:
             line["f"] = fields = value
             if self._carriers:
                 line["d"] = self._carried(value if has_schema else read_json(data, is_exact=True))
-                fields = {name: one for name, one in value.items() if name not in self._carriers}
+                fields = {name: field for name, field in value.items() if name not in self._carriers}
             self._shape.add(fields)
             if not self._wants_text:
                 return
@@ -151,16 +166,19 @@ class TopicSpool:
         return value
 
     def _carried(self, value: dict[str, Any]) -> dict[str, Any]:
-        found = {}
+        carried = {}
         for name, carry in self._carriers.items():
             try:
-                found[name] = None if value.get(name) is None else carry(value[name])
+                carried[name] = None if value.get(name) is None else carry(value[name])
             except ValueError:
                 self._losses["field"] += 1
-        return found
+        return carried
 
     def warnings(self) -> Iterator[tuple[str, str]]:
-        """Yield what the table does not show as the records have it: a subject, and words to follow "TOPIC has"."""
+        """Yield warnings about data that the table does not show faithfully.
+
+        Each is a name that identifies the warning, and the words that follow "TOPIC has".
+        """
         for noun, count in (+self._losses).items():
             yield noun, counted(count, noun) + _LOSSES[noun]
         if self._shape.has_more_fields:
@@ -175,6 +193,7 @@ class TopicSpool:
                 )
 
     def _own(self) -> list[str]:
+        """Return the names of the built-in columns that the table shows, such as `_offset`."""
         is_shown = {
             "_headers": self._wants_headers,
             "_value": self._shows_text or self._shape.has_more_fields,
@@ -182,24 +201,24 @@ class TopicSpool:
         return [] if self._form.is_view else [name for name in _OWN_COLUMNS if is_shown.get(name, True)]
 
     def _fields(self) -> dict[str, str]:
-        """Return the field of each column that has one."""
-        taken, found = set() if self._form.is_view else set(_OWN_COLUMNS), {}
+        """Return the name of the field behind each column that comes from a field."""
+        taken, fields = set() if self._form.is_view else set(_OWN_COLUMNS), {}
         for field in self._form.types if self._form.is_view else self._shape.fields:
             name = field
             while name.lower() in taken:  # SQL does not tell `id` from `ID`
                 name += "_"
             taken.add(name.lower())
-            found[name] = field
-        return found
+            fields[name] = field
+        return fields
 
     def source(self, topic: str, *, is_latest: bool) -> ViewSource:
         """Return the table with the types that it has now, for a continuous query."""
-        own, fields, declared = (
+        built_in, fields, declared = (
             OWN_TYPES | {"_key": KEY_TYPES[self._form.key]},
             self._fields(),
             self._form.types,
         )
-        columns = {name: own[name] for name in self._own()}
+        columns = {name: built_in[name] for name in self._own()}
         for name, field in fields.items():
             columns[name] = str(
                 declared[field] if field in declared else self._shape.fields[field].sql(has_maps=True)
@@ -207,9 +226,13 @@ class TopicSpool:
         return ViewSource(topic, columns, fields, self._form.key, is_latest or self._form.is_view)
 
     def select(self, *, has_untyped_nulls: bool = False, is_latest: bool = False) -> str:
-        """Return the query for the table. has_untyped_nulls: a field that has been only null is not text."""
-        own = _OWN_COLUMNS | {"_key": f"CAST(line.k AS {KEY_TYPES[self._form.key]})"}
-        columns = {name: own[name] for name in self._own()}
+        """Return the query for the table.
+
+        A field that has only ever been null is VARCHAR, or an untyped NULL with `has_untyped_nulls`. With
+        `is_latest`, the table has only the last record of each key.
+        """
+        built_in = _OWN_COLUMNS | {"_key": f"CAST(line.k AS {KEY_TYPES[self._form.key]})"}
+        columns = {name: built_in[name] for name in self._own()}
         for name, field in self._fields().items():
             if field in self._form.types:
                 columns[name] = uncarried(f"line.d -> {_pointer(field)}", self._form.types[field])
@@ -235,6 +258,6 @@ def _extraction(pointer: str, kind: str, *, is_lenient: bool) -> str:
     if kind == "JSON":
         return f"nullif(line.f -> {pointer}, 'null')"
     if kind.startswith("STRUCT") or kind.endswith("[]"):
-        as_read = _BLOB.sub(lambda found: found[1] or "VARCHAR", kind)  # the reader of JSON takes no escapes
+        as_read = _BLOB.sub(lambda match: match[1] or "VARCHAR", kind)  # the reader of JSON takes no escapes
         return f"CAST(json_transform(line.f -> {pointer}, {literal(encode(as_read).decode())}) AS {kind})"
     return f"{'TRY_' * is_lenient}CAST(line.f ->> {pointer} AS {kind})"

@@ -12,7 +12,7 @@ from rafka.core.errors import RafkaError
 
 _HYPHENATED = re.compile(r"\b(?:from|join)\s+([\w.]+-[\w.-]+)", re.IGNORECASE)
 LATEST = re.compile(r"latest\((.+)\)")
-"""The name under which a call of `latest` is a table."""
+"""Matches the table name that replaces a call `latest(topic)` in the syntax tree."""
 _CALL = re.compile(r'(\w+)"?\(')
 
 
@@ -41,7 +41,7 @@ def query_text(database: duckdb.DuckDBPyConnection, node: dict[str, Any]) -> str
 
 
 def _name_latest(call: dict[str, Any]) -> None:
-    """Turn a call of `latest` into a table."""
+    """Replace a call of `latest` in the syntax tree with a table named `latest(topic)`."""
     match call["function"]["arguments"]:
         case [{"expression": {"column_names": [topic]} | {"literal": {"text": topic}}}]:
             table = table_node(f"latest({topic})", call["alias"] or topic)
@@ -55,17 +55,14 @@ def _name_latest(call: dict[str, Any]) -> None:
 def _without_end(text: str) -> str:
     """Return one statement without its semicolons, which DuckDB leaves in a subquery when a comment follows."""
     data = bytearray(text.encode())
-    for at, _ in duckdb.tokenize(text):
-        if data[at : at + 1] == b";":
-            data[at : at + 1] = b" "
+    for position, _ in duckdb.tokenize(text):
+        if data[position : position + 1] == b";":
+            data[position : position + 1] = b" "
     return data.decode()
 
 
 class SqlStatement:
-    """One query. Anything else is refused with a RafkaError.
-
-    tables: the names that it reads and does not define; columns: those that it mentions, in lower case.
-    """
+    """A parsed query. Any other kind of statement is refused with a RafkaError."""
 
     def __init__(self, database: duckdb.DuckDBPyConnection, text: str) -> None:
         self._database = database
@@ -80,8 +77,8 @@ class SqlStatement:
             )
         self.text = _without_end(text)
         self.root = tree["statements"][0]["node"]
-        calls = [one for one in nodes_of(self.root) if one.get("type") == "TABLE_FUNCTION"]
-        for call in [one for one in calls if one["function"].get("function_name", "").lower() == "latest"]:
+        calls = [node for node in nodes_of(self.root) if node.get("type") == "TABLE_FUNCTION"]
+        for call in [node for node in calls if node["function"].get("function_name", "").lower() == "latest"]:
             _name_latest(call)
             self.text = ""
         self.text = self.text or query_text(database, self.root)
@@ -89,18 +86,22 @@ class SqlStatement:
         if any(node.get("show_type") == "SHOW_SPECIAL" for node in self._nodes):
             raise RafkaError("the tables are the topics, which `rafka topic list` shows")
         self.tables = list(dict.fromkeys(self._tables(self.root, frozenset())))
+        """The tables that the query reads and does not define itself, each as the parts of its name."""
         self.columns = {name.lower() for node in self._nodes for name in node.get("column_names", ())}
+        """The column names that the query mentions, in lower case."""
 
     def _explain_refusal(self, text: str) -> None:
         try:
             self._database.extract_statements(text)
         except duckdb.Error as error:
-            found = _HYPHENATED.search(text)
-            hint = f'\nWrite the topic in double quotes: "{found[1]}"' if found else ""
+            match = _HYPHENATED.search(text)
+            hint = f'\nWrite the topic in double quotes: "{match[1]}"' if match else ""
             raise RafkaError(f"{error}{hint}") from None
 
     def _tables(self, tree: Any, defined: frozenset[str]) -> Iterator[tuple[str, ...]]:
-        """Yield each table's name in its parts. A common table is not known inside its own definition."""
+        """Yield the parts of each table's name, except for the CTEs in `defined`. A CTE is not in scope in its own
+        definition.
+        """
         if isinstance(tree, list):
             for branch in tree:
                 yield from self._tables(branch, defined)
@@ -111,10 +112,10 @@ class SqlStatement:
                     yield path
             if tree.get("type") == "RECURSIVE_CTE_NODE":
                 defined |= {tree["cte_name"].lower()}
-            for common in tree.get("cte_map", {}).get("map", ()):
-                yield from self._tables(common["value"], defined)
-                defined |= {common["key"].lower()}
-            yield from self._tables([one for name, one in tree.items() if name != "cte_map"], defined)
+            for cte in tree.get("cte_map", {}).get("map", ()):
+                yield from self._tables(cte["value"], defined)
+                defined |= {cte["key"].lower()}
+            yield from self._tables([child for name, child in tree.items() if name != "cte_map"], defined)
 
     @cached_property
     def limit(self) -> int | None:
@@ -127,7 +128,9 @@ class SqlStatement:
 
     @cached_property
     def is_filter(self) -> bool:
-        """Whether each record of one table gives its rows without regard to the others."""
+        """Whether the query reads one table and treats each record on its own, without aggregates, windows or
+        sorting.
+        """
         root = self.root
         if (
             root["type"] != "SELECT_NODE"

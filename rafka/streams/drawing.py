@@ -1,4 +1,4 @@
-"""A plan as a drawing: text for a terminal, or a Mermaid flowchart."""
+"""Draws a compiled topology, as text for a terminal or as a Mermaid flowchart."""
 
 from collections.abc import Iterator
 
@@ -14,25 +14,34 @@ def _label(part: SubtopologyPlan, one: Operation) -> str:
 
 
 def _origins(part: SubtopologyPlan) -> list[Operation]:
-    return [one for one in part.operations if one.intake and part.topics[one] in part.input_topics]
+    return [
+        operation
+        for operation in part.operations
+        if operation.intake and part.topics[operation] in part.input_topics
+    ]
 
 
 def _readers(part: SubtopologyPlan, of: Operation) -> list[tuple[Outlet, Operation]]:
-    return [(outlet, one) for one in part.operations for outlet in one.inputs if outlet.operation is of]
+    return [
+        (outlet, operation)
+        for operation in part.operations
+        for outlet in operation.inputs
+        if outlet.operation is of
+    ]
 
 
 def _tree(part: SubtopologyPlan, of: Operation, indent: str, seen: set[Operation]) -> Iterator[str]:
     readers = _readers(part, of)
-    for index, (outlet, one) in enumerate(readers, 1):
+    for index, (outlet, operation) in enumerate(readers, 1):
         is_last = index == len(readers)
-        line = f"{indent}{'└─' if is_last else '├─'} {outlet.port and f'({outlet.port}) '}{_label(part, one)}"
-        if one in seen:
+        line = f"{indent}{'└─' if is_last else '├─'} {outlet.port and f'({outlet.port}) '}{_label(part, operation)}"
+        if operation in seen:
             yield f"{line}, as above"
             continue
-        seen.add(one)
+        seen.add(operation)
         yield line
-        if one not in part.topics:
-            yield from _tree(part, one, indent + ("   " if is_last else "│  "), seen)
+        if operation not in part.topics:
+            yield from _tree(part, operation, indent + ("   " if is_last else "│  "), seen)
 
 
 def as_text(plan: TopologyPlan) -> str:
@@ -41,10 +50,13 @@ def as_text(plan: TopologyPlan) -> str:
     for part in plan.subtopologies:
         lines.append(f"subtopology {part.id}")
         seen: set[Operation] = set()
-        for one in _origins(part):
-            dead = one.intake and one.intake.dead_letters
-            lines.append(f"  from {part.topics[one]}" + (f", dead letters to {dead}" if dead else ""))
-            lines += _tree(part, one, "  ", seen)
+        for operation in _origins(part):
+            dead_letters = operation.intake and operation.intake.dead_letters
+            lines.append(
+                f"  from {part.topics[operation]}"
+                + (f", dead letters to {dead_letters}" if dead_letters else "")
+            )
+            lines += _tree(part, operation, "  ", seen)
         lines += [f"  partitioned alike: {', '.join(group)}" for group in part.copartition_groups]
     return "\n".join(lines)
 
@@ -61,14 +73,14 @@ def as_mermaid(plan: TopologyPlan) -> str:
         return names.setdefault(thing, f"n{len(names)}")
 
     for part in plan.subtopologies:
-        steps = [one for one in part.operations if one not in part.topics]
+        steps = [operation for operation in part.operations if operation not in part.topics]
         lines.append(f'  subgraph s{part.id} ["subtopology {part.id}"]')
-        lines += [f'    {named(one)}["{_label(part, one)}"]' for one in steps]
+        lines += [f'    {named(operation)}["{_label(part, operation)}"]' for operation in steps]
         lines.append("  end")
         for source in (*_origins(part), *steps):
-            for outlet, one in _readers(part, source):
+            for outlet, operation in _readers(part, source):
                 port = outlet.port and f"|{outlet.port}|"
-                edges.append(f"  {vertex(part, source)} -->{port} {vertex(part, one)}")
+                edges.append(f"  {vertex(part, source)} -->{port} {vertex(part, operation)}")
             if source.intake and source.intake.dead_letters:
                 edges.append(f"  {vertex(part, source)} -.->|unreadable| {named(source.intake.dead_letters)}")
     lines += [f'  {name}[("{thing}")]' for thing, name in names.items() if isinstance(thing, str)]

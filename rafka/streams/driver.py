@@ -39,10 +39,11 @@ class WrittenRecord:
 
 
 class TestDriver:
-    """partitions: how many every topic has, or each by name; a topic that is not named has one.
+    """Runs a topology synchronously in a test, like Kafka's TopologyTestDriver.
 
-    quiet: as the setting `quiet_ms`. seed: gives the calls of async functions delays and failures.
-    The topology's resources are open until `close`, or the end of a `with`.
+    `partitions` is the number of partitions of every topic, or a mapping by topic in which the default is one.
+    `quiet` is the setting `quiet_ms`. With a `seed`, calls of async functions get random delays and failures. The
+    topology's resources stay open until `close`, or the end of a `with` block.
     """
 
     __test__ = False  # for pytest, which would collect it
@@ -64,20 +65,26 @@ class TestDriver:
             topic for part in parts for topic in (*part.source_topics, *part.sink_topics, *part.global_tables)
         ]
         self._counts = {
-            one: partitions if isinstance(partitions, int) else partitions.get(one, 1) for one in topics
+            topic: partitions if isinstance(partitions, int) else partitions.get(topic, 1) for topic in topics
         }
         self._counts |= self._plan.partition_counts(self._counts)
         self._readers = {topic: part.id for part in parts for topic in part.input_topics}
         self._global_tables = self._plan.global_tables
         self._copies = {
-            copy_name(one, at): MemoryStore()
-            for one in self._global_tables
-            for at in range(self._counts[one])
+            copy_name(topic, index): MemoryStore()
+            for topic in self._global_tables
+            for index in range(self._counts[topic])
         }
-        self._intakes = {topic: Intake(one.key, one.value) for topic, one in self._global_tables.items()}
+        self._intakes = {
+            topic: Intake(table.key, table.value) for topic, table in self._global_tables.items()
+        }
         self._stores: dict[tuple[str, int], dict[str, MemoryStore]] = {}
         for part in parts:
-            self._intakes |= {one.topic: one.intake for one in part.operations if one.topic and one.intake}
+            self._intakes |= {
+                operation.topic: operation.intake
+                for operation in part.operations
+                if operation.topic and operation.intake
+            }
             for partition in range(max(self._counts[topic] for topic in part.input_topics)):
                 self._stores[part.id, partition] = {store.name: MemoryStore() for store in part.stores}
         self._written: dict[str, list[tuple[int, OutputRow]]] = {
@@ -88,13 +95,17 @@ class TestDriver:
         self._dropped_before: Counter[str] = Counter()
         self._wall, self._quiet_ms = 0, span_ms(quiet, "quiet", 0)
         self._held = [topic for part in parts for topic in sorted(part.order.held)]
+        """The repartition topics whose records may come later than their event times."""
         self._writers = {
             topic: [name for name in self._stores if name[0] == part.id]
             for part in parts
             for topic in part.order.writes
         }
+        """The tasks that write each topic with watermarks."""
         self._holds: dict[str, int | None] = {}
+        """The hold that the readers of each topic in `_held` were last told. See `TimeHeld`."""
         self._reached: dict[str, int] = {}
+        """The watermark that the readers of each topic were last told."""
         self._host = FunctionHost(topology.resources).__enter__()
         finalize(self, self._host.abandon).atexit = False
         self._calls = CallRehearsal(self._host, seed)
@@ -127,8 +138,8 @@ class TestDriver:
         self._holds, self._reached = {}, {}
         for topic in self._held:
             self._hold(topic, NO_TIME)
-        for name, before in times.items():
-            self._tasks[name].move_time(TimeResumed(before))
+        for name, step_times in times.items():
+            self._tasks[name].move_time(TimeResumed(step_times))
         self.advance_wall_clock("0s")
 
     def send(
@@ -163,19 +174,19 @@ class TestDriver:
 
     def advance_wall_clock(self, span: TimeSpan) -> None:
         """Move the wall clock, which starts at 0. Due punctuations run, and the windows of quiet inputs close."""
-        passed = span_ms(span, "The time to advance", 0)
-        self._wall += passed
-        if passed:
+        passed_ms = span_ms(span, "The time to advance", 0)
+        self._wall += passed_ms
+        if passed_ms:
             self._settle()
         for task in self._tasks.values():
-            if passed and self._quiet_ms:
-                task.move_time(TimePassed(passed, self._quiet_ms))
+            if passed_ms and self._quiet_ms:
+                task.move_time(TimePassed(passed_ms, self._quiet_ms))
             task.tick(self._wall)
             self._deliver(deque(self._take(task)))
         self._settle()
 
     def _settle(self) -> None:
-        """Spread the time, and finish the calls that are due."""
+        """Propagate watermarks and finish the calls that are due, until nothing more happens."""
         while True:
             self._spread_watermarks()
             for task in self._tasks.values():
@@ -187,6 +198,7 @@ class TestDriver:
                 return
 
     def _deliver(self, pending: deque[tuple[str, int, OutputRow]]) -> None:
+        """Process records, and then the records that they produce for topics which the topology reads."""
         while pending:
             topic, partition, row = pending.popleft()
             if topic in self._global_tables:
@@ -202,16 +214,18 @@ class TestDriver:
                 pending += self._take(task)
 
     def _spread_watermarks(self) -> None:
-        """Give the readers of each internal topic the time of its writers, until no time moves any more."""
-        told = None
-        while told != (self._holds, self._reached):
-            told = self._holds.copy(), self._reached.copy()
+        """Pass the watermarks of each repartition topic from its writers to its readers, until none changes any
+        more.
+        """
+        previous = None
+        while previous != (self._holds, self._reached):
+            previous = self._holds.copy(), self._reached.copy()
             for topic, writers in self._writers.items():
-                marks = [self._tasks[name].watermarks()[topic] for name in writers]
-                hold = min((mark.time for mark in marks if mark.is_held), default=None)
+                watermarks = [self._tasks[name].watermarks()[topic] for name in writers]
+                hold = min((mark.time for mark in watermarks if mark.is_held), default=None)
                 if topic in self._held and hold != self._holds[topic]:
                     self._hold(topic, hold)
-                if (time := max(mark.time for mark in marks)) > self._reached.get(topic, NO_TIME):
+                if (time := max(mark.time for mark in watermarks)) > self._reached.get(topic, NO_TIME):
                     self._reached[topic] = time
                     self._tell(TimeReached(topic, time))
                 self._deliver(deque(row for task in self._tasks_of(topic) for row in self._take(task)))
@@ -228,7 +242,7 @@ class TestDriver:
         return [task for (part, _), task in self._tasks.items() if part == self._readers[topic]]
 
     def _take(self, task: StreamTask) -> list[tuple[str, int, OutputRow]]:
-        taken = [(*place, row) for place, rows in task.take_output().items() for row in rows]
+        taken = [(*destination, row) for destination, rows in task.take_output().items() for row in rows]
         for topic, partition, row in taken:
             if topic in self._written:
                 self._written[topic].append((partition, row))
@@ -243,7 +257,7 @@ class TestDriver:
                 f"The topology does not write {topic}, but {', '.join(self._written) or 'nothing'}"
             )
         read_key, read_value = chosen_serde(key).decode, chosen_serde(value).decode
-        found = [
+        records = [
             WrittenRecord(
                 None if key_data is None else read_key(key_data),
                 None if data is None else read_value(data),
@@ -254,13 +268,13 @@ class TestDriver:
             for partition, (key_data, data, headers, time) in self._written[topic]
         ]
         self._written[topic].clear()
-        return found
+        return records
 
     def read(
         self, topic: str, value: SerdeChoice = "json", *, key: SerdeChoice = "text"
     ) -> list[tuple[Any, Any]]:
         """Return the keys and values of `records`."""
-        return [(one.key, one.value) for one in self.records(topic, value, key=key)]
+        return [(record.key, record.value) for record in self.records(topic, value, key=key)]
 
     def query(
         self, store: str, key: Any = None, *, since: int = 0, until: int = END_OF_TIME

@@ -1,13 +1,15 @@
-"""What lets a record fail alone: its changes are undone, and the task goes on.
+"""Undoes the effects of a record that fails, so that it can become a dead letter and the task can go on.
 
-A guarded task is flushed after each record, so its stores are all of its state. After a failure the stores' entries
-are put back, the output is cut, and the operators are built anew. Operators know nothing of this.
+A guarded task is flushed after each record, so its stores hold all of its state. After a failure, the guard
+restores the stores' entries and removes the record's output, and the task rebuilds its operators. The operators
+know nothing of this.
 
-What time sets off fails alone in the same way, while the step that has set it off goes on. So only the operators below
-that step are built anew, behind the functions by which the others call them.
+Work that time has triggered, such as the result of a closed window, can fail in the same way. The step that
+triggered it must go on, so only the operators downstream of that step are rebuilt (see `RenewableOperator`).
 
-The broker refuses a result only at the commit, long after its record. The engine then notes what was refused, and goes
-back to the last commit. This time the record fails as soon as it has that result.
+The broker refuses an output record only at the commit, long after the input was processed. The engine then
+remembers what was refused, and goes back to the last commit. On the second attempt, the guard fails the input as
+soon as it produces such output.
 """
 
 from collections.abc import Callable, Iterator, Mapping, Sequence
@@ -25,6 +27,7 @@ from rafka.streams.plan import SubtopologyPlan
 from rafka.streams.stores import ByteStore
 
 RefusedFor = Literal["size", "time", "no key", "content"]
+"""Why a topic has refused a record."""
 
 
 def _size(row: OutputRow) -> int:
@@ -34,7 +37,7 @@ def _size(row: OutputRow) -> int:
 
 @attrs.frozen
 class RefusedRow:
-    """A record that a topic has refused at the time `wall_ms`. It stands for all that would be refused alike."""
+    """A record that a topic refused at the time `wall_ms`. It stands for all records that have the same flaw."""
 
     topic: str
     row: OutputRow
@@ -48,6 +51,7 @@ class RefusedRow:
             case "size":
                 return _size(row) >= _size(self.row)
             case "time":
+                # A refused time in the future rules out all later ones, and one in the past all earlier ones.
                 return row[3] >= self.row[3] if self.row[3] > self.wall_ms else row[3] <= self.row[3]
             case "no key":
                 return row[0] is None
@@ -60,7 +64,7 @@ _Change = tuple[ByteStore, bytes, bytes | None]
 
 
 class UndoableStore:
-    """A ByteStore that notes in a log what the entries that it changes were."""
+    """A `ByteStore` that appends the old value of each entry that it changes to an undo log."""
 
     def __init__(self, store: ByteStore, log: list[_Change]) -> None:
         self._store, self._log = store, log
@@ -81,7 +85,10 @@ class UndoableStore:
 
 
 class RenewableOperator:
-    """An operator with a store, which can be built anew while the others run. pushes: its inputs, which stay."""
+    """An operator with a store that can be rebuilt while the other operators keep running.
+
+    They call it through `pushes`, which stay the same and forward to the current operator.
+    """
 
     def __init__(self, build: Callable[[Wiring], Sequence[Push]], wiring: Wiring) -> None:
         self._build, self._wiring = build, wiring
@@ -94,13 +101,17 @@ class RenewableOperator:
         self._current[port](key, value, time)
 
     def _built(self) -> tuple[Sequence[Push], list[object]]:
-        """Return a new operator's inputs, and the hooks that it has added to its task's."""
-        lists = self._wiring.context.hooks
-        known = {hook for hooks in lists for hook in hooks}
-        return self._build(self._wiring), [hook for hooks in lists for hook in hooks if hook not in known]
+        """Build the operator, and return its inputs and the hooks that it has added to the task's context."""
+        hook_lists = self._wiring.context.hooks
+        existing = {hook for hooks in hook_lists for hook in hooks}
+        return self._build(self._wiring), [
+            hook for hooks in hook_lists for hook in hooks if hook not in existing
+        ]
 
     def renew(self) -> None:
-        """Build it from its store. Its hooks take the places of the former ones."""
+        """Rebuild the operator from its store. The new hooks replace the old ones in place, which keeps their
+        order.
+        """
         self._wiring.store.forget()
         self._current, added = self._built()
         successors, self._hooks = dict(zip(self._hooks, added, strict=True)), added
@@ -109,24 +120,29 @@ class RenewableOperator:
 
 
 class TaskGuard:
-    """Makes steps of one task atomic. stores: what its operators must use; refused: what no result may be like."""
+    """Runs the steps of one task atomically: either all effects on stores and output remain, or none."""
 
     def __init__(self, plan: SubtopologyPlan, context: TaskContext, stores: Mapping[str, ByteStore]) -> None:
         self._log: list[_Change] = []
         self._depth = 0
         self.stores = {name: UndoableStore(store, self._log) for name, store in stores.items()}
+        """The stores that the task's operators must use, so that their changes can be undone."""
         self.refused: list[RefusedRow] = []
+        """Records that the broker has refused. A step that produces a similar record fails."""
         self._context = context
         self._changelogs = {id(stores[store.name]): store.changelog_topic for store in plan.stores}
         self._stamped = set(plan.repartition_sinks) if plan.dead_letters else set()
+        """The repartition topics whose records get a header with their origin, for dead letters further downstream."""
 
     def run(self, step: Callable[[], object], flush: Callable[[], None], origin: StreamOrigin | None) -> None:
-        """Run a step and flush it. If that raises, or has a refused result, undo it and raise. Steps may nest."""
+        """Run a step and flush it. If that raises or produces refused output, undo the step and raise. Calls may
+        nest.
+        """
         if self._depth:
             flush()
         else:
             self._log.clear()
-        lengths, changes = self._lengths(), len(self._log)
+        lengths, log_length = self._lengths(), len(self._log)
         self._depth += 1
         try:
             step()
@@ -134,9 +150,9 @@ class TaskGuard:
             if self._stamped:
                 self._stamp(lengths, origin.header() if origin else (ORIGIN, b""))
             if self.refused:
-                self._check(lengths, changes)
+                self._check(lengths, log_length)
         except Exception:
-            self._undo(lengths, changes)
+            self._undo(lengths, log_length)
             raise
         finally:
             self._depth -= 1
@@ -155,7 +171,7 @@ class TaskGuard:
                 store.put(key, value)
 
     def _grown(self, lengths: list[int]) -> Iterator[tuple[str, list[OutputRow], int]]:
-        """Yield the topic, the records and the former length of each output that has more than it had."""
+        """Yield the topic, the records and the former length of each output buffer that has grown."""
         output = self._context.output
         lengths = lengths + [0] * (len(output) - len(lengths))
         changed = map(ne, lengths, map(len, output.values()))
@@ -163,6 +179,7 @@ class TaskGuard:
             yield topic, rows, start
 
     def _stamp(self, lengths: list[int], header: tuple[str, bytes]) -> None:
+        """Add the origin header to the new records of repartition topics, unless a nested step has added one."""
         for topic, rows, start in self._grown(lengths):
             if topic in self._stamped:
                 rows[start:] = [
@@ -171,19 +188,25 @@ class TaskGuard:
                 ]
 
     def _check(self, lengths: list[int], changes: int) -> None:
+        """Raise ResultRefused if the broker would refuse one of the new output or changelog records."""
         results = [(topic, row) for topic, rows, start in self._grown(lengths) for row in rows[start:]]
         for store, key, _ in self._log[changes:]:
             results.append((self._changelogs[id(store)], (key, store.get(key), (), 0)))
         for topic, row in results:
             refusal = self._refusal(topic, row)
+            # A changelog record gets its timestamp at the commit, so the step is not to blame for it.
             if refusal and not (refusal.flaw == "time" and topic in self._changelogs.values()):
                 raise ResultRefused(refusal.why)
 
     def _refusal(self, topic: str, row: OutputRow) -> RefusedRow | None:
-        return next((one for one in self.refused if one.topic == topic and one.covers(row)), None)
+        return next(
+            (refusal for refusal in self.refused if refusal.topic == topic and refusal.covers(row)), None
+        )
 
     def post(self, topic: str, letter: OutputRow) -> None:
-        """Write a dead letter, without the parts that its topic refuses. Raises ResultRefused if that is no help."""
+        """Write a dead letter, changing or leaving out what its topic refuses. Raises ResultRefused if that does
+        not help.
+        """
         key, value, headers, time = letter
         mended: set[RefusedFor] = {"content"}
         while refusal := self._refusal(topic, (key, value, headers, time)):
@@ -196,5 +219,5 @@ class TaskGuard:
                 key = b""
             else:
                 key, value = key and key[:1000], None
-                headers = tuple(one for one in headers if one[0].startswith(PREFIX))
+                headers = tuple(header for header in headers if header[0].startswith(PREFIX))
         post(self._context, topic, (key, value, headers, time))

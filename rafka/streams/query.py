@@ -1,6 +1,6 @@
-"""Questions to a store: which partition holds a key, and what that partition's store says of it.
+"""Reads a state store for interactive queries: finds the partition of a key, and decodes the key's entries.
 
-Answers come from the bytes alone, so a standby copy gives them as well as an active task's store after a flush.
+Only the stored bytes are used, so a standby copy can answer as well as an active task's store after a flush.
 """
 
 from itertools import islice
@@ -19,17 +19,19 @@ from rafka.streams.stores import ByteStore
 
 @attrs.frozen
 class StateRow:
-    """An entry of a store. time: that of its last change; start, end: its window, if it has one. All are in ms."""
+    """An entry of a store, as a query returns it. All times are in milliseconds."""
 
     key: Any
     value: Any
     time: int
+    """The time of the entry's last change."""
     start: int | None = None
+    """The start of the entry's window, or None if the store has no windows."""
     end: int | None = None
 
 
 def partition_of_key(plan: StorePlan, key: Any, partitions: int) -> int:
-    """Return the partition whose store holds a key. partitions: the number of tasks of the store's subtopology."""
+    """Return the partition that holds a key. `partitions` is the number of tasks in the store's subtopology."""
     return partition_of(plan.key_bytes(key), partitions)
 
 
@@ -61,6 +63,7 @@ def lookup(
 
 
 def _finished(plan: StorePlan, rows: list[StateRow]) -> list[StateRow]:
+    """Turn stored accumulators into results, if the store's aggregate has such a final step."""
     if (finish := plan.finish) is None:
         return rows
     return [attrs.evolve(row, value=value) for row in rows if (value := finish(row.value)) is not None]
@@ -74,10 +77,10 @@ def _stored_rows(plan: StorePlan, store: ByteStore, key: Any, since: int, until:
             data = store.get(ROWS + packed)
             return [] if data is None else [StateRow(key, *unpack_row(data))]
         case "windows":
-            found = fixed_windows.windows_of(store, packed, since, until)
+            windows = fixed_windows.windows_of(store, packed, since, until)
         case _:
-            found = timeline.windows_of(store, packed, since, until)
-    return [StateRow(key, value, time, start, end) for start, end, value, time in found]
+            windows = timeline.windows_of(store, packed, since, until)
+    return [StateRow(key, value, time, start, end) for start, end, value, time in windows]
 
 
 def scan(plan: StorePlan, store: ByteStore, limit: int) -> list[StateRow]:
@@ -90,8 +93,8 @@ def _first_rows(plan: StorePlan, store: ByteStore, limit: int) -> list[StateRow]
     rows = islice(entries(store, ROWS, ROWS_END), limit)
     if layout == "table":
         return [StateRow(unpack_key(key[1:]), *unpack_row(data)) for key, data in rows]
-    found = fixed_windows.read_all(rows) if layout == "windows" else timeline.read_all(rows)
-    return [StateRow(unpack_key(key), value, time, start, end) for key, start, end, value, time in found]
+    windows = fixed_windows.read_all(rows) if layout == "windows" else timeline.read_all(rows)
+    return [StateRow(unpack_key(key), value, time, start, end) for key, start, end, value, time in windows]
 
 
 def _layout(plan: StorePlan) -> str:

@@ -1,4 +1,4 @@
-"""The aggregates that need no rows kept: each has partial results, which add up, and a way to finish them."""
+"""The aggregate functions that can be computed from partial results, without storing a group's rows."""
 
 from collections.abc import Callable
 from typing import NamedTuple
@@ -8,6 +8,7 @@ from duckdb.sqltypes import DuckDBPyType
 from rafka.sql.carriers import FLOATING, INTEGERS
 
 _OWN_MERGE = frozenset({"min", "max", "bool_and", "bool_or", "bit_and", "bit_or", "bit_xor", "any_value"})
+"""The functions that merge their own partial results: the minimum of minima is the minimum."""
 _EXTREMES = {
     "arg_min": "min",
     "argmin": "min",
@@ -19,19 +20,23 @@ _EXTREMES = {
 
 
 class PartialAggregate(NamedTuple):
-    """Expressions: over rows, over partial results, and over their one merged row. {0} and {1} are the parts."""
+    """The SQL expressions that compute an aggregate in three stages. {0} and {1} stand for the partial results."""
 
     parts: list[str]
+    """Compute the partial results from a batch of rows."""
     merges: list[str]
+    """Merge several partial results into one, with an expression for each part."""
     finish: str
+    """Computes the aggregate's value from the merged row."""
 
 
 def partial_aggregate(
     name: str, arguments: list[str], test: str, type_of: Callable[[str], DuckDBPyType], *, can_retract: bool
 ) -> PartialAggregate | None:
-    """Return how to compute a call in parts, or None if it needs all rows. test: its FILTER.
+    """Return how to compute an aggregate call from partial results, or None if it needs all rows.
 
-    If rows can go, only exact sums qualify: they are subtracted again without a trace.
+    `test` is the condition of the call's FILTER. If rows can be retracted, only counts and exact sums qualify,
+    because they can be subtracted again without a rounding error.
     """
 
     def call(function: str, *given: str, only: str = test) -> str:

@@ -1,4 +1,4 @@
-"""The statements on continuous queries, and the topic that keeps their definitions."""
+"""Parses the statements that create, drop and list continuous queries, and keeps their definitions in a topic."""
 
 import re
 import time
@@ -22,7 +22,7 @@ from rafka.net.compression import Compression
 LOOK_S = 1.0
 """How often a runner reads the definitions."""
 STOP_S = 90
-"""How long DROP waits for the instances to stop, which is longer than a dead one stays in its group."""
+"""How long DROP waits for the instances to stop. It is longer than a dead instance stays in its group."""
 _STATES = {"empty": "stopped", "dead": "stopped", "notready": "waiting"}
 _GAP = r"(?:\s|--[^\n]*+|/\*.*?\*/)"
 _NAME = r'(?P<name>"[^"]+"|[\w.-]+)'
@@ -43,23 +43,25 @@ _OTHERS = {
 
 
 class ViewStatement(NamedTuple):
-    """is_lenient: it has IF EXISTS or IF NOT EXISTS."""
+    """A parsed statement about continuous queries."""
 
     verb: str
+    """One of the keys of `_FORMS`."""
     name: str
     query: str
     is_lenient: bool
+    """Whether the statement has IF EXISTS or IF NOT EXISTS."""
 
 
 def view_statement(text: str) -> ViewStatement | None:
-    """Return a statement on continuous queries, or None for any other. DuckDB's parser has none of these heads."""
+    """Parse a statement about continuous queries, or return None for any other. DuckDB's parser does not know them."""
 
     def head(form: str) -> re.Match[str] | None:
         return re.match(f"{_GAP}*+" + form.replace(" ", f"{_GAP}++"), text, re.IGNORECASE | re.DOTALL)
 
     for verb, form in _FORMS.items():
-        if found := head(form):
-            parts = found.groupdict()
+        if match := head(form):
+            parts = match.groupdict()
             name, query = parts.get("name", "").strip('"'), parts.get("query", "").strip()
             return ViewStatement(verb, name, query, bool(parts.get("lenient")))
     for form, advice in _OTHERS.items():
@@ -69,19 +71,21 @@ def view_statement(text: str) -> ViewStatement | None:
 
 
 class ViewCatalog:
-    """The continuous queries of a cluster. options: those of a client. All methods raise RafkaError."""
+    """The continuous queries of a cluster. `options` are client settings. All methods raise RafkaError."""
 
     def __init__(self, admin: Admin, bootstrap: str, **options: Any) -> None:
         self._admin, self._bootstrap, self._options = admin, bootstrap, options
 
     def definitions(self) -> dict[str, ViewDefinition]:
-        found = self._admin.perform(
+        views = self._admin.perform(
             lambda cluster: read_definitions(cluster.topology, Compression()), VIEWS_TOPIC
         )
-        return {one.name: one for one in found}
+        return {view.name: view for view in views}
 
     def add(self, view: ViewDefinition) -> None:
-        """Create a query's topics, and store it. The creation of its topic settles who gets a view's name."""
+        """Create a query's topics and store its definition. Of two views with one name, the first to create the
+        topic wins.
+        """
         self._ensure(VIEWS_TOPIC, 1, "compact")
         if view.failed_topic in self._admin.list_topics():
             raise RafkaError(
@@ -90,7 +94,7 @@ class ViewCatalog:
         if not self._ensure(view.name, view.partitions, "compact" if view.is_view else "") and view.is_view:
             raise RafkaError(f"there is a topic {view.name} already: a view needs a name of its own")
         self._ensure(view.failed_topic, 1, "")
-        topics = {one.topic for one in view.sources.values()} | ({view.name} if view.is_view else set())
+        topics = {source.topic for source in view.sources.values()} | ({view.name} if view.is_view else set())
         deadline = time.monotonic() + STOP_S
         while len(ids := self._ids(topics)) < len(topics):  # a broker may not know of the new one yet
             if time.monotonic() > deadline:
@@ -101,31 +105,31 @@ class ViewCatalog:
     def drop(self, view: ViewDefinition) -> None:
         """Stop a query, and delete its state and its failures. A view's topic goes too."""
         readers = [
-            one.name
-            for one in self.definitions().values()
-            if view.is_view and any(source.topic == view.name for source in one.sources.values())
+            other.name
+            for other in self.definitions().values()
+            if view.is_view and any(source.topic == view.name for source in other.sources.values())
         ]
         if readers:
             raise RafkaError(f"{view.name} is read by {', '.join(readers)}: drop that first")
         self._write(view.name, None)
         time.sleep(2 * LOOK_S)  # a runner that has just read the definition is not in the group yet
-        own = (view.name, view.failed_topic) if view.is_view else (view.failed_topic,)
+        view_topics = (view.name, view.failed_topic) if view.is_view else (view.failed_topic,)
         deadline = time.monotonic() + STOP_S
         while not self._delete_group(view.application):
             if time.monotonic() > deadline:
                 raise RafkaError(
                     f"{view.name} is dropped, but still runs: when it has stopped, delete the topics "
-                    f"{', '.join(own)} and {view.application}-*"
+                    f"{', '.join(view_topics)} and {view.application}-*"
                 )
             time.sleep(0.2)
         for topic in self._admin.list_topics(internal=True):
-            if topic in own or topic.startswith(f"{view.application}-"):
+            if topic in view_topics or topic.startswith(f"{view.application}-"):
                 with suppress(NotThere):
                     self._admin.delete_topic(topic)
 
     def state(self, view: ViewDefinition) -> str:
-        """Return whether any instance runs a query, or waits for its topics."""
-        groups = {one.group_id: one.state.lower() for one in self._admin.list_groups()}
+        """Return "running", "stopped", or "waiting" if the query's instances wait for its topics."""
+        groups = {group.group_id: group.state.lower() for group in self._admin.list_groups()}
         return _STATES.get(groups.get(view.application, "empty"), "running")
 
     def broken(self, views: Collection[ViewDefinition]) -> dict[str, str]:
@@ -134,12 +138,14 @@ class ViewCatalog:
         return {
             view.name: f"the topic {topic} was deleted and created again: drop the query, and create it again"
             for view in views
-            for topic, known in view.topic_ids.items()
-            if ids.get(topic, known) != known
+            for topic, recorded_id in view.topic_ids.items()
+            if ids.get(topic, recorded_id) != recorded_id
         }
 
     def widen(self, followers: Mapping[str, Collection[str]]) -> None:
-        """Give each of some topics as many partitions as the widest of those that it follows."""
+        """Add partitions to each topic in `followers`, until it has as many as the largest of the topics that it
+        follows.
+        """
 
         def count(topic: str) -> int:
             return len(self._admin.describe_topic(topic).partitions)
@@ -153,10 +159,14 @@ class ViewCatalog:
         """Return the ids of the topics that exist and may be seen."""
         if not topics:
             return {}
-        found = self._admin.perform(
+        metadata = self._admin.perform(
             lambda cluster: fetch_metadata(sorted(topics), cluster.topology), "topic ids"
         )
-        return {one.name: one.topic_id.hex() for one in found.topics if one.name and not one.error_code}
+        return {
+            topic.name: topic.topic_id.hex()
+            for topic in metadata.topics
+            if topic.name and not topic.error_code
+        }
 
     def _delete_group(self, name: str) -> bool:
         try:

@@ -1,4 +1,8 @@
-"""A FROM clause with several tables, as one relation. A column that more than one table has also gets a hidden name."""
+"""Plans a FROM clause with several tables as one relation.
+
+A column name that occurs in more than one table also gets a hidden name, "table.column", by which qualified
+references find it after the join.
+"""
 
 from collections import Counter
 from collections.abc import Callable, Iterator
@@ -32,52 +36,56 @@ def alias_of(table: SyntaxNode) -> str:
 
 
 class JoinedTables:
-    """relation_of: plans a table or a subquery."""
+    """The join in a FROM clause, planned as `relation`. `relation_of` plans each of its tables and subqueries."""
 
     def __init__(
         self, plan: PlanBuilder, table: SyntaxNode, relation_of: Callable[[SyntaxNode], ViewRelation]
     ) -> None:
         self._plan = plan
-        leaves = [one for one in _leaves(table) if one["type"] != "TABLE_FUNCTION"]
-        relations = [relation_of(one) for one in leaves]
-        counts = Counter(name.lower() for one in relations for name in one.columns)
+        leaves = [leaf for leaf in _leaves(table) if leaf["type"] != "TABLE_FUNCTION"]
+        relations = [relation_of(leaf) for leaf in leaves]
+        counts = Counter(name.lower() for relation in relations for name in relation.columns)
         self._names: dict[str, dict[str, tuple[str, str]]] = {}
-        """By table and column, in lower case: the column's own name, and that in the join."""
+        """By table and column in lower case: the column's original name, and its name in the join."""
         self._relations: dict[int, ViewRelation] = {}
-        for leaf, one in zip(leaves, relations, strict=True):
+        for leaf, relation in zip(leaves, relations, strict=True):
             alias = alias_of(leaf).lower()
-            hidden = {name: f"{alias}.{name}" for name in one.columns if counts[name.lower()] > 1}
-            self._names[alias] = {name.lower(): (name, hidden.get(name, name)) for name in one.columns}
+            hidden = {name: f"{alias}.{name}" for name in relation.columns if counts[name.lower()] > 1}
+            self._names[alias] = {name.lower(): (name, hidden.get(name, name)) for name in relation.columns}
             more = "".join(f", {quoted(name)} AS {quoted(other)}" for name, other in hidden.items())
-            query = f"SELECT *{more} FROM ({one.query})"
-            self._relations[id(leaf)] = plan.on(one, query, hidden=frozenset(hidden.values()))
+            query = f"SELECT *{more} FROM ({relation.query})"
+            self._relations[id(leaf)] = plan.on(relation, query, hidden=frozenset(hidden.values()))
         self.relation = self._joined(table)
 
     def unqualified(self, tree: Any) -> Any:
-        """Return expressions that name the columns of the join."""
+        """Replace each `table.column` in expressions with the column's name in the join."""
 
         def replace(node: SyntaxNode) -> SyntaxNode | None:
             table, *rest = node.get("column_names") or [""]
-            if rest and (found := self._names.get(table.lower(), {}).get(rest[0].lower())):
-                return reference(found[1], *rest[1:], alias=node["alias"])
+            if rest and (names := self._names.get(table.lower(), {}).get(rest[0].lower())):
+                return reference(names[1], *rest[1:], alias=node["alias"])
             return None
 
         return rewritten(tree, replace)
 
     def select_list(self, items: list[SyntaxNode]) -> list[SyntaxNode]:
         """Return a select list over the join, with the columns of each `table.*` spelled out."""
-        found = []
+        select = []
         for item in items:
             names = self._names.get(item.get("relation_name", "").lower())
             if names is None:
                 alias = item["alias"] or item.get("column_names", [""])[-1]
-                found.append(self.unqualified(item | {"alias": alias}))
+                select.append(self.unqualified(item | {"alias": alias}))
             elif item["replace_list"] or item["rename_list"] or item["qualified_exclude_list"]:
                 refuse("table.* with REPLACE or RENAME in a join", "list the columns")
             else:
-                gone = set(map(str.lower, item["exclude_list"]))
-                found += [reference(one, alias=own) for name, (own, one) in names.items() if name not in gone]
-        return found
+                excluded = set(map(str.lower, item["exclude_list"]))
+                select += [
+                    reference(joined_name, alias=original)
+                    for name, (original, joined_name) in names.items()
+                    if name not in excluded
+                ]
+        return select
 
     def _joined(self, table: SyntaxNode) -> ViewRelation:
         if table["type"] == "TABLE_FUNCTION":
@@ -97,23 +105,26 @@ class JoinedTables:
         return query_text(self._plan.database, select)
 
     def _expanded(self, left: ViewRelation, table: SyntaxNode) -> ViewRelation:
-        """Join each row with the rows that a function makes of it."""
+        """Join each row with the rows that a table function such as `unnest` makes from it."""
         name = table["right"]["function"]["function_name"].lower()
         if name not in _EXPANDING or table["join_type"] not in ("INNER", "LEFT"):
             refuse(
                 f"this join with {name}()", f"a comma or LEFT JOIN may come before {', '.join(_EXPANDING)}"
             )
-        own = self._text(table, table_node(FROM), self.unqualified(table["right"]))
-        found = self._plan.on(left, f"WITH {FROM} AS ({left.query}) {own}")
-        new = list(found.columns)[len(left.columns) :]
-        given = table["right"]["column_name_alias"]
-        names = zip([*given, *new[len(given) :]], new, strict=False)
+        join_query = self._text(table, table_node(FROM), self.unqualified(table["right"]))
+        expanded = self._plan.on(left, f"WITH {FROM} AS ({left.query}) {join_query}")
+        new_columns = list(expanded.columns)[len(left.columns) :]
+        aliases = table["right"]["column_name_alias"]
+        names = zip([*aliases, *new_columns[len(aliases) :]], new_columns, strict=False)
         self._names[(table["right"]["alias"] or name).lower()] = {
-            own.lower(): (own, one) for own, one in names
+            alias.lower(): (alias, column) for alias, column in names
         }
-        return found
+        return expanded
 
     def _by_keys(self, left: ViewRelation, right: ViewRelation, table: SyntaxNode) -> ViewRelation:
+        """Plan an equi-join: repartition both sides by the expressions that must be equal, and join them key by
+        key.
+        """
         plan, kind = self._plan, table["join_type"]
         equalities = list(self._equalities(left, right, table))
         if not equalities:
@@ -122,8 +133,10 @@ class JoinedTables:
                 "let ON compare an expression of each side with =, in like types",
             )
         sides = []
-        for at, (side, name) in enumerate(((left, KEY), (right, _RIGHT_KEY))):
-            key = plan.key_of([(f"TRY_CAST({pair[at]} AS {common})", common) for pair, common in equalities])
+        for index, (side, name) in enumerate(((left, KEY), (right, _RIGHT_KEY))):
+            key = plan.key_of(
+                [(f"TRY_CAST({pair[index]} AS {common})", common) for pair, common in equalities]
+            )
             sides.append(plan.by_key(plan.on(side, f"SELECT *, {key} AS {name} FROM ({side.query})"), name))
         (left_flow, left_columns), (right_flow, right_columns) = sides
         key = KEY if kind in ("SEMI", "ANTI") else f"coalesce({KEY}, {_RIGHT_KEY})"
@@ -147,11 +160,13 @@ class JoinedTables:
         """Yield the pairs of expressions that must be equal, each with the type in which they are compared."""
         using = table["using_columns"][: -1 if table["ref_type"] == "ASOF" else None]
         pairs = [(quoted(name), quoted(name)) for name in using]
-        for one in conjuncts(table["condition"]):
-            if one["type"] not in ("COMPARE_EQUAL", "COMPARE_NOT_DISTINCT_FROM") or has_class(one, "COLLATE"):
+        for condition in conjuncts(table["condition"]):
+            if condition["type"] not in ("COMPARE_EQUAL", "COMPARE_NOT_DISTINCT_FROM") or has_class(
+                condition, "COLLATE"
+            ):
                 continue
-            if has_class(one["left"], "COLUMN_REF") and has_class(one["right"], "COLUMN_REF"):
-                first, second = self._plan.text(one["left"]), self._plan.text(one["right"])
+            if has_class(condition["left"], "COLUMN_REF") and has_class(condition["right"], "COLUMN_REF"):
+                first, second = self._plan.text(condition["left"]), self._plan.text(condition["right"])
                 pairs += [(first, second), (second, first)]
         for pair in pairs:
             try:

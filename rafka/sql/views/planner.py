@@ -1,4 +1,8 @@
-"""From a query to a topology. The query is cut where rows must meet by key; DuckDB runs each piece as it is written."""
+"""Compiles a continuous query into a stream topology.
+
+The query is cut wherever rows must be brought together by key: at a join, a GROUP BY, a window, a DISTINCT or a
+UNION ALL. Each piece becomes a step (see `steps.py`), in which DuckDB runs that part of the SQL.
+"""
 
 import secrets
 from collections.abc import Mapping, Sequence
@@ -44,9 +48,9 @@ _PLACES = ("_partition", "_offset", "_time", "_key", "_headers")
 
 
 class ViewPlanner:
-    """Plans a query. sources: by the lower-case name of each table. Raises RafkaError.
+    """The plan of one query. Creating it raises RafkaError if the query is invalid or unsupported.
 
-    columns: those of the result, with their SQL types.
+    `sources` describes each table of the query, by its name in lower case.
     """
 
     def __init__(
@@ -58,11 +62,11 @@ class ViewPlanner:
         volatile = plan.database.sql(
             "SELECT function_name FROM duckdb_functions() WHERE stability = 'VOLATILE'"
         )
-        known = {name.lower() for one in sources.values() for name in one.columns}
-        check(statement.root, {name for (name,) in volatile.fetchall()} - {"error"}, known)
+        column_names = {name.lower() for source in sources.values() for name in source.columns}
+        check(statement.root, {name for (name,) in volatile.fetchall()} - {"error"}, column_names)
         self._root, self._aggregates = inlined(statement.root, {}), statement.aggregates
         try:
-            self._tables = {name: self._table(name, one) for name, one in sources.items()}
+            self._tables = {name: self._table(name, source) for name, source in sources.items()}
             names = distinct_names(plan.database.sql(query_text(plan.database, self._root)).columns)
         except duckdb.Error as error:
             raise RafkaError(
@@ -73,6 +77,7 @@ class ViewPlanner:
         except duckdb.Error as error:
             refuse("this form of query", str(error).partition("\n")[0])
         self.columns = {name: str(kind) for name, kind in self._result.columns.items()}
+        """The result's columns, with their SQL types."""
 
     def lineage(self, views: Mapping[str, ViewLineage]) -> ViewLineage:
         return lineage_of(self._root, self.columns, list(self._sources.values()), views)
@@ -97,26 +102,28 @@ class ViewPlanner:
         headers: Headers = (view.lineage.header(),)
         build = partial(steps.write, evaluate, json_writer(list(shown), '"{}"'), keys, headers)
         ends = [plan.step(build, result.flow, store="copies").written(view.name, "text", "bytes")]
-        about = ViewLineage(view.lineage.topics, {"error": [ANY_FIELD], "input": [ANY_FIELD]}).header()
-        failures = (Stream[Any, Any](one).set_headers(dict([about])) for one in plan.failures)
-        ends += [one.flow.written(view.failed_topic, "text", "bytes") for one in failures]
+        failure_lineage = ViewLineage(
+            view.lineage.topics, {"error": [ANY_FIELD], "input": [ANY_FIELD]}
+        ).header()
+        failures = (Stream[Any, Any](port).set_headers(dict([failure_lineage])) for port in plan.failures)
+        ends += [failure.flow.written(view.failed_topic, "text", "bytes") for failure in failures]
         return StreamTopology(tuple(ends))
 
     def _table(self, name: str, source: ViewSource) -> Columns:
         """Declare a table with the columns that the query may read, and return them."""
-        tables = [one for one in nodes_of(self._root) if one.get("type") == "BASE_TABLE"]
+        tables = [node for node in nodes_of(self._root) if node.get("type") == "BASE_TABLE"]
         wanted, database = names_in(self._root), self._plan.database
-        rows = {alias_of(one).lower() for one in tables}
+        aliases = {alias_of(node).lower() for node in tables}
         needs_all = (
             has_class(self._root, "STAR")
-            or any(one["column_name_alias"] for one in tables)
-            or any(".".join(one.get("column_names", ())).lower() in rows for one in nodes_of(self._root))
+            or any(node["column_name_alias"] for node in tables)
+            or any(".".join(node.get("column_names", ())).lower() in aliases for node in nodes_of(self._root))
         )
         kept = [one for one in source.columns if needs_all or one.lower() in wanted] or list(source.columns)[
             :1
         ]
         declared = ", ".join(
-            f"NULL::{database.sqltype(source.columns[one])} AS {quoted(one)}" for one in kept
+            f"NULL::{database.sqltype(source.columns[column])} AS {quoted(column)}" for column in kept
         )
         database.execute(f"CREATE VIEW {quoted(name)} AS SELECT {declared}")
         return self._plan.bound(f"FROM {quoted(name)}")
@@ -128,21 +135,21 @@ class ViewPlanner:
             refuse("COLLATE in the select list of a subquery")
         expected = plan.bound(query_text(plan.database, node))
         columns = dict(zip(names or expected, expected.values(), strict=True))
-        found = (
+        planned = (
             self._union(node, columns)
             if node["type"] == "SET_OPERATION_NODE"
             else self._select(node, columns)
         )
-        if list(map(str, found.columns.values())) != list(map(str, columns.values())):
+        if list(map(str, planned.columns.values())) != list(map(str, columns.values())):
             refuse("this select list", "name its columns one by one")
-        return self._distinct(found) if node["modifiers"] else found
+        return self._distinct(planned) if node["modifiers"] else planned
 
     def _named(self, relation: ViewRelation, query: str, columns: Sequence[str] | Columns) -> ViewRelation:
         return self._plan.on(relation, f"SELECT * FROM ({query}) AS t({listed(columns)})", hidden=frozenset())
 
     def _from(self, table: SyntaxNode) -> ViewRelation:
         if table["type"] == "SUBQUERY":
-            found = self._query(table["subquery"]["node"])
+            planned = self._query(table["subquery"]["node"])
         elif table["type"] == "BASE_TABLE":
             source, columns = self._sources[name := table["table_name"].lower()], self._tables[name]
             flow = self._plan.step(
@@ -150,32 +157,35 @@ class ViewPlanner:
                 read("stream", source.topic, "bytes", "bytes", None, None),
                 store=(store := "latest" if source.is_latest else "recent" if source.keep_ms else ""),
             )
-            found = stored_relation(flow, columns, can_retract=bool(store))
+            planned = stored_relation(flow, columns, can_retract=bool(store))
         else:
             refuse(
                 f"{table.get('function', {}).get('function_name', table['type'])}() as a table",
                 "read a topic",
             )
-        return self._named(found, found.query, names) if (names := table["column_name_alias"]) else found
+        return (
+            self._named(planned, planned.query, names) if (names := table["column_name_alias"]) else planned
+        )
 
     def _union(self, node: SyntaxNode, columns: Columns) -> ViewRelation:
         plan, flows = self._plan, []
-        parts = [self._query(one) for one in node["children"]]
+        parts = [self._query(child) for child in node["children"]]
         cells = ", ".join(
-            f"#{at}::{kind} AS {quoted(name)}" for at, (name, kind) in enumerate(columns.items(), 1)
+            f"#{position}::{kind} AS {quoted(name)}"
+            for position, (name, kind) in enumerate(columns.items(), 1)
         )
-        for one in parts:
-            evaluate, _ = plan.keyed_rows(f"SELECT {cells} FROM ({one.query})", one.stored, key="NULL")
-            flows.append(plan.step(partial(steps.transform, evaluate), one.flow))
+        for part in parts:
+            evaluate, _ = plan.keyed_rows(f"SELECT {cells} FROM ({part.query})", part.stored, key="NULL")
+            flows.append(plan.step(partial(steps.transform, evaluate), part.flow))
         merged = plan.moved(plan.step(partial(steps.scatter, len(flows)), *flows))
-        return stored_relation(merged, columns, can_retract=any(one.can_retract for one in parts))
+        return stored_relation(merged, columns, can_retract=any(part.can_retract for part in parts))
 
     def _distinct(self, relation: ViewRelation) -> ViewRelation:
         node = self._plan.parsed(
             f"SELECT {listed(relation.columns)} FROM t GROUP BY {listed(relation.columns)}"
         )
-        found = self._grouped(node, relation, FROM, relation.columns)
-        return attrs.evolve(found, can_retract=relation.can_retract)
+        planned = self._grouped(node, relation, FROM, relation.columns)
+        return attrs.evolve(planned, can_retract=relation.can_retract)
 
     def _select(self, node: SyntaxNode, columns: Columns) -> ViewRelation:
         table = node["from_table"]
@@ -202,15 +212,17 @@ class ViewPlanner:
     def _keyed(
         self, node: SyntaxNode, relation: ViewRelation, alias: str, parts: list[SyntaxNode], clause: str
     ) -> ViewRelation:
-        """Return the rows that pass WHERE, with their keys and the columns that the rest of the query reads."""
-        plan, known = self._plan, set(map(str.lower, relation.columns))
-        key = plan.key(relation, alias, without_aliases(parts, node["select_list"], known), clause)
-        test = without_aliases(node["where_clause"], node["select_list"], known)
+        """Return the rows that pass WHERE, with a KEY made of `parts`, and only the columns that the rest of the
+        query reads.
+        """
+        plan, column_names = self._plan, set(map(str.lower, relation.columns))
+        key = plan.key(relation, alias, without_aliases(parts, node["select_list"], column_names), clause)
+        condition = without_aliases(node["where_clause"], node["select_list"], column_names)
         rest = node | {"where_clause": None}
         wanted = names_in(rest)
         kept = [name for name in relation.columns if has_class(rest, "STAR") or name.lower() in wanted]
         cells = ", ".join([*map(quoted, kept), f"{key} AS {KEY}"])
-        query = f"SELECT {cells} FROM ({relation.query}) AS {quoted(alias)} WHERE {plan.text(test) if test else 'true'}"
+        query = f"SELECT {cells} FROM ({relation.query}) AS {quoted(alias)} WHERE {plan.text(condition) if condition else 'true'}"
         return plan.on(relation, query, hidden=relation.hidden.intersection(kept) | {KEY})
 
     def _recomputed(
@@ -227,11 +239,13 @@ class ViewPlanner:
     def _windowed(
         self, node: SyntaxNode, relation: ViewRelation, alias: str, columns: Columns
     ) -> ViewRelation:
-        """Rows meet by the expressions that all windows are partitioned by."""
+        """Plan a SELECT with window functions. Rows are keyed by the PARTITION BY expressions that all windows
+        share.
+        """
         plan = self._plan
-        windows = [one for one in nodes_of(node) if one.get("class") == "WINDOW"]
-        first, *others = [{plan.text(part): part for part in one["partitions"]} for one in windows]
-        parts = [part for text, part in first.items() if all(text in one for one in others)]
+        windows = [child for child in nodes_of(node) if child.get("class") == "WINDOW"]
+        first, *others = [{plan.text(part): part for part in window["partitions"]} for window in windows]
+        parts = [part for text, part in first.items() if all(text in other for other in others)]
         keyed = self._keyed(node, relation, alias, parts, "PARTITION BY")
         rows = plan.by_key(keyed, is_whole=not parts)
         return stored_relation(
@@ -239,39 +253,50 @@ class ViewPlanner:
         )
 
     def _groups(self, node: SyntaxNode) -> list[SyntaxNode]:
+        """Return the expressions that a SELECT groups by, with GROUP BY ALL and column numbers resolved."""
         select = node["select_list"]
         if has_class(select, "STAR"):
             refuse("* or COLUMNS beside GROUP BY or an aggregate", "name the columns")
         if node["aggregate_handling"] != "STANDARD_HANDLING":
             return [
-                one for one in select if has_class(one, "COLUMN_REF") and not calls_of(one, self._aggregates)
+                expression
+                for expression in select
+                if has_class(expression, "COLUMN_REF") and not calls_of(expression, self._aggregates)
             ]
         return [
-            select[int(one["literal"]["text"]) - 1]
-            if one.get("literal", {}).get("kind") == "INTEGER"
-            else one
-            for one in node["group_expressions"]
+            select[int(expression["literal"]["text"]) - 1]
+            if expression.get("literal", {}).get("kind") == "INTEGER"
+            else expression
+            for expression in node["group_expressions"]
         ]
 
     def _grouped(
         self, node: SyntaxNode, relation: ViewRelation, alias: str, columns: Columns
     ) -> ViewRelation:
-        plan, known = self._plan, set(map(str.lower, relation.columns))
+        """Plan a SELECT with GROUP BY or aggregates.
+
+        If all aggregates can be computed from partial results, only those are repartitioned and stored. Otherwise
+        the rows of each group are.
+        """
+        plan, column_names = self._plan, set(map(str.lower, relation.columns))
         if calls_of(node["select_list"], ["unnest"]):
             refuse("unnest() beside GROUP BY or an aggregate", "put it into FROM, or group in a subquery")
-        node = node | {"select_list": _spelled_out(node["select_list"], known)}
-        groups = without_aliases(self._groups(node), node["select_list"], known)
+        node = node | {"select_list": _spelled_out(node["select_list"], column_names)}
+        groups = without_aliases(self._groups(node), node["select_list"], column_names)
         keyed = self._keyed(node, relation, alias, groups, "GROUP BY")
         calls = {
-            plan.text(one): one for one in calls_of([node["select_list"], node["having"]], self._aggregates)
+            plan.text(call): call
+            for call in calls_of([node["select_list"], node["having"]], self._aggregates)
         }
-        found = {text: self._in_parts(one, node, keyed, alias) for text, one in calls.items()}
-        partials = {text: one for text, one in found.items() if one is not None}
-        if len(partials) < len(found):
+        candidates = {text: self._in_parts(call, node, keyed, alias) for text, call in calls.items()}
+        partials = {text: aggregate for text, aggregate in candidates.items() if aggregate is not None}
+        if len(partials) < len(candidates):
             rows, merge = plan.by_key(keyed, is_whole=not groups), None
         else:
-            witness = [name for name in keyed.columns if name.lower() in names_in(groups)]
-            rows, merge, finishes = self._summarized(keyed, alias, witness, partials, is_whole=not groups)
+            group_columns = [name for name in keyed.columns if name.lower() in names_in(groups)]
+            rows, merge, finishes = self._summarized(
+                keyed, alias, group_columns, partials, is_whole=not groups
+            )
 
             def finish(one: SyntaxNode) -> SyntaxNode | None:
                 text = plan.text(one) if one.get("function_name", "").lower() in self._aggregates else ""
@@ -285,6 +310,7 @@ class ViewPlanner:
     def _in_parts(
         self, call: SyntaxNode, node: SyntaxNode, rows: ViewRelation, alias: str
     ) -> PartialAggregate | None:
+        """Return how to compute an aggregate call from partial results, or None if it needs all rows."""
         plan = self._plan
         if (
             call["distinct"]
@@ -296,7 +322,7 @@ class ViewPlanner:
         call = without_aliases(call, node["select_list"], set(map(str.lower, rows.columns)))
         return partial_aggregate(
             call["function_name"].lower(),
-            [plan.text(one["expression"]) for one in call["arguments"]],
+            [plan.text(argument["expression"]) for argument in call["arguments"]],
             plan.text(call["filter"]) if call["filter"] else "true",
             partial(plan.type_of, rows, alias),
             can_retract=rows.can_retract,
@@ -311,17 +337,21 @@ class ViewPlanner:
         *,
         is_whole: bool,
     ) -> tuple[tuple[Flow, Columns], steps.Evaluation, dict[str, str]]:
-        """Return partial aggregates by key, what merges them, and the expression that finishes each call.
+        """Return the flow of partial aggregates, the query that merges them, and the expression that finishes each
+        call.
 
-        Each keeps the columns of one of its rows, from which the query's own GROUP BY finds the group again.
+        A partial aggregate also keeps `group_columns` from one of its rows, so that the query's own GROUP BY finds
+        the group again.
         """
         plan = self._plan
         parts, merges, finishes = {"__n": "count(*)"}, {"__n": "sum(__n)"}, {}
-        for text, one in calls.items():
-            names = [f"__p{len(parts) + at}" for at in range(len(one.parts))]
-            parts |= zip(names, one.parts, strict=True)
-            merges |= {name: merge.format(*names) for name, merge in zip(names, one.merges, strict=True)}
-            finishes[text] = f"CAST({one.finish.format(*names)} AS {plan.type_of(rows, alias, text)})"
+        for text, aggregate in calls.items():
+            names = [f"__p{len(parts) + index}" for index in range(len(aggregate.parts))]
+            parts |= zip(names, aggregate.parts, strict=True)
+            merges |= {
+                name: merge.format(*names) for name, merge in zip(names, aggregate.merges, strict=True)
+            }
+            finishes[text] = f"CAST({aggregate.finish.format(*names)} AS {plan.type_of(rows, alias, text)})"
         shared = ", ".join([KEY, *(f"first({quoted(name)}) AS {quoted(name)}" for name in witness)])
 
         def summary(sign: str) -> tuple[steps.Evaluation, Columns]:
@@ -346,9 +376,12 @@ def definition_of(
     *,
     is_view: bool,
 ) -> ViewDefinition:
-    """Return a definition that is known to have a plan. views: those that the query may read. Raises RafkaError."""
+    """Return the definition of a continuous query, after checking that it can be planned. Raises RafkaError.
+
+    `views` are the existing views, which the query may read.
+    """
     planner = ViewPlanner(query, sources, partitions, None)
-    lineage = planner.lineage({one.name: one.lineage for one in views.values()})
+    lineage = planner.lineage({existing.name: existing.lineage for existing in views.values()})
     if name in lineage.topics:
         raise RafkaError(f"{name} would be written from its own records")
     if len(name) > NAME_CHARS_MAX:
@@ -365,7 +398,7 @@ def definition_of(
 
 def _spelled_out(select: list[SyntaxNode], columns: set[str]) -> list[SyntaxNode]:
     """Return a select list in which no item uses the name of an earlier one."""
-    return [without_aliases(item, select[:at], columns) for at, item in enumerate(select)]
+    return [without_aliases(item, select[:index], columns) for index, item in enumerate(select)]
 
 
 def _hiding(node: SyntaxNode, hidden: frozenset[str]) -> SyntaxNode:
@@ -378,5 +411,5 @@ def _hiding(node: SyntaxNode, hidden: frozenset[str]) -> SyntaxNode:
             else None
         )
 
-    found: SyntaxNode = rewritten(node, replace)
-    return found
+    result: SyntaxNode = rewritten(node, replace)
+    return result

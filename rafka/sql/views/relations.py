@@ -1,4 +1,4 @@
-"""A part of a plan, and the means to put the next step on top of it."""
+"""The planner's building blocks: a relation, which is a partly built plan, and a builder that adds steps to it."""
 
 import json
 from collections.abc import Callable, Sequence
@@ -19,26 +19,31 @@ from rafka.streams.dsl.flow import Flow
 from rafka.streams.operators.operation import BATCH, Push, Wiring
 
 KEY = "__key"
+"""The name of the column that holds the key by which rows are partitioned and grouped."""
 ROWS = "__0"
-"""What a relation's query calls the rows of its flow."""
+"""The table name by which a relation's query refers to the rows of its flow."""
 FROM = "__from"
 
 
 @attrs.frozen
 class ViewRelation:
-    """The rows that `query`, which works row by row, makes of those in a flow. Such queries nest, and cost no step.
+    """A table in the middle of a plan: a flow of rows, and a row-by-row query that is yet to be applied to them.
 
-    stored: the columns in the flow. hidden: the columns that `*` leaves out. is_unique: whether KEY, which only the
-    flow has, tells the rows apart.
+    Such queries are nested into the query of the next step, so a projection or a filter costs no step of its own.
     """
 
     flow: Flow
     stored: Columns
+    """The columns of the rows in the flow."""
     query: str
     columns: Columns
+    """The columns of the query's result."""
     can_retract: bool
+    """Whether a row may be retracted after it was added."""
     hidden: frozenset[str] = frozenset()
+    """The columns that `*` leaves out."""
     is_unique: bool = False
+    """Whether no two rows have the same KEY. That column is in the flow, but not in the query's result."""
 
 
 def listed(columns: Sequence[str] | Columns) -> str:
@@ -47,12 +52,12 @@ def listed(columns: Sequence[str] | Columns) -> str:
 
 
 def _over(tables: Sequence[Columns], query: str, rows: Callable[[int], str]) -> str:
-    parts = (f"__{at} AS ({unpacked(one, rows(at))})" for at, one in enumerate(tables))
+    parts = (f"__{index} AS ({unpacked(columns, rows(index))})" for index, columns in enumerate(tables))
     return f"WITH {', '.join(parts)} SELECT * FROM ({query})"
 
 
 def _key_part(expression: str, kind: DuckDBPyType) -> str:
-    """Return an expression that is spelled alike for equal values."""
+    """Return an expression whose text is the same for equal values, such as 0.0 and -0.0."""
     if kind.id in FLOATING:
         signless = f"WHEN isnan({expression}) THEN 'nan' WHEN {expression} = 0 THEN '0.0'"
         return f"CASE {signless} ELSE ({expression})::VARCHAR END"
@@ -66,12 +71,16 @@ def _key_part(expression: str, kind: DuckDBPyType) -> str:
 
 
 class PlanBuilder:
-    """partitions: of the internal topics. failures: the ports of all steps for what they set aside."""
+    """Adds steps to a topology, and uses DuckDB to parse, print and type their SQL.
+
+    `partitions` is the number of partitions of the repartition topics.
+    """
 
     def __init__(self, evaluator: BatchEvaluator, partitions: int) -> None:
         self._evaluator, self._partitions = evaluator, partitions
         self.database = evaluator.database
         self.failures: list[Flow] = []
+        """The FAILED port of every step so far."""
         self._names = 0
 
     def parsed(self, query: str) -> SyntaxNode:
@@ -89,13 +98,13 @@ class PlanBuilder:
 
     def select_text(self, node: SyntaxNode, alias: str, source: str) -> str:
         """Return a SELECT with a query in place of its FROM clause."""
-        own = query_text(self.database, node | {"from_table": table_node(FROM, alias)})
-        return f"WITH {FROM} AS ({source}) {own}"
+        select = query_text(self.database, node | {"from_table": table_node(FROM, alias)})
+        return f"WITH {FROM} AS ({source}) {select}"
 
     def bound(self, query: str) -> Columns:
         """Return the columns of a query. NULL is an integer, as in a table."""
         relation = self.database.sql(f"SELECT * FROM ({query})")
-        kinds = (INTEGER if one.id == "null" else one for one in relation.types)
+        kinds = (INTEGER if column_type.id == "null" else column_type for column_type in relation.types)
         return dict(zip(relation.columns, kinds, strict=True))
 
     def columns(self, query: str, *tables: Columns) -> Columns:
@@ -112,18 +121,20 @@ class PlanBuilder:
         return attrs.evolve(relation, query=query, columns=columns, is_unique=False, **changes)
 
     def key(self, relation: ViewRelation, alias: str, parts: Sequence[SyntaxNode], clause: str) -> str:
-        """Return the expression for the key of some expressions: a JSON array."""
+        """Return the SQL that combines some expressions into one key, a JSON array. `clause` is for the error
+        message.
+        """
         if has_class(list(parts), "COLLATE"):
             refuse(f"COLLATE in {clause}", "use lower() or strip_accents()")
         return self.key_of([(text, self.type_of(relation, alias, text)) for text in map(self.text, parts)])
 
     def key_of(self, parts: Sequence[tuple[str, DuckDBPyType]]) -> str:
-        cells = ", ".join(_key_part(*one) for one in parts)
+        cells = ", ".join(_key_part(*part) for part in parts)
         return f"json_array({cells})::VARCHAR" if parts else literal(steps.WHOLE)
 
     def evaluation(self, query: str, *tables: Columns) -> Evaluation:
         self.columns(query, *tables)  # a mistake shows now, and not at the first record
-        return partial(self._evaluator.run, _over(tables, query, lambda at: f"${at + 1}::VARCHAR"))
+        return partial(self._evaluator.run, _over(tables, query, lambda index: f"${index + 1}::VARCHAR"))
 
     def keyed_rows(self, query: str, *tables: Columns, key: str = KEY) -> tuple[Evaluation, Columns]:
         """Return the evaluation that gives the keys and the packed rows of a query, and the rows' columns."""
@@ -137,7 +148,7 @@ class PlanBuilder:
     def step(
         self, build: Callable[[Wiring], Sequence[Push]], flow: Flow, *others: Flow, store: str = ""
     ) -> Flow:
-        """Return the output of one more step. store: what it keeps, if anything."""
+        """Add a step and return its output. A step with state passes `store`, the prefix of its store's name."""
         if store:
             flow = flow.stateful(
                 BATCH, build, *others, layout="private", name=self._name(store), timing="any"
@@ -148,13 +159,13 @@ class PlanBuilder:
         return flow.with_new_values().with_new_keys(TEXT)
 
     def moved(self, flow: Flow, *, is_whole: bool = False) -> Flow:
-        """Return rows in the partitions of their keys. is_whole: there is only one key."""
+        """Repartition rows by their keys. With `is_whole` there is only one key, and so one partition."""
         return flow.repartitioned("rows", self._name("rows"), 1 if is_whole else self._partitions)
 
     def by_key(
         self, relation: ViewRelation, key: str = KEY, *, is_whole: bool = False
     ) -> tuple[Flow, Columns]:
-        """Return the rows of a relation in the partitions of one of its columns."""
+        """Repartition a relation's rows by one of its columns, and return the flow and its columns."""
         evaluate, columns = self.keyed_rows(relation.query, relation.stored, key=key)
         return self.moved(
             self.step(partial(steps.transform, evaluate), relation.flow), is_whole=is_whole

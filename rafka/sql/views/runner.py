@@ -21,7 +21,7 @@ RETRY_S: Final = 30.0
 
 
 class ViewRunner:
-    """options: those of an Application."""
+    """Runs an `Application` for each continuous query in the catalog. `options` are passed to each."""
 
     def __init__(
         self,
@@ -35,9 +35,12 @@ class ViewRunner:
         self._state_dir, self._options = state_dir, options
         self._running: dict[str, Application] = {}
         self._followers: dict[str, dict[str, Collection[str]]] = {}
-        """By application, the changelogs that hold state by the partitions of source topics, and those topics."""
+        """For each application, the changelogs that need as many partitions as some source topics, and those
+        topics.
+        """
         self._retry_at: dict[str, float] = {}
         self._said: dict[str, str] = {}
+        """The last message logged about each subject, so that it is not repeated."""
 
     def run(self, until: Event) -> None:
         """Follow the catalog. A query that fails is started again later, and holds up no other."""
@@ -55,19 +58,20 @@ class ViewRunner:
                 self._stop(name)
 
     def _follow(self, definitions: dict[str, ViewDefinition]) -> None:
+        """Start and stop applications to match the definitions, and delete the local state of those that are gone."""
         broken = self._catalog.broken(definitions.values())
         for name, reason in broken.items():
             self._say(name, f"broken: {reason}")
-        known = {one.application: one for one in definitions.values() if one.name not in broken}
-        for name in self._running.keys() - known.keys():
+        runnable = {view.application: view for view in definitions.values() if view.name not in broken}
+        for name in self._running.keys() - runnable.keys():
             self._stop(name)
             LOG.info("%s: stopped", name)
         for folder in self._state_dir.glob(f"{APPLICATION_PREFIX}*"):
-            if folder.name not in known:
+            if folder.name not in runnable:
                 remove_state(self._state_dir, folder.name)
                 with suppress(OSError):
                     folder.rmdir()
-        for name, view in known.items():
+        for name, view in runnable.items():
             if self._retry_at.get(name, 0) <= time.monotonic():
                 try:
                     self._keep_running(view)
@@ -91,6 +95,7 @@ class ViewRunner:
                 for store in part.stores
                 if part.source_topics
             }
+        # This raises the application's failure, if it has one.
         self._running[view.application].wait(0)
         status = self._running[view.application].status()
         if status.trouble:

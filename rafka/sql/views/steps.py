@@ -1,6 +1,11 @@
-"""The operators of a continuous query. Between them, a record is a packed row and a weight: how often it comes or goes.
+"""The operators of a continuous query.
 
-A step gathers what one turn of the engine brings, and has DuckDB evaluate it at once. Python never reads a row.
+The records between them are changes: a packed row (see `carriers.py`) with a weight. A weight of n adds the row n
+times, and a negative weight retracts it.
+
+A step gathers the changes of one turn of the engine, and has DuckDB evaluate them all at once. Python never looks
+inside a row.
+
 Source: M. Budiu et al., DBSP: Automatic Incremental View Maintenance for Rich Query Languages (VLDB 2023).
 """
 
@@ -35,16 +40,16 @@ from rafka.streams.stores import ByteStore
 
 T = TypeVar("T")
 FAILED = "failed"
-"""The port for what DuckDB or a column's type has refused."""
+"""The name of the output port for rows that DuckDB or a column's type has refused."""
 WHOLE = "[]"
-"""The key of a step that has only one."""
+"""The key of all rows in a step that has a single group."""
 EXPIRING_MAX = 20_000
-"""The rows that one tick takes back."""
+"""The most expired rows that one wall-clock tick retracts."""
 _DATA_ERRORS = (duckdb.DataError, duckdb.InvalidInputException)
 _EPOCH = datetime.fromtimestamp(0, UTC)
 
 RowChanges = dict[str, Counter[str]]
-"""By key, the weights of packed rows."""
+"""For each key, the weight of each packed row."""
 Evaluation = Callable[..., list[Any]]
 """Runs one query over tables, each given as its packed rows."""
 
@@ -72,26 +77,30 @@ def _digest(text: str) -> bytes:
 
 
 class StoredBags:
-    """A multiset of rows for each key. Each distinct row is an entry, so a large bag is no large record."""
+    """A multiset of rows for each key, kept in a state store.
+
+    Each distinct row is an entry of its own, so that a large multiset does not become a large changelog record.
+    """
 
     def __init__(self, store: ByteStore, prefix: bytes) -> None:
         self._store, self._prefix = store, prefix
 
     def rows(self, key: str) -> Counter[str]:
         start = self._prefix + _digest(key)
-        found = entries(self._store, start, start + b"\xff" * 17)
-        return Counter({data[8:].decode(): int.from_bytes(data[:8]) for _, data in found})
+        stored = entries(self._store, start, start + b"\xff" * 17)
+        return Counter({data[8:].decode(): int.from_bytes(data[:8]) for _, data in stored})
 
     def change(self, key: str, weights: Counter[str]) -> None:
+        """Add weights to a key's rows. A row whose count is no longer positive is deleted."""
         start = self._prefix + _digest(key)
         for row, weight in weights.items():
             if weight:
-                place = start + _digest(row)
-                count = int.from_bytes((self._store.get(place) or b"")[:8]) + weight
+                entry_key = start + _digest(row)
+                count = int.from_bytes((self._store.get(entry_key) or b"")[:8]) + weight
                 if count > 0:
-                    self._store.put(place, count.to_bytes(8) + row.encode())
+                    self._store.put(entry_key, count.to_bytes(8) + row.encode())
                 else:
-                    self._store.delete(place)
+                    self._store.delete(entry_key)
 
     def replace(self, key: str, rows: Counter[str]) -> Counter[str]:
         """Store a key's rows, and return the difference from those before."""
@@ -102,13 +111,15 @@ class StoredBags:
 
 
 class BatchStep:
-    """Gathers changes by input, and calls `take` with them at the end of a batch."""
+    """The common part of the operators: gathers the changes of each input, and calls `take` with them after a
+    batch.
+    """
 
     def __init__(self, wiring: Wiring, take: Callable[..., None], inputs: int = 1) -> None:
         self._wiring, self._take = wiring, take
         self._gathered: list[RowChanges] = [defaultdict(Counter) for _ in range(inputs)]
         self.time = 0
-        self.pushes: list[Push] = [partial(self._gather, one) for one in self._gathered]
+        self.pushes: list[Push] = [partial(self._gather, changes) for changes in self._gathered]
         wiring.context.after_batch.insert(0, self._end)  # operators are built from the last to the first
 
     def _gather(self, changes: RowChanges, key: str | None, change: tuple[str, int], time: int) -> None:
@@ -122,8 +133,8 @@ class BatchStep:
             except duckdb.Error as error:
                 raise RafkaError(str(error)) from None
             self.time = 0
-            for one in self._gathered:
-                one.clear()
+            for changes in self._gathered:
+                changes.clear()
 
     def emit(self, key: str | None, rows: Counter[str]) -> None:
         for row, weight in rows.items():
@@ -131,7 +142,9 @@ class BatchStep:
                 self._wiring.forward(key, (row, weight), self.time)
 
     def sparing(self, evaluate: Callable[[Sequence[T]], list[Any]], items: Sequence[T]) -> list[Any]:
-        """Evaluate items together. If that fails, find those that fail alone, and set them aside."""
+        """Evaluate items together. If that fails, bisect to find the items that fail, and send those to the FAILED
+        port.
+        """
         try:
             return evaluate(items) if items else []
         except _DATA_ERRORS as error:
@@ -151,23 +164,26 @@ def _set_aside(wiring: Wiring, error: str, about: dict[str, Any], time: int) -> 
 
 
 def _by_key(pairs: Iterable[tuple[str, str]]) -> RowChanges:
-    found: RowChanges = defaultdict(Counter)
+    changes: RowChanges = defaultdict(Counter)
     for key, row in pairs:
-        found[key][row] += 1
-    return found
+        changes[key][row] += 1
+    return changes
 
 
 def read(source: ViewSource, columns: Columns, schemas: SchemaReaders | None, wiring: Wiring) -> list[Push]:
-    """Turn records into rows. In a table of the latest records, each takes back the row of its key."""
+    """Build the operator that turns a topic's records into rows.
+
+    In a `latest()` table, each record also retracts the previous row of its key.
+    """
     context = wiring.context
     forward = _expiring(source.keep_ms, wiring) if source.keep_ms else wiring.forward
-    places = {name: str(at) for at, name in enumerate(columns)}
+    column_keys = {name: str(index) for index, name in enumerate(columns)}
     fields = [
-        (places[name], source.fields[name], carrier_of(columns[name]))
+        (column_keys[name], source.fields[name], carrier_of(columns[name]))
         for name in columns
         if name in source.fields
     ]
-    own: dict[str, Callable[[Any, Any], Any]] = {
+    built_in: dict[str, Callable[[Any, Any], Any]] = {
         "_partition": lambda *_: str(context.partition),
         "_offset": lambda record, _: str(record[4]),
         "_time": lambda record, _: (_EPOCH + timedelta(milliseconds=record[3])).isoformat(),
@@ -179,14 +195,16 @@ def read(source: ViewSource, columns: Columns, schemas: SchemaReaders | None, wi
             spelled(value) if framed(record[1], record[2]) else text_of(record[1])
         ),
     }
-    cells = [(places[name], own[name]) for name in columns if name not in source.fields]
+    cells = [(column_keys[name], built_in[name]) for name in columns if name not in source.fields]
 
     def row_of(data: bytes | None) -> str:
         value = None if data is None else _value_of(data, context.headers, schemas, has_fields=bool(fields))
-        row = {place: cell(context.row, value) for place, cell in cells}
+        row = {column_key: cell(context.row, value) for column_key, cell in cells}
         if type(value) is dict:
             row |= {
-                place: carry(value[field]) for place, field, carry in fields if value.get(field) is not None
+                column_key: carry(value[field])
+                for column_key, field, carry in fields
+                if value.get(field) is not None
             }
         return encode(row).decode()
 
@@ -196,12 +214,12 @@ def read(source: ViewSource, columns: Columns, schemas: SchemaReaders | None, wi
         try:
             row = None if source.is_latest and data is None else row_of(data)
         except (ValueError, RecursionError) as error:
-            place = {
+            location = {
                 "topic": source.topic,
                 "partition": context.partition,
                 "offset": context.row and context.row[4],
             }
-            _set_aside(wiring, str(error), place, time)
+            _set_aside(wiring, str(error), location, time)
             row = None
         if source.is_latest and key is not None:
             store, slot = wiring.store.raw, b"k" + key
@@ -217,7 +235,7 @@ def read(source: ViewSource, columns: Columns, schemas: SchemaReaders | None, wi
 
 
 def _expiring(keep_ms: int, wiring: Wiring) -> Push:
-    """Return what passes on the row of a record, and takes it back when it is older than `keep_ms`."""
+    """Return a function that forwards a record's row, and retracts it once the record is older than `keep_ms`."""
     store, context = wiring.store.raw, wiring.context
 
     def push(key: None, change: tuple[str, int], time: int) -> None:
@@ -235,14 +253,15 @@ def _expiring(keep_ms: int, wiring: Wiring) -> Push:
 
 
 def _value_of(data: bytes, headers: Headers, schemas: SchemaReaders | None, *, has_fields: bool) -> Any:
-    if (named := framed(data, headers)) and (schemas or has_fields):
+    if (with_schema := framed(data, headers)) and (schemas or has_fields):
         if schemas is None:
             raise RafkaError("a record has a schema id: run the views with --registry")
-        return schemas.read(named)[0]
+        return schemas.read(with_schema)[0]
     return read_json(data, is_exact=True) if has_fields and looks_like_object(data) else None
 
 
 def _coming_and_going(changes: RowChanges) -> tuple[list[str], list[str]]:
+    """Return the added rows and the retracted rows, each repeated by its weight."""
     coming = [row for rows in changes.values() for row in (+rows).elements()]
     return coming, [row for rows in changes.values() for row in (-rows).elements()]
 
@@ -252,12 +271,12 @@ def _signed(changes: RowChanges) -> list[tuple[int, list[str]]]:
 
 
 def transform(evaluate: Evaluation, wiring: Wiring) -> list[Push]:
-    """Apply a query that works row by row, and gives keys and rows."""
+    """Build the operator that applies a row-by-row query. The query returns a key and a packed row for each result."""
 
     def take(changes: RowChanges) -> None:
         results: RowChanges = defaultdict(Counter)
-        for sign, given in _signed(changes):
-            for key, row in step.sparing(evaluate, given):
+        for sign, input_rows in _signed(changes):
+            for key, row in step.sparing(evaluate, input_rows):
                 results[key][row] += sign
         for key, rows in results.items():
             step.emit(key, rows)
@@ -267,7 +286,10 @@ def transform(evaluate: Evaluation, wiring: Wiring) -> list[Push]:
 
 
 def summarize(coming: Evaluation, going: Evaluation, wiring: Wiring) -> list[Push]:
-    """Reduce a batch to partial aggregates by key. going: gives them negated. Those of a key are one record."""
+    """Build the operator that reduces a batch to partial aggregates, and sends one record for each key.
+
+    `coming` computes them for added rows, and `going` computes them negated for retracted rows.
+    """
 
     def take(changes: RowChanges) -> None:
         added, removed = _coming_and_going(changes)
@@ -282,9 +304,11 @@ def summarize(coming: Evaluation, going: Evaluation, wiring: Wiring) -> list[Pus
 def recompute(
     evaluate: Evaluation, merge: Evaluation | None, inputs: int, is_seeded: bool, wiring: Wiring
 ) -> list[Push]:
-    """Run a query again over all rows of the keys that have changed, and pass on how its result differs.
+    """Build the operator that reruns a query over all rows of the changed keys, and forwards how the result
+    differs.
 
-    merge: makes one row of a key's partial aggregates. is_seeded: the query has a row even without any input.
+    With `merge`, the input is partial aggregates, which `merge` combines into one stored row for each key.
+    `is_seeded` says that the query has a result even without any input, as `count(*)` does.
     """
     store = wiring.store
     bags = [StoredBags(store.raw, b"%d" % side) for side in range(inputs)]
@@ -294,9 +318,9 @@ def recompute(
         pairs = merge(
             row for key in keys for rows in (bags[0].rows(key), changes[key]) for row in rows.elements()
         )
-        found = _by_key(pairs)
+        rows_by_key = _by_key(pairs)
         for key in keys:
-            bags[0].replace(key, found[key])
+            bags[0].replace(key, rows_by_key[key])
         return []
 
     def over(keys: Sequence[str]) -> list[Any]:
@@ -310,9 +334,9 @@ def recompute(
             for bag, changes in zip(bags, sides, strict=True):
                 for key, rows in changes.items():
                     bag.change(key, rows)
-        found = _by_key(step.sparing(over, keys))
+        rows_by_key = _by_key(step.sparing(over, keys))
         for key in keys:
-            step.emit(None, results.replace(key, found[key]))
+            step.emit(None, results.replace(key, rows_by_key[key]))
 
     def seed(wall_ms: int) -> None:
         if not store.number(b"seeded", 0):
@@ -326,7 +350,10 @@ def recompute(
 
 
 def join(evaluate: Evaluation, is_inner: bool, wiring: Wiring) -> list[Push]:
-    """Join where each left row has its results without regard to the others. So only what has changed is joined."""
+    """Build a join in which the results of each left row do not depend on the other left rows.
+
+    So only the rows that have changed need to be joined.
+    """
     left, right = (StoredBags(wiring.store.raw, side) for side in (b"0", b"1"))
 
     def rows_of(bag: StoredBags, changes: RowChanges) -> list[str]:
@@ -339,12 +366,15 @@ def join(evaluate: Evaluation, is_inner: bool, wiring: Wiring) -> list[Push]:
             for _, row in evaluate(lefts, rights) if lefts and (rights or not is_inner) else ():
                 result[row] += sign
 
-        met = rows_of(left, on_right)
-        before = _signed(on_right) if is_inner else [(-1, rows_of(right, on_right))]
+        # First join the right changes with the old left rows. An inner join needs only the changes. Any other join
+        # retracts the results with the old right rows, and adds those with the new ones.
+        affected_lefts = rows_of(left, on_right)
+        right_changes = _signed(on_right) if is_inner else [(-1, rows_of(right, on_right))]
         for key, rows in on_right.items():
             right.change(key, rows)
-        for sign, rights in before if is_inner else [*before, (1, rows_of(right, on_right))]:
-            add(sign, met, rights)
+        for sign, rights in right_changes if is_inner else [*right_changes, (1, rows_of(right, on_right))]:
+            add(sign, affected_lefts, rights)
+        # Then join the left changes with the new right rows.
         partners = rows_of(right, on_left)
         for sign, lefts in _signed(on_left):
             add(sign, lefts, partners)
@@ -357,17 +387,23 @@ def join(evaluate: Evaluation, is_inner: bool, wiring: Wiring) -> list[Push]:
 
 
 def scatter(inputs: int, wiring: Wiring) -> list[Push]:
-    """Merge inputs, with keys that bring equal rows to one partition."""
+    """Build the operator that merges inputs, and keys each row by its digest so that equal rows meet in one
+    partition.
+    """
     return [lambda _, change, time: wiring.forward(_digest(change[0]).hex(), change, time)] * inputs
 
 
 def write(
     evaluate: Evaluation, spell: Callable[[Any], str], keys: str, headers: Headers, wiring: Wiring
 ) -> list[Push]:
-    """Write rows as JSON. The query gives a key and the cells. How records get their keys:
+    """Build the operator that writes result rows as JSON. `evaluate` returns a key and the cells of each row.
 
-    "unique": no two rows have one key. "given": rows only come, and keep theirs. "serial": rows only come, and are
-    numbered. "content": a row's digest and the number of its copy.
+    `keys` says how the records get their keys:
+
+    - "unique": the query's key, which no two rows share.
+    - "given": the query's key. Rows are never retracted.
+    - "serial": a running number. Rows are never retracted.
+    - "content": the row's digest, and a number that tells equal rows apart.
     """
     context, store = wiring.context, wiring.store
 

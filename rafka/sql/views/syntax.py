@@ -1,4 +1,7 @@
-"""What the planner reads and changes in DuckDB's syntax tree, and what it refuses."""
+"""Helpers that inspect and rewrite DuckDB's syntax tree for the planner, and the check for unsupported SQL.
+
+The module also derives a view's lineage: which fields of the source topics each of its columns may come from.
+"""
 
 import re
 from collections.abc import Callable, Collection, Iterator, Mapping
@@ -18,14 +21,16 @@ _CHANGING = frozenset({
     "current_localtime", "current_localtimestamp", "get_current_time", "get_current_timestamp",
     "transaction_timestamp", "txid_current", "pg_conf_load_time", "pg_postmaster_start_time",
 })  # fmt: skip
+"""Functions whose value depends on the time of the call."""
 _INSPECTING = frozenset({
     "current_setting", "getvariable", "getenv", "json_serialize_plan", "get_block_size", "pg_get_viewdef",
     "pg_get_constraintdef",
 })  # fmt: skip
-"""They tell of the process that runs the query. DuckDB's settings include a proxy from the environment."""
+"""Functions that reveal something about the process that runs the query, such as a proxy in DuckDB's settings."""
 _ORDERED = frozenset({"first", "last", "list", "array_agg", "string_agg", "group_concat", "listagg"})
+"""Aggregates whose result depends on the order of the rows."""
 _WHOLE = ".*"
-"""After a name in a lineage: all that is inside it."""
+"""A suffix for a name in a lineage, which stands for everything nested in that column or field."""
 _CLASSES = {
     "SUBQUERY": ("a subquery in an expression", "use a JOIN, a SEMI JOIN or an ANTI JOIN"),
     "POSITIONAL_REFERENCE": ("a column by its position (#1)", "name it"),
@@ -43,22 +48,25 @@ _TYPES = {
 
 
 def refuse(what: str, advice: str = "") -> NoReturn:
-    """Raise the RafkaError for a construct."""
+    """Raise the RafkaError for an unsupported construct."""
     raise RafkaError(f"a continuous query does not support {what}" + (advice and f": {advice}"))
 
 
 def check(root: SyntaxNode, volatile: Collection[str], columns: Collection[str]) -> None:
-    """Refuse what no plan exists for. columns: those of all tables, in lower case."""
+    """Raise RafkaError if a query uses a construct that cannot run continuously.
+
+    `volatile` names DuckDB's volatile functions. `columns` names the columns of all tables, in lower case.
+    """
     for node in nodes_of(root):
-        for one in node.get("modifiers", ()):
-            if one["type"] != "DISTINCT_MODIFIER":
-                refuse(*_TYPES.get(one["type"], _TYPES["LIMIT_MODIFIER"]))
-            if one["distinct_on_targets"]:
+        for modifier in node.get("modifiers", ()):
+            if modifier["type"] != "DISTINCT_MODIFIER":
+                refuse(*_TYPES.get(modifier["type"], _TYPES["LIMIT_MODIFIER"]))
+            if modifier["distinct_on_targets"]:
                 refuse("DISTINCT ON", "use QUALIFY row_number() OVER (PARTITION BY … ORDER BY …) = 1")
-        if found := _CLASSES.get(node.get("class", "")):
-            refuse(*found)
-        if node.get("type") != "ORDER_MODIFIER" and (found := _TYPES.get(str(node.get("type")))):
-            refuse(*found)
+        if refusal := _CLASSES.get(node.get("class", "")):
+            refuse(*refusal)
+        if node.get("type") != "ORDER_MODIFIER" and (refusal := _TYPES.get(str(node.get("type")))):
+            refuse(*refusal)
         if node.get("sample"):
             refuse("a sample")
         if len(node.get("group_sets", ())) > 1:
@@ -83,29 +91,29 @@ def _check_call(node: SyntaxNode, volatile: Collection[str], columns: Collection
 def rewritten(tree: Any, replace: Callable[[SyntaxNode], SyntaxNode | None]) -> Any:
     """Return a copy in which the outermost nodes that have a replacement are replaced."""
     if isinstance(tree, list):
-        return [rewritten(one, replace) for one in tree]
+        return [rewritten(child, replace) for child in tree]
     if isinstance(tree, dict):
-        return replace(tree) or {name: rewritten(one, replace) for name, one in tree.items()}
+        return replace(tree) or {name: rewritten(child, replace) for name, child in tree.items()}
     return tree
 
 
 def inlined(tree: Any, common: Mapping[str, SyntaxNode]) -> Any:
-    """Return a query with subqueries in place of its common tables."""
+    """Return a query in which each reference to a CTE is replaced by a subquery. `common` has the CTEs in scope."""
 
     def replace(node: SyntaxNode) -> SyntaxNode | None:
         if defined := node.get("cte_map", {}).get("map"):
-            known = dict(common)
-            for one in defined:
-                value = one["value"]
-                known[one["key"].lower()] = value | {"query_node": inlined(value["query_node"], known)}
-            return inlined(node | {"cte_map": {"map": []}}, known)  # type: ignore[no-any-return]
-        if node.get("type") == "BASE_TABLE" and (found := common.get(node["table_name"].lower())):
+            in_scope = dict(common)
+            for cte in defined:
+                value = cte["value"]
+                in_scope[cte["key"].lower()] = value | {"query_node": inlined(value["query_node"], in_scope)}
+            return inlined(node | {"cte_map": {"map": []}}, in_scope)  # type: ignore[no-any-return]
+        if node.get("type") == "BASE_TABLE" and (definition := common.get(node["table_name"].lower())):
             return {
                 "type": "SUBQUERY",
                 "alias": node["alias"] or node["table_name"],
-                "subquery": {"node": found["query_node"]},
+                "subquery": {"node": definition["query_node"]},
                 "column_name_alias": node["column_name_alias"]
-                + found["aliases"][len(node["column_name_alias"]) :],
+                + definition["aliases"][len(node["column_name_alias"]) :],
             }
         return None
 
@@ -119,15 +127,15 @@ def reference(*names: str, alias: str = "") -> SyntaxNode:
 
 def has_class(tree: Any, kind: str) -> bool:
     """Return whether an expression of some class is in a tree."""
-    return any(one.get("class") == kind for one in nodes_of(tree))
+    return any(node.get("class") == kind for node in nodes_of(tree))
 
 
 def calls_of(tree: Any, names: Collection[str]) -> list[SyntaxNode]:
     """Return the calls of some functions, but not those with OVER."""
     return [
-        one
-        for one in nodes_of(tree)
-        if one.get("class") == "FUNCTION" and one["function_name"].lower() in names
+        node
+        for node in nodes_of(tree)
+        if node.get("class") == "FUNCTION" and node["function_name"].lower() in names
     ]
 
 
@@ -140,20 +148,20 @@ def names_in(tree: Any) -> set[str]:
 def conjuncts(condition: SyntaxNode | None) -> Iterator[SyntaxNode]:
     """Yield the parts of a condition that all must hold."""
     if condition and condition["type"] == "CONJUNCTION_AND":
-        for one in condition["children"]:
-            yield from conjuncts(one)
+        for child in condition["children"]:
+            yield from conjuncts(child)
     elif condition:
         yield condition
 
 
 def without_aliases(tree: Any, select: list[SyntaxNode], columns: Collection[str]) -> Any:
-    """Return expressions with those of the select list in place of their names. A column of that name goes first."""
+    """Replace references to aliases of the select list with their expressions. A column of the same name wins."""
 
     def replace(node: SyntaxNode) -> SyntaxNode | None:
         name = ".".join(node.get("column_names", ())).lower()
-        for at, item in enumerate(select if name and name not in columns else ()):
+        for index, item in enumerate(select if name and name not in columns else ()):
             if item["alias"].lower() == name:
-                return without_aliases(item | {"alias": node["alias"]}, select[:at], columns)  # type: ignore[no-any-return]
+                return without_aliases(item | {"alias": node["alias"]}, select[:index], columns)  # type: ignore[no-any-return]
         return None
 
     return rewritten(tree, replace)
@@ -161,18 +169,18 @@ def without_aliases(tree: Any, select: list[SyntaxNode], columns: Collection[str
 
 def _words(tree: Any) -> set[str]:
     """Return the names by which expressions may reach a field, also those in paths such as '$.card'."""
-    texts = (one["literal"] for one in nodes_of(tree) if one.get("class") == "CONSTANT")
-    strings = [one["text"].casefold() for one in texts if one.get("kind") == "STRING"]
+    literals = (node["literal"] for node in nodes_of(tree) if node.get("class") == "CONSTANT")
+    strings = [constant["text"].casefold() for constant in literals if constant.get("kind") == "STRING"]
     words = {*strings, *(word for text in strings for word in re.findall(r"[\w-]+", text))}
     words |= {name.casefold() for name in names_in(tree)}
     words |= {
-        one["column_names"][-1].casefold() + _WHOLE for one in nodes_of(tree) if one.get("column_names")
+        node["column_names"][-1].casefold() + _WHOLE for node in nodes_of(tree) if node.get("column_names")
     }
     return words | {ANY_FIELD} if words & {"_value", "_headers"} or has_class(tree, "STAR") else words
 
 
 def _insides(name: str, kind: DuckDBPyType) -> Iterator[tuple[str, set[str]]]:
-    """Yield what the whole of a column, and of each field in it, is made of."""
+    """Yield, for a column and each field nested in it, the names that its whole value consists of."""
     if kind.id == "map" or str(kind) == "JSON":
         yield name + _WHOLE, {ANY_FIELD}
     for part, inner in parts_of(kind):
@@ -187,39 +195,43 @@ def lineage_of(
     sources: Collection[ViewSource],
     views: Mapping[str, ViewLineage],
 ) -> ViewLineage:
-    """Return what each column may be made of. It goes by names alone, and errs towards too much."""
+    """Return the source fields from which each result column may be derived.
+
+    It goes by names alone, and when in doubt includes too much.
+    """
     nodes = list(nodes_of(root))
-    made: dict[str, set[str]] = {}
+    made_of: dict[str, set[str]] = {}
     for source in sources:
         for name, kind in source.columns.items():
-            made.setdefault(name.casefold(), set()).add(source.fields.get(name, name).casefold())
+            made_of.setdefault(name.casefold(), set()).add(source.fields.get(name, name).casefold())
             for whole, inside in _insides(name.casefold(), sqltype(kind)):
-                made.setdefault(whole, set()).update(inside)
-    above = [views[one.topic] for one in sources if one.topic in views]
-    for name, origins in (pair for one in above for pair in one.columns.items()):
-        made.setdefault(name, set()).update(origins)
+                made_of.setdefault(whole, set()).update(inside)
+    upstream_views = [views[source.topic] for source in sources if source.topic in views]
+    for name, origins in (pair for lineage in upstream_views for pair in lineage.columns.items()):
+        made_of.setdefault(name, set()).update(origins)
     for alias in filter(
-        None, (one.get("alias") or one.get("table_name") for one in nodes if "column_name_alias" in one)
+        None, (node.get("alias") or node.get("table_name") for node in nodes if "column_name_alias" in node)
     ):
         if any(
-            ".".join(one.get("column_names", ())).lower() == alias.lower() for one in nodes
+            ".".join(node.get("column_names", ())).lower() == alias.lower() for node in nodes
         ):  # a whole row as a value
-            made.setdefault(alias.casefold(), set()).add(ANY_FIELD)
-    everything = _words([one for one in nodes if one.get("class") in ("COLUMN_REF", "CONSTANT")])
-    everything |= set(made) if has_class(root, "STAR") else set()
-    for item in (item for one in nodes for item in one.get("select_list", ())):
+            made_of.setdefault(alias.casefold(), set()).add(ANY_FIELD)
+    everything = _words([node for node in nodes if node.get("class") in ("COLUMN_REF", "CONSTANT")])
+    everything |= set(made_of) if has_class(root, "STAR") else set()
+    for item in (item for node in nodes for item in node.get("select_list", ())):
         if name := (item["alias"] or item.get("column_names", [""])[-1]).casefold():
             unchanged = set() if item["alias"] else {name + _WHOLE}  # its fields keep their names
-            made.setdefault(name, set()).update(_words(item) - unchanged)
+            made_of.setdefault(name, set()).update(_words(item) - unchanged)
     renaming = ("column_name_alias", "setop_type", "replace_list", "rename_list", "columns", "function")
-    is_renamed = any(one.get(part) for one in nodes for part in renaming) or calls_of(root, ["unnest"])
+    is_renamed = any(node.get(part) for node in nodes for part in renaming) or calls_of(root, ["unnest"])
 
     def origins_of(name: str) -> list[str]:
-        found, size = everything.copy() if is_renamed or name not in made else {name}, 0
-        while size < (size := len(found)):
-            found.update(*(made.get(one, ()) for one in list(found)))
-        return sorted(one for one in found - {name} if not one.endswith(_WHOLE))
+        reached, size = everything.copy() if is_renamed or name not in made_of else {name}, 0
+        # Follow `made_of` until no more names are added.
+        while size < (size := len(reached)):
+            reached.update(*(made_of.get(origin, ()) for origin in list(reached)))
+        return sorted(origin for origin in reached - {name} if not origin.endswith(_WHOLE))
 
-    topics = {one.topic for one in sources}.union(*(one.topics for one in above))
+    topics = {one.topic for one in sources}.union(*(one.topics for one in upstream_views))
     columns = {name.casefold(): origins_of(name.casefold()) for name in names}
     return ViewLineage(sorted(topics), {name: origins for name, origins in columns.items() if origins})

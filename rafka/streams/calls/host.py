@@ -1,4 +1,6 @@
-"""Where an instance's functions live: their open resources, and the event loop of the async ones, in its own thread."""
+"""The environment of the user's functions: their open resources, and a thread with an event loop for the async
+ones.
+"""
 
 import asyncio
 import threading
@@ -32,8 +34,8 @@ async def _attempt(call: PendingCall) -> CallOutcome:
         async with limit:
             return CallOutcome(await call.rule.function(call.argument()))
     except Exception as error:  # noqa: BLE001 – the function is the user's
-        late = TimeoutError(f"the call took more than {call.rule.timeout_ms} ms")
-        return CallOutcome(error=late if limit.expired() else error)
+        timeout_error = TimeoutError(f"the call took more than {call.rule.timeout_ms} ms")
+        return CallOutcome(error=timeout_error if limit.expired() else error)
     except (
         asyncio.CancelledError,
         SystemExit,
@@ -42,7 +44,11 @@ async def _attempt(call: PendingCall) -> CallOutcome:
 
 
 class FunctionHost:
-    """Open from `with` on, in the thread that calls the plain functions. Opening raises ProcessingFailed."""
+    """Opens a topology's resources, and runs attempts of its async functions.
+
+    Enter it with `with` in the thread that calls the plain functions. Entering raises ProcessingFailed if a
+    resource cannot be opened.
+    """
 
     def __init__(self, resources: Sequence[StreamResource[Any]]) -> None:
         self._resources = resources
@@ -56,15 +62,15 @@ class FunctionHost:
     def __enter__(self) -> Self:
         with ExitStack() as stack:
             if self._resources:
-                before = OPEN.get({})
-                self._open.update(before)
+                outer_resources = OPEN.get({})
+                self._open.update(outer_resources)
                 OPEN.set(self._open)
-                stack.callback(OPEN.set, before)
-            for one in self._resources:
-                if not one.is_async:
-                    with _blamed(one):
-                        self._open[one] = stack.enter_context(contextmanager(one.hook)())
-            if any(one.is_async for one in self._resources):
+                stack.callback(OPEN.set, outer_resources)
+            for resource in self._resources:
+                if not resource.is_async:
+                    with _blamed(resource):
+                        self._open[resource] = stack.enter_context(contextmanager(resource.hook)())
+            if any(resource.is_async for resource in self._resources):
                 self._running_loop()
                 stack.push(self._stack.pop_all())
             self._stack = stack.pop_all()
@@ -81,7 +87,9 @@ class FunctionHost:
     def start(
         self, starting: list[PendingCall], cancelled: list[PendingCall], on_end: Callable[[Outcomes], None]
     ) -> None:
-        """Begin and cancel attempts. on_end: called in the loop's thread, with those that have ended together."""
+        """Start and cancel attempts. `on_end` is called in the loop's thread, with the attempts that have ended
+        together.
+        """
         self._running_loop().call_soon_threadsafe(self._change, starting, cancelled, on_end)
 
     def perform(self, call: PendingCall) -> CallOutcome:
@@ -108,10 +116,12 @@ class FunctionHost:
         try:
             async with AsyncExitStack() as stack:
                 OPEN.set(self._open)
-                for one in self._resources:
-                    if one.is_async:
-                        with _blamed(one):
-                            self._open[one] = await stack.enter_async_context(asynccontextmanager(one.hook)())
+                for resource in self._resources:
+                    if resource.is_async:
+                        with _blamed(resource):
+                            self._open[resource] = await stack.enter_async_context(
+                                asynccontextmanager(resource.hook)()
+                            )
                 opened.set_result(asyncio.get_running_loop())
                 await asyncio.wrap_future(self._closing)
                 for attempt in self._attempts.values():
@@ -136,6 +146,7 @@ class FunctionHost:
     async def _run(self, call: PendingCall, on_end: Callable[[Outcomes], None]) -> None:
         outcome = await _attempt(call)
         self._attempts.pop(call, None)
+        # Only the first outcome schedules a report, so that outcomes which come together are reported together.
         if not self._ended:
             asyncio.get_running_loop().call_soon(self._report, on_end)
         self._ended.append((call, outcome))

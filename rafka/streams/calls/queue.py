@@ -1,6 +1,12 @@
-"""The calls of async functions that an instance has yet to finish: which may start, and whose result may go on.
+"""Schedules an instance's calls of async functions: limits their concurrency, retries them, and orders their
+results.
 
-It reads no clock and calls no function. A performer makes the attempts that `start` returns, and answers with `end`.
+The queue reads no clock and calls no function. Its owner makes the attempts that `start` returns, and reports each
+outcome to `end`.
+
+Calls that must stay in order form a "line". With the order "key", a line is the calls of one key, and they run one
+at a time. With the order "partition", a line is all calls of a step in one task; they run concurrently, and only
+their results are kept in order.
 """
 
 from collections import defaultdict, deque
@@ -17,10 +23,11 @@ BACKOFF_MAX_MS: Final = 30_000
 
 @attrs.frozen(eq=False)
 class CallRule:
-    """A step's function, and how it is called. parallel: the most calls at a time, over all tasks of an instance."""
+    """The async function of a step, and the settings with which it is called."""
 
     function: Callable[[Any], Awaitable[Any]]
     parallel: int
+    """The most calls at a time, over all tasks of an instance."""
     order: CallOrder
     timeout_ms: int
     retries: int
@@ -37,24 +44,24 @@ class CallOutcome(NamedTuple):
 
 @attrs.define(eq=False)
 class PendingCall:
-    """The call for one record. number: its place among the records of its step and task.
-
-    key: the packed one, if any. argument: gives a new copy of the value; None for a record without one.
-    inbox: that of its task, to which it goes when it has an outcome and is next in its order.
-    """
+    """The call of an async function for one record."""
 
     step: str
     number: int
+    """The record's sequence number within its step and task."""
     rule: CallRule
     key: bytes | None
+    """The record's packed key, or None if it has no key."""
     argument: Callable[[], Any] | None
+    """Returns a new copy of the record's value. None for a tombstone, for which the function is not called."""
     inbox: "deque[PendingCall]"
+    """The task's inbox. The call is added to it once it has an outcome and is the first of its line."""
     failures: int = 0
     outcome: CallOutcome | None = None
 
     @property
     def line(self) -> tuple[int, str, bytes | int | None]:
-        """What it has in common with the calls among which it keeps its order."""
+        """Identifies the calls with which this one must stay in order."""
         if self.rule.order == "partition":
             return id(self.inbox), self.step, None
         return id(self.inbox), self.step, self.number if self.key is None else self.key
@@ -62,7 +69,7 @@ class PendingCall:
 
 @attrs.define
 class CallCounts:
-    """The attempts at a step that have ended, and the calls that hold one of its slots now."""
+    """The counts of one step: its attempts by outcome, and the calls that hold one of its slots now."""
 
     succeeded: int = 0
     retried: int = 0
@@ -71,15 +78,21 @@ class CallCounts:
 
 
 class CallQueue:
-    """A call that waits to be tried again keeps its slot, so that a service in trouble gets fewer calls, not more."""
+    """The unfinished calls of all tasks of an instance.
+
+    Each step has `parallel` slots. A call that waits for a retry keeps its slot, so that a service in trouble gets
+    fewer calls and not more.
+    """
 
     def __init__(self) -> None:
         self.counts: dict[str, CallCounts] = defaultdict(CallCounts)
         self._lines: dict[object, deque[PendingCall]] = {}
         self._waiting: dict[str, deque[PendingCall]] = defaultdict(deque)
-        """By step, the calls that lack only a slot."""
+        """For each step, the calls that can start as soon as a slot is free."""
         self._running: dict[PendingCall, None] = {}
+        """The calls that hold a slot, as an ordered set."""
         self._resting: list[tuple[int, int, PendingCall]] = []
+        """A heap of the calls that wait for a retry: the time of the retry, a tie-breaker, and the call."""
         self._serials = count()
 
     @property
@@ -100,7 +113,7 @@ class CallQueue:
                 self._waiting[call.step].append(call)
 
     def start(self, now_ms: int) -> list[PendingCall]:
-        """Return the calls of which an attempt is to begin."""
+        """Return the calls to attempt now: the retries that are due, and new calls for the free slots."""
         starting = []
         while self._resting and self._resting[0][0] <= now_ms:
             starting.append(heappop(self._resting)[2])
@@ -131,7 +144,9 @@ class CallQueue:
         self._pass_on(call)
 
     def _pass_on(self, call: PendingCall) -> None:
-        """Give the task the calls at the head of this one's line that have ended, and let the next of a key start."""
+        """Move the ended calls at the head of this call's line to the task's inbox, and let the key's next call
+        start.
+        """
         line = self._lines[call.line]
         while line and line[0].outcome is not None:
             call.inbox.append(line.popleft())
@@ -149,6 +164,6 @@ class CallQueue:
         self._lines = {name: line for name, line in self._lines.items() if line[0].inbox is not inbox}
         for step, waiting in self._waiting.items():
             self._waiting[step] = deque(call for call in waiting if call.inbox is not inbox)
-        self._resting = [one for one in self._resting if one[2].inbox is not inbox]
+        self._resting = [retry for retry in self._resting if retry[2].inbox is not inbox]
         heapify(self._resting)
         return dropped

@@ -1,4 +1,7 @@
-"""Calls in a test: the function runs at once, and a seed says when its outcome arrives and whether it is lost."""
+"""Simulates calls of async functions in tests.
+
+The function really runs, at once. A seed decides when its outcome arrives, and whether it is replaced by a failure.
+"""
 
 from collections.abc import Callable
 from heapq import heappop, heappush
@@ -10,13 +13,15 @@ from rafka.streams.calls.host import FunctionHost
 from rafka.streams.calls.queue import CallOutcome, CallQueue, PendingCall
 
 DELAYS_MS: Final = (5, 50, 500)
-"""The bounds of delays, of which each attempt draws one."""
+"""Each attempt draws one of these upper bounds, and then a delay below it."""
 LOST: Final = 0.15
 """The share of first attempts that fail, if the step would try them again."""
 
 
 def rehearse(host: FunctionHost, call: PendingCall, draw: Callable[[], float]) -> tuple[int, CallOutcome]:
-    """Make an attempt, and return its delay in ms and its outcome. draw: gives numbers from 0 to below 1."""
+    """Make an attempt, and return its delay in milliseconds and its outcome. `draw` returns random numbers in [0,
+    1).
+    """
     rule = call.rule
     delay_ms = 1 + int(draw() * min(DELAYS_MS[int(draw() * len(DELAYS_MS))], rule.timeout_ms))
     if draw() < LOST and rule.retries and not call.failures:
@@ -31,7 +36,9 @@ def rehearse(host: FunctionHost, call: PendingCall, draw: Callable[[], float]) -
 
 
 class CallRehearsal:
-    """The calls of a TestDriver. Without a seed they take no time, and neither do the pauses before their retries."""
+    """Runs the async calls of a TestDriver. Without a seed, neither the calls nor the pauses before retries take
+    time.
+    """
 
     def __init__(self, host: FunctionHost, seed: int | None) -> None:
         self.queue = CallQueue()
@@ -42,19 +49,23 @@ class CallRehearsal:
         self._serials = count()
 
     def step(self, until_ms: int) -> bool:
-        """Begin what may begin, and go to the next event, if there is one up to a time. Return whether there was."""
+        """Start the calls that may start, and advance to the next event up to `until_ms`. Return whether there was
+        one.
+        """
         for call in self.queue.start(self._now_ms):
             delay_ms, outcome = (
                 rehearse(self._host, call, self._draw) if self._draw else (0, self._host.perform(call))
             )
             heappush(self._under_way, (self._now_ms + delay_ms, next(self._serials), call, outcome))
-        dues = [
-            due for due in (self.queue.due_ms, *(one[0] for one in self._under_way[:1])) if due is not None
+        event_times = [
+            due
+            for due in (self.queue.due_ms, *(attempt[0] for attempt in self._under_way[:1]))
+            if due is not None
         ]
-        if not dues or (self._draw and min(dues) > until_ms):
+        if not event_times or (self._draw and min(event_times) > until_ms):
             self._now_ms = max(self._now_ms, until_ms)
             return False
-        self._now_ms = min(dues)
+        self._now_ms = min(event_times)
         if self._under_way and self._under_way[0][0] == self._now_ms:
             self.queue.end(*heappop(self._under_way)[2:], self._now_ms)
         return True

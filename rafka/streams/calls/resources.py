@@ -9,11 +9,11 @@ from rafka.streams.errors import TopologyError
 
 T = TypeVar("T")
 OPEN: Final[ContextVar[Mapping["StreamResource[Any]", Any]]] = ContextVar("rafka.streams.resources")
-"""What the instance has open whose function is running."""
+"""The open resources of the instance whose function is running."""
 
 
 class StreamResource(Generic[T]):
-    """What `resource` returns."""
+    """A handle to something that each instance opens for its functions, such as a connection. Made by `resource`."""
 
     def __init__(self, hook: Callable[[], Any]) -> None:
         self.hook = hook
@@ -22,7 +22,7 @@ class StreamResource(Generic[T]):
 
     @property
     def value(self) -> T:
-        """What the hook has yielded, in the instance that runs the caller."""
+        """The object that the hook has yielded in the calling instance."""
         try:
             return cast("T", OPEN.get({})[self])
         except KeyError:

@@ -1,7 +1,8 @@
-"""The step of an async function: records wait in its store until their calls have ended.
+"""The operator of `map_async`. Records wait in its state store until their calls have ended.
 
-So a commit need not wait for a call. A record's offset is committed with its entry, its result with the entry's
-deletion, and whoever opens the task calls the function again for the entries that it finds.
+A commit therefore need not wait for a call. A record's offset is committed together with its entry in the store,
+and its result together with the deletion of that entry. Whoever opens the task calls the function again for the
+entries that are left.
 """
 
 from collections import OrderedDict, deque
@@ -18,13 +19,14 @@ from rafka.streams.operators.state import entries, stamp
 from rafka.streams.operators.timeline import SavedNumber
 
 WAITING: Final = b"w"
+"""The prefix of the store keys of waiting records."""
 _WAITING_END: Final = b"x"
 ROOM: Final = 2
-"""A task takes input until it holds this many times `parallel` records, so that a free slot finds the next at once."""
+"""A task takes input until it holds this many times `parallel` records, so that a free slot never waits for input."""
 
 
 class WaitingRecord(NamedTuple):
-    """An entry of the store. clock: the step's time when the record came, beyond which no step below may go."""
+    """A record that waits in the store for its call to end."""
 
     key: Any
     value: Any
@@ -32,6 +34,9 @@ class WaitingRecord(NamedTuple):
     headers: Headers
     origin: StreamOrigin | None
     clock: int
+    """The step's event time when the record came. Steps downstream must not advance beyond it while the record
+    waits.
+    """
 
     @classmethod
     def unpacked(cls, data: bytes) -> "WaitingRecord":
@@ -44,9 +49,10 @@ def _value_in(data: bytes) -> Any:
 
 
 class CallStep:
-    """One step in one task. Unlike an operator it outlives a failed record, since its calls are under way.
+    """One `map_async` step in one task.
 
-    origin: gives that of the record at hand.
+    Unlike other operators, it is not thrown away when a failed record is undone, because its calls are under way.
+    `origin` returns the origin of the record that is being processed.
     """
 
     _wiring: Wiring
@@ -69,12 +75,14 @@ class CallStep:
         return len(self._clocks) >= self._room
 
     def build(self, wiring: Wiring) -> list[Push]:
-        """Return the operator. Built for the first time, it reads its store; later, it forgets what was undone."""
+        """Return the operator's input. The first call loads the waiting records, and later ones forget those that
+        were undone.
+        """
         is_first, self._wiring = not hasattr(self, "_wiring"), wiring
-        store, clock, last = wiring.store, wiring.clock, SavedNumber(wiring, b"sequence")
-        for place, data in entries(store.raw, WAITING, _WAITING_END) if is_first else ():
-            self._note(int.from_bytes(place[1:]), WaitingRecord.unpacked(data), data)
-        while self._clocks and next(reversed(self._clocks)) > last.value:
+        store, clock, last_number = wiring.store, wiring.clock, SavedNumber(wiring, b"sequence")
+        for store_key, data in entries(store.raw, WAITING, _WAITING_END) if is_first else ():
+            self._note(int.from_bytes(store_key[1:]), WaitingRecord.unpacked(data), data)
+        while self._clocks and next(reversed(self._clocks)) > last_number.value:
             del self._new[self._clocks.popitem()[0]]
         clock.reach, clock.on_advance = 1, lambda _: self.release()
 
@@ -83,9 +91,9 @@ class CallStep:
             data = store.pack(
                 [key, value, time, list(map(list, headers)), origin and list(origin), clock.time]
             )
-            last.value += 1
-            store.raw.put(WAITING + stamp(last.value), data)
-            self._note(last.value, WaitingRecord(key, value, time, headers, origin, clock.time), data)
+            last_number.value += 1
+            store.raw.put(WAITING + stamp(last_number.value), data)
+            self._note(last_number.value, WaitingRecord(key, value, time, headers, origin, clock.time), data)
 
         return [push]
 
@@ -96,7 +104,7 @@ class CallStep:
         self._new[number] = self._call(number, key=key, argument=argument)
 
     def take_calls(self) -> list[PendingCall]:
-        """Return the calls of the records that have come since it was last asked."""
+        """Return the calls for the records that have come since the last `take_calls`."""
         calls, self._new = list(self._new.values()), {}
         return calls
 
@@ -119,6 +127,6 @@ class CallStep:
         self._new.pop(number, None)
 
     def release(self) -> None:
-        """Let the time below go as far as the oldest waiting record allows."""
+        """Let event time downstream advance as far as the oldest waiting record allows."""
         clock = self._wiring.clock
         clock.release(next(iter(self._clocks.values()), clock.time))

@@ -32,10 +32,12 @@ REPORT_S: Final = 0.5
 
 
 class Application:
-    """Runs a topology in a thread, from `start` or `with` until `stop`. Instances of one name share the work.
+    """Runs a topology in a thread, from `start` or `with` until `stop`. Instances with the same name share the
+    work.
 
-    http: a port or HOST:PORT for queries, 0 for any free port. http_host: the name by which other instances reach it.
-    options: the fields of StreamsSettings, and the settings that all clients have. Raises ConfigError.
+    `http` is a port or HOST:PORT on which to answer queries; 0 takes any free port. `http_host` is the name by
+    which other instances reach this one. `options` are the fields of StreamsSettings, and the settings that all
+    clients have. Raises ConfigError.
     """
 
     def __init__(
@@ -54,7 +56,7 @@ class Application:
         if not isinstance(given, StreamTopology):
             raise TypeError("Application needs a topology: end with .to(topic), or call topology(…)")
         self.url: str | None = None
-        """Where it answers queries, once it is started with `http`."""
+        """The URL at which the instance answers queries, once it is started with `http`."""
         self._plan, self._state_dir = topology.plan(name), state_dir
         self._resources_used = topology.resources
         self._settings = settings_from(
@@ -118,7 +120,7 @@ class Application:
 
     def run(self, until: threading.Event | None = None) -> None:
         """Start, log what it does, and stop at SIGINT, SIGTERM or an event. Raises like `wait`."""
-        stopping, said = until or threading.Event(), ""
+        stopping, last_logged = until or threading.Event(), ""
 
         def on_signal(number: int, _frame: object) -> None:
             stopping.set()
@@ -133,8 +135,8 @@ class Application:
             if self.url is not None:
                 LOG.info("answering queries at %s", self.url)
             while not stopping.is_set() and not self.wait(REPORT_S):
-                if (sentence := self.status().sentence()) != said:
-                    LOG.info("%s", said := sentence)
+                if (sentence := self.status().sentence()) != last_logged:
+                    LOG.info("%s", last_logged := sentence)
         LOG.info("stopped")
 
     def status(self) -> InstanceStatus:

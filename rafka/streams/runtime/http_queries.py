@@ -39,7 +39,10 @@ def listen_address(given: str | int) -> tuple[str, int]:
 
 
 class QueryServer:
-    """Listens from now on, and answers after `serve`. endpoint: the address for other instances. Raises RafkaError."""
+    """The HTTP server of an instance. It listens as soon as it is created, and answers once `serve` is called.
+
+    Creating it raises RafkaError if the address cannot be used.
+    """
 
     _router: QueryRouter
     _status: Callable[[], InstanceStatus]
@@ -57,8 +60,9 @@ class QueryServer:
             self.http = HttpServer(address)
         except OSError as error:
             raise RafkaError(f"cannot serve queries on {host}:{port}: {error.strerror or error}") from error
-        is_any = host in ("0.0.0.0", "::")  # noqa: S104 – only compared
-        self.endpoint = advertised_host or (socket.gethostname() if is_any else host), self.http.port
+        is_wildcard = host in ("0.0.0.0", "::")  # noqa: S104 – only compared
+        self.endpoint = advertised_host or (socket.gethostname() if is_wildcard else host), self.http.port
+        """The host and port at which other instances reach this one."""
 
     def serve(self, router: QueryRouter, status: Callable[[], InstanceStatus]) -> None:
         """Begin to answer."""
@@ -73,8 +77,8 @@ class QueryServer:
         try:
             self._admit(request)
             if request.method == "GET" and request.path.lstrip("/") == "metrics":
-                is_open = wants_openmetrics(request.headers.get(b"accept", b"").decode("latin-1"))
-                page = metrics_page(self._router.application, self._status(), openmetrics=is_open)
+                is_openmetrics = wants_openmetrics(request.headers.get(b"accept", b"").decode("latin-1"))
+                page = metrics_page(self._router.application, self._status(), openmetrics=is_openmetrics)
                 return HttpReply(page.text(), page.content_type)
             if request.method == "GET":
                 return HttpReply(JSON.encode(self._resource(request)), JSON_TYPE)
@@ -87,11 +91,13 @@ class QueryServer:
             return _error_reply(HTTPStatus.SERVICE_UNAVAILABLE, str(error))
 
     def _admit(self, request: HttpCall) -> None:
-        """Check the token. Without one, check the host's name, which a web page could have pointed at loopback."""
+        """Check the token. Without a token, check the Host header, since a web page could point its own name at
+        loopback.
+        """
         host = request.headers.get(b"host", b"localhost").decode("latin-1")
         if self._token:
-            shown = request.headers.get(b"authorization", b"")
-            if not hmac.compare_digest(shown, f"Bearer {self._token}".encode()):
+            authorization = request.headers.get(b"authorization", b"")
+            if not hmac.compare_digest(authorization, f"Bearer {self._token}".encode()):
                 raise HttpError(HTTPStatus.UNAUTHORIZED, "send the header Authorization: Bearer <the token>")
         elif not is_loopback_host(urlsplit(f"//{host}").hostname or ""):
             raise HttpError(HTTPStatus.FORBIDDEN, "without a token, only loopback addresses are served")
@@ -111,7 +117,7 @@ class QueryServer:
             case ["status"]:
                 return self._status()
             case ["stores"]:
-                return [{"name": one.name, "holds": one.meaning} for one in router.stores.values()]
+                return [{"name": store.name, "holds": store.meaning} for store in router.stores.values()]
             case ["stores", name, *key] if name in router.stores:
                 options = dict(parse_qsl(target.query.replace("+", "%2B")))  # a zone's sign, never a space
                 rows = self._rows(name, key, options)
@@ -135,8 +141,10 @@ class QueryServer:
             default if text is None else milliseconds(int(text) if text.isdecimal() else text)
             for text, default in zip(times, (0, END_OF_TIME), strict=True)
         )
-        for one in keys_spelled(router.store(name), key[0]) if key else [None]:
-            if rows := router.rows(name, one, since, until, int(limit), PATIENCE_S, self.http.limit.waiting):
+        for candidate_key in keys_spelled(router.store(name), key[0]) if key else [None]:
+            if rows := router.rows(
+                name, candidate_key, since, until, int(limit), PATIENCE_S, self.http.limit.waiting
+            ):
                 return rows
         return []
 

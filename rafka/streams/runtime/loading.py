@@ -1,4 +1,4 @@
-"""Finds a topology by a text such as `app.py:topology`, and words the failures of its code."""
+"""Loads a topology from a target such as `app.py:topology`, and formats tracebacks of the user's code."""
 
 import importlib
 import sys
@@ -13,7 +13,7 @@ _OURS = (str(Path(rafka.__file__).parent), importlib.__file__, "<frozen importli
 
 
 def default_name(target: str) -> str:
-    """Return the name of an application that has no other: that of its module."""
+    """Return the default name of an application: that of its module."""
     return _split(target)[1].rpartition(".")[2]
 
 
@@ -34,26 +34,35 @@ def load_topology(target: str) -> StreamTopology:
         raise RafkaError(f"{target} cannot be loaded:\n{user_traceback(error)}") from error
     if file is not None and Path(getattr(module, "__file__", None) or "").resolve() != file.resolve():
         raise RafkaError(f"{file}: Python has another module named {module_name}; rename the file")
-    found = {name: one for name, one in vars(module).items() if isinstance(one, StreamTopology)}
-    if attribute in found or (not attribute and len(found) == 1):
-        return found[attribute or next(iter(found))]
+    topologies = {name: value for name, value in vars(module).items() if isinstance(value, StreamTopology)}
+    if attribute in topologies or (not attribute and len(topologies) == 1):
+        return topologies[attribute or next(iter(topologies))]
     if hasattr(module, attribute) and attribute != "topology":
-        kind = type(getattr(module, attribute)).__name__
-        raise RafkaError(f"{target} is a {kind}, not a topology: end with .to(topic), or call topology(…)")
+        type_name = type(getattr(module, attribute)).__name__
+        raise RafkaError(
+            f"{target} is a {type_name}, not a topology: end with .to(topic), or call topology(…)"
+        )
     raise RafkaError(
-        f"{target}: name a topology after a colon; {module_name} has {', '.join(found) or 'none'}"
+        f"{target}: name a topology after a colon; {module_name} has {', '.join(topologies) or 'none'}"
     )
 
 
 def user_traceback(error: BaseException) -> str:
-    """Return an error with those frames that are the user's."""
-    frames = [one for one in traceback.extract_tb(error.__traceback__) if not one.filename.startswith(_OURS)]
+    """Format an error's traceback without the frames of Rafka and of the import system."""
+    frames = [
+        frame for frame in traceback.extract_tb(error.__traceback__) if not frame.filename.startswith(_OURS)
+    ]
     lines = ["Traceback (most recent call last):\n", *traceback.format_list(frames)] if frames else []
     return "".join([*lines, *traceback.format_exception_only(error)]).rstrip()
 
 
 def _split(target: str) -> tuple[Path | None, str, str]:
-    place, _, attribute = target.rpartition(":")
-    if not place or not attribute.isidentifier():
-        place, attribute = target, ""
-    return (Path(place), Path(place).stem, attribute) if place.endswith(".py") else (None, place, attribute)
+    """Split a target into its file (None for a module), its module name, and its attribute (empty if none)."""
+    location, _, attribute = target.rpartition(":")
+    if not location or not attribute.isidentifier():
+        location, attribute = target, ""
+    return (
+        (Path(location), Path(location).stem, attribute)
+        if location.endswith(".py")
+        else (None, location, attribute)
+    )

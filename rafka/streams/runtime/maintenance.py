@@ -1,7 +1,8 @@
-"""What is done to an application while it is stopped: starting it anew, and moving it to a changed topology.
+"""`rafka streams reset` and `upgrade`: starting a stopped application anew, or moving it to a changed topology.
 
 The coordinator keeps a group's topology for as long as the group exists. An upgrade therefore deletes the group and
-commits its offsets again. Meanwhile a second group holds them, so an upgrade that is interrupted can be repeated.
+commits its offsets again. Meanwhile a second group holds the offsets, so an upgrade that is interrupted can be
+repeated.
 """
 
 import os
@@ -40,22 +41,29 @@ from rafka.streams.timing.marks import is_mark
 
 
 class _Deployed(NamedTuple):
-    """What the cluster has of an application. partitions: of all topics; the two lists: of its group's topology."""
+    """What the cluster knows about an application."""
 
     members: int
+    """The number of members in its group."""
     changelogs: list[str]
+    """The changelog topics in the group's topology."""
     repartitions: list[str]
+    """The repartition topics in the group's topology."""
     offsets: dict[TopicPartition, StampedOffset]
     partitions: dict[str, int]
+    """The number of partitions of every topic in the cluster."""
 
 
 @attrs.frozen
 class UpgradeReport:
-    """stores: what becomes of each; deleted_topics: the internal ones that go; obstacles: why it cannot be done."""
+    """What an upgrade does, or would do."""
 
     stores: list[StoreFate]
+    """What becomes of each store."""
     deleted_topics: list[str]
+    """The internal topics that are deleted."""
     obstacles: list[str]
+    """The reasons why the upgrade cannot be done. Empty if it can."""
 
 
 def reset(
@@ -73,12 +81,12 @@ def reset(
     """
     plan = topology.plan(name)
     with Admin(bootstrap_servers, **options) as admin:
-        found = _deployed(admin, plan)
-        internal = {*found.changelogs, *found.repartitions, *_needed_partitions(plan, {})}
-        topics = sorted(_own(plan, internal & found.partitions.keys()))
+        deployed = _deployed(admin, plan)
+        internal = {*deployed.changelogs, *deployed.repartitions, *_needed_partitions(plan, {})}
+        topics = sorted(_own(plan, internal & deployed.partitions.keys()))
         if execute:
-            if found.members:
-                raise RafkaError(_still_running(name, found.members))
+            if deployed.members:
+                raise RafkaError(_still_running(name, deployed.members))
             _delete(admin, topics, [_holder(name), name])
             remove_state(state_dir, name)
     return topics
@@ -95,12 +103,12 @@ def upgrade(
     """Let a changed topology take over the offsets, and the stores that it can keep. Raises RafkaError."""
     plan = topology.plan(name)
     with Admin(bootstrap_servers, **options) as admin:
-        found = _deployed(admin, plan)
-        report = _report(admin, plan, found)
+        deployed = _deployed(admin, plan)
+        report = _report(admin, plan, deployed)
         if execute:
             if report.obstacles:
                 raise RafkaError("\n".join(report.obstacles))
-            offsets = _kept_offsets(plan, found, report)
+            offsets = _kept_offsets(plan, deployed, report)
             _commit(admin, _holder(name), offsets)
             _delete(admin, report.deleted_topics, [name])
             _commit(admin, name, offsets)
@@ -111,8 +119,10 @@ def upgrade(
 def _kept_offsets(
     plan: TopologyPlan, found: _Deployed, report: UpgradeReport
 ) -> dict[TopicPartition, StampedOffset]:
-    """Return the offsets of the inputs that stay, each with the stamps of those stores that its task keeps."""
-    kept = {one.store for one in report.stores if one.fate == "kept"}
+    """Return the offsets of the inputs that remain. Their metadata keeps only the stamps of the stores that are
+    kept.
+    """
+    kept = {fate.store for fate in report.stores if fate.fate == "kept"}
     stores = {
         topic: kept & {store.name for store in part.stores}
         for part in plan.subtopologies
@@ -120,11 +130,11 @@ def _kept_offsets(
         if topic not in report.deleted_topics
     }
     return {
-        place: one._replace(
-            stamps={name: one.stamps[name] for name in one.stamps if name in stores[place.topic]}
+        tp: committed._replace(
+            stamps={name: committed.stamps[name] for name in committed.stamps if name in stores[tp.topic]}
         )
-        for place, one in found.offsets.items()
-        if place.topic in stores
+        for tp, committed in found.offsets.items()
+        if tp.topic in stores
     }
 
 
@@ -132,21 +142,21 @@ def _commit(admin: Admin, group_id: str, offsets: dict[TopicPartition, StampedOf
     """Commit offsets with their stamps, for a group without members."""
 
     def attempt(cluster: NetworkClient) -> Steps[None]:
-        positions = {place: Position(one.offset) for place, one in offsets.items()}
+        positions = {tp: Position(committed.offset) for tp, committed in offsets.items()}
         request = commit_request(cluster.topology, group_id, positions, "", -1)
         for topic in request.topics:
-            for one in topic.partitions:
-                place = TopicPartition(topic.name, one.partition_index)
-                _, stamps, inputs, progress = offsets[place]
+            for partition in topic.partitions:
+                tp = TopicPartition(topic.name, partition.partition_index)
+                _, stamps, inputs, progress = offsets[tp]
                 sources = {
-                    name: given
-                    for name, given in inputs.items()
-                    if TopicPartition(name, place.partition) in offsets
+                    name: topic_id
+                    for name, topic_id in inputs.items()
+                    if TopicPartition(name, tp.partition) in offsets
                 }
-                one.committed_metadata = metadata_of(stamps, sources, progress)
+                partition.committed_metadata = metadata_of(stamps, sources, progress)
         node = yield from CoordinatorClient(cluster, group_id).coordinator()
         answer = yield from call(request, OffsetCommitResponse, node=node)
-        for code in (one.error_code for topic in answer.topics for one in topic.partitions):
+        for code in (partition.error_code for topic in answer.topics for partition in topic.partitions):
             check(code, f"group {group_id}", None, group_id)
 
     if offsets:
@@ -154,12 +164,15 @@ def _commit(admin: Admin, group_id: str, offsets: dict[TopicPartition, StampedOf
 
 
 def _report(admin: Admin, plan: TopologyPlan, found: _Deployed) -> UpgradeReport:
+    """Compare the deployed application with a new plan."""
     stores, needed = plan.stores, _needed_partitions(plan, found.partitions)
-    stamps = {store: stamp for one in found.offsets.values() for store, stamp in one.stamps.items()}
+    stamps = {
+        store: stamp for committed in found.offsets.values() for store, stamp in committed.stamps.items()
+    }
     meanings = {}
     for topic in {
         *found.changelogs,
-        *(one.changelog_topic for one in stores.values()),
+        *(store_plan.changelog_topic for store_plan in stores.values()),
     } & found.partitions.keys():
         store = _store_of(plan, topic)
         is_same = store in stores and (store not in stamps or stamps[store].describes(stores[store]))
@@ -170,15 +183,19 @@ def _report(admin: Admin, plan: TopologyPlan, found: _Deployed) -> UpgradeReport
     resized = [
         topic for topic, count in needed.items() if count and found.partitions.get(topic, count) != count
     ]
-    for at, fate in enumerate(fates):
+    for index, fate in enumerate(fates):
         if fate.fate == "kept" and (why := _misplacement(stores[fate.store], needed, found)):
             remedy = _pinning(plan, stores[fate.store], needed, found) + "rename it, or reset the application"
-            fates[at] = StoreFate(fate.store, "conflict", f"{why}: {remedy}")
+            fates[index] = StoreFate(fate.store, "conflict", f"{why}: {remedy}")
     unused = [topic for topic in (*found.changelogs, *found.repartitions) if topic not in needed]
     deleted = sorted(
         {*unused, *(topic for topic in resized if topic in found.repartitions)} & found.partitions.keys()
     )
-    obstacles = [f"the store {one.store} {one.reason}" for one in fates if one.fate == "conflict"]
+    obstacles = [
+        f"the store {store_fate.store} {store_fate.reason}"
+        for store_fate in fates
+        if store_fate.fate == "conflict"
+    ]
     obstacles += [
         f"{topic} has records that are not processed yet: run the old topology until it has no lag"
         for topic in deleted
@@ -200,30 +217,34 @@ def _may_hold_calls(meaning: str | None) -> bool:
 
 
 def _misplacement(store: StorePlan, needed: dict[str, int], found: _Deployed) -> str:
-    """Return why a store's entries might not lie in the partitions where their records will arrive; "" if they do."""
-    has, needs = found.partitions[store.changelog_topic], needed[store.changelog_topic]
-    if needs and needs != has:
-        return f"has {has} partitions, and would need {needs}"
-    fed = {place.topic for place, one in found.offsets.items() if store.name in one.stamps}
-    others = [topic for topic in store.input_topics if topic not in (fed or found.partitions)]
-    if others and found.offsets:
-        return f"would get its records through {others[0]}, where a key may have another partition"
+    """Return why a store's entries might not be in the partitions where their records will arrive. Empty if they
+    are.
+    """
+    current, required = found.partitions[store.changelog_topic], needed[store.changelog_topic]
+    if required and required != current:
+        return f"has {current} partitions, and would need {required}"
+    previous_inputs = {
+        partition.topic for partition, committed in found.offsets.items() if store.name in committed.stamps
+    }
+    new_inputs = [topic for topic in store.input_topics if topic not in (previous_inputs or found.partitions)]
+    if new_inputs and found.offsets:
+        return f"would get its records through {new_inputs[0]}, where a key may have another partition"
     return ""
 
 
 def _pinning(plan: TopologyPlan, store: StorePlan, needed: dict[str, int], found: _Deployed) -> str:
-    """Return how a store that only repartition topics feed can keep its partitions; "" for any other."""
-    has = found.partitions[store.changelog_topic]
-    is_fed_so = all(
-        topic in found.repartitions and found.partitions.get(topic) == has for topic in store.input_topics
+    """Return advice on how a store can keep its partitions, if only repartition topics feed it. Otherwise empty."""
+    current = found.partitions[store.changelog_topic]
+    is_fed_by_repartitions = all(
+        topic in found.repartitions and found.partitions.get(topic) == current for topic in store.input_topics
     )
-    if not is_fed_so or needed[store.changelog_topic] == has:
+    if not is_fed_by_repartitions or needed[store.changelog_topic] == current:
         return ""
     names = (
         topic.removeprefix(f"{plan.application}-").removesuffix("-repartition")
         for topic in store.input_topics
     )
-    steps = " and ".join(f'.repartition(partitions={has}, name="{name}")' for name in names)
+    steps = " and ".join(f'.repartition(partitions={current}, name="{name}")' for name in names)
     return f"to keep it, write {steps} just before its step and upgrade again. Or "
 
 
@@ -234,13 +255,13 @@ def _needed_partitions(plan: TopologyPlan, existing: dict[str, int]) -> dict[str
     needed: dict[str, int] = {}
     for part in plan.subtopologies:
         tasks = max(counts.get(topic, 0) for topic in part.input_topics)
-        needed |= {one.topic: counts.get(one.topic, 0) for one in part.repartition_sources}
+        needed |= {source.topic: counts.get(source.topic, 0) for source in part.repartition_sources}
         needed |= {store.changelog_topic: tasks for store in part.stores}
     return needed
 
 
 def _has_lag(admin: Admin, topic: str, found: _Deployed) -> bool:
-    """Return whether a repartition topic has records beyond its offsets. Marks, which never end, do not count."""
+    """Return whether a repartition topic has unprocessed records. Watermark records do not count: they never stop."""
 
     def look(cluster: NetworkClient) -> Steps[bool]:
         for feed in (yield from _feeds(cluster, topic, starts, ends)):
@@ -253,12 +274,16 @@ def _has_lag(admin: Admin, topic: str, found: _Deployed) -> bool:
         return False
 
     ends = _offsets(admin, topic, found, LATEST)
-    starts = {place: found.offsets[place].offset if place in found.offsets else 0 for place in ends}
+    starts = {
+        partition: found.offsets[partition].offset if partition in found.offsets else 0 for partition in ends
+    }
     return admin.perform(look, f"reading {topic}")
 
 
 def _has_pending_calls(admin: Admin, changelog: str, found: _Deployed) -> bool:
-    """Return whether records wait in a store for their calls. Their offsets are committed, so they are nowhere else."""
+    """Return whether records in a store still wait for async calls. Their input offsets are committed, so they
+    would be lost.
+    """
 
     def look(cluster: NetworkClient) -> Steps[bool]:
         for feed in (yield from _feeds(cluster, changelog, starts, ends)):
@@ -280,8 +305,10 @@ def _has_pending_calls(admin: Admin, changelog: str, found: _Deployed) -> bool:
 
 
 def _offsets(admin: Admin, topic: str, found: _Deployed, which: int) -> dict[TopicPartition, int]:
-    listed = admin.list_offsets({TopicPartition(topic, at): which for at in range(found.partitions[topic])})
-    return {place: one.offset for place, one in listed.items()}
+    listed = admin.list_offsets(
+        {TopicPartition(topic, index): which for index in range(found.partitions[topic])}
+    )
+    return {partition: answer.offset for partition, answer in listed.items()}
 
 
 def _feeds(
@@ -289,7 +316,10 @@ def _feeds(
 ) -> Steps[list[PartitionFeed]]:
     yield from fetch_metadata([topic], cluster.topology)
     topic_id = cluster.topology.topic_id(topic)
-    return [PartitionFeed(place, topic_id, starts[place], end, Compression()) for place, end in ends.items()]
+    return [
+        PartitionFeed(partition, topic_id, starts[partition], end, Compression())
+        for partition, end in ends.items()
+    ]
 
 
 def _fetch_more(cluster: NetworkClient, feed: PartitionFeed) -> Steps[bool]:
@@ -304,9 +334,11 @@ def _fetch_more(cluster: NetworkClient, feed: PartitionFeed) -> Steps[bool]:
 
 
 def _own(plan: TopologyPlan, topics: Iterable[str]) -> list[str]:
-    """Return the topics that may be deleted. A group's topology can name any topic as a changelog."""
-    users = {topic for part in plan.subtopologies for topic in (*part.source_topics, *part.sink_topics)}
-    return [topic for topic in topics if topic.startswith(f"{plan.application}-") and topic not in users]
+    """Return those of the topics that are safe to delete. A group's topology could name any topic as a changelog."""
+    user_topics = {topic for part in plan.subtopologies for topic in (*part.source_topics, *part.sink_topics)}
+    return [
+        topic for topic in topics if topic.startswith(f"{plan.application}-") and topic not in user_topics
+    ]
 
 
 def _check_group(plan: TopologyPlan, node: int, offsets: Collection[TopicPartition]) -> Steps[None]:
@@ -315,7 +347,7 @@ def _check_group(plan: TopologyPlan, node: int, offsets: Collection[TopicPartiti
     if group is None or group.type == "streams":
         return
     inputs = {topic for part in plan.subtopologies for topic in part.input_topics}
-    is_unrelated = bool(offsets) and not any(place.topic in inputs for place in offsets)
+    is_unrelated = bool(offsets) and not any(partition.topic in inputs for partition in offsets)
     if group.type != "classic" or group.protocol_type or is_unrelated:
         raise ClientError(
             f"the group {plan.application} is one of consumers, not that of this application: "
@@ -330,16 +362,16 @@ def _deployed(admin: Admin, plan: TopologyPlan) -> _Deployed:
         group = CoordinatorClient(cluster, name)
         metadata = yield from fetch_metadata(None, cluster.topology)
         request, node = StreamsGroupDescribeRequest(group_ids=[name]), (yield from group.coordinator())
-        (found,) = (yield from call(request, StreamsGroupDescribeResponse, node=node)).groups
-        if found.error_code != ErrorCode.GROUP_ID_NOT_FOUND:
-            check(found.error_code, f"group {name}", found.error_message, name)
-        parts = (found.topology.subtopologies if found.topology else None) or []
+        (description,) = (yield from call(request, StreamsGroupDescribeResponse, node=node)).groups
+        if description.error_code != ErrorCode.GROUP_ID_NOT_FOUND:
+            check(description.error_code, f"group {name}", description.error_message, name)
+        subtopologies = (description.topology.subtopologies if description.topology else None) or []
         offsets = yield from committed_offsets(group, None)
         yield from _check_group(plan, node, offsets)
         return _Deployed(
-            len(found.members),
-            _own(plan, (topic.name for part in parts for topic in part.state_changelog_topics)),
-            _own(plan, (topic.name for part in parts for topic in part.repartition_source_topics)),
+            len(description.members),
+            _own(plan, (topic.name for part in subtopologies for topic in part.state_changelog_topics)),
+            _own(plan, (topic.name for part in subtopologies for topic in part.repartition_source_topics)),
             (yield from committed_offsets(CoordinatorClient(cluster, _holder(name)), None)) | offsets,
             {topic.name: len(topic.partitions) for topic in metadata.topics if topic.name},
         )
@@ -360,6 +392,7 @@ def _delete(admin: Admin, topics: Iterable[str], groups: Iterable[str]) -> None:
 
 
 def _holder(name: str) -> str:
+    """Return the name of the group that holds an application's offsets during an upgrade."""
     return f"{name}-offsets-during-upgrade"
 
 

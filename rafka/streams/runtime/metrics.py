@@ -12,8 +12,8 @@ _Family = tuple[str, str, str, tuple[str, ...], list[_Sample]]
 
 
 def _families(status: InstanceStatus) -> Iterator[_Family]:
-    """Yield name, kind, text, labels and samples."""
-    states: list[_Sample] = [((one,), int(one == status.state)) for one in get_args(InstanceState)]
+    """Yield each metric's name, type, help text, label names and samples."""
+    states: list[_Sample] = [((state,), int(state == status.state)) for state in get_args(InstanceState)]
     yield "state", GAUGE, "1 for the state that the instance is in.", ("state",), states
     for name, text, number in (
         ("records_processed_total", "Records processed, with those of failed commits.", status.processed),
@@ -23,15 +23,15 @@ def _families(status: InstanceStatus) -> Iterator[_Family]:
     ):
         yield name, COUNTER, text, (), [((), number)]
     tasks = status.tasks
-    roles: list[_Sample] = [((one.id, one.state), 1) for one in tasks]
+    roles: list[_Sample] = [((task.id, task.state), 1) for task in tasks]
     yield "task_state", GAUGE, "1 for the state that a task is in.", ("task", "state"), roles
-    lags: list[_Sample] = [((one.id,), one.lag) for one in tasks if one.state != "standby"]
+    lags: list[_Sample] = [((task.id,), task.lag) for task in tasks if task.state != "standby"]
     yield "lag_records", GAUGE, "Input offsets and calls that are yet to be committed.", ("task",), lags
-    rests: list[_Sample] = [((one.id,), max(one.to_restore - one.restored, 0)) for one in tasks]
-    yield "restore_lag_records", GAUGE, "Changelog offsets that are yet to be read.", ("task",), rests
-    drops: list[_Sample] = [((one.id, why), n) for one in tasks for why, n in sorted(one.dropped.items())]
+    restore_lags: list[_Sample] = [((task.id,), max(task.to_restore - task.restored, 0)) for task in tasks]
+    yield "restore_lag_records", GAUGE, "Changelog offsets that are yet to be read.", ("task",), restore_lags
+    drops: list[_Sample] = [((task.id, why), n) for task in tasks for why, n in sorted(task.dropped.items())]
     yield "records_dropped_total", COUNTER, "Records left out or set aside.", ("task", "reason"), drops
-    running: list[_Sample] = [((step,), one.running) for step, one in status.calls.items()]
+    running: list[_Sample] = [((step,), counts.running) for step, counts in status.calls.items()]
     yield (
         "calls_running",
         GAUGE,
@@ -40,8 +40,8 @@ def _families(status: InstanceStatus) -> Iterator[_Family]:
         running,
     )
     attempts: list[_Sample] = [
-        ((step, outcome), getattr(one, outcome))
-        for step, one in status.calls.items()
+        ((step, outcome), getattr(counts, outcome))
+        for step, counts in status.calls.items()
         for outcome in ("succeeded", "retried", "failed")
     ]
     yield "call_attempts_total", COUNTER, "Attempts of async functions.", ("step", "outcome"), attempts
@@ -52,6 +52,6 @@ def metrics_page(application: str, status: InstanceStatus, *, openmetrics: bool)
     page = Page(openmetrics=openmetrics)
     for name, kind, text, labels, samples in _families(status):
         page.begin(Metric(f"rafka_streams_{name}", kind, text, ("application", *labels)))
-        for texts, number in samples:
-            page.sample(number, application, *texts)
+        for label_values, number in samples:
+            page.sample(number, application, *label_values)
     return page

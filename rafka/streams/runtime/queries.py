@@ -1,4 +1,6 @@
-"""Queries of committed state. The instance that runs a key's task answers, and any other asks that one."""
+"""Interactive queries of committed state. The instance that runs a key's task answers, and any other forwards to
+it.
+"""
 
 import http.client
 import time
@@ -20,9 +22,9 @@ from rafka.streams.runtime.engine.storage import TransactionalStore
 
 T = TypeVar("T")
 FORWARD_PATH: Final = "/partition/"
-"""The application's name follows: another application may have taken an instance's port."""
+"""The start of the path of forwarded queries. The application's name follows, since another one may have the port."""
 FORWARD_TYPE: Final = "application/vnd.rafka.streams"
-"""No web page can send this content type to another origin."""
+"""The content type of forwarded queries. A web page cannot send it to another origin."""
 FORWARD_TIMEOUT_S: Final = 5.0
 RETRY_S: Final = 0.05
 _Waiting = Callable[[], AbstractContextManager[None]]
@@ -33,7 +35,7 @@ class StateUnavailable(RafkaError):
 
 
 class PartitionQuery(NamedTuple):
-    """A question to one partition of a store. Without a key it asks for the first `limit` rows."""
+    """A query of one partition of a store. With a key of None, it asks for the first `limit` rows."""
 
     store: str
     partition: int
@@ -44,7 +46,10 @@ class PartitionQuery(NamedTuple):
 
 
 class QueryRouter:
-    """lock: that of the engine's driver; token: what the other instances want to see, if anything."""
+    """Answers queries from local state, or forwards them to the instance that has the partition.
+
+    `lock` is the lock of the engine's driver. `token` is the bearer token that the other instances require, if any.
+    """
 
     def __init__(
         self, engine: StreamsEngine, lock: AbstractContextManager[object], token: str | None
@@ -53,7 +58,7 @@ class QueryRouter:
         self.application = engine.plan.application
         self.forward_path = FORWARD_PATH + engine.plan.application
         self._engine, self._lock, self._token = engine, lock, token
-        self._inputs = {part.id: part.input_topics for part in engine.plan.subtopologies}
+        self._inputs = {subtopology.id: subtopology.input_topics for subtopology in engine.plan.subtopologies}
 
     def store(self, name: str) -> StorePlan:
         """Return a store that answers queries. Raises ValueError."""
@@ -71,9 +76,10 @@ class QueryRouter:
         timeout_s: float,
         waiting: _Waiting = nullcontext,
     ) -> list[StateRow]:
-        """Return a key's rows, or the first of all partitions. Raises StateUnavailable after the timeout.
+        """Return a key's rows or, without a key, the first rows over all partitions.
 
-        waiting: entered around each wait for another instance or for a task.
+        It retries while a task is moving, and raises StateUnavailable after the timeout. The context manager
+        `waiting` is entered around each wait for another instance or for a task.
         """
         store, due = self.store(name), time.monotonic() + timeout_s
         count = _patiently(lambda: self._partitions(store), due, waiting)
@@ -121,8 +127,11 @@ class QueryRouter:
         task = self.store(question.store).subtopology, question.partition
         with self._lock:
             member = self._engine.member
-            places = [TopicPartition(topic, question.partition) for topic in self._inputs[task[0]]]
-            owner = next((member.endpoints[place] for place in places if place in member.endpoints), None)
+            partitions = [TopicPartition(topic, question.partition) for topic in self._inputs[task[0]]]
+            owner = next(
+                (member.endpoints[partition] for partition in partitions if partition in member.endpoints),
+                None,
+            )
             is_here = task in self._engine.replicas and self._engine.replicas[task].is_active
         if is_here:
             return self.answer(question)
@@ -154,6 +163,7 @@ class QueryRouter:
 
 
 def _patiently(attempt: Callable[[], T], due: float, waiting: _Waiting) -> T:
+    """Retry while StateUnavailable is raised, until the monotonic time `due`."""
     while True:
         try:
             return attempt()

@@ -1,7 +1,7 @@
-"""Local state in one SQLite database: a table for each partition of a changelog, and a table of their checkpoints.
+"""Local state in one SQLite database: a table for each changelog partition, and a table of their checkpoints.
 
-Entries and checkpoints change in one SQL transaction, so after a crash or a power loss the file is some earlier
-state that says which. The changelog has the rest, and so commits do not wait for the disk.
+Entries and checkpoints change in one SQL transaction. After a crash or a power loss, the file therefore holds some
+earlier state, and the checkpoints say which. The changelog has the rest, so commits need not wait for the disk.
 """
 
 import sqlite3
@@ -17,7 +17,7 @@ from rafka.streams.runtime.engine.storage import ChangelogCheckpoint, Changes, S
 
 CACHE_KIB: Final = 64 << 10
 _ROWS: Final = 250
-"""The rows of one statement, within the 999 variables that old versions allow."""
+"""The rows per statement, chosen to stay within the 999 variables that old versions of SQLite allow."""
 _SET_UP: Final = f"""
 PRAGMA locking_mode = EXCLUSIVE;
 PRAGMA journal_mode = WAL;
@@ -34,14 +34,21 @@ COMMIT;
 
 
 class SqliteStorage:
-    """A StateStorage. It locks its file until `close`. Opening raises sqlite3.Error, also for a locked file."""
+    """The `StateStorage` of a real instance. It locks its file until `close`.
+
+    Opening raises sqlite3.Error, also if another instance has locked the file.
+    """
 
     def __init__(self, path: str) -> None:
         self.path = path
         self._checkpoints: dict[TopicPartition, ChangelogCheckpoint] = {}
         self._numbers: dict[TopicPartition, int] = {}
+        """The number of each changelog's table, which is named `copy_<number>`."""
         self._reading = threading.Lock()
-        """Queries read while the tasks do. Writes have the engine's lock, and come between the tasks' work."""
+        """Serializes reads, since queries read while the tasks do.
+
+        Writes need no lock of their own: they are made under the engine's lock, between the tasks' pieces of work.
+        """
         self._database = sqlite3.connect(path, timeout=0, isolation_level=None, check_same_thread=False)
         try:
             self._database.executescript(_SET_UP)
@@ -52,9 +59,9 @@ class SqliteStorage:
 
     def _load(self) -> None:
         self._checkpoints, self._numbers = {}, {}
-        for number, topic, part, topic_id, *rest in self._database.execute("SELECT * FROM copies"):
-            self._numbers[TopicPartition(topic, part)] = number
-            self._checkpoints[TopicPartition(topic, part)] = ChangelogCheckpoint(Uuid(topic_id), *rest)
+        for number, topic, partition, topic_id, *rest in self._database.execute("SELECT * FROM copies"):
+            self._numbers[TopicPartition(topic, partition)] = number
+            self._checkpoints[TopicPartition(topic, partition)] = ChangelogCheckpoint(Uuid(topic_id), *rest)
 
     @property
     def checkpoints(self) -> Mapping[TopicPartition, ChangelogCheckpoint]:

@@ -15,14 +15,15 @@ DEFAULT_STATE_DIR = "rafka-state"
 
 
 def claim_storage(directory: str | os.PathLike[str], application: str) -> tuple[SqliteStorage, str]:
-    """Lock the first free file, and return it with the instance's id. A damaged file is replaced. Raises StateUnusable.
+    """Lock the first state file that is free, and return it with the instance's id. Raises StateUnusable.
 
-    The id stays over restarts, but a copy of the file on another host or under another path gets its own.
+    A damaged file is replaced. The id survives restarts, but a copy of the file on another host or under another
+    path gets a different id.
     """
     folder = Path(directory, application).resolve()
     try:
         folder.mkdir(parents=True, exist_ok=True, mode=0o700)
-        storage = next(found for number in count() if (found := _open(folder / f"{number}.sqlite")))
+        storage = next(opened for number in count() if (opened := _open(folder / f"{number}.sqlite")))
     except (OSError, sqlite3.Error) as error:
         raise StateUnusable(
             f"cannot keep state in {folder}: {error}; choose another state directory"
@@ -40,6 +41,7 @@ def remove_state(directory: str | os.PathLike[str], application: str) -> None:
 
 
 def _open(path: Path) -> SqliteStorage | None:
+    """Open and lock a state file, or return None if another instance has locked it. A corrupt file is replaced."""
     try:
         return SqliteStorage(str(path))
     except sqlite3.Error as error:

@@ -13,32 +13,35 @@ InstanceState = Literal["waiting", "rebalancing", "restoring", "running", "stopp
 
 @attrs.frozen
 class InstanceStatus:
-    """trouble: what it waits for. processed: records, with those of failed commits; recoveries: such failures.
-
-    work_s: the time in operators and plain functions. calls: those of async functions, by step.
-    """
+    """A snapshot of what an instance is doing."""
 
     state: InstanceState
     trouble: str
+    """What keeps the instance from running, or empty."""
     tasks: list[TaskStatus]
     processed: int
+    """The number of records processed, including those of failed commits."""
     commits: int
     recoveries: int
+    """How often the instance has gone back to its last commit."""
     work_s: float = 0.0
+    """The seconds spent in operators and in the user's plain functions."""
     calls: dict[str, CallCounts] = attrs.Factory(dict)
+    """The counts of calls of async functions, by step."""
 
     def sentence(self) -> str:
-        """Return a line that changes only if there is news."""
+        """Return a line for the log. It changes only when there is something new to report."""
         if self.trouble:
             return f"waiting: {self.trouble}"
         if self.state == "restoring":
             tasks = [task for task in self.tasks if task.state == "restoring"]
-            done, whole = sum(task.restored for task in tasks), sum(task.to_restore for task in tasks)
+            done, total = sum(task.restored for task in tasks), sum(task.to_restore for task in tasks)
             names = " ".join(task.id for task in tasks)
-            return f"restoring {names}: {done:,} of {whole:,} changelog offsets ({100 * done // max(whole, 1)} %)"
+            return f"restoring {names}: {done:,} of {total:,} changelog offsets ({100 * done // max(total, 1)} %)"
         if self.state == "running":
             active, standby = (
-                " ".join(one.id for one in self.tasks if one.state == of) for of in ("running", "standby")
+                " ".join(task.id for task in self.tasks if task.state == state)
+                for state in ("running", "standby")
             )
             return f"running {active or 'no tasks'}" + (f", standing by for {standby}" if standby else "")
         return "joining the group" if self.state == "waiting" else self.state
@@ -59,7 +62,7 @@ def status_of(engine: StreamsEngine) -> InstanceStatus:
     elif (
         member.statuses
         or member.target.keys() != engine.replicas.keys()
-        or any(one.state == "opening" for one in tasks)
+        or any(task.state == "opening" for task in tasks)
     ):
         state = "rebalancing"
     elif any(task.state == "restoring" for task in tasks):

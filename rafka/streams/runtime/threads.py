@@ -1,8 +1,9 @@
 """The threads of an instance.
 
-One drives the engine and calls the user's functions, so that quick functions cost no switch between threads. It calls
-them without the lock. If they keep it away for long, a deputy drives the engine until it is back. Async functions have
-a third thread, the host's.
+The driver thread runs the engine and also calls the user's functions, so that quick functions cost no thread
+switch. It calls them without holding the lock. If they keep it busy for long, a second thread, the deputy, drives
+the engine until the driver is back. Heartbeats and commits therefore go on during a slow function. Async functions
+run in a third thread, which belongs to the `FunctionHost`.
 """
 
 import logging
@@ -18,16 +19,16 @@ from rafka.streams.errors import ProcessingFailed
 from rafka.streams.runtime.engine.machine import StreamsEngine
 
 WATCH_S: Final = 0.1
-"""How often the deputy looks. It steps in if it finds the same work twice."""
+"""How often the deputy checks on the driver. It steps in if it sees the same piece of work twice in a row."""
 
 
 class EngineDriver(ThreadDriver):
-    """Drives an engine, and runs its work."""
+    """Drives a `StreamsEngine` on real sockets, and runs the pieces of work that the engine hands out."""
 
     def __init__(self, engine: StreamsEngine, host: FunctionHost) -> None:
         self._engine, self._host = engine, host
         self._at_work: object = None
-        """The work that runs now."""
+        """The piece of work that is running now, or None."""
         self._has_worked = False
         self._sockets = threading.Lock()
         """Held by the deputy while it drives."""
@@ -36,7 +37,9 @@ class EngineDriver(ThreadDriver):
         self._deputy.start()
 
     def turn(self) -> None:
-        """Take a turn, unless work has just found nothing to do: a turn would only hand out more."""
+        """Let the engine take a turn, unless the last work found nothing to do: a turn would only hand out more
+        work.
+        """
         has_worked, self._has_worked = self._has_worked, False
         if has_worked and (due := self._engine.deadline()) is not None and due > self.now().mono:
             self._armed = due
@@ -59,7 +62,9 @@ class EngineDriver(ThreadDriver):
                 self.schedule_turn()
 
     def _run(self) -> None:
-        """Keep the resources open around all turns. The instance joins its group only once they are."""
+        """Run the driver's loop with the user's resources open. The instance joins its group only after they have
+        opened.
+        """
         try:
             with ExitStack() as stack:
                 try:
@@ -81,6 +86,7 @@ class EngineDriver(ThreadDriver):
             work()
         finally:
             self._at_work = None
+            # If the deputy is polling the sockets, wake it and wait until it has stepped back.
             if not self._sockets.acquire(blocking=False):
                 self._theirs.send(b"!")
                 self._sockets.acquire()
@@ -91,6 +97,7 @@ class EngineDriver(ThreadDriver):
             self._has_worked = True
 
     def _deputize(self) -> None:
+        """Run the deputy thread: drive the engine for as long as one piece of work blocks the driver thread."""
         seen = None
         while self._thread.is_alive():
             time.sleep(WATCH_S)

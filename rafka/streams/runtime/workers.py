@@ -24,14 +24,16 @@ from rafka.streams.runtime.loading import default_name, load_topology, user_trac
 
 
 class _Spawned(SpawnProcess):
-    """It imports the main module anew, so options and topologies may come from there."""
+    """A worker's process. It imports the main module anew, so options and topologies may be defined there."""
 
     def poll(self) -> int | None:
         return self.exitcode
 
 
 class _Worker(SupervisedChild[_Spawned]):
-    """`tend` raises RafkaError with what has made it fail."""
+    """One supervised worker. If the worker fails, it sends the message through a pipe, and `tend` raises it as
+    RafkaError.
+    """
 
     pauses_s: ClassVar[tuple[float, float]] = 0.1, 30.0
     _failures: Connection
@@ -41,9 +43,9 @@ class _Worker(SupervisedChild[_Spawned]):
         self._target, self._number, self._options = target, number, options
 
     def launch(self) -> _Spawned:
-        self._failures, theirs = multiprocessing.Pipe(duplex=False)
-        with theirs:
-            process = _Spawned(target=_main, args=(self._target, self._number, self._options, theirs))
+        self._failures, child_end = multiprocessing.Pipe(duplex=False)
+        with child_end:
+            process = _Spawned(target=_main, args=(self._target, self._number, self._options, child_end))
             process.start()
         LOG.info("worker %d is process %s", self._number, process.pid)
         return process
@@ -78,10 +80,12 @@ def run_workers(
     name: str | None = None,
     **options: Any,
 ) -> None:
-    """Run `FILE.py:NAME` until SIGINT or SIGTERM. options: those of Application; workers take consecutive ports.
+    """Run the topology `FILE.py:NAME` until SIGINT or SIGTERM.
 
-    A single worker is this process. Of several, one that is killed is started again; one that fails stops them all.
-    Raises RafkaError, whose message has the traceback of the user's function.
+    `options` are those of Application. With `http`, the workers take consecutive ports.
+
+    A single worker runs in this process. With several, a worker that is killed is started again, and one that fails
+    stops them all. Raises RafkaError, whose message has the traceback of the user's function.
     """
     if workers < 1:
         raise ValueError(f"workers is {workers}: give a number from 1")
@@ -90,7 +94,9 @@ def run_workers(
         _work(target, options, None)
         return
     Application(load_topology(target), **options)  # a mistake is reported once
-    supervisor = Supervisor([_Worker(target, at + 1, _with_port(options, at)) for at in range(workers)])
+    supervisor = Supervisor(
+        [_Worker(target, index + 1, _with_port(options, index)) for index in range(workers)]
+    )
     with supervisor.counting_signals():
         try:
             while not supervisor.stop_requests:
@@ -116,7 +122,7 @@ def _with_port(options: dict[str, Any], step: int) -> dict[str, Any]:
 
 
 def _main(target: str, number: int, options: dict[str, Any], failures: Connection) -> None:
-    """Be a worker, for no longer than the supervisor lives."""
+    """Run a worker process, which stops when its supervisor ends."""
     stopping, parent = threading.Event(), multiprocessing.parent_process()
     assert parent is not None
 

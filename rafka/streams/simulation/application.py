@@ -20,11 +20,14 @@ from rafka.streams.simulation.run import StreamsRun, StreamsScenario, StreamsSch
 
 QUIET_MS: Final = 50
 CalmRuns = list[tuple[StreamsScenario, ExactlyOnceOracle, TopicContents]]
-"""The runs without faults that the seeds of a test share."""
+"""Runs without faults ("calm" runs) to compare with. All seeds of a test share them."""
 
 
 class SimulatedApplication:
-    """The first `read` runs the application on all that was sent, and checks it with both oracles."""
+    """An application in a simulated test. `send` collects its input, and the first `read` runs it.
+
+    The run is checked twice: for exactly-once processing (`oracle.py`), and against a TestDriver (`promise.py`).
+    """
 
     def __init__(
         self,
@@ -48,14 +51,19 @@ class SimulatedApplication:
             topic for part in parts for topic in (*part.source_topics, *part.sink_topics, *part.global_tables)
         ]
         counts = {
-            one: partitions if isinstance(partitions, int) else partitions.get(one, 1) for one in topics
+            topic: partitions if isinstance(partitions, int) else partitions.get(topic, 1) for topic in topics
         }
         plan.partition_counts(counts)  # the group would wait for ever for topics that fit
         self.run: StreamsRun | None = None
         self._intakes = {
-            one.topic: one.intake for part in parts for one in part.operations if one.topic and one.intake
+            operation.topic: operation.intake
+            for part in parts
+            for operation in part.operations
+            if operation.topic and operation.intake
         }
-        self._intakes |= {topic: Intake(one.key, one.value) for topic, one in plan.global_tables.items()}
+        self._intakes |= {
+            topic: Intake(table.key, table.value) for topic, table in plan.global_tables.items()
+        }
         self._records: list[tuple[TopicPartition, OutputRow]] = []
         may_trickle = reorder or all(len(part.source_topics) <= 1 for part in parts)
         may_trickle &= not plan.global_tables  # a row that arrives during the run is found or not by chance
@@ -95,7 +103,10 @@ class SimulatedApplication:
         )
 
     def check(self, run: StreamsRun | None = None) -> None:
-        """Run the application, unless it has run. run: one of its scenario, not begun. Raises SimulationFailed."""
+        """Run and check the application, unless that was done already. Raises SimulationFailed.
+
+        `run` may be a run of this application's scenario that has not begun.
+        """
         if self.run is None:
             self.run = run or StreamsRun(self.scenario, self._schedule)
             self._contents = self.run.contents()
@@ -108,7 +119,9 @@ class SimulatedApplication:
     def records(
         self, topic: str, value: SerdeChoice = "json", *, key: SerdeChoice = "text", faults: bool = True
     ) -> list[WrittenRecord]:
-        """Return a topic's committed records, partition by partition. faults=False: those of a run without faults."""
+        """Return a topic's committed records, partition by partition. With `faults=False`, those of a run without
+        faults.
+        """
         sinks = [name for part in self.scenario.plan.subtopologies for name in part.sink_topics]
         if topic not in sinks:
             raise ValueError(f"The topology does not write {topic}, but {', '.join(sinks) or 'nothing'}")
@@ -119,11 +132,11 @@ class SimulatedApplication:
                 None if key_data is None else read_key(key_data),
                 None if data is None else read_value(data),
                 time,
-                place.partition,
+                tp.partition,
                 headers,
             )
-            for place, rows in (self._contents if faults else self._calm()[1]).items()
-            if place.topic == topic
+            for tp, rows in (self._contents if faults else self._calm()[1]).items()
+            if tp.topic == topic
             for key_data, data, headers, time, _ in rows
         ]
 
@@ -131,12 +144,13 @@ class SimulatedApplication:
         self, topic: str, value: SerdeChoice = "json", *, key: SerdeChoice = "text", faults: bool = True
     ) -> list[tuple[Any, Any]]:
         """Return the keys and values of `records`."""
-        return [(one.key, one.value) for one in self.records(topic, value, key=key, faults=faults)]
+        return [(record.key, record.value) for record in self.records(topic, value, key=key, faults=faults)]
 
     def _calm(self) -> tuple[ExactlyOnceOracle, TopicContents]:
+        """Return the oracle and the topics of this scenario's run without faults, which is made only once."""
         scenario = self.scenario
-        for known, oracle, contents in self._calm_runs:
-            if known.records == scenario.records and self._is_like(known):
+        for calm_scenario, oracle, contents in self._calm_runs:
+            if calm_scenario.records == scenario.records and self._is_like(calm_scenario):
                 return oracle, contents
         calm = attrs.evolve(scenario, brokers=1, may_trickle=False)
         run = StreamsRun(calm, StreamsSchedule(0, only=()))

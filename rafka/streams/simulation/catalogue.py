@@ -1,6 +1,7 @@
-"""Topologies with every kind of operator.
+"""The simulator's catalogue of topologies, which together use every kind of operator.
 
-A case makes an application, sends it the input of a variant, and returns a test of its results.
+Each case is a function. It makes an application, sends it the input that its `variant` selects, and returns a
+function that checks the results.
 """
 
 import operator
@@ -74,8 +75,10 @@ def word_count(simulate: Simulate, variant: int) -> Expectation:
 
 def stateless(simulate: Simulate, variant: int) -> Expectation:
     """Filter, branch, map and merge, with a dead letter."""
-    small, large = stream("events", dead_letters="dead").filter(_amount).branch(lambda one: _amount(one) < 50)
-    merged = small.map(_amount).merge(large.flat_map(lambda one: [_amount(one)] * 2))
+    small, large = (
+        stream("events", dead_letters="dead").filter(_amount).branch(lambda event: _amount(event) < 50)
+    )
+    merged = small.map(_amount).merge(large.flat_map(lambda event: [_amount(event)] * 2))
     app = simulate(merged.to("amounts") + large.to("large"))
     app.send("events", b"{not json", key="ash")
     _send_events(app, "events", _draws(variant), 24)
@@ -86,9 +89,9 @@ def folds(simulate: Simulate, variant: int) -> Expectation:
     """Aggregate, reduce and sum."""
     events = stream("events")
     totals = events.aggregate(
-        Total(0, 0), lambda total, one: Total(total.count + 1, total.amount + _amount(one))
+        Total(0, 0), lambda total, event: Total(total.count + 1, total.amount + _amount(event))
     )
-    by_owner = events.key_by(lambda one: one["owner"]).sum(_amount)
+    by_owner = events.key_by(lambda event: event["owner"]).sum(_amount)
     app = simulate(totals.to("totals") + events.map(_amount).reduce(max).to("most") + by_owner.to("sums"))
     _send_events(app, "events", _draws(variant), 24)
     return lambda: (
@@ -98,9 +101,9 @@ def folds(simulate: Simulate, variant: int) -> Expectation:
 
 def fixed_windows(simulate: Simulate, variant: int) -> Expectation:
     """Sum and count in tumbling and hopping windows."""
-    events = stream("events", time=lambda one: one["at"])
+    events = stream("events", time=lambda event: event["at"])
     minutes = events.window(tumbling("2s", grace="500ms")).sum(_amount)
-    hops = events.key_by(lambda one: one["owner"]).window(hopping("3s", every="1s")).count()
+    hops = events.key_by(lambda event: event["owner"]).window(hopping("3s", every="1s")).count()
     app = simulate(minutes.suppress().to("closed") + minutes.late().to("late") + hops.to("hops"))
     _send_events(app, "events", _draws(variant), 30)
     return lambda: _as_without_faults(app, "closed")
@@ -118,7 +121,7 @@ def moving_windows(simulate: Simulate, variant: int) -> Expectation:
 
 def stream_joins(simulate: Simulate, variant: int) -> Expectation:
     """Join a stream with a stream and with a table."""
-    orders = stream("orders", time=lambda one: one["at"])
+    orders = stream("orders", time=lambda event: event["at"])
     paid = orders.join(stream("payments"), _pair, how="outer", within="1s", grace="1s")
     priced = orders.join(table("prices"), _pair, how="left")
     reorder = variant % 3 == 0
@@ -133,13 +136,13 @@ def table_joins(simulate: Simulate, variant: int) -> Expectation:
     """Join tables by key and by foreign key, and regroup one."""
     accounts, people = table("accounts"), table("people")
     both = accounts.join(people, _pair, how="outer").to("both")
-    owned = accounts.join(people, _pair, on=lambda one: one["owner"], how="left").to("owned")
-    wealth = accounts.group_by(lambda one: one["owner"]).sum(_amount).filter(bool).to("wealth")
+    owned = accounts.join(people, _pair, on=lambda event: event["owner"], how="left").to("owned")
+    wealth = accounts.group_by(lambda event: event["owner"]).sum(_amount).filter(bool).to("wealth")
     app, chance = simulate(topology(both, owned, wealth), reorder=True), _draws(variant)
     _send_events(app, "accounts", chance, 12, deletes=0.15)
     _send_events(app, "people", chance, 8, deletes=0.15)
     return lambda: all(
-        _latest(app, one) == _latest(app, one, faults=False) for one in ("both", "owned", "wealth")
+        _latest(app, topic) == _latest(app, topic, faults=False) for topic in ("both", "owned", "wealth")
     )
 
 
@@ -172,13 +175,13 @@ def calls(simulate: Simulate, variant: int) -> Expectation:
 
     events = stream("events", dead_letters="dead", catch=ZeroDivisionError)
     results = events.map_async(checked, parallel=4, retries=1, backoff="10ms")
-    counts = results.key_by(lambda one: one["owner"]).window(tumbling("2s", grace="4s")).count()
+    counts = results.key_by(lambda event: event["owner"]).window(tumbling("2s", grace="4s")).count()
     amounts = events.map_async(amount_of, parallel=3, order="partition")
     app = simulate(results.to("results") + counts.to("counts") + amounts.to("amounts"))
     _send_events(app, "events", _draws(variant), 20)
 
     def by_key(topic: str, *, faults: bool) -> list[tuple[Any, Any]]:
-        return sorted(app.read(topic, faults=faults), key=lambda one: one[0])
+        return sorted(app.read(topic, faults=faults), key=lambda pair: pair[0])
 
     return lambda: (
         _as_without_faults(app, "amounts")
@@ -206,7 +209,7 @@ def generated(simulate: Simulate, seed: int) -> Expectation:
 
 def look_ups(simulate: Simulate, variant: int) -> Expectation:
     """Join with a global table, and route by what was found."""
-    owned = stream("events").join(global_table("people"), _pair, on=lambda one: one["owner"], how="left")
+    owned = stream("events").join(global_table("people"), _pair, on=lambda event: event["owner"], how="left")
     marked = owned.set_headers(lambda record: {"from": f"{record.topic} {record.partition}"})
     routed = marked.route(
         lambda record: "owned" if None not in (record.value or ()) else "stray", ["owned", "stray"]

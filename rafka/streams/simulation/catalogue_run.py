@@ -18,11 +18,14 @@ from rafka.streams.simulation.run import SimulationFailed, StreamsRun, StreamsSc
 from rafka.streams.simulation.seeds import StreamsSimulator
 
 _CALM_RUNS: Final[dict[str, CalmRuns]] = defaultdict(list)
-"""By case. The seeds of a process share them."""
+"""The runs without faults for each case, which all seeds in a process share."""
 
 
 class CatalogueRun:
-    """Takes the arguments of the simulator's `Run`. It has no clients to scale, and no history."""
+    """A run of one stream topology, with the interface of the simulator's `Run`.
+
+    The arguments for the number of clients and for the history do not apply, and are ignored.
+    """
 
     def __init__(
         self,

@@ -43,7 +43,8 @@ def input_writer(
 ) -> LibraryClient:
     """Return a client that writes records in order, in bursts that are spread over about `span_ms`.
 
-    It notes in `bursts_ms` how long each took to be written, which is the most by which a record was overtaken.
+    The client appends to `bursts_ms` how long each burst took to write. That is the most by which a later record
+    can have overtaken an earlier one.
     """
     producing = ProducerSettings(
         linger_ms=0,
@@ -63,7 +64,7 @@ def input_writer(
             )
             deliveries.append(sent)
             if span_ms and chance.happens(8 / len(records)):
-                yield from (one for one in deliveries if not one.is_done)
+                yield from (delivery for delivery in deliveries if not delivery.is_done)
                 bursts_ms.append((world.time_ns - began_ns) // MS)
                 yield Wait(chance.below(span_ms // 4))
                 began_ns = world.time_ns
@@ -77,7 +78,9 @@ def input_writer(
 
 
 class SimulationAuditor(AdminMachine):
-    """Creates the topics, and reads what is committed."""
+    """The admin client that conducts a run: it creates the topics, waits for the application, and reads the
+    results.
+    """
 
     def __init__(self, settings: ClientSettings, chance: RandomStream) -> None:
         super().__init__(settings, chance)
@@ -95,7 +98,7 @@ class SimulationAuditor(AdminMachine):
         yield from creations
         yield self.describe_transaction("any", client.now)
         yield self.describe_group("any", client.now)
-        for error in (one.error for one in creations):
+        for error in (creation.error for creation in creations):
             if error and not (
                 isinstance(error, BrokerError) and error.code == ErrorCode.TOPIC_ALREADY_EXISTS
             ):
@@ -104,23 +107,31 @@ class SimulationAuditor(AdminMachine):
     def await_application(self, plan: TopologyPlan) -> Steps[None]:
         """Wait until the committed offsets have reached the ends that all inputs have now."""
         group = CoordinatorClient(self.cluster, plan.application)
-        places = yield from self._places(name for part in plan.subtopologies for name in part.input_topics)
-        ends = yield from list_offsets(self.cluster, dict.fromkeys(places, LATEST))
+        partitions = yield from self._places(
+            name for part in plan.subtopologies for name in part.input_topics
+        )
+        ends = yield from list_offsets(self.cluster, dict.fromkeys(partitions, LATEST))
         while True:
             committed = yield from group.persist(
-                lambda: committed_offsets(group, places, require_stable=False)
+                lambda: committed_offsets(group, partitions, require_stable=False)
             )
-            if all(ends[at].offset <= (committed[at].offset if at in committed else 0) for at in places):
+            if all(
+                ends[partition].offset <= (committed[partition].offset if partition in committed else 0)
+                for partition in partitions
+            ):
                 return
             yield Sleep(LOOK_MS)
 
     def read(self, names: Iterable[str]) -> Steps[TopicContents]:
         """Return the committed records of topics, once no transaction is open in them."""
-        places = yield from self._places(names)
-        ends = yield from list_offsets(self.cluster, dict.fromkeys(places, LATEST))
+        partitions = yield from self._places(names)
+        ends = yield from list_offsets(self.cluster, dict.fromkeys(partitions, LATEST))
         topic_id = self.cluster.topology.topic_id
-        feeds = [PartitionFeed(at, topic_id(at.topic), 0, ends[at].offset, Compression()) for at in places]
-        self._feeds, contents = feeds, TopicContents({place: [] for place in places})
+        feeds = [
+            PartitionFeed(partition, topic_id(partition.topic), 0, ends[partition].offset, Compression())
+            for partition in partitions
+        ]
+        self._feeds, contents = feeds, TopicContents({partition: [] for partition in partitions})
         while any(feed.is_behind for feed in feeds):
             yield Sleep(LOOK_MS // 4)
         self._feeds = []
@@ -137,7 +148,9 @@ class SimulationAuditor(AdminMachine):
             yield Sleep(LOOK_MS)
             yield from persist(lambda: fetch_metadata(wanted, topology))
         return [
-            TopicPartition(name, at) for name, count in topology.counts(wanted).items() for at in range(count)
+            TopicPartition(name, index)
+            for name, count in topology.counts(wanted).items()
+            for index in range(count)
         ]
 
     def _tick(self, now: Now) -> None:

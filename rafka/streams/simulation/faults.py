@@ -15,7 +15,7 @@ INSTANCE_FAULTS: Final = kinds_of(
         ("mute", 0.0015, 0.01, "the heartbeats of an instance are lost while it goes on working"),
     ],
 ) | kinds_of("broker", [("crash", 0.0015, 0.01, "a broker crashes right after an effect of an instance")])
-"""Each is decided after every effect of an instance."""
+"""The faults of instances. Each is decided after every effect of an instance (see `instance.py`)."""
 _PREFIXES: Final = ("net.", "loss.", "part.", "client.hang-up", "proc.kill", "proc.pause", "proc.shutdown")
 SURROUNDINGS: Final = [kind for kind in KINDS if kind.startswith(_PREFIXES)]
-"""The simulator's own faults that are used: those under which no broker may lose what it has acknowledged."""
+"""The simulator's general faults that these runs use: those under which no broker may lose acknowledged records."""

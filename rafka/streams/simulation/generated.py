@@ -1,7 +1,7 @@
-"""Topologies and input that are drawn from a seed, for the promise that final results depend only on the input.
+"""Random topologies and input, drawn from a seed, to test the promise that final results depend only on the input.
 
 A topology is a chain of steps, each of which also writes a topic. All values are objects with a number, so any step
-can follow any other. The times are milliseconds apart, so that the windows of a quiet input close soon.
+can follow any other. The event times are milliseconds apart, so that windows close soon when the input goes quiet.
 """
 
 from collections.abc import Callable, Iterator
@@ -61,10 +61,7 @@ def _census(context: ProcessorContext) -> Iterator[tuple[str, Any]]:
 
 
 class GeneratedCase:
-    """topology, records: for `simulate` and `send`. is_quiet: whether the run is to go on until all windows close.
-
-    may_move: whether another number of partitions would give the same results too.
-    """
+    """A random `topology`, with the input `records` and the number of `partitions` to run it with."""
 
     def __init__(self, seed: int) -> None:
         chance = self._chance = Random(seed)  # noqa: S311 – test input
@@ -120,7 +117,9 @@ class GeneratedCase:
             ]
         )
         if self._is_sequence and self._chance.random() < 0.5:
-            results = events.map(_number).window(windows).reduce(lambda one, other: _mixed(one, other)["n"])
+            results = (
+                events.map(_number).window(windows).reduce(lambda first, second: _mixed(first, second)["n"])
+            )
         else:
             results = events.window(windows).sum(_number)
         self._is_sequence = False
@@ -156,7 +155,9 @@ class GeneratedCase:
         return events.reduce(combine).to_stream()
 
     def _aside(self, events: _Events, chance: Random) -> Stream[Any, Any]:
-        """Return a branch that nothing follows: a ranking or a join of windowed results, runs, or timers."""
+        """Return a side branch at which the chain ends: a ranking, a join of windowed results, count windows or
+        timers.
+        """
         grace = f"{self._disorder}ms"
         windowed = events.window(
             chance.choice([tumbling("20ms", grace=grace), hopping("40ms", every="20ms", grace=grace)])
@@ -182,7 +183,7 @@ class GeneratedCase:
                 topic = chance.choice(self._topics)
             if chance.random() < 0.15:
                 keys = chance.sample(KEYS, chance.choice([1, 2, 5]))
-            at = time - chance.choice([0, 0, chance.randint(0, self._disorder), self._disorder])
+            event_time = time - chance.choice([0, 0, chance.randint(0, self._disorder), self._disorder])
             is_deleted = topic.startswith("table") and chance.random() < 0.2
-            value = None if is_deleted else {"n": chance.randrange(1000), "at": at}
-            yield GeneratedRecord(topic, value, chance.choice(keys), at)
+            value = None if is_deleted else {"n": chance.randrange(1000), "at": event_time}
+            yield GeneratedRecord(topic, value, chance.choice(keys), event_time)

@@ -1,7 +1,9 @@
-"""A machine that runs the application: a disk, and one process after another, each with the real engine and SQLite.
+"""A simulated machine that runs the application: a disk, and one process after another with the real engine and
+SQLite.
 
-An effect is anything that a process does to the world: a write to its disk, a connection opened or closed, bytes sent.
-Every fault here is decided right after an effect, so its key names the same moment in every run of a seed.
+An "effect" is anything that a process does to the outside world: a write to its disk, opening or closing a
+connection, or sending bytes. Every fault here is decided right after an effect. So a fault's key, which counts the
+effects, names the same moment in every run of a seed.
 """
 
 from collections.abc import Callable, Sequence
@@ -33,11 +35,12 @@ _EFFECTS: Final = {Transmit: "sending requests", Dial: "beginning to connect", H
 
 
 class SimulatedStorage(SqliteStorage):
-    """A database in memory. on_write: called after each write."""
+    """The real SQLite storage, on a database in memory."""
 
     def __init__(self) -> None:
         super().__init__(":memory:")
         self.on_write: Callable[[], None] = lambda: None
+        """Called after each write."""
 
     def write(self, updates: Sequence[StateUpdate]) -> None:
         super().write(updates)
@@ -57,13 +60,14 @@ class SimulatedStorage(SqliteStorage):
 
 
 class InterruptibleEngine(StreamsEngine):
-    """An engine whose process may die between two outputs. survives: called after each, and says whether it has not."""
+    """An engine whose process may die between two outputs, and whose work may take simulated time."""
 
     survives: Callable[[str], bool]
+    """Called with a description of each effect. Returns whether the process is still alive after it."""
     mutes = 0
-    """While this is positive, its heartbeats are lost: it becomes a zombie that goes on working."""
+    """While this is positive, the engine's heartbeats are lost, so it becomes a zombie that goes on working."""
     postpone: Callable[[Callable[[Now, int], None]], bool]
-    """Given what does the work, arranges that for later, or says that it has not."""
+    """Given the function that does a piece of work, may schedule it for later. Returns whether it has."""
 
     def tick(self, now: Now) -> None:
         was_working = self.work is not None
@@ -82,16 +86,18 @@ class InterruptibleEngine(StreamsEngine):
             return []
         if self.mutes:
             outputs = [
-                one for one in outputs if not (isinstance(one, Transmit) and one.data[4:6] == _HEARTBEAT)
+                output
+                for output in outputs
+                if not (isinstance(output, Transmit) and output.data[4:6] == _HEARTBEAT)
             ]
-        for at, output in enumerate(outputs):
+        for index, output in enumerate(outputs):
             if type(output) in _EFFECTS and not self.survives(_EFFECTS[type(output)]):
-                return outputs[: at + 1]
+                return outputs[: index + 1]
         return outputs
 
 
 class SimulatedInstance:
-    """effects: their number so far; exposed: those while faults could strike; story: what each fault did, by key."""
+    """One simulated machine, which injects faults into its process and restarts it."""
 
     def __init__(
         self,
@@ -106,6 +112,7 @@ class SimulatedInstance:
         self.name = name
         self.effects = self.exposed = 0
         self.story: dict[str, str] = {}
+        """A description of what each fault did, by the fault's key."""
         self.engine: InterruptibleEngine | None = None
         self.client: LibraryClient | None = None
         self.on_start: Callable[[LibraryClient], None] = lambda _: None
@@ -168,7 +175,9 @@ class SimulatedInstance:
         return True
 
     def _later(self, client: LibraryClient, delay_ns: int, event: Callable[[], None]) -> None:
-        """Let something happen in a process, once it is awake, unless it has ended."""
+        """Run an event in a process after a delay. It waits while the process is frozen, and is dropped if that has
+        ended.
+        """
 
         def happen(_: None) -> None:
             if client.sleeps_until > self._world.time_ns:
@@ -197,12 +206,15 @@ class SimulatedInstance:
         self._world.at(self._world.time_ns + 1 + down_ns, self.start, None)
 
     def _written(self) -> None:
+        """Count a write as an effect, and now and then let the disk's content become durable."""
         if self._survives("writing its state") and self.effects % 4 == 0:
             self._synced.close()
             self._synced = self._disk.image()
 
     def _survives(self, effect: str) -> bool:
-        """Decide the faults after an effect, if one is named; return whether the process is alive."""
+        """Count an effect and decide which faults follow it, unless `effect` is empty. Return whether the process
+        is alive.
+        """
         if effect and not self._is_dying:
             self.effects += 1
             self.exposed += not self._world.book.quiet
@@ -216,6 +228,7 @@ class SimulatedInstance:
         return not self._is_dying
 
     def _strike(self, kind: str, strength: float) -> str:
+        """Apply a fault, and return its description."""
         if kind == BROKER_CRASH:
             return self._crash_broker(strength)
         if kind == STOP:
@@ -232,8 +245,11 @@ class SimulatedInstance:
         return self._crash(strength)
 
     def _crash(self, strength: float) -> str:
-        """Keep what the next process will find. This one goes on to the end of its turn, unheard."""
-        self._is_dying, dead = True, self._disk
+        """Crash the process, and choose the disk that the next process will find.
+
+        The dying process runs to the end of its turn, but its effects are discarded.
+        """
+        self._is_dying, old_disk = True, self._disk
         fate = int(strength * 1000) % 5
         if fate == 0:
             self._disks += 1
@@ -242,9 +258,9 @@ class SimulatedInstance:
         elif fate == 1:
             self._disk, what = self._synced.image(), "it loses power, and its last writes"
         else:
-            self._disk, what = dead.image(), "it is killed"
+            self._disk, what = old_disk.image(), "it is killed"
         down_ns = int(strength**4 * 2 * SESSION_MS * MS)
-        self._world.at(self._world.time_ns, SimulatedStorage.close, dead)
+        self._world.at(self._world.time_ns, SimulatedStorage.close, old_disk)
         self._restart_in(down_ns)
         return f"{what}; the next process starts {down_ns // MS} ms later"
 

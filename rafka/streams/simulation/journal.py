@@ -1,7 +1,8 @@
-"""The history of what the tasks were given, of which only the committed part counts.
+"""Records what each task was given, so that the oracle can replay the part that was committed.
 
-Whenever a task hands over output, it adds a record to a topic of its own that points to what it has just done. That
-record shares the transaction's fate. So the broker, not the engine, says which steps have happened and in which order.
+The journal is a list in memory. Whenever a task hands over output, it appends an entry with its latest steps, and
+writes the entry's index to JOURNAL_TOPIC. That record is committed or aborted with the rest of the transaction. So
+the broker, and not the engine under test, says which steps have happened and in which order.
 """
 
 from collections.abc import Mapping, Sequence
@@ -20,7 +21,7 @@ from rafka.streams.timing.clocks import TimeEvent
 JOURNAL_TOPIC: Final = "simulation-journal"
 
 OPENED: Final = -1
-"""Stands, in place of a tick, where a task was made anew."""
+"""The step that marks where a task was opened. It has the type of a tick, but is no valid time."""
 
 
 class CallFinished(NamedTuple):

@@ -30,7 +30,7 @@ _Records = dict[TopicPartition, list[OutputRow]]
 
 
 class ExactlyOnceOracle:
-    """Checks one run when it is made. Raises SimulationFailed."""
+    """Replays a run's journal and compares the results. Creating it runs the check, and raises SimulationFailed."""
 
     def __init__(self, run: StreamsRun, contents: TopicContents) -> None:
         scenario = run.scenario
@@ -48,44 +48,45 @@ class ExactlyOnceOracle:
         for topic, source in scenario.plan.global_tables.items():
             for at in range(self._partitions[topic]):
                 copy = self._copies[copy_name(topic, at)] = MemoryStore()
-                apply_to(copy, source, (row for place, row in scenario.records if place == (topic, at)))
+                apply_to(copy, source, (row for tp, row in scenario.records if tp == (topic, at)))
         with FunctionHost(scenario.resources):
             self.outputs = {task: self._replay(task) for task in sorted(self._steps)}
-        given: _Records = defaultdict(list)
-        for place, row in scenario.records:
-            given[place].append(row)
+        sent: _Records = defaultdict(list)
+        for tp, row in scenario.records:
+            sent[tp].append(row)
         taken, inputs = self._taken(), {name for part in self._parts.values() for name in part.input_topics}
-        for place in sorted(
-            {*taken, *given, *(place for output in self.outputs.values() for place in output)}
-        ):
-            writers = [given[place], *(output.get(place, []) for output in self.outputs.values())]
-            if place.topic in inputs:
-                self._check_input(place, taken[place], writers)
-        for place, rows in contents.items():
-            if place.topic in self._sinks:
-                writers = [given[place], *(output.get(place, []) for output in self.outputs.values())]
-                _compare("output", str(place), [row[:4] for row in rows], writers)
+        for tp in sorted({*taken, *sent, *(tp for output in self.outputs.values() for tp in output)}):
+            writers = [sent[tp], *(output.get(tp, []) for output in self.outputs.values())]
+            if tp.topic in inputs:
+                self._check_input(tp, taken[tp], writers)
+        for tp, rows in contents.items():
+            if tp.topic in self._sinks:
+                writers = [sent[tp], *(output.get(tp, []) for output in self.outputs.values())]
+                _compare("output", str(tp), [row[:4] for row in rows], writers)
         for (name, partition), stores in self._states.items():
             self._check_state(self._parts[name], partition, stores)
 
     def compare_with(self, calm: "ExactlyOnceOracle") -> None:
-        """Check that each task whose order is not open has written what it writes in a run without faults."""
+        """Compare with a run without faults: each task whose input order is fixed must have written the same
+        records.
+        """
         for task, output in self.outputs.items():
             part = self._parts[task[0]]
             has_writers = part.repartition_sources or self._sinks.intersection(part.source_topics)
-            is_open = has_writers or (self._is_trickling and len(part.source_topics) > 1)
-            is_open = is_open or self._has_quiet or any(one.call for one in part.operations)
-            if not (is_open or self.has_ticks([task]) or calm.has_ticks([task])):
+            may_differ = has_writers or (self._is_trickling and len(part.source_topics) > 1)
+            may_differ = may_differ or self._has_quiet or any(operation.call for operation in part.operations)
+            if not (may_differ or self.has_ticks([task]) or calm.has_ticks([task])):
                 expected = calm.outputs.get(task, {})
-                for place in sorted({*output, *expected}):
-                    what = f"the output of task {task[0]}_{task[1]} to {place}"
-                    _compare("order", what, output.get(place, []), [expected.get(place, [])])
+                for tp in sorted({*output, *expected}):
+                    what = f"the output of task {task[0]}_{task[1]} to {tp}"
+                    _compare("order", what, output.get(tp, []), [expected.get(tp, [])])
 
     def has_ticks(self, tasks: Iterable[TaskId]) -> bool:
         """Return whether a wall-clock punctuation of one of these tasks was committed."""
         return any(isinstance(step, int) and step != OPENED for task in tasks for step in self._steps[task])
 
     def _taken(self) -> _Records:
+        """Return the records that the tasks have processed and committed, by input partition."""
         taken: _Records = defaultdict(list)
         for (_, partition), steps in self._steps.items():
             for topic, row in filter(is_record, steps):
@@ -93,6 +94,7 @@ class ExactlyOnceOracle:
         return taken
 
     def _replay(self, task_id: TaskId) -> _Records:
+        """Give a new task the committed steps of a task, and return its output."""
         part, partition = self._parts[task_id[0]], task_id[1]
         stores = {store.name: MemoryStore() for store in part.stores}
         task = StreamTask(part, partition, stores | self._copies, self._partitions)
@@ -114,7 +116,7 @@ class ExactlyOnceOracle:
             ) from error
         task.flush()
         self._states[task_id] = stores
-        return {TopicPartition(*place): rows for place, rows in task.take_output().items()}
+        return {TopicPartition(*tp): rows for tp, rows in task.take_output().items()}
 
     def _check_state(self, part: SubtopologyPlan, partition: int, stores: dict[str, MemoryStore]) -> None:
         for store in part.stores:
@@ -135,16 +137,16 @@ class ExactlyOnceOracle:
         self, place: TopicPartition, taken: list[OutputRow], writers: list[list[OutputRow]]
     ) -> None:
         if self.has_ticks(self._steps):  # a punctuation may write after its reader has stopped
-            left = Counter(taken) - Counter(writers[0])
-            writers = [writers[0], *(_leading(rows, left) for rows in writers[1:])]
+            unmatched = Counter(taken) - Counter(writers[0])
+            writers = [writers[0], *(_leading(rows, unmatched) for rows in writers[1:])]
         _compare("input", f"what was processed of {place}", taken, writers)
 
 
 def _leading(rows: Sequence[OutputRow], left: Counter[OutputRow]) -> list[OutputRow]:
-    """Return the first rows as far as they are among `left`, and take them out of it."""
-    for at, row in enumerate(rows):
+    """Return the longest prefix of `rows` that is contained in `unmatched`, and subtract it from `unmatched`."""
+    for index, row in enumerate(rows):
         if not left[row]:
-            return list(rows[:at])
+            return list(rows[:index])
         left[row] -= 1
     return list(rows)
 
@@ -152,7 +154,7 @@ def _leading(rows: Sequence[OutputRow], left: Counter[OutputRow]) -> list[Output
 def _compare(
     kind: str, what: str, found: Sequence[OutputRow], writers: Sequence[Sequence[OutputRow]]
 ) -> None:
-    """Raise unless `found` has the records of all writers and no others, and those of each in their order."""
+    """Raise unless `actual` has exactly the records of all writers, with each writer's records in their order."""
     have, want = Counter(found), Counter(row for rows in writers for row in rows)
     if have != want:
         lines = [
@@ -163,6 +165,7 @@ def _compare(
         raise SimulationFailed(kind, "\n".join(lines))
     for ordered in writers:
         rest = iter(found)
+        # `in` consumes the iterator, so this checks that `ordered` is a subsequence.
         if (late := next((row for row in ordered if row not in rest), None)) is not None:
             raise SimulationFailed(
                 kind, f"{what} has this record earlier than a run without faults: {_text(late)}"

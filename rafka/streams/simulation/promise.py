@@ -1,9 +1,9 @@
-"""Decides whether a run's final results depend only on its input: they must be those of a `TestDriver` that is given
-the records in the order of their times.
+"""Checks the promise that an application's final results depend only on its input.
 
-That is promised for input which is in order within the grace of the steps that it reaches, and a step without a grace
-has none. So the oracle follows the input's disorder through the topology, and compares of each output what is certain:
-all its records, the last value of each key, or nothing.
+They must equal the results of a `TestDriver` that is given the records in event-time order. The promise covers only
+input whose disorder is within the grace period of every step that it reaches, and a step without a grace period
+allows none. So the check follows the input's disorder through the topology, and compares only what is certain about
+each output: all its records, the last value of each key, or nothing.
 """
 
 import json
@@ -28,21 +28,25 @@ _Result = tuple[bytes | None, bytes | None, int]
 
 
 class Certainty(IntEnum):
-    """What the input decides of some records. Each includes those before it, where a key has one writer."""
+    """How much of a stream the input determines. If each key has one writer, each level includes those before it."""
 
     NOTHING = 0
     LATEST = 1
     """The last value of each key."""
     RECORDS = 2
+    """All records, but not their order."""
     SEQUENCE = 3
-    """The records, which have distinct times and come in their order."""
+    """All records and their order. Their event times are distinct and ascending."""
 
 
 class _Known(NamedTuple):
+    """What is certain about one output of an operation."""
+
     certainty: Certainty
     is_table: bool = False
-    """Whether each key's records are in a certain order, so that the last one is."""
+    """Whether the order of each key's records is certain, and with it the key's last record."""
     sources: frozenset[str] = frozenset()
+    """The source topics upstream."""
 
 
 class _Inference:
@@ -51,8 +55,10 @@ class _Inference:
     def __init__(self, scenario: StreamsScenario, timeline: InputTimeline) -> None:
         self._timeline = timeline
         parts = scenario.plan.subtopologies
-        self._parts = {one: part for part in parts for one in part.operations if not one.intake}
-        self._topics = {one: topic for part in parts for one, topic in part.topics.items()}
+        self._parts = {
+            operation: part for part in parts for operation in part.operations if not operation.intake
+        }
+        self._topics = {operation: topic for part in parts for operation, topic in part.topics.items()}
         self._sorted = {
             topic for part in parts for topic in part.order.marked - part.order.held - part.order.feedback
         }
@@ -64,14 +70,14 @@ class _Inference:
             return _Known(certainty, is_table=True, sources=frozenset([self._topics[one]]))
         inputs = [self.of(outlet.operation, outlet.port) for outlet in one.inputs]
         sources = frozenset[str]().union(*(known.sources for known in inputs))
-        least = min(known.certainty for known in inputs)
+        weakest = min(known.certainty for known in inputs)
         if len(inputs) > 1:
             part = self._parts[one]
-            is_apart = sum(len(known.sources) for known in inputs) == len(sources)
-            if not is_apart or not topics_above(one, part) <= part.order.awaited:
-                least = min(least, Certainty.RECORDS)
+            has_disjoint_sources = sum(len(known.sources) for known in inputs) == len(sources)
+            if not has_disjoint_sources or not topics_above(one, part) <= part.order.awaited:
+                weakest = min(weakest, Certainty.RECORDS)
         are_tables = all(known.is_table or known.certainty == Certainty.SEQUENCE for known in inputs)
-        certainty, is_table = self._step(one, port, least, are_tables=are_tables)
+        certainty, is_table = self._step(one, port, weakest, are_tables=are_tables)
         return _Known(certainty, is_table and certainty > Certainty.NOTHING, sources)
 
     def _step(
@@ -122,27 +128,43 @@ def certain_outputs(scenario: StreamsScenario, timeline: InputTimeline) -> dict[
         return {}  # their rows have no place in the order of times
     if any(topic in other.source_topics for part in parts for topic in part.sink_topics for other in parts):
         return {}  # a topic of the user's has no watermarks
-    letters = {intake.dead_letters for part in parts for intake in part.dead_letters.values()}
+    dead_letter_topics = {intake.dead_letters for part in parts for intake in part.dead_letters.values()}
     writers: dict[str, list[Certainty]] = {}
-    for one in (one for part in parts for one in part.operations if one.kind == "to" and one.topic):
-        known = inference.of(one.inputs[0].operation, one.inputs[0].port)
-        writers.setdefault(one.topic or "", []).append(known.certainty)
+    for operation in (
+        operation
+        for part in parts
+        for operation in part.operations
+        if operation.kind == "to" and operation.topic
+    ):
+        known = inference.of(operation.inputs[0].operation, operation.inputs[0].port)
+        writers.setdefault(operation.topic or "", []).append(known.certainty)
     return {
-        topic: min(some)
-        for topic, some in writers.items()
-        if topic not in letters and min(some) >= (Certainty.LATEST if len(some) == 1 else Certainty.RECORDS)
+        topic: min(certainties)
+        for topic, certainties in writers.items()
+        if topic not in dead_letter_topics
+        and min(certainties) >= (Certainty.LATEST if len(certainties) == 1 else Certainty.RECORDS)
     }
 
 
 def reference(
     topology: StreamTopology, scenario: StreamsScenario, topics: Collection[str], *, closes: bool
 ) -> tuple[dict[str, list[_Result]], dict[str, list[_Result]]]:
-    """Return what a TestDriver has written at the end of the input, and, if it `closes`, once all windows have."""
+    """Return a TestDriver's output at the end of the input, and its output after all windows have closed.
+
+    Windows are only closed if `closes` is true. Otherwise the two are the same.
+    """
 
     def written(topic: str) -> list[_Result]:
-        return [(one.key, one.value, one.time) for one in driver.records(topic, "bytes", key="bytes")]
+        return [
+            (record.key, record.value, record.time) for record in driver.records(topic, "bytes", key="bytes")
+        ]
 
-    steps = [one for part in scenario.plan.subtopologies for one in part.operations if one.timing == "timed"]
+    steps = [
+        operation
+        for part in scenario.plan.subtopologies
+        for operation in part.operations
+        if operation.timing == "timed"
+    ]
     with TestDriver(topology, partitions=scenario.partitions, quiet="1ms") as driver:
         for (topic, partition), row in InputTimeline(
             scenario.plan, scenario.records, scenario.partitions
@@ -155,13 +177,22 @@ def reference(
 
 
 def _waits_for_results(scenario: StreamsScenario, topic: str) -> bool:
-    """Return whether a step on the way to a topic takes its time from results that others hold.
+    """Return whether a step upstream of a topic takes its event time from results that another step holds back.
 
-    How far that time has come when the input ends may vary. What the step writes sooner or later does not.
+    How far that time has come when the input ends may vary between runs. What the step writes in the end does not.
     """
-    ends = [one for part in scenario.plan.subtopologies for one in part.operations if one.topic == topic]
+    ends = [
+        operation
+        for part in scenario.plan.subtopologies
+        for operation in part.operations
+        if operation.topic == topic
+    ]
     steps = {outlet.operation for end in ends for outlet in above(end, is_local=False)}
-    return any(any(map(is_held, above(one, is_local=False))) for one in steps if one.timing == "timed")
+    return any(
+        any(map(is_held, above(operation, is_local=False)))
+        for operation in steps
+        if operation.timing == "timed"
+    )
 
 
 def check_promise(topology: StreamTopology, scenario: StreamsScenario, contents: TopicContents) -> list[str]:
@@ -174,11 +205,14 @@ def check_promise(topology: StreamTopology, scenario: StreamsScenario, contents:
     at_end, closed = reference(topology, scenario, certain, closes=bool(scenario.quiet_ms or unfinished))
     compared = [topic for topic in certain if topic not in unfinished or certain[topic] > Certainty.LATEST]
     for topic in compared:
-        found = [
-            (row[0], row[1], row[3]) for at, rows in contents.items() if at.topic == topic for row in rows
+        actual = [
+            (row[0], row[1], row[3])
+            for partition, rows in contents.items()
+            if partition.topic == topic
+            for row in rows
         ]
         expected = (closed if scenario.quiet_ms or topic in unfinished else at_end)[topic]
-        if lines := differences(found, expected, certain[topic], may_lack=topic in unfinished):
+        if lines := differences(actual, expected, certain[topic], may_lack=topic in unfinished):
             heading = f"the final results of {topic} differ from the TestDriver's"
             raise SimulationFailed("promise", "\n".join([heading, *lines]))
     return compared
@@ -194,7 +228,11 @@ def differences(
     extra, missing = list((have - want).elements()), []
     for row in (want - have).elements():
         twin = next(
-            (one for one in extra if one[::2] == row[::2] and _is_close(*map(_parsed, (one[1], row[1])))),
+            (
+                candidate
+                for candidate in extra
+                if candidate[::2] == row[::2] and _is_close(*map(_parsed, (candidate[1], row[1])))
+            ),
             None,
         )
         if twin is None:

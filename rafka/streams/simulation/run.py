@@ -49,11 +49,11 @@ T = TypeVar("T")
 CHAOS_MS: Final = 2_500
 SETTLE_MS: Final = 120_000
 ARRIVAL_MS: Final = (400, 2_000)
-"""The times over which trickling input may be spread. The longer one outlasts a session."""
+"""The spans over which input that arrives during the run is spread. The longer one outlasts a group session."""
 
 
 class SimulationFailed(AssertionError):
-    """The application has failed in a simulated run. kind: the same for failures that are alike."""
+    """The application has failed in a simulated run. `kind` is equal for failures of the same sort."""
 
     def __init__(self, kind: str, message: str) -> None:
         super().__init__(message)
@@ -62,36 +62,37 @@ class SimulationFailed(AssertionError):
 
 @attrs.frozen
 class StreamsScenario:
-    """What is simulated. partitions: of sources and sinks; may_trickle: whether input may come during the run.
-
-    quiet_ms: the setting. A run with it ends only when all windows have closed.
-    """
+    """What is simulated: an application, its input and the cluster."""
 
     plan: TopologyPlan
     records: InputRecords
     partitions: Mapping[str, int]
+    """The number of partitions of each source and sink topic."""
     brokers: int = 1
     may_trickle: bool = False
+    """Whether the input may arrive during the run, and not only before it."""
     quiet_ms: int = 0
+    """The setting of that name. If it is not 0, the run ends only when all windows have closed."""
     resources: tuple[StreamResource[Any], ...] = ()
 
 
 @attrs.frozen
 class StreamsSchedule:
-    """The faults of a run. only: the keys of those that may strike; is_forced: whether crashes are certain to.
-
-    levels: by kind, None to draw them; time_ms: the longest time for which faults strike.
-    """
+    """Decides the faults of a run."""
 
     seed: int
     only: Collection[str] | None = None
+    """The keys of the faults that may strike, or None for all."""
     is_forced: bool = False
+    """Whether every crash that `only` allows is certain to strike."""
     levels: Mapping[str, int] | None = None
+    """The level of each kind of fault, or None to draw the levels from the seed."""
     time_ms: int = CHAOS_MS
+    """The longest time for which faults strike."""
 
 
 class StreamsRun:
-    """journal: all that tasks have done, committed or not; is_trickling: whether the input comes during the run."""
+    """The simulated world of one scenario under one schedule: brokers, instances, and the clients around them."""
 
     def __init__(
         self,
@@ -104,9 +105,11 @@ class StreamsRun:
         self.scenario = scenario
         self._time_ms = schedule.time_ms
         self.journal: list[JournalEntry] = []
+        """Everything that the tasks have done, committed or not."""
         chance = self._chance = RandomStream(schedule.seed, "streams")
         knobs = chance.fork("knobs")
         self.is_trickling = knobs.happens(0.6) and scenario.may_trickle and not scenario.quiet_ms
+        """Whether the input arrives during the run."""
         self._streaming = _drawn_settings(knobs, scenario)
         levels, rates = _faults_of(schedule, chance.fork("levels"))
         boots = boots_of(scenario.brokers, knobs.one_of(0, 1, 1))
@@ -143,12 +146,12 @@ class StreamsRun:
         except Stuck as stuck:
             tasks = [
                 (
-                    one.name,
-                    one.engine.member.obstacle,
-                    [task.status() for task in one.engine.replicas.values()],
+                    instance.name,
+                    instance.engine.member.obstacle,
+                    [task.status() for task in instance.engine.replicas.values()],
                 )
-                for one in self.instances
-                if one.engine is not None
+                for instance in self.instances
+                if instance.engine is not None
             ]
             raise SimulationFailed("stuck", f"{self._phase} does not end ({stuck}): {tasks}") from None
         finally:
@@ -167,16 +170,17 @@ class StreamsRun:
 
     def story(self) -> list[str]:
         """Return a line for each fault that has struck."""
-        own = {key: text for instance in self.instances for key, text in instance.story.items()}
+        descriptions = {key: text for instance in self.instances for key, text in instance.story.items()}
         lines = []
         for fault in self.world.book.struck:
             kind, entity, *_ = fault.key.split("/")
             lines.append(
-                f"{fault.time_ns // MS:>6} ms  {own.get(fault.key) or f'{entity}: {KINDS[kind].text}'}"
+                f"{fault.time_ns // MS:>6} ms  {descriptions.get(fault.key) or f'{entity}: {KINDS[kind].text}'}"
             )
         return lines
 
     def _conduct(self) -> User:
+        """Lead the run through its phases, as the auditor's user code."""
         scenario, world, chance = self.scenario, self.world, self._chance.fork("arrivals")
         yield from self._auditor.set_up(
             {**scenario.partitions, JOURNAL_TOPIC: 1}, scenario.brokers, self._audit
@@ -201,7 +205,9 @@ class StreamsRun:
         self._phase = "stopping"
         for instance in self.instances:
             instance.retire()
-        yield self._when(lambda: all(one.client is None or one.client.is_done for one in self.instances))
+        yield self._when(
+            lambda: all(other.client is None or other.client.is_done for other in self.instances)
+        )
         self._phase = "reading the output"
         if not self._brokers_agree():  # a leader that was cut off would report old end offsets
             yield self._when(self._brokers_agree)
@@ -217,7 +223,12 @@ class StreamsRun:
 
     def _is_at_rest(self) -> bool:
         """Return whether the tasks know of nothing that is left to do."""
-        tasks = [task for one in self.instances if one.engine for task in one.engine.replicas.values()]
+        tasks = [
+            task
+            for instance in self.instances
+            if instance.engine
+            for task in instance.engine.replicas.values()
+        ]
         active = {task.name: task for task in tasks if task.is_active}
         return len(active) == self._task_count and all(map(self._is_finished, active.values()))
 
@@ -233,17 +244,20 @@ class StreamsRun:
         return not (has_lag or has_calls or (self.scenario.quiet_ms and (task.awaits_quiet or not is_saved)))
 
     def _await_end(self) -> User:
-        """Wait until all that was written is processed, and that has led to nothing more. Marks never end."""
+        """Wait until all input is processed, and processing it has produced no more input.
+
+        Watermark records are written for ever, so the end cannot be told from the offsets alone.
+        """
         plan = self.scenario.plan
         needed = 2 if any(part.repartition_sources for part in plan.subtopologies) else 1
         calm_rounds = 0
         while calm_rounds < needed:
             if not self._is_at_rest():
                 yield self._when(self._is_at_rest)
-            known = len(self.journal)
+            journal_length = len(self.journal)
             yield (finished := self._run(self._auditor.await_application(plan)))
             finished.result()
-            steps = (step for entry in self.journal[known:] for step in entry.steps)
+            steps = (step for entry in self.journal[journal_length:] for step in entry.steps)
             is_calm = all(isinstance(step, int) and step != OPENED for step in steps)
             calm_rounds = calm_rounds + 1 if is_calm else 0
 
@@ -251,7 +265,7 @@ class StreamsRun:
         return self._auditor.run(steps, self._audit.now, self._phase, PATIENCE_MS)
 
     def _when(self, holds: Callable[[], bool]) -> Pending[None]:
-        """Return a result that is done at the first look at which a condition holds."""
+        """Return a result that completes once a condition holds. The condition is polled."""
         pending = Pending[None]()
 
         def look(_: None) -> None:
@@ -302,8 +316,10 @@ class StreamsRun:
 
 def _faults_of(schedule: StreamsSchedule, chance: RandomStream) -> tuple[Mapping[str, int], dict[str, float]]:
     """Return the levels of the world's faults, and the rates of those of the instances."""
-    if (given := schedule.levels) is not None:
-        return given, {name: (0, *kind.rates)[given.get(name, OFF)] for name, kind in INSTANCE_FAULTS.items()}
+    if (chosen := schedule.levels) is not None:
+        return chosen, {
+            name: (0, *kind.rates)[chosen.get(name, OFF)] for name, kind in INSTANCE_FAULTS.items()
+        }
     pick = chance.one_of
     levels = {kind: pick(OFF, OFF, OFF, OFF, 1, 2) for kind in SURROUNDINGS}
     rates = {kind: pick(0, 0.003, 0.01, 0.02) / (1 if kind == CRASH else 2) for kind in INSTANCE_FAULTS}

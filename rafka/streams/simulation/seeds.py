@@ -21,7 +21,9 @@ SHRINK_RUNS: Final = 80
 
 
 class StreamsSimulator:
-    """What a test is given: it makes applications under one schedule."""
+    """The first argument of a simulated test. Calling it makes an application that runs under one schedule of
+    faults.
+    """
 
     def __init__(self, schedule: StreamsSchedule, calm_runs: Mapping[int, CalmRuns]) -> None:
         self.seed = schedule.seed
@@ -37,9 +39,11 @@ class StreamsSimulator:
         reorder: bool = False,
         quiet: bool = False,
     ) -> SimulatedApplication:
-        """Return an application. reorder: whether a task's source topics may also arrive while it reads them.
+        """Return a simulated application.
 
-        quiet: whether to go on after the input until all windows have closed, at the pace of the simulated clock.
+        With `reorder`, records may arrive while the application runs even if a task reads several source topics.
+        With `quiet`, the run goes on after the input, at the pace of the simulated clock, until all windows have
+        closed.
         """
         calm_runs = self._calm_runs[len(self.applications)]
         self.applications.append(
@@ -58,11 +62,12 @@ class StreamsSimulator:
 
 @attrs.frozen
 class ScheduleTrial:
-    """A test under one schedule. error: what it has raised."""
+    """The result of running a test under one schedule."""
 
     schedule: StreamsSchedule
     runs: list[StreamsRun]
     error: Exception | None
+    """What the test raised, or None if it passed."""
 
     @property
     def faults(self) -> list[str]:
@@ -71,12 +76,12 @@ class ScheduleTrial:
 
     @property
     def kind(self) -> str | None:
-        """The same for trials that fail alike; None for one that passes."""
+        """A name for the failure, equal for trials that fail in the same way. None if the trial passed."""
         return None if self.error is None else getattr(self.error, "kind", type(self.error).__name__)
 
 
 class ScheduleSearch:
-    """Runs one test function."""
+    """Runs one test function under schedules of faults, and shrinks a schedule that fails."""
 
     def __init__(self, function: Callable[[StreamsSimulator], object]) -> None:
         self._function = function
@@ -87,26 +92,26 @@ class ScheduleSearch:
         trial = self._try(schedule)
         if trial.error is None:
             return trial
-        short = self._shrunk(trial)
-        story = [line for run in short.runs for line in run.story()]
+        shrunk = self._shrunk(trial)
+        story = [line for run in shrunk.runs for line in run.story()]
         lines = [f"seed {schedule.seed} fails without any fault"]
         if story:
             lines = [
                 f"seed {schedule.seed} fails with {counted(len(story), 'fault')} (of {len(trial.faults)}):",
                 *story,
             ]
-        again = f"seeds=[{schedule.seed}]{', every_effect=True' * schedule.is_forced} runs it again"
-        what = str(short.error) if isinstance(short.error, AssertionError) else repr(short.error)
-        raise SimulationFailed(trial.kind or "", "\n".join([*lines, what, again])) from short.error
+        rerun_hint = f"seeds=[{schedule.seed}]{', every_effect=True' * schedule.is_forced} runs it again"
+        message = str(shrunk.error) if isinstance(shrunk.error, AssertionError) else repr(shrunk.error)
+        raise SimulationFailed(trial.kind or "", "\n".join([*lines, message, rerun_hint])) from shrunk.error
 
     def crashes_of(self, seed: int) -> Iterator[StreamsSchedule]:
         """Yield a schedule for each effect of a seed's run without faults, whose only fault is a crash right there."""
         runs = self.check(StreamsSchedule(seed, (), is_forced=True)).runs
         keys = (
-            f"{CRASH}/{one.name}/{at + 1}"
+            f"{CRASH}/{instance.name}/{index + 1}"
             for run in runs
-            for one in run.instances
-            for at in range(one.exposed)
+            for instance in run.instances
+            for index in range(instance.exposed)
         )
         return (StreamsSchedule(seed, [key], is_forced=True) for key in dict.fromkeys(keys))
 
@@ -117,31 +122,33 @@ class ScheduleSearch:
             for application in simulator.applications:
                 application.check()
         except Exception as raised:
-            if not any(one.run for one in simulator.applications):
+            if not any(application.run for application in simulator.applications):
                 raise  # no schedule has had a part in it
             error = raised
         if not simulator.applications and error is None:
             raise TypeError("the test simulates nothing: call its first argument with a topology")
         return ScheduleTrial(
-            schedule, [one.run for one in simulator.applications if one.run is not None], error
+            schedule,
+            [application.run for application in simulator.applications if application.run is not None],
+            error,
         )
 
     def _shrunk(self, best: ScheduleTrial) -> ScheduleTrial:
         """Leave out all faults, then halves, quarters and so on, as long as the failure stays the same."""
-        size, at = len(best.faults), 0
+        size, start = len(best.faults), 0
         for _ in range(SHRINK_RUNS):
             faults = best.faults
-            if at >= len(faults):
+            if start >= len(faults):
                 if size <= 1:
                     break
-                size, at = (size + 1) // 2, 0
+                size, start = (size + 1) // 2, 0
             if not faults:
                 break
-            trial = self._try(attrs.evolve(best.schedule, only=faults[:at] + faults[at + size :]))
+            trial = self._try(attrs.evolve(best.schedule, only=faults[:start] + faults[start + size :]))
             if trial.kind == best.kind:
                 best = trial
             else:
-                at += size
+                start += size
         return best
 
 
@@ -150,9 +157,11 @@ def test(
     seeds: int | Iterable[int] = 200,  # noqa: PT028 – no test of pytest's
     every_effect: bool = False,  # noqa: PT028
 ) -> Callable[[Callable[..., object]], Callable[..., None]]:
-    """Run a test function for each seed. Its first argument makes simulated applications; others are fixtures.
+    """Run a test function once for each seed. Its first argument makes simulated applications, and the others are
+    fixtures.
 
-    seeds: how many, or which. every_effect: also crash once after each single effect of the first seed's run.
+    `seeds` is a number of seeds, or the seeds themselves. With `every_effect`, the first seed is also run once for
+    each effect of an instance (a disk write or a network action), with a crash right after it.
     """
     chosen = list(range(1, seeds + 1) if isinstance(seeds, int) else seeds)
     if not chosen:
@@ -161,20 +170,22 @@ def test(
     def decorate(function: Callable[..., object]) -> Callable[..., None]:
         signature = inspect.signature(function)
         parameters = list(signature.parameters.values())
-        at = int(bool(parameters) and parameters[0].name == "self")
-        if len(parameters) <= at:
+        position = int(bool(parameters) and parameters[0].name == "self")
+        if len(parameters) <= position:
             raise TypeError(f"{function.__name__} needs a first argument, which makes simulated applications")
 
         @wraps(function)
         def run(*args: Any, **fixtures: Any) -> None:
             __tracebackhide__ = True
-            search = ScheduleSearch(lambda simulate: function(*args[:at], simulate, *args[at:], **fixtures))
+            search = ScheduleSearch(
+                lambda simulate: function(*args[:position], simulate, *args[position:], **fixtures)
+            )
             for seed in chosen:
                 search.check(StreamsSchedule(seed))
             for schedule in search.crashes_of(chosen[0]) if every_effect else ():
                 search.check(schedule)
 
-        run.__signature__ = signature.replace(parameters=parameters[:at] + parameters[at + 1 :])  # type: ignore[attr-defined]
+        run.__signature__ = signature.replace(parameters=parameters[:position] + parameters[position + 1 :])  # type: ignore[attr-defined]
         return run
 
     return decorate

@@ -14,11 +14,7 @@ from rafka.streams.task import StreamTask
 
 
 class InputTimeline:
-    """records: all partitions merged by time, each in its own order.
-
-    disorder: the most that a record is older than one before it in its partition. is_strict: whether none is, and all
-    times differ. has_wall_clock: whether the topology has wall-clock punctuations.
-    """
+    """The input of a simulated application, sorted as the engine should merge it."""
 
     def __init__(self, plan: TopologyPlan, records: InputRecords, partitions: Mapping[str, int]) -> None:
         counts = {**partitions, **plan.partition_counts(partitions)}
@@ -27,19 +23,23 @@ class InputTimeline:
             for part in plan.subtopologies
         ]
         self.has_wall_clock = any(task.wants_ticks for _, task in tasks)
+        """Whether the topology has wall-clock punctuations."""
         clocks = {topic: task.clock_of(topic) for part, task in tasks for topic in part.source_topics}
         tables = {topic for part in plan.subtopologies for topic in part.table_topics}
-        by_place: dict[TopicPartition, list[OutputRow]] = defaultdict(list)
-        for place, row in records:
-            by_place[place].append(row)
+        by_partition: dict[TopicPartition, list[OutputRow]] = defaultdict(list)
+        for partition, row in records:
+            by_partition[partition].append(row)
         ranked, all_times, self.disorder = [], set(), 0
-        for place, rows in by_place.items():
-            times = [(clocks.get(place.topic) or itemgetter(3))((*row, 0)) for row in rows]
+        for partition, rows in by_partition.items():
+            times = [(clocks.get(partition.topic) or itemgetter(3))((*row, 0)) for row in rows]
             highs = list(accumulate(times, max))
             self.disorder = max(self.disorder, *map(sub, highs, times))
             all_times.update(times)
             ranked += [
-                ((high, place.topic not in tables, place), row) for high, row in zip(highs, rows, strict=True)
+                ((high, partition.topic not in tables, partition), row)
+                for high, row in zip(highs, rows, strict=True)
             ]
         self.is_strict = not self.disorder and len(all_times) == len(records)
+        """Whether no record is out of order, and all event times differ."""
         self.records = [(rank[2], row) for rank, row in sorted(ranked, key=itemgetter(0))]
+        """The records of all partitions, merged by event time. Each partition keeps its own order."""

@@ -64,19 +64,23 @@ class TaskAlignment:
         now_ms = now.mono // MS
         self._take_answer(now_ms)
         wanted: dict[TopicPartition, TaskId] = {}
-        for part in {
+        for subtopology in {
             merger.plan.id: merger.plan for merger in mergers.values() if merger.is_far_out
         }.values():
-            local = {task: merger for task, merger in mergers.items() if task[0] == part.id}
-            tasks = [(part.id, number) for number in range(max(merger.tasks for merger in local.values()))]
+            local_mergers = {task: merger for task, merger in mergers.items() if task[0] == subtopology.id}
+            tasks = [
+                (subtopology.id, number)
+                for number in range(max(merger.tasks for merger in local_mergers.values()))
+            ]
             paces = {
-                task[1]: local[task].pace if task in local else self._pace(task, now_ms) for task in tasks
+                task[1]: local_mergers[task].pace if task in local_mergers else self._pace(task, now_ms)
+                for task in tasks
             }
             # Two are kept, since the slowest task itself is compared with the second slowest.
             slowest = sorted((pace.position, task) for task, pace in paces.items() if not pace.is_idle)[:2]
-            for (_, number), merger in local.items():
+            for (_, number), merger in local_mergers.items():
                 merger.follow(next((candidate for candidate in slowest if candidate[1] != number), None))
-            wanted |= self._places(part, [task for task in tasks if task not in local])
+            wanted |= self._places(subtopology, [task for task in tasks if task not in local_mergers])
         self._is_wanted = bool(wanted)
         if wanted and self._asking is None and now_ms - self._asked_at >= self._settings.commit_interval_ms:
             steps = self._group.once(lambda: committed_offsets(self._group, wanted, require_stable=False))

@@ -122,11 +122,11 @@ class InputChannel:
             return
         # A mark may have been long on its way. But it was made after the one before it had reached the log.
         self._claim = max(self._claim, previous.arrival.complete_before - mark.lag_ms)
-        idle = self._idle_marks
-        while idle and idle[0][0] + idle_ms <= mark.wall_ms - mark.lag_ms:
-            self.floor = idle.popleft()[1] + 1
-        if not idle or idle[-1][1] != previous.top:
-            idle.append((mark.wall_ms, previous.top))
+        idle_marks = self._idle_marks
+        while idle_marks and idle_marks[0][0] + idle_ms <= mark.wall_ms - mark.lag_ms:
+            self.floor = idle_marks.popleft()[1] + 1
+        if not idle_marks or idle_marks[-1][1] != previous.top:
+            idle_marks.append((mark.wall_ms, previous.top))
 
 
 class FeedChannels:
@@ -232,10 +232,10 @@ class FeedChannels:
         else:
             event_times = list(map(self.clock, rows))
             if max(event_times) > wall_ms + AHEAD_MS:
-                steps = accumulate(
+                corrected = accumulate(
                     event_times, lambda last, time: plausible(time, last, wall_ms), initial=channel.last_time
                 )
-                event_times = list(steps)[1:]
+                event_times = list(corrected)[1:]
             channel.last_time = event_times[-1]
             # A channel is never reordered, so a record that is out of order is merged at the highest time before
             # it.

@@ -101,8 +101,10 @@ class PartitionFeed(BatchReader):
         self.end = max(self.end, self.next_fetch)
         if self.end > (arrivals[-1].end if arrivals else -1):
             # To bound the memory, the newest arrival is extended once there are too many.
-            before = arrivals.pop().complete_before if len(arrivals) >= _ARRIVALS_MAX else self._checked_at
-            arrivals.append(Arrival(self.end, at, before))
+            complete_before = (
+                arrivals.pop().complete_before if len(arrivals) >= _ARRIVALS_MAX else self._checked_at
+            )
+            arrivals.append(Arrival(self.end, at, complete_before))
         # Records of open transactions are written but not readable. The time of a response counts only once the
         # readable end has reached that response's high watermark.
         if self._unstable is None or self._unstable[0] <= self.end:

@@ -116,8 +116,8 @@ class InputLane:
             heads = self._heads(wall_ms)
             share = (budget - processed) // max(len(heads), 1) + 1
             stop, blocking = self._stop(heads, share)
-            first = min(heads, key=_next_place, default=None)
-            if first is None or _next_place(first) >= stop:
+            earliest = min(heads, key=_next_place, default=None)
+            if earliest is None or _next_place(earliest) >= stop:
                 # Nothing may be processed yet. Read on in the input that blocks, or in all inputs if none does.
                 needed = [
                     source for source in self.inputs if blocking is None or source.feed is blocking.feed
@@ -130,8 +130,8 @@ class InputLane:
                 # Input has come after all lanes were idle, so the lanes hold each other back again.
                 for lane in (self, *self.others):
                     lane.lift(NO_TIME)
-            elif first.runs[0].mark is not None:
-                self._take_mark(first)
+            elif earliest.runs[0].mark is not None:
+                self._take_mark(earliest)
             else:
                 processed += self._take_records(heads, stop, budget - processed)
         for source in self.inputs:

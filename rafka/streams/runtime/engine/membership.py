@@ -168,10 +168,10 @@ class StreamsMembership:
             return
         our_outputs = _outputs_in(self._template.client_tags)
         for member in (member for group in answer.groups for member in group.members):
-            theirs = _outputs_in(member.client_tags)
-            if our_outputs and theirs and our_outputs != theirs:
+            their_outputs = _outputs_in(member.client_tags)
+            if our_outputs and their_outputs and our_outputs != their_outputs:
                 other = f"an instance of {name} at {member.client_host}"
-                if our_outputs.isdisjoint(theirs):
+                if our_outputs.isdisjoint(their_outputs):
                     raise ClientError(
                         f"{other} writes none of this one's topics, and each would get only a part of the input: "
                         "give this application another name with --name, or stop that one first"

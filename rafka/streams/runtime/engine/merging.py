@@ -123,14 +123,14 @@ class InputMerger:
         taken_before = sum(lane.steps for lane in self._lanes)
         if self._resumed:
             self._task.move_time(TimeResumed(self._resumed))
-        done = 0
+        processed = 0
         # Feedback lanes go first, and go on while the task waits for slower tasks. Only the main lane pauses.
         runnable_lanes = self._lanes[1:] if self._is_waiting else self._lanes
         for lane in reversed(runnable_lanes):
-            done += lane.process(budget - done, self._wall_ms)
-        has_passed = self._pass_time()
+            processed += lane.process(budget - processed, self._wall_ms)
+        has_time_passed = self._pass_time()
         self.is_touched = (
-            has_passed
+            has_time_passed
             or bool(self._resumed)
             or any(lane.has_moved_time for lane in self._lanes)
             or taken_before != sum(lane.steps for lane in self._lanes)
@@ -139,7 +139,7 @@ class InputMerger:
         self._resumed = None
         for lane in self._lanes:
             lane.has_moved_time = False
-        return done
+        return processed
 
     def _pass_time(self) -> bool:
         """Advance event time where inputs are idle. Return whether the operators were told that time has passed."""
@@ -238,10 +238,10 @@ class InputMerger:
         self._marked = self._standing()
         self._marked_at = self._at
         marks = {}
-        for topic, (steps, watermark) in self._marked.items():
+        for topic, (taken, watermark) in self._marked.items():
             lanes = self._lanes_of(topic)
             position = min((lane.reached for lane in lanes), default=NO_TIME)
-            is_active = topic not in previous or steps != previous[topic][0]
+            is_active = topic not in previous or taken != previous[topic][0]
             # A task that has none of the inputs in question will never write the topic.
             lag_ms = max(self._at - self._complete(lanes), 0) if lanes else 0
             marks[topic] = ProgressMark(self.tasks, position, *watermark, is_active, lag_ms, self._wall_ms)

@@ -199,19 +199,21 @@ class TaskReplica:
         }
         for partition, extent in opening.inputs.items():
             committed = opening.committed.get(partition)
-            before = (committed_topic_ids if committed is None else committed.inputs).get(partition.topic)
-            if before == brief_id(extent.topic_id) and committed is None:
-                lost = f"its offset of {partition} is gone, so it would count that input twice"
+            previous_topic_id = (committed_topic_ids if committed is None else committed.inputs).get(
+                partition.topic
+            )
+            if previous_topic_id == brief_id(extent.topic_id) and committed is None:
+                problem = f"its offset of {partition} is gone, so it would count that input twice"
             elif (
-                before not in (None, brief_id(extent.topic_id))
+                previous_topic_id not in (None, brief_id(extent.topic_id))
                 and partition.topic in self.plan.source_topics
                 and self.plan.stores
             ):
-                lost = f"topic {partition.topic} was deleted and created again, and its state is that of the old one"
+                problem = f"topic {partition.topic} was deleted and created again, and its state is that of the old one"
             else:
                 continue
             raise StateUnusable(
-                f"task {self.name} cannot go on: {lost}. Set the offset with `rafka group reset-offsets`, "
+                f"task {self.name} cannot go on: {problem}. Set the offset with `rafka group reset-offsets`, "
                 "or start anew with `rafka streams reset`"
             )
 
@@ -274,14 +276,17 @@ class TaskReplica:
             for restoration in self.restorations
         }
         self.restorations = []
-        named = {
+        stores_by_name = {
             store.name: self.stores[TopicPartition(store.changelog_topic, self.partition)]
             for store in self.plan.stores
         }
         for store in self._to_rekey:
-            self.is_touched |= rekey(named[store.name], store.layout, store.merge) > 0
+            self.is_touched |= rekey(stores_by_name[store.name], store.layout, store.merge) > 0
         self.task = self._around.new_task(
-            self.plan, self.partition, {**named, **self._around.global_copies.stores}, self._partitions
+            self.plan,
+            self.partition,
+            {**stores_by_name, **self._around.global_copies.stores},
+            self._partitions,
         )
         self.task.warn = self._around.note
         self.committed_calls = self.task.pending_calls

@@ -48,9 +48,9 @@ class StreamsSettings:
 
     def __attrs_post_init__(self) -> None:
         for name, value in attrs.asdict(self).items():
-            least = 0 if name in ("replication_factor", "idle_ms", "quiet_ms") else 1
-            if name != "compression_type" and (type(value) is not int or not least <= value < 1 << 31):
-                raise ConfigError(name, str(value), "invalid value", f"a whole number, {least} or more")
+            minimum = 0 if name in ("replication_factor", "idle_ms", "quiet_ms") else 1
+            if name != "compression_type" and (type(value) is not int or not minimum <= value < 1 << 31):
+                raise ConfigError(name, str(value), "invalid value", f"a whole number, {minimum} or more")
         if self.compression_type not in CODECS:
             raise ConfigError("compression_type", self.compression_type, "no such codec", ", ".join(CODECS))
 

@@ -111,9 +111,9 @@ class TransactionalStore:
         self.put(key, None)
 
     def range(self, start: bytes, end: bytes, limit: int) -> list[tuple[bytes, bytes]]:
-        first, skipped = start, 0
+        vacant_start, skipped = start, 0
         if self._vacant[0] <= start < self._vacant[1]:
-            first, start, skipped = self._vacant[0], self._vacant[1], _FEW
+            vacant_start, start, skipped = self._vacant[0], self._vacant[1], _FEW
         entries: list[tuple[bytes, bytes]] = []
         while start < end and len(entries) < limit:
             page, start = self._page(start, end, limit + skipped)
@@ -121,7 +121,7 @@ class TransactionalStore:
             skipped += len(page) - len(live)
             entries += live
         if skipped >= _FEW and limit:
-            self._vacant = first, entries[0][0] if entries else start
+            self._vacant = vacant_start, entries[0][0] if entries else start
         return entries[:limit]
 
     def _page(
