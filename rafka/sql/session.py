@@ -126,7 +126,7 @@ class SqlSession:
         """Return the query's result over what the spools hold. It is computed as it is fetched."""
         with suppress(duckdb.BinderException, UnknownField):
             return self._bound(has_untyped_nulls=False)
-        # The query may take such a field for a number or an object.
+        # A field that has only been null was taken for text, but the query may use it as a number or an object.
         return self._bound(has_untyped_nulls=True)
 
     def _bound(self, *, has_untyped_nulls: bool) -> QueryResult:

@@ -139,12 +139,19 @@ class TopicSpool:
             self._add_value(line, value, framed(value, headers))
         return line
 
-    def _add_value(self, line: dict[str, Any], data: bytes, named: SchemaData | None) -> None:
-        has_schema = named is not None
+    def _add_value(self, line: dict[str, Any], data: bytes, with_schema: SchemaData | None) -> None:
+        has_schema = with_schema is not None
         try:
-            value = self._by_schema(self._schemas, named) if named and self._schemas else read_json(data)
+            value = (
+                self._by_schema(self._schemas, with_schema)
+                if with_schema and self._schemas
+                else read_json(data)
+            )
         except ValueError:
-            self._losses["value" if has_schema else "object"] += has_schema or looks_like_object(data)
+            if has_schema:
+                self._losses["value"] += 1
+            else:
+                self._losses["object"] += 1 if looks_like_object(data) else 0
             value, has_schema = None, False
         if type(value) is dict:
             line["f"] = fields = value
@@ -213,11 +220,9 @@ class TopicSpool:
 
     def source(self, topic: str, *, is_latest: bool) -> ViewSource:
         """Return the table with the types that it has now, for a continuous query."""
-        built_in, fields, declared = (
-            OWN_TYPES | {"_key": KEY_TYPES[self._form.key]},
-            self._fields(),
-            self._form.types,
-        )
+        built_in = OWN_TYPES | {"_key": KEY_TYPES[self._form.key]}
+        fields = self._fields()
+        declared = self._form.types
         columns = {name: built_in[name] for name in self._own()}
         for name, field in fields.items():
             columns[name] = str(
@@ -260,4 +265,5 @@ def _extraction(pointer: str, kind: str, *, is_lenient: bool) -> str:
     if kind.startswith("STRUCT") or kind.endswith("[]"):
         as_read = _BLOB.sub(lambda match: match[1] or "VARCHAR", kind)  # the reader of JSON takes no escapes
         return f"CAST(json_transform(line.f -> {pointer}, {literal(encode(as_read).decode())}) AS {kind})"
-    return f"{'TRY_' * is_lenient}CAST(line.f ->> {pointer} AS {kind})"
+    cast = "TRY_CAST" if is_lenient else "CAST"
+    return f"{cast}(line.f ->> {pointer} AS {kind})"

@@ -6,11 +6,11 @@ from rafka.streams.operators.operation import Operation, Outlet
 from rafka.streams.plan import SubtopologyPlan, TopologyPlan
 
 
-def _label(part: SubtopologyPlan, one: Operation) -> str:
-    if one in part.topics:
-        return f"to {part.topics[one]}"
-    step = f"{one.kind} {one.detail}".strip()
-    return f"{step} [store {part.operations[one]}]" if one.store else step
+def _label(part: SubtopologyPlan, operation: Operation) -> str:
+    if operation in part.topics:
+        return f"to {part.topics[operation]}"
+    step = f"{operation.kind} {operation.detail}".strip()
+    return f"{step} [store {part.operations[operation]}]" if operation.store else step
 
 
 def _origins(part: SubtopologyPlan) -> list[Operation]:
@@ -21,17 +21,17 @@ def _origins(part: SubtopologyPlan) -> list[Operation]:
     ]
 
 
-def _readers(part: SubtopologyPlan, of: Operation) -> list[tuple[Outlet, Operation]]:
+def _readers(part: SubtopologyPlan, upstream: Operation) -> list[tuple[Outlet, Operation]]:
     return [
         (outlet, operation)
         for operation in part.operations
         for outlet in operation.inputs
-        if outlet.operation is of
+        if outlet.operation is upstream
     ]
 
 
-def _tree(part: SubtopologyPlan, of: Operation, indent: str, seen: set[Operation]) -> Iterator[str]:
-    readers = _readers(part, of)
+def _tree(part: SubtopologyPlan, upstream: Operation, indent: str, seen: set[Operation]) -> Iterator[str]:
+    readers = _readers(part, upstream)
     for index, (outlet, operation) in enumerate(readers, 1):
         is_last = index == len(readers)
         line = f"{indent}{'└─' if is_last else '├─'} {outlet.port and f'({outlet.port}) '}{_label(part, operation)}"
@@ -66,8 +66,8 @@ def as_mermaid(plan: TopologyPlan) -> str:
     names: dict[Operation | str, str] = {}
     lines, edges = ["flowchart TD"], []
 
-    def vertex(part: SubtopologyPlan, one: Operation) -> str:
-        return named(part.topics.get(one, one))
+    def vertex(part: SubtopologyPlan, operation: Operation) -> str:
+        return named(part.topics.get(operation, operation))
 
     def named(thing: Operation | str) -> str:
         return names.setdefault(thing, f"n{len(names)}")

@@ -160,10 +160,10 @@ class TaskGuard:
     def _lengths(self) -> list[int]:
         return list(map(len, self._context.output.values()))
 
-    def _undo(self, lengths: list[int], changes: int) -> None:
+    def _undo(self, lengths: list[int], log_length: int) -> None:
         for _, rows, start in list(self._grown(lengths)):
             del rows[start:]
-        while len(self._log) > changes:
+        while len(self._log) > log_length:
             store, key, value = self._log.pop()
             if value is None:
                 store.delete(key)
@@ -187,10 +187,10 @@ class TaskGuard:
                     for row in rows[start:]
                 ]
 
-    def _check(self, lengths: list[int], changes: int) -> None:
+    def _check(self, lengths: list[int], log_length: int) -> None:
         """Raise ResultRefused if the broker would refuse one of the new output or changelog records."""
         results = [(topic, row) for topic, rows, start in self._grown(lengths) for row in rows[start:]]
-        for store, key, _ in self._log[changes:]:
+        for store, key, _ in self._log[log_length:]:
             results.append((self._changelogs[id(store)], (key, store.get(key), (), 0)))
         for topic, row in results:
             refusal = self._refusal(topic, row)

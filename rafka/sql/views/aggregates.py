@@ -39,8 +39,8 @@ def partial_aggregate(
     because they can be subtracted again without a rounding error.
     """
 
-    def call(function: str, *given: str, only: str = test) -> str:
-        return f"{function}({', '.join(given)}) FILTER (WHERE {only})"
+    def call(function: str, *operands: str, only: str = test) -> str:
+        return f"{function}({', '.join(operands)}) FILTER (WHERE {only})"
 
     if name in ("count", "count_star"):
         return PartialAggregate([call(name, *arguments)], ["sum({0})"], "coalesce(any_value({0}), 0)")

@@ -119,9 +119,9 @@ class ViewPlanner:
             or any(node["column_name_alias"] for node in tables)
             or any(".".join(node.get("column_names", ())).lower() in aliases for node in nodes_of(self._root))
         )
-        kept = [one for one in source.columns if needs_all or one.lower() in wanted] or list(source.columns)[
-            :1
-        ]
+        kept = [column for column in source.columns if needs_all or column.lower() in wanted]
+        if not kept:
+            kept = list(source.columns)[:1]  # a table needs a column, even for count(*)
         declared = ", ".join(
             f"NULL::{database.sqltype(source.columns[column])} AS {quoted(column)}" for column in kept
         )
@@ -222,7 +222,8 @@ class ViewPlanner:
         wanted = names_in(rest)
         kept = [name for name in relation.columns if has_class(rest, "STAR") or name.lower() in wanted]
         cells = ", ".join([*map(quoted, kept), f"{key} AS {KEY}"])
-        query = f"SELECT {cells} FROM ({relation.query}) AS {quoted(alias)} WHERE {plan.text(condition) if condition else 'true'}"
+        where = plan.text(condition) if condition else "true"
+        query = f"SELECT {cells} FROM ({relation.query}) AS {quoted(alias)} WHERE {where}"
         return plan.on(relation, query, hidden=relation.hidden.intersection(kept) | {KEY})
 
     def _recomputed(
@@ -298,9 +299,13 @@ class ViewPlanner:
                 keyed, alias, group_columns, partials, is_whole=not groups
             )
 
-            def finish(one: SyntaxNode) -> SyntaxNode | None:
-                text = plan.text(one) if one.get("function_name", "").lower() in self._aggregates else ""
-                return plan.expression(finishes[text]) | {"alias": one["alias"]} if text else None
+            def finish(expression: SyntaxNode) -> SyntaxNode | None:
+                text = (
+                    plan.text(expression)
+                    if expression.get("function_name", "").lower() in self._aggregates
+                    else ""
+                )
+                return plan.expression(finishes[text]) | {"alias": expression["alias"]} if text else None
 
             node = node | rewritten({name: node[name] for name in ("select_list", "having")}, finish)
         key = f"coalesce(any_value({KEY}), {literal(steps.WHOLE)})"
@@ -332,7 +337,7 @@ class ViewPlanner:
         self,
         rows: ViewRelation,
         alias: str,
-        witness: list[str],
+        group_columns: list[str],
         calls: Mapping[str, PartialAggregate],
         *,
         is_whole: bool,
@@ -352,7 +357,7 @@ class ViewPlanner:
                 name: merge.format(*names) for name, merge in zip(names, aggregate.merges, strict=True)
             }
             finishes[text] = f"CAST({aggregate.finish.format(*names)} AS {plan.type_of(rows, alias, text)})"
-        shared = ", ".join([KEY, *(f"first({quoted(name)}) AS {quoted(name)}" for name in witness)])
+        shared = ", ".join([KEY, *(f"first({quoted(name)}) AS {quoted(name)}" for name in group_columns)])
 
         def summary(sign: str) -> tuple[steps.Evaluation, Columns]:
             cells = ", ".join(f"{sign}{part} AS {name}" for name, part in parts.items())
@@ -404,10 +409,10 @@ def _spelled_out(select: list[SyntaxNode], columns: set[str]) -> list[SyntaxNode
 def _hiding(node: SyntaxNode, hidden: frozenset[str]) -> SyntaxNode:
     """Return a SELECT whose stars leave out some columns."""
 
-    def replace(one: SyntaxNode) -> SyntaxNode | None:
+    def replace(child: SyntaxNode) -> SyntaxNode | None:
         return (
-            one | {"exclude_list": [*one["exclude_list"], *sorted(hidden)]}
-            if one.get("class") == "STAR"
+            child | {"exclude_list": [*child["exclude_list"], *sorted(hidden)]}
+            if child.get("class") == "STAR"
             else None
         )
 

@@ -63,7 +63,9 @@ def _key_part(expression: str, kind: DuckDBPyType) -> str:
         return f"CASE {signless} ELSE ({expression})::VARCHAR END"
     if kind.id == "interval":
         return f"normalized_interval({expression})::VARCHAR"
-    if parts_of(kind) and "?" in with_scalars(kind, lambda one: "?" * (one.id in {*FLOATING, "interval"})):
+    if parts_of(kind) and "?" in with_scalars(
+        kind, lambda scalar: "?" if scalar.id in {*FLOATING, "interval"} else ""
+    ):
         refuse(f"a key of the type {kind}", "use its fields")
     if kind.id in INTEGERS or kind.id == "boolean":
         return expression

@@ -75,7 +75,7 @@ class ViewRunner:
             if self._retry_at.get(name, 0) <= time.monotonic():
                 try:
                     self._keep_running(view)
-                except Exception as error:  # noqa: BLE001 – a definition is anybody's who may write the catalog
+                except Exception as error:  # noqa: BLE001 – anybody who may write the catalog can store a bad query
                     self._say(view.name, f"failed, and starts again in {RETRY_S:g} s: {error}")
                     self._retry_at[name] = time.monotonic() + RETRY_S
                     with suppress(Exception):

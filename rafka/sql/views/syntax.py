@@ -212,9 +212,10 @@ def lineage_of(
     for alias in filter(
         None, (node.get("alias") or node.get("table_name") for node in nodes if "column_name_alias" in node)
     ):
-        if any(
+        is_row_used_as_value = any(
             ".".join(node.get("column_names", ())).lower() == alias.lower() for node in nodes
-        ):  # a whole row as a value
+        )
+        if is_row_used_as_value:
             made_of.setdefault(alias.casefold(), set()).add(ANY_FIELD)
     everything = _words([node for node in nodes if node.get("class") in ("COLUMN_REF", "CONSTANT")])
     everything |= set(made_of) if has_class(root, "STAR") else set()
@@ -232,6 +233,6 @@ def lineage_of(
             reached.update(*(made_of.get(origin, ()) for origin in list(reached)))
         return sorted(origin for origin in reached - {name} if not origin.endswith(_WHOLE))
 
-    topics = {one.topic for one in sources}.union(*(one.topics for one in upstream_views))
+    topics = {source.topic for source in sources}.union(*(lineage.topics for lineage in upstream_views))
     columns = {name.casefold(): origins_of(name.casefold()) for name in names}
     return ViewLineage(sorted(topics), {name: origins for name, origins in columns.items() if origins})

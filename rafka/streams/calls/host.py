@@ -19,12 +19,12 @@ Outcomes = list[tuple[PendingCall, CallOutcome]]
 
 
 @contextmanager
-def _blamed(one: StreamResource[Any]) -> Iterator[None]:
+def _blamed(resource: StreamResource[Any]) -> Iterator[None]:
     try:
         yield
     except Exception as error:
         why = f"{type(error).__name__}: {error}"
-        raise ProcessingFailed(f"The resource {one.name} could not be opened: {why}") from error
+        raise ProcessingFailed(f"The resource {resource.name} could not be opened: {why}") from error
 
 
 async def _attempt(call: PendingCall) -> CallOutcome:

@@ -138,8 +138,10 @@ class CallQueue:
             return
         del self._running[call]
         counts.running -= 1
-        counts.succeeded += outcome.error is None
-        counts.failed += outcome.error is not None
+        if outcome.error is None:
+            counts.succeeded += 1
+        else:
+            counts.failed += 1
         call.outcome = outcome
         self._pass_on(call)
 

@@ -78,13 +78,15 @@ class CallStep:
         """Return the operator's input. The first call loads the waiting records, and later ones forget those that
         were undone.
         """
-        is_first, self._wiring = not hasattr(self, "_wiring"), wiring
+        is_first = not hasattr(self, "_wiring")
+        self._wiring = wiring
         store, clock, last_number = wiring.store, wiring.clock, SavedNumber(wiring, b"sequence")
         for store_key, data in entries(store.raw, WAITING, _WAITING_END) if is_first else ():
             self._note(int.from_bytes(store_key[1:]), WaitingRecord.unpacked(data), data)
         while self._clocks and next(reversed(self._clocks)) > last_number.value:
             del self._new[self._clocks.popitem()[0]]
-        clock.reach, clock.on_advance = 1, lambda _: self.release()
+        clock.reach = 1
+        clock.on_advance = lambda _: self.release()
 
         def push(key: Any, value: Any, time: int) -> None:
             origin, headers = self._origin(), wiring.context.headers

@@ -136,7 +136,8 @@ class Application:
                 LOG.info("answering queries at %s", self.url)
             while not stopping.is_set() and not self.wait(REPORT_S):
                 if (sentence := self.status().sentence()) != last_logged:
-                    LOG.info("%s", last_logged := sentence)
+                    last_logged = sentence
+                    LOG.info("%s", sentence)
         LOG.info("stopped")
 
     def status(self) -> InstanceStatus:

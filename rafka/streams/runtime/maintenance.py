@@ -117,7 +117,7 @@ def upgrade(
 
 
 def _kept_offsets(
-    plan: TopologyPlan, found: _Deployed, report: UpgradeReport
+    plan: TopologyPlan, deployed: _Deployed, report: UpgradeReport
 ) -> dict[TopicPartition, StampedOffset]:
     """Return the offsets of the inputs that remain. Their metadata keeps only the stamps of the stores that are
     kept.
@@ -133,7 +133,7 @@ def _kept_offsets(
         tp: committed._replace(
             stamps={name: committed.stamps[name] for name in committed.stamps if name in stores[tp.topic]}
         )
-        for tp, committed in found.offsets.items()
+        for tp, committed in deployed.offsets.items()
         if tp.topic in stores
     }
 
@@ -163,17 +163,17 @@ def _commit(admin: Admin, group_id: str, offsets: dict[TopicPartition, StampedOf
         admin.perform(attempt, f"committing the offsets of group {group_id}")
 
 
-def _report(admin: Admin, plan: TopologyPlan, found: _Deployed) -> UpgradeReport:
+def _report(admin: Admin, plan: TopologyPlan, deployed: _Deployed) -> UpgradeReport:
     """Compare the deployed application with a new plan."""
-    stores, needed = plan.stores, _needed_partitions(plan, found.partitions)
+    stores, needed = plan.stores, _needed_partitions(plan, deployed.partitions)
     stamps = {
-        store: stamp for committed in found.offsets.values() for store, stamp in committed.stamps.items()
+        store: stamp for committed in deployed.offsets.values() for store, stamp in committed.stamps.items()
     }
     meanings = {}
     for topic in {
-        *found.changelogs,
+        *deployed.changelogs,
         *(store_plan.changelog_topic for store_plan in stores.values()),
-    } & found.partitions.keys():
+    } & deployed.partitions.keys():
         store = _store_of(plan, topic)
         is_same = store in stores and (store not in stamps or stamps[store].describes(stores[store]))
         meanings[store] = (
@@ -181,15 +181,18 @@ def _report(admin: Admin, plan: TopologyPlan, found: _Deployed) -> UpgradeReport
         )
     fates = compare({"subtopologies": [{"stores": dict(sorted(meanings.items()))}]}, plan.description())
     resized = [
-        topic for topic, count in needed.items() if count and found.partitions.get(topic, count) != count
+        topic for topic, count in needed.items() if count and deployed.partitions.get(topic, count) != count
     ]
     for index, fate in enumerate(fates):
-        if fate.fate == "kept" and (why := _misplacement(stores[fate.store], needed, found)):
-            remedy = _pinning(plan, stores[fate.store], needed, found) + "rename it, or reset the application"
+        if fate.fate == "kept" and (why := _misplacement(stores[fate.store], needed, deployed)):
+            remedy = (
+                _pinning(plan, stores[fate.store], needed, deployed) + "rename it, or reset the application"
+            )
             fates[index] = StoreFate(fate.store, "conflict", f"{why}: {remedy}")
-    unused = [topic for topic in (*found.changelogs, *found.repartitions) if topic not in needed]
+    unused = [topic for topic in (*deployed.changelogs, *deployed.repartitions) if topic not in needed]
     deleted = sorted(
-        {*unused, *(topic for topic in resized if topic in found.repartitions)} & found.partitions.keys()
+        {*unused, *(topic for topic in resized if topic in deployed.repartitions)}
+        & deployed.partitions.keys()
     )
     obstacles = [
         f"the store {store_fate.store} {store_fate.reason}"
@@ -199,11 +202,14 @@ def _report(admin: Admin, plan: TopologyPlan, found: _Deployed) -> UpgradeReport
     obstacles += [
         f"{topic} has records that are not processed yet: run the old topology until it has no lag"
         for topic in deleted
-        if (topic in found.repartitions and _has_lag(admin, topic, found))
-        or (_may_hold_calls(meanings.get(_store_of(plan, topic))) and _has_pending_calls(admin, topic, found))
+        if (topic in deployed.repartitions and _has_lag(admin, topic, deployed))
+        or (
+            _may_hold_calls(meanings.get(_store_of(plan, topic)))
+            and _has_pending_calls(admin, topic, deployed)
+        )
     ]
-    if found.members:
-        obstacles.append(_still_running(plan.application, found.members))
+    if deployed.members:
+        obstacles.append(_still_running(plan.application, deployed.members))
     return UpgradeReport(fates, deleted, obstacles)
 
 
@@ -216,27 +222,30 @@ def _may_hold_calls(meaning: str | None) -> bool:
     return meaning is not None and (" " not in meaning or meaning.startswith("map_async "))
 
 
-def _misplacement(store: StorePlan, needed: dict[str, int], found: _Deployed) -> str:
+def _misplacement(store: StorePlan, needed: dict[str, int], deployed: _Deployed) -> str:
     """Return why a store's entries might not be in the partitions where their records will arrive. Empty if they
     are.
     """
-    current, required = found.partitions[store.changelog_topic], needed[store.changelog_topic]
+    current, required = deployed.partitions[store.changelog_topic], needed[store.changelog_topic]
     if required and required != current:
         return f"has {current} partitions, and would need {required}"
     previous_inputs = {
-        partition.topic for partition, committed in found.offsets.items() if store.name in committed.stamps
+        partition.topic for partition, committed in deployed.offsets.items() if store.name in committed.stamps
     }
-    new_inputs = [topic for topic in store.input_topics if topic not in (previous_inputs or found.partitions)]
-    if new_inputs and found.offsets:
+    new_inputs = [
+        topic for topic in store.input_topics if topic not in (previous_inputs or deployed.partitions)
+    ]
+    if new_inputs and deployed.offsets:
         return f"would get its records through {new_inputs[0]}, where a key may have another partition"
     return ""
 
 
-def _pinning(plan: TopologyPlan, store: StorePlan, needed: dict[str, int], found: _Deployed) -> str:
+def _pinning(plan: TopologyPlan, store: StorePlan, needed: dict[str, int], deployed: _Deployed) -> str:
     """Return advice on how a store can keep its partitions, if only repartition topics feed it. Otherwise empty."""
-    current = found.partitions[store.changelog_topic]
+    current = deployed.partitions[store.changelog_topic]
     is_fed_by_repartitions = all(
-        topic in found.repartitions and found.partitions.get(topic) == current for topic in store.input_topics
+        topic in deployed.repartitions and deployed.partitions.get(topic) == current
+        for topic in store.input_topics
     )
     if not is_fed_by_repartitions or needed[store.changelog_topic] == current:
         return ""
@@ -260,7 +269,7 @@ def _needed_partitions(plan: TopologyPlan, existing: dict[str, int]) -> dict[str
     return needed
 
 
-def _has_lag(admin: Admin, topic: str, found: _Deployed) -> bool:
+def _has_lag(admin: Admin, topic: str, deployed: _Deployed) -> bool:
     """Return whether a repartition topic has unprocessed records. Watermark records do not count: they never stop."""
 
     def look(cluster: NetworkClient) -> Steps[bool]:
@@ -273,14 +282,15 @@ def _has_lag(admin: Admin, topic: str, found: _Deployed) -> bool:
                         return True
         return False
 
-    ends = _offsets(admin, topic, found, LATEST)
+    ends = _offsets(admin, topic, deployed, LATEST)
     starts = {
-        partition: found.offsets[partition].offset if partition in found.offsets else 0 for partition in ends
+        partition: deployed.offsets[partition].offset if partition in deployed.offsets else 0
+        for partition in ends
     }
     return admin.perform(look, f"reading {topic}")
 
 
-def _has_pending_calls(admin: Admin, changelog: str, found: _Deployed) -> bool:
+def _has_pending_calls(admin: Admin, changelog: str, deployed: _Deployed) -> bool:
     """Return whether records in a store still wait for async calls. Their input offsets are committed, so they
     would be lost.
     """
@@ -295,18 +305,21 @@ def _has_pending_calls(admin: Admin, changelog: str, found: _Deployed) -> bool:
                     feed.advance(len(rows))
                     for key, value, *_ in rows:
                         if key and key.startswith(WAITING):
-                            (waiting.discard if value is None else waiting.add)(key)
+                            if value is None:
+                                waiting.discard(key)
+                            else:
+                                waiting.add(key)
             if waiting:
                 return True
         return False
 
-    starts, ends = (_offsets(admin, changelog, found, which) for which in (EARLIEST, LATEST))
+    starts, ends = (_offsets(admin, changelog, deployed, which) for which in (EARLIEST, LATEST))
     return admin.perform(look, f"reading {changelog}")
 
 
-def _offsets(admin: Admin, topic: str, found: _Deployed, which: int) -> dict[TopicPartition, int]:
+def _offsets(admin: Admin, topic: str, deployed: _Deployed, which: int) -> dict[TopicPartition, int]:
     listed = admin.list_offsets(
-        {TopicPartition(topic, index): which for index in range(found.partitions[topic])}
+        {TopicPartition(topic, index): which for index in range(deployed.partitions[topic])}
     )
     return {partition: answer.offset for partition, answer in listed.items()}
 

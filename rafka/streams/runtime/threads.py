@@ -115,6 +115,6 @@ class EngineDriver(ThreadDriver):
 
     def _arm(self) -> None:
         if self._engine.work is not None and self._at_work is None:
-            self._armed = MonoNs(0)  # send and receive what is ready, and then to work
+            self._armed = MonoNs(0)  # work is waiting, so the poll must not block
         if threading.current_thread() is not self._deputy:
             super()._arm()

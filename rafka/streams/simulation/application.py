@@ -67,8 +67,9 @@ class SimulatedApplication:
         self._records: list[tuple[TopicPartition, OutputRow]] = []
         may_trickle = reorder or all(len(part.source_topics) <= 1 for part in parts)
         may_trickle &= not plan.global_tables  # a row that arrives during the run is found or not by chance
+        quiet_ms = QUIET_MS if quiet else 0
         self.scenario = StreamsScenario(
-            plan, self._records, counts, brokers, may_trickle, QUIET_MS * quiet, topology.resources
+            plan, self._records, counts, brokers, may_trickle, quiet_ms, topology.resources
         )
         self.compared: list[str] = []
         """The topics whose final results were compared with those of a TestDriver."""
@@ -158,5 +159,5 @@ class SimulatedApplication:
         self._calm_runs.append((calm, ExactlyOnceOracle(run, contents), contents))
         return self._calm_runs[-1][1:]
 
-    def _is_like(self, known: StreamsScenario) -> bool:
-        return attrs.evolve(self.scenario, brokers=1, may_trickle=False) == known
+    def _is_like(self, calm_scenario: StreamsScenario) -> bool:
+        return attrs.evolve(self.scenario, brokers=1, may_trickle=False) == calm_scenario

@@ -66,9 +66,14 @@ class GeneratedCase:
     def __init__(self, seed: int) -> None:
         chance = self._chance = Random(seed)  # noqa: S311 – test input
         self.partitions = chance.choice([1, 2, 2, 3])
-        self.is_quiet, self.may_move = chance.random() < 0.4, True
+        self.is_quiet = chance.random() < 0.4
+        """Whether the run goes on after the input until all windows have closed."""
+        self.may_move = True
+        """Whether another number of partitions would give the same results."""
         self._disorder = chance.choice([0, 0, 8, 25])
+        """By how many milliseconds the input may be out of order."""
         self._is_sequence = not self._disorder
+        """Whether the order of the records at the end of the chain is certain, so that a step may depend on it."""
         self._topics: list[str] = []
         events, ends = self._source(), []
         aside = Random(f"aside {seed}")  # noqa: S311 – test input

@@ -110,7 +110,10 @@ class SimulatedInstance:
         host: FunctionHost,
     ) -> None:
         self.name = name
-        self.effects = self.exposed = 0
+        self.effects = 0
+        """The number of effects so far."""
+        self.exposed = 0
+        """The number of effects that happened while faults were enabled."""
         self.story: dict[str, str] = {}
         """A description of what each fault did, by the fault's key."""
         self.engine: InterruptibleEngine | None = None
@@ -217,7 +220,8 @@ class SimulatedInstance:
         """
         if effect and not self._is_dying:
             self.effects += 1
-            self.exposed += not self._world.book.quiet
+            if not self._world.book.quiet:
+                self.exposed += 1
             for source in self._sources:
                 if strength := source.strikes():
                     what = self._strike(source.kind, strength)

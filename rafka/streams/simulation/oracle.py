@@ -134,37 +134,37 @@ class ExactlyOnceOracle:
                     )
 
     def _check_input(
-        self, place: TopicPartition, taken: list[OutputRow], writers: list[list[OutputRow]]
+        self, tp: TopicPartition, taken: list[OutputRow], writers: list[list[OutputRow]]
     ) -> None:
         if self.has_ticks(self._steps):  # a punctuation may write after its reader has stopped
             unmatched = Counter(taken) - Counter(writers[0])
             writers = [writers[0], *(_leading(rows, unmatched) for rows in writers[1:])]
-        _compare("input", f"what was processed of {place}", taken, writers)
+        _compare("input", f"what was processed of {tp}", taken, writers)
 
 
-def _leading(rows: Sequence[OutputRow], left: Counter[OutputRow]) -> list[OutputRow]:
+def _leading(rows: Sequence[OutputRow], unmatched: Counter[OutputRow]) -> list[OutputRow]:
     """Return the longest prefix of `rows` that is contained in `unmatched`, and subtract it from `unmatched`."""
     for index, row in enumerate(rows):
-        if not left[row]:
+        if not unmatched[row]:
             return list(rows[:index])
-        left[row] -= 1
+        unmatched[row] -= 1
     return list(rows)
 
 
 def _compare(
-    kind: str, what: str, found: Sequence[OutputRow], writers: Sequence[Sequence[OutputRow]]
+    kind: str, what: str, actual: Sequence[OutputRow], writers: Sequence[Sequence[OutputRow]]
 ) -> None:
     """Raise unless `actual` has exactly the records of all writers, with each writer's records in their order."""
-    have, want = Counter(found), Counter(row for rows in writers for row in rows)
+    have, want = Counter(actual), Counter(row for rows in writers for row in rows)
     if have != want:
         lines = [
-            f"{what} has {len(found)} records, and differs from the {want.total()} of a run without faults"
+            f"{what} has {len(actual)} records, and differs from the {want.total()} of a run without faults"
         ]
         for label, rows in (("unexpected", have - want), ("missing", want - have)):
             lines += [f"  {label}: {_text(row)}" for row in list(rows)[:3]]
         raise SimulationFailed(kind, "\n".join(lines))
     for ordered in writers:
-        rest = iter(found)
+        rest = iter(actual)
         # `in` consumes the iterator, so this checks that `ordered` is a subsequence.
         if (late := next((row for row in ordered if row not in rest), None)) is not None:
             raise SimulationFailed(

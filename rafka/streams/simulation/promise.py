@@ -64,61 +64,73 @@ class _Inference:
         }
         self.of = cache(self._of)
 
-    def _of(self, one: Operation, port: str) -> _Known:
-        if not one.inputs:
+    def _of(self, operation: Operation, port: str) -> _Known:
+        if not operation.inputs:
             certainty = Certainty.SEQUENCE if self._timeline.is_strict else Certainty.RECORDS
-            return _Known(certainty, is_table=True, sources=frozenset([self._topics[one]]))
-        inputs = [self.of(outlet.operation, outlet.port) for outlet in one.inputs]
+            return _Known(certainty, is_table=True, sources=frozenset([self._topics[operation]]))
+        inputs = [self.of(outlet.operation, outlet.port) for outlet in operation.inputs]
         sources = frozenset[str]().union(*(known.sources for known in inputs))
         weakest = min(known.certainty for known in inputs)
         if len(inputs) > 1:
-            part = self._parts[one]
+            part = self._parts[operation]
             has_disjoint_sources = sum(len(known.sources) for known in inputs) == len(sources)
-            if not has_disjoint_sources or not topics_above(one, part) <= part.order.awaited:
+            if not has_disjoint_sources or not topics_above(operation, part) <= part.order.awaited:
                 weakest = min(weakest, Certainty.RECORDS)
         are_tables = all(known.is_table or known.certainty == Certainty.SEQUENCE for known in inputs)
-        certainty, is_table = self._step(one, port, weakest, are_tables=are_tables)
+        certainty, is_table = self._step(operation, port, weakest, are_tables=are_tables)
         return _Known(certainty, is_table and certainty > Certainty.NOTHING, sources)
 
     def _step(
-        self, one: Operation, port: str, given: Certainty, *, are_tables: bool
+        self, operation: Operation, port: str, input_certainty: Certainty, *, are_tables: bool
     ) -> tuple[Certainty, bool]:
         """Return what is certain of a step's output, and whether it is a table."""
-        records = given if given >= Certainty.RECORDS else Certainty.NOTHING
-        sequence = given if given == Certainty.SEQUENCE else Certainty.NOTHING
-        latest = min(given, Certainty.LATEST) if are_tables else Certainty.NOTHING
-        if one.is_repartition:
-            is_sorted = self._topics[one] in self._sorted
-            return (given if is_sorted else min(given, Certainty.RECORDS)), given == Certainty.LATEST
-        if one.timing == "timed":
-            return self._timed_step(one, port, records)
-        if one.kind in _VALUE_STEPS or (one.kind == "table" and are_tables):
-            return given, are_tables
-        if one.kind in _RECORD_STEPS or one.kind == "merge":
+        records = input_certainty if input_certainty >= Certainty.RECORDS else Certainty.NOTHING
+        sequence = input_certainty if input_certainty == Certainty.SEQUENCE else Certainty.NOTHING
+        latest = min(input_certainty, Certainty.LATEST) if are_tables else Certainty.NOTHING
+        if operation.is_repartition:
+            is_sorted = self._topics[operation] in self._sorted
+            return (
+                input_certainty if is_sorted else min(input_certainty, Certainty.RECORDS)
+            ), input_certainty == Certainty.LATEST
+        if operation.timing == "timed":
+            return self._timed_step(operation, port, records)
+        if operation.kind in _VALUE_STEPS or (operation.kind == "table" and are_tables):
+            return input_certainty, are_tables
+        if operation.kind in _RECORD_STEPS or operation.kind == "merge":
             return records, False
-        if one.kind == "flat_map":
+        if operation.kind == "flat_map":
             return min(records, Certainty.RECORDS), False
-        if one.kind in ("subscribe", "answer") or (one.kind == "join" and one.timing == "any"):
+        if operation.kind in ("subscribe", "answer") or (
+            operation.kind == "join" and operation.timing == "any"
+        ):
             return latest, True
-        if one.kind == "join":
+        if operation.kind == "join":
             return sequence, False
-        if one.detail.startswith("in counted"):
+        if operation.detail.startswith("in counted"):
             return min(sequence, Certainty.RECORDS), False
-        if one.store and one.store.layout == "table" and one.kind != "table":
-            return sequence or (min(records, Certainty.LATEST) if one.timing == "any" else sequence), True
+        if operation.store and operation.store.layout == "table" and operation.kind != "table":
+            return sequence or (
+                min(records, Certainty.LATEST) if operation.timing == "any" else sequence
+            ), True
         return Certainty.NOTHING, False
 
-    def _timed_step(self, one: Operation, port: str, given: Certainty) -> tuple[Certainty, bool]:
-        follows_windows = one.detail.endswith("of results")  # it has waited for their grace
-        is_in_grace = one.is_commutative and (follows_windows or self._timeline.disorder <= one.grace)
-        is_known = one.kind in ("join", "process") or (one.store and one.store.layout != "private")
-        if not is_known or not (given == Certainty.SEQUENCE or (given and is_in_grace)):
+    def _timed_step(
+        self, operation: Operation, port: str, input_certainty: Certainty
+    ) -> tuple[Certainty, bool]:
+        follows_windows = operation.detail.endswith("of results")  # it has waited for their grace
+        is_in_grace = operation.is_commutative and (
+            follows_windows or self._timeline.disorder <= operation.grace
+        )
+        is_known = operation.kind in ("join", "process") or (
+            operation.store and operation.store.layout != "private"
+        )
+        if not is_known or not (input_certainty == Certainty.SEQUENCE or (input_certainty and is_in_grace)):
             return Certainty.NOTHING, False
-        if one.kind == "process":
+        if operation.kind == "process":
             return Certainty.NOTHING if self._timeline.has_wall_clock else Certainty.RECORDS, False
-        if one.kind == "join" or port:
+        if operation.kind == "join" or port:
             return Certainty.RECORDS, False
-        return Certainty.RECORDS if given == Certainty.SEQUENCE else Certainty.LATEST, True
+        return Certainty.RECORDS if input_certainty == Certainty.SEQUENCE else Certainty.LATEST, True
 
 
 def certain_outputs(scenario: StreamsScenario, timeline: InputTimeline) -> dict[str, Certainty]:
@@ -257,11 +269,11 @@ def _parsed(data: bytes | None) -> Any:
         return data
 
 
-def _is_close(one: Any, other: Any) -> bool:
-    if isinstance(one, float) and isinstance(other, float):
-        return math.isclose(one, other, abs_tol=1e-9)
-    if isinstance(one, dict) and isinstance(other, dict):
-        return one.keys() == other.keys() and all(_is_close(one[name], other[name]) for name in one)
-    if isinstance(one, list) and isinstance(other, list):
-        return len(one) == len(other) and all(map(_is_close, one, other))
-    return bool(one == other)
+def _is_close(first: Any, second: Any) -> bool:
+    if isinstance(first, float) and isinstance(second, float):
+        return math.isclose(first, second, abs_tol=1e-9)
+    if isinstance(first, dict) and isinstance(second, dict):
+        return first.keys() == second.keys() and all(_is_close(first[name], second[name]) for name in first)
+    if isinstance(first, list) and isinstance(second, list):
+        return len(first) == len(second) and all(map(_is_close, first, second))
+    return bool(first == second)

@@ -170,7 +170,8 @@ def test(
     def decorate(function: Callable[..., object]) -> Callable[..., None]:
         signature = inspect.signature(function)
         parameters = list(signature.parameters.values())
-        position = int(bool(parameters) and parameters[0].name == "self")
+        is_method = bool(parameters) and parameters[0].name == "self"
+        position = 1 if is_method else 0
         if len(parameters) <= position:
             raise TypeError(f"{function.__name__} needs a first argument, which makes simulated applications")
 

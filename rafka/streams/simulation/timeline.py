@@ -29,7 +29,9 @@ class InputTimeline:
         by_partition: dict[TopicPartition, list[OutputRow]] = defaultdict(list)
         for partition, row in records:
             by_partition[partition].append(row)
-        ranked, all_times, self.disorder = [], set(), 0
+        self.disorder = 0
+        """The most by which a record is older than an earlier one in its partition."""
+        ranked, all_times = [], set()
         for partition, rows in by_partition.items():
             times = [(clocks.get(partition.topic) or itemgetter(3))((*row, 0)) for row in rows]
             highs = list(accumulate(times, max))
