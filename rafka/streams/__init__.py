@@ -1,6 +1,12 @@
-"""Stream processing. `dsl` builds a graph of `operators`; its `plan` says which tasks, topics and stores that takes.
+"""Stream processing in the style of Kafka Streams, with exactly-once semantics.
 
-A `task` runs one part of it without I/O. The names below are imported on first use.
+- `dsl` is what users write a topology with. It builds a graph of operations, also called steps.
+- `plan` is the compiled graph: its subtopologies, topics and stores.
+- `operators` implements the steps, and `timing` their event time.
+- `task` runs one subtopology on one partition, without I/O.
+- `runtime` runs the tasks against a cluster, and `driver` and `simulation` run them in tests.
+
+The names below are imported on first use.
 """
 
 from typing import TYPE_CHECKING

@@ -1,4 +1,4 @@
-"""The step of an async function, checked as it is made."""
+"""Checks the arguments of `map_async`, and adds its step to the graph."""
 
 from collections.abc import Awaitable, Callable
 from typing import Any
@@ -21,9 +21,9 @@ def call_rule(
 ) -> CallRule:
     """Return the rule that the arguments of `map_async` mean."""
     checked_function(function, "map_async", "value", is_async=True)
-    for name, given, least in (("parallel", parallel, 1), ("retries", retries, 0)):
-        if type(given) is not int or given < least:
-            raise TopologyError(f"{name} is {given!r}: give a whole number from {least}")
+    for name, value, minimum in (("parallel", parallel, 1), ("retries", retries, 0)):
+        if type(value) is not int or value < minimum:
+            raise TopologyError(f"{name} is {value!r}: give a whole number from {minimum}")
     if order not in ("key", "partition"):
         raise TopologyError(f'order is {order!r}: use "key" or "partition"')
     checked_exceptions(retry_on, "retry_on=")

@@ -1,4 +1,4 @@
-"""From a graph of operations to a plan: names, subtopologies, and the topics that must be partitioned alike."""
+"""Compiles a graph of operations into a plan: names, subtopologies, and the topics that must be co-partitioned."""
 
 from collections.abc import Hashable, Iterable, Sequence
 from typing import TypeVar
@@ -28,13 +28,15 @@ def _in_order(ends: Iterable[Operation]) -> list[Operation]:
 
 
 def _components(links: Iterable[Iterable[H]]) -> list[set[H]]:
-    """Return the sets that are left when all that overlap are united, in the order of their first links."""
-    found: list[set[H]] = []
+    """Merge all groups that overlap, and return the resulting sets in the order of their first groups."""
+    components: list[set[H]] = []
     for link in map(set, links):
-        first, *others = [one for one in found if one & link] or [link]
-        found = [one for one in found if one not in others] + ([first] if first is link else [])
+        first, *others = [component for component in components if component & link] or [link]
+        components = [component for component in components if component not in others] + (
+            [first] if first is link else []
+        )
         first.update(link, *others)
-    return found
+    return components
 
 
 def _sources(one: Operation) -> list[str]:
@@ -42,52 +44,75 @@ def _sources(one: Operation) -> list[str]:
 
 
 def _names(order: Sequence[Operation]) -> dict[Operation, str]:
-    """Name stores and repartitions after their first source and their kind, so that other steps do not rename them."""
+    """Name stores and repartitions after their first source and their kind, so that unrelated steps do not rename
+    them.
+    """
     names: dict[Operation, str] = {}
-    for group in ([one for one in order if one.store], [one for one in order if one.is_repartition]):
-        taken = [one.name for one in group if one.name]
+    for group in (
+        [operation for operation in order if operation.store],
+        [operation for operation in order if operation.is_repartition],
+    ):
+        taken = [operation.name for operation in group if operation.name]
         if twice := [name for name in taken if taken.count(name) > 1]:
             raise TopologyError(f"Two steps are named {twice[0]!r}: give each a name of its own")
-        for one in group:
-            stem = f"{_sources(one)[0]}-{one.kind if one.store else one.detail}"
+        for operation in group:
+            stem = f"{_sources(operation)[0]}-{operation.kind if operation.store else operation.detail}"
             options = (stem, *(f"{stem}-{number}" for number in range(2, len(group) + 2)))
-            names[one] = one.name or next(name for name in options if name not in taken)
-            taken.append(names[one])
-    return {one: names.get(one, one.kind) for one in order}
+            names[operation] = operation.name or next(name for name in options if name not in taken)
+            taken.append(names[operation])
+    return {operation: names.get(operation, operation.kind) for operation in order}
 
 
 def _check_topics(order: Sequence[Operation]) -> None:
-    formats = {one.looks_into.topic: one.looks_into.key.name for one in order if one.looks_into}
-    for one in order:
-        if (one.store or one.kind == "join") and any(step.kind == "set_time" for step in _in_order([one])):
+    formats = {
+        operation.looks_into.topic: operation.looks_into.key.name
+        for operation in order
+        if operation.looks_into
+    }
+    for operation in order:
+        if (operation.store or operation.kind == "join") and any(
+            step.kind == "set_time" for step in _in_order([operation])
+        ):
             raise TopologyError(
-                f"{one.kind}() follows set_time(), and so could not tell when all records of a time have come: "
+                f"{operation.kind}() follows set_time(), and so could not tell when all records of a time have come: "
                 "give the source time=, or write to a topic and read that"
             )
-        if one.intake and one.topic in formats:
+        if operation.intake and operation.topic in formats:
             raise TopologyError(
-                f"The topic {one.topic} is a global table, and cannot be a stream or a table too"
+                f"The topic {operation.topic} is a global table, and cannot be a stream or a table too"
             )
-        if one.looks_into and one.looks_into.key.name != formats[one.looks_into.topic]:
+        if operation.looks_into and operation.looks_into.key.name != formats[operation.looks_into.topic]:
             raise TopologyError(
-                f"The global table {one.looks_into.topic} is given two formats of keys: use one"
+                f"The global table {operation.looks_into.topic} is given two formats of keys: use one"
             )
-        if one.kind == "to" and one.topic in _sources(one):
+        if operation.kind == "to" and operation.topic in _sources(operation):
             raise TopologyError(
-                f"The topic {one.topic} is written from its own records, which would never end: write to another"
+                f"The topic {operation.topic} is written from its own records, which would never end: write to another"
             )
-        if one.intake and one.intake.dead_letters and one.intake.dead_letters == one.topic:
-            raise TopologyError(f"The topic {one.topic} cannot take its own dead letters: name another topic")
+        if (
+            operation.intake
+            and operation.intake.dead_letters
+            and operation.intake.dead_letters == operation.topic
+        ):
+            raise TopologyError(
+                f"The topic {operation.topic} cannot take its own dead letters: name another topic"
+            )
 
 
 class _Compiler:
+    """Cuts a graph into subtopologies. Operations share one if they are connected without a repartition."""
+
     def __init__(self, ends: Iterable[Operation], application: str) -> None:
         self._application = application
         self._order = _in_order(ends)
         _check_topics(self._order)
         self._names = _names(self._order)
-        self._topics = {one: one.topic for one in self._order if one.topic}
-        self._topics |= {one: self._internal(one, "repartition") for one in self._order if one.is_repartition}
+        self._topics = {operation: operation.topic for operation in self._order if operation.topic}
+        self._topics |= {
+            operation: self._internal(operation, "repartition")
+            for operation in self._order
+            if operation.is_repartition
+        }
 
     def _internal(self, one: Operation, suffix: str) -> str:
         return checked_name(
@@ -100,49 +125,63 @@ class _Compiler:
 
     def plan(self) -> TopologyPlan:
         links: list[list[Operation | str]] = []
-        for one in self._order:
-            if one.inputs:
-                links.append([one, *(self._reader(outlet.operation) for outlet in one.inputs)])
-            if one.intake:
-                links.append([self._reader(one)])
+        for operation in self._order:
+            if operation.inputs:
+                links.append([operation, *(self._reader(outlet.operation) for outlet in operation.inputs)])
+            if operation.intake:
+                links.append([self._reader(operation)])
         parts = [self._subtopology(str(index), part) for index, part in enumerate(_components(links))]
         return TopologyPlan(self._application, with_order(parts))
 
     def _subtopology(self, name: str, vertices: set[Operation | str]) -> SubtopologyPlan:
         topics = self._topics
-        members = [one for one in self._order if one in vertices or self._reader(one) in vertices]
-        readers = [one for one in members if one.intake and topics[one] in vertices]
-        writers = [one for one in members if one in topics and one in vertices]
+        members = [
+            operation
+            for operation in self._order
+            if operation in vertices or self._reader(operation) in vertices
+        ]
+        readers = [operation for operation in members if operation.intake and topics[operation] in vertices]
+        writers = [operation for operation in members if operation in topics and operation in vertices]
         failures = self._dead_letters(readers)
-        intakes = [*failures.values(), *(one.intake for one in readers if one.intake)]
-        dead_letters = {one.dead_letters for one in intakes if one.dead_letters}
-        by_key = [one for one in members if one.store or one.kind == "join"]
-        groups = _components(self._inputs(one) for one in by_key)
+        intakes = [*failures.values(), *(operation.intake for operation in readers if operation.intake)]
+        dead_letters = {intake.dead_letters for intake in intakes if intake.dead_letters}
+        by_key = [operation for operation in members if operation.store or operation.kind == "join"]
+        groups = _components(self._inputs(operation) for operation in by_key)
         return SubtopologyPlan(
             id=name,
-            source_topics=tuple(sorted({topics[one] for one in readers if one.topic})),
-            table_topics=tuple(sorted({topics[one] for one in readers if one.kind == "table"})),
-            repartition_sources=tuple(
-                RepartitionPlan(topics[one], one.partitions) for one in readers if one.is_repartition
+            source_topics=tuple(sorted({topics[operation] for operation in readers if operation.topic})),
+            table_topics=tuple(
+                sorted({topics[operation] for operation in readers if operation.kind == "table"})
             ),
-            repartition_sinks=tuple(topics[one] for one in writers if one.is_repartition),
-            sink_topics=tuple(sorted({topics[one] for one in writers if one.topic} | dead_letters)),
+            repartition_sources=tuple(
+                RepartitionPlan(topics[operation], operation.partitions)
+                for operation in readers
+                if operation.is_repartition
+            ),
+            repartition_sinks=tuple(topics[operation] for operation in writers if operation.is_repartition),
+            sink_topics=tuple(
+                sorted({topics[operation] for operation in writers if operation.topic} | dead_letters)
+            ),
             copartition_groups=tuple(tuple(sorted(group)) for group in groups if len(group) > 1),
-            stores=tuple(self._store(name, one) for one in members if one.store),
-            operations={one: self._names[one] for one in members},
-            topics={one: topics[one] for one in members if one in topics},
+            stores=tuple(self._store(name, operation) for operation in members if operation.store),
+            operations={operation: self._names[operation] for operation in members},
+            topics={operation: topics[operation] for operation in members if operation in topics},
             dead_letters=failures,
         )
 
     def _dead_letters(self, readers: Iterable[Operation]) -> dict[str, Intake]:
-        """Return the sources with dead letters above these readers. An internal topic goes by its first one."""
-        found: dict[str, Intake] = {}
+        """Return how failed records are handled, for each reader's topic and each source upstream that has dead
+        letters.
+
+        A repartition topic uses the first such source.
+        """
+        intakes: dict[str, Intake] = {}
         for reader in readers:
-            for one in _in_order([reader]):
-                if one.intake and one.intake.dead_letters:
-                    for topic in (self._topics[one], self._topics[reader]):
-                        found.setdefault(topic, one.intake)
-        return found
+            for operation in _in_order([reader]):
+                if operation.intake and operation.intake.dead_letters:
+                    for topic in (self._topics[operation], self._topics[reader]):
+                        intakes.setdefault(topic, operation.intake)
+        return intakes
 
     def _inputs(self, one: Operation) -> set[str]:
         """Return the topics whose records reach an operation within its subtopology."""

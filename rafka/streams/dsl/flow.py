@@ -1,4 +1,7 @@
-"""A flow: an output of the graph with what is known of its keys and values. Streams and tables are views of one."""
+"""`Flow`, the layer below streams and tables that builds the graph, and the checks of the user's arguments.
+
+To "place" a record means to put it into the partition of its key.
+"""
 
 import inspect
 import re
@@ -46,7 +49,7 @@ def checked_name(name: object, what: str) -> str:
 
 
 def checked_function(function: object, step: str, *parameters: str, is_async: bool = False) -> None:
-    """Refuse what cannot be called with these parameters."""
+    """Raise TopologyError unless a function can be called with these parameters, and is async exactly if required."""
     wanted = f"{step}() needs a function of ({', '.join(parameters)})"
     if not callable(function):
         raise TopologyError(f"{wanted}, not {function!r:.60}")
@@ -66,7 +69,7 @@ def checked_function(function: object, step: str, *parameters: str, is_async: bo
 
 
 def checked_exceptions(given: object, what: str) -> None:
-    """Refuse what `except` would not take."""
+    """Raise TopologyError unless the argument is an exception class or a tuple of them."""
     kinds = given if isinstance(given, tuple) else (given,)
     if not all(isinstance(kind, type) and issubclass(kind, Exception) for kind in kinds):
         raise TopologyError(f"{what} takes a class of exceptions or a tuple of them, not {given!r:.60}")
@@ -82,17 +85,21 @@ def chosen_serde(choice: SerdeChoice) -> Serde[Any]:
 
 @attrs.frozen
 class Flow:
-    """key, value: their formats, if known. is_placed: whether each record is in the partition of its key."""
+    """An output of an operation, with what is known about its keys and values. Streams and tables wrap one."""
 
     outlet: Outlet
     key: Serde[Any] | None
+    """The format of the keys, or None if a function has made them and no format was named."""
     value: Serde[Any] | None
+    """The format of the values, or None if a function has made them."""
     is_placed: bool
+    """Whether each record is in the partition of its key."""
     has_state: bool = False
-    """Whether a store has told these keys apart."""
+    """Whether a stateful step has grouped records by these keys."""
 
     @property
     def placing(self) -> Callable[[Any], bytes]:
+        """The function that gives the bytes whose hash decides a key's partition."""
         return self.key.encode if self.key else natural_placing
 
     @property
@@ -101,8 +108,8 @@ class Flow:
         return (self.key or TEXT).name
 
     def then(self, kind: str, build: _Build, *others: "Flow", **fields: Any) -> "Flow":
-        """Return the output of one more operation, whose keys and values are like these."""
-        inputs = tuple(one.outlet for one in (self, *others))
+        """Add an operation, and return its output, which is assumed to have the same formats and partitioning."""
+        inputs = tuple(flow.outlet for flow in (self, *others))
         return attrs.evolve(self, outlet=Outlet(Operation(kind, inputs, build, **fields)))
 
     def stateful(
@@ -116,7 +123,11 @@ class Flow:
         fold: Fold | None = None,
         **fields: Any,
     ) -> "Flow":
-        """Return the output of one more operation with a store. detail: what its entries depend on."""
+        """Add an operation with a store, and return its output.
+
+        `detail` describes the settings that the entries depend on, such as the windows. It becomes part of the
+        store's meaning.
+        """
         if name is not None:
             checked_name(name, "The name of a store")
         need = StoreNeed(layout, f"{kind} {detail}".strip() + f" by {self.key_format} keys", self.placing)
@@ -138,15 +149,15 @@ class Flow:
     def repartitioned(
         self, purpose: str, name: str | None, partitions: int = 0, *, as_ones: bool = False
     ) -> "Flow":
-        """Return these records after a trip through an internal topic, which is named after its purpose.
+        """Return these records after a trip through a repartition topic, which is named after its purpose.
 
-        as_ones: whether each value becomes 1, for a step that only counts.
+        With `as_ones`, each value is replaced by 1, for a step that only counts.
         """
         if name is not None:
             checked_name(name, "The name of a step")
 
-        passes_on = purpose in ("moved", "table") and as_read.can_lose(self.value)
-        sources = as_read.sources_of(self.outlet, as_read.KEEP_VALUES) if passes_on else None
+        keeps_bytes = purpose in ("moved", "table") and as_read.can_lose(self.value)
+        sources = as_read.sources_of(self.outlet, as_read.KEEP_VALUES) if keeps_bytes else None
         form = self.value or JSON
 
         def build(wiring: Wiring) -> list[Push]:
@@ -172,10 +183,11 @@ class Flow:
         return attrs.evolve(moved, is_placed=True)
 
     def placed(self, purpose: str, name: str | None) -> "Flow":
+        """Return these records in the partitions of their keys, repartitioning them only if needed."""
         return self if self.is_placed else self.repartitioned(purpose, name)
 
     def placed_like(self, other: "Flow", purpose: str, name: str | None) -> "Flow":
-        """Return these records in the partitions where the other's records of the same keys are, or will be."""
+        """Return these records co-partitioned with another flow, for a join."""
         if not self.is_placed:
             key = other.key if other.is_placed else self.key or other.key
             return attrs.evolve(self, key=key).repartitioned(purpose, name)
@@ -187,7 +199,7 @@ class Flow:
         return self
 
     def materialized(self, name: str | None, timing: str = "any") -> "Flow":
-        """Return these records as a stored table. The changes of a table need no order but that of each key."""
+        """Return these records as a table in a store. A table's changes only need to be in order within each key."""
         placed = self.placed("table", name)
         return placed.stateful("table", tables.materialize, layout="table", name=name, timing=timing)
 
@@ -218,14 +230,19 @@ def _can_be_ambiguous(key: Serde[Any] | None) -> bool:
 
 @attrs.frozen
 class _Sink:
-    """value_sources: the topics whose values arrive directly, if all values are written as they were read."""
+    """Builds the operator that writes records to one of the user's topics."""
 
     topic: str
     key: Serde[Any] | None
     value: Serde[Any]
     is_checked: bool
+    """Whether to check that equal keys, and only those, are written alike."""
     has_keys_as_read: bool
+    """Whether keys are written with the bytes that they were read with. See `as_read.py`."""
     value_sources: set[str] | None
+    """If values are written with the bytes that they were read with, the source topics that they come from
+    directly.
+    """
 
     def build(self, wiring: Wiring) -> list[Push]:
         context, sources = wiring.context, self.value_sources

@@ -1,4 +1,4 @@
-"""The folds behind the aggregations, checked as they are made, and the methods that all aggregating classes have."""
+"""The `Fold` behind each built-in aggregation, and the aggregation methods that streams, windows and groups share."""
 
 import operator
 from bisect import bisect_left
@@ -55,15 +55,15 @@ def aggregating(
 
 
 def _part(step: str, pick: _Unary | None) -> _Unary:
-    """Return the function that finds, in a value, what a step is about."""
+    """Return the function that extracts the part of a value that a step aggregates."""
     if pick is None:
         return lambda value: value
     checked_function(pick, step, "value")
 
     def part(value: Any) -> Any:
-        if (found := pick(value)) is None:
+        if (picked := pick(value)) is None:
             raise TypeError(f"the function of {step}() returned None: filter such values out first")
-        return found
+        return picked
 
     return part
 
@@ -82,7 +82,12 @@ def averaging(amount: _Unary | None) -> Fold:
 
 
 def _selecting(name: str, part: _Unary, of_one: _Unary, merge: _Binary, *, subtracts: bool) -> Fold:
-    """Return a fold that forgets values. To subtract, it must keep them all: packed, each with its number."""
+    """Return the fold of min, max, top or distinct.
+
+    `part` extracts what to aggregate, `of_one` makes a result from one such part, and `merge` combines two results.
+    Normally only the result is kept. If values must be subtracted again, the fold keeps them all, packed and with
+    their counts.
+    """
     if not subtracts:
         return Fold(
             name,
@@ -110,13 +115,13 @@ def _selecting(name: str, part: _Unary, of_one: _Unary, merge: _Binary, *, subtr
 def _merge_top(count: int, score: _Unary, best: list[Any], others: list[Any]) -> list[Any]:
     """Insert by score. Ties go by the values' bytes, so that the order of arrival does not matter."""
     for value in others:
-        at, own = len(best), score(value)
-        while at and (
-            own > (rival := score(best[at - 1]))
-            or (own == rival and pack_key(value) < pack_key(best[at - 1]))
+        index, value_score = len(best), score(value)
+        while index and (
+            value_score > (rival := score(best[index - 1]))
+            or (value_score == rival and pack_key(value) < pack_key(best[index - 1]))
         ):
-            at -= 1
-        best.insert(at, value)
+            index -= 1
+        best.insert(index, value)
         del best[count:]
     return best
 
@@ -128,14 +133,14 @@ def _rank(value: Any) -> tuple[int, Any]:
 
 def _merge_distinct(known: list[Any], others: list[Any]) -> list[Any]:
     for value in others:
-        at = bisect_left(known, rank := _rank(value), key=_rank)
-        if at == len(known) or _rank(known[at]) != rank:
-            known.insert(at, value)
+        index = bisect_left(known, rank := _rank(value), key=_rank)
+        if index == len(known) or _rank(known[index]) != rank:
+            known.insert(index, value)
     return known
 
 
 class Aggregations(Generic[V, Result]):
-    """What can be computed of the values of each key, of each key and window, or of each group of rows."""
+    """The aggregations that apply to the values of each key, of each key and window, or of each group of rows."""
 
     __slots__ = ()
     _subtracts = False
@@ -151,22 +156,22 @@ class Aggregations(Generic[V, Result]):
 
     def min(self, amount: Callable[[V], Any] | None = None, *, name: str | None = None) -> Result:
         """Return the least value, or the least of what `amount` finds in each."""
-        return self._select("min", amount, lambda one: one, min, name)
+        return self._select("min", amount, lambda value: value, min, name)
 
     def max(self, amount: Callable[[V], Any] | None = None, *, name: str | None = None) -> Result:
         """Return the greatest value, or the greatest of what `amount` finds in each."""
-        return self._select("max", amount, lambda one: one, max, name)
+        return self._select("max", amount, lambda value: value, max, name)
 
     def top(self, count: int, by: Callable[[V], Any] | None = None, *, name: str | None = None) -> Result:
         """Return a list of the values for which `by` is greatest, the greatest first."""
         if type(count) is not int or count < 1:
             raise TopologyError(f"top() needs a whole number from 1, not {count!r:.60}")
         merge = partial(_merge_top, count, _part("top", by))
-        return self._select("top", None, lambda one: [one], merge, name)
+        return self._select("top", None, lambda value: [value], merge, name)
 
     def distinct(self, of: Callable[[V], Any] | None = None, *, name: str | None = None) -> Result:
         """Return a sorted list of the different values, or of the different things that `of` finds in them."""
-        return self._select("distinct", of, lambda one: [one], _merge_distinct, name)
+        return self._select("distinct", of, lambda value: [value], _merge_distinct, name)
 
     def _select(
         self, step: str, pick: _Unary | None, of_one: _Unary, merge: _Binary, name: str | None

@@ -1,4 +1,6 @@
-"""The graphs of the four joins."""
+"""Builds the graphs of joins: stream with stream, table or global table, and table with table by key or foreign
+key.
+"""
 
 from collections.abc import Callable, Sequence
 from functools import partial
@@ -27,6 +29,7 @@ _ROW_BY_ROW = {
     *("filter", "filter_items", "map", "map_with_key", "peek", "branch", "merge", "join"),
     *("table", "count", "sum", "mean", "min", "max", "top", "distinct", "reduce", "aggregate"),
 }
+"""The kinds of operations that turn each record into at most one change, at once."""
 
 
 def keeps_of(combine: _Combine, how: JoinKind, *allowed: JoinKind) -> tuple[bool, bool]:
@@ -38,7 +41,11 @@ def keeps_of(combine: _Combine, how: JoinKind, *allowed: JoinKind) -> tuple[bool
 
 
 def with_checked_keys(build: _Build, *sides: Flow) -> _Build:
-    """Hold a side whose keys have no format to the other's format or keys: 42 would otherwise silently miss "42"."""
+    """Wrap a join's `build` to check the keys of a side that has no key format. Otherwise 42 would silently miss
+    "42".
+
+    The keys must fit the other side's format or, if that has none either, be written consistently with its keys.
+    """
     formats = [side.key for side in sides if side.key]
     if len(formats) == len(sides) or len(sides) == 1:
         return build
@@ -53,9 +60,9 @@ def with_checked_keys(build: _Build, *sides: Flow) -> _Build:
             formats[0].encode if formats else checked_spelling(natural_placing),
             list(build(wiring)),
         )
-        for at, side in enumerate(sides):
+        for index, side in enumerate(sides):
             if not side.key:
-                pushes[at] = partial(checked, check, pushes[at])
+                pushes[index] = partial(checked, check, pushes[index])
         return pushes
 
     return build_checked
@@ -77,7 +84,7 @@ def of_streams(
     """Join records that are close in time."""
     keeps = keeps_of(combine, how, "inner", "left", "outer")
     spans = within if isinstance(within, tuple) else (within, within)
-    before, after = (span_ms(one, "within", 0) for one in spans)
+    before, after = (span_ms(span, "within", 0) for span in spans)
     rule = stream_join.JoinRule(combine, before, after, span_ms(grace, "grace", 0), keeps)
     left = left.placed_like(right, "join-left", _part(name, "left"))
     right = right.placed_like(left, "join-right", _part(name, "right"))
@@ -106,7 +113,7 @@ def of_stream_and_table(
 def with_global_table(
     flow: Flow, source: GlobalSource, combine: _Combine, how: JoinKind, on: Callable[[Any], Any] | None
 ) -> Flow:
-    """Join each record, where it is, with a row of a global table."""
+    """Join each record with a row of a global table, without a repartition."""
     if on is not None:
         checked_function(on, "on=", "value")
     build = partial(global_tables.look_up, source, on, combine, keeps_of(combine, how, "inner", "left")[0])
@@ -134,16 +141,18 @@ def _feeds(table: Flow, other: Flow) -> bool:
 
 
 def _origins(outlet: Outlet) -> dict[tuple[Operation, str], Outlet]:
-    """Return the nearest outputs of which each record makes at most one change here, and makes it at once."""
-    one = outlet.operation
+    """Return the furthest upstream outputs of which each record makes at most one change here, and makes it at
+    once.
+    """
+    operation = outlet.operation
     if (
-        one.intake
-        or one.held_ports
-        or one.kind not in _ROW_BY_ROW
-        or (one.store and one.store.layout != "table")
+        operation.intake
+        or operation.held_ports
+        or operation.kind not in _ROW_BY_ROW
+        or (operation.store and operation.store.layout != "table")
     ):
-        return {(one, outlet.port): outlet}
-    return {port: found for source in one.inputs for port, found in _origins(source).items()}
+        return {(operation, outlet.port): outlet}
+    return {port: origin for source in operation.inputs for port, origin in _origins(source).items()}
 
 
 def by_foreign_key(

@@ -1,4 +1,8 @@
-"""The changes of a table, with what a filter needs to know of the row that a change replaces."""
+"""Tracks how a table derives from a store, so that a filter can find the row that a change has replaced.
+
+A filter on a table should forward a deletion only if the previous row passed. It can compute that row from the
+upstream store's previous value, and so needs no store of its own.
+"""
 
 from collections.abc import Callable
 from functools import partial
@@ -13,10 +17,12 @@ from rafka.streams.operators.tables import TableJoinRule
 
 @attrs.frozen
 class RowView:
-    """root: the output of a step with a store, or a join. steps: each makes a row, or None, of a key and a row."""
+    """Computes a table's row from a row of the store or the join that the table derives from."""
 
     root: Flow | TableJoinRule
+    """The output of a step with a store, or the rule of a join of tables."""
     steps: tuple[Callable[[Any, Any], Any], ...] = ()
+    """The maps and filters since the root. Each takes a key and a row, and returns the new row or None."""
 
     def then(self, step: Callable[[Any, Any], Any]) -> "RowView":
         return RowView(self.root, (*self.steps, step))
@@ -29,10 +35,11 @@ class RowView:
 
 @attrs.frozen
 class Rows:
-    """view: None if no store has what the rows are made of."""
+    """The changes of a table."""
 
     flow: Flow
     view: RowView | None
+    """How to compute the rows from a store. None if no store has what they are made of."""
 
     def kept(self, test: Callable[[Any], object]) -> "Rows":
         checked_function(test, "filter", "value")

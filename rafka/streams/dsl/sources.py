@@ -1,4 +1,4 @@
-"""Where a topology begins, and the function that gathers its ends."""
+"""The functions with which a topology begins (`stream`, `table`, `global_table`), and `topology`, which ends it."""
 
 from collections.abc import Callable, Sequence
 from datetime import datetime
@@ -44,11 +44,13 @@ def stream(
     dead_letters: str | None = None,
     catch: Catchable = (),
 ) -> Stream[Any, Any]:
-    """Return the records of a topic.
+    """Return the records of a topic as a stream.
 
-    time: finds the event time in a value; without it, the record's timestamp is taken.
-    dead_letters: the topic for records that cannot be read, or whose results the broker refuses; without it, such
-    a record stops the application. catch: the exceptions of functions for which a record goes there too.
+    `time` extracts the event time from a value. Without it, the record's timestamp is used.
+
+    `dead_letters` is the topic for records that cannot be read, or whose results the broker refuses. Without it,
+    such a record stops the application. `catch` names the exceptions of the user's functions for which a record
+    goes there too.
     """
     return Stream(read("stream", topic, key, value, time, dead_letters, catch))
 
@@ -112,5 +114,5 @@ def topology(*ends: _End) -> StreamTopology:
     if not ends or not all(isinstance(end, StreamTopology | Stream | Table | WindowedTable) for end in given):
         raise TopologyError("topology() takes one or more streams, tables, or results of .to()")
     parts = [end.ends if isinstance(end, StreamTopology) else (end.flow.outlet.operation,) for end in ends]
-    resources = [one for end in ends if isinstance(end, StreamTopology) for one in end.resources]
-    return StreamTopology(tuple(one for part in parts for one in part)).using(*resources)
+    resources = [resource for end in ends if isinstance(end, StreamTopology) for resource in end.resources]
+    return StreamTopology(tuple(operation for part in parts for operation in part)).using(*resources)

@@ -1,4 +1,7 @@
-"""Streams, tables and windowed results: what a topology is written with. Each method returns a new value."""
+"""The classes that a topology is written with: streams, tables and windowed results.
+
+They are immutable. Each method adds a step to the graph, and returns an object for that step's output.
+"""
 
 from collections.abc import Awaitable, Callable, Iterable, Mapping
 from datetime import datetime
@@ -42,7 +45,9 @@ def _step(flow: Flow, kind: str, build: Callable[..., Any], function: object, *p
 
 @attrs.frozen(eq=False)
 class Stream(Aggregations[V, "Table[K, Any]"], Generic[K, V]):
-    """Records, each a fact of its own. A function of the value is never called with None."""
+    """A stream of independent records, like a KStream. A function that takes only the value is never called with
+    None.
+    """
 
     flow: Flow
 
@@ -54,11 +59,13 @@ class Stream(Aggregations[V, "Table[K, Any]"], Generic[K, V]):
         return Stream(_step(self.flow, "filter_items", stateless.keep_items, test, "key", "value"))
 
     def filter_records(self, test: Callable[[StreamRecord[K, V]], object]) -> "Stream[K, V]":
-        """Keep the records that pass. The function sees time, headers and place too."""
+        """Keep the records that pass. The function gets a `StreamRecord`, which also has the time, headers and
+        offset.
+        """
         return Stream(_step(self.flow, "filter_records", records.keep_records, test, "record"))
 
     def map_records(self, change: Callable[[StreamRecord[K, V]], R]) -> "Stream[K, R]":
-        """Replace each value. The function sees time, headers and place too."""
+        """Replace each value. The function gets a `StreamRecord`, which also has the time, headers and offset."""
         return Stream(
             _step(self.flow, "map_records", records.map_records, change, "record").with_new_values()
         )
@@ -109,9 +116,10 @@ class Stream(Aggregations[V, "Table[K, Any]"], Generic[K, V]):
         backoff: TimeSpan = "100ms",
         name: str | None = None,
     ) -> "Stream[K, R]":
-        """Replace each value by the result of an async function, of which an instance runs `parallel` calls at once.
+        """Replace each value with the result of an async function. An instance runs up to `parallel` calls at once.
 
-        order: "key" makes the calls for one key one after another; "partition" keeps all results in the input's order.
+        With `order="key"`, the calls for one key are made one after another. With "partition", all results keep the
+        order of the input.
         """
         rule = calling.call_rule(change, parallel, order, timeout, retries, retry_on, backoff)
         return Stream(calling.called(self.flow, rule, name))
@@ -129,9 +137,14 @@ class Stream(Aggregations[V, "Table[K, Any]"], Generic[K, V]):
         fuel: int = FUEL,
         memory: int = MEMORY_BYTES,
     ) -> "Stream[Any, Any]":
-        """Replace each record by those that a Wasm transform writes. key, value: their formats, if they are others."""
-        flow, given = self.flow, (self.flow.key or TEXT, self.flow.value or JSON)
-        keys, values = (JSON if one.encoder_of_subject else one for one in given)  # a module has no registry
+        """Replace each record with those that a Wasm transform writes.
+
+        `key` and `value` are the formats that the transform writes, if they differ from those of its input.
+        """
+        flow, formats = self.flow, (self.flow.key or TEXT, self.flow.value or JSON)
+        keys, values = (
+            JSON if serde.encoder_of_subject else serde for serde in formats
+        )  # a module has no registry
         written = keys if key is None else chosen_serde(key), values if value is None else chosen_serde(value)
         step = modules.ModuleStep(module, env or {}, fuel, memory, (keys, values), written)
         return Stream(attrs.evolve(flow.then("wasm", step.build).with_new_keys(written[0]), value=written[1]))
@@ -149,15 +162,17 @@ class Stream(Aggregations[V, "Table[K, Any]"], Generic[K, V]):
         return tuple(Stream(flow.port(str(index))) for index in range(len(tests) + 1))
 
     def merge(self, *others: "Stream[K, V]") -> "Stream[K, V]":
-        if not all(isinstance(one, Stream) for one in others):
+        if not all(isinstance(other, Stream) for other in others):
             raise TopologyError("merge() takes streams: call .to_stream() on a table")
-        flows = [one.flow for one in others]
+        flows = [other.flow for other in others]
         merged = self.flow.then("merge", partial(stateless.merge, len(flows) + 1), *flows)
-        if any(one.value is not merged.value for one in flows):
+        if any(flow.value is not merged.value for flow in flows):
             merged = merged.with_new_values()
-        if any(one.key is None or one.key_format != merged.key_format for one in flows):
+        if any(flow.key is None or flow.key_format != merged.key_format for flow in flows):
             merged = attrs.evolve(merged, key=None)
-        is_alike = all(one.is_placed and one.key_format == merged.key_format for one in (self.flow, *flows))
+        is_alike = all(
+            flow.is_placed and flow.key_format == merged.key_format for flow in (self.flow, *flows)
+        )
         return Stream(attrs.evolve(merged, is_placed=is_alike))
 
     def repartition(self, *, partitions: int | None = None, name: str | None = None) -> "Stream[K, V]":
@@ -175,20 +190,21 @@ class Stream(Aggregations[V, "Table[K, Any]"], Generic[K, V]):
         ordered: bool = False,
         name: str | None = None,
     ) -> "Stream[K2, R]":
-        """Call a function with each record and the partition's state. It yields keys and values.
+        """Call a function with each record and the partition's state. The function yields pairs of key and value.
 
-        ttl: how long a row of the state outlives its last change. ordered: whether the state has `range`.
+        `ttl` is how long a row of the state is kept after its last change. With `ordered`, the state has a method
+        `range`.
         """
         checked_function(handle, "process", "key", "value", "context")
-        if not all(isinstance(one, Punctuation) for one in punctuations):
+        if not all(isinstance(punctuation, Punctuation) for punctuation in punctuations):
             raise TopologyError(
                 'After its function, process() takes punctuations such as every("1m", function)'
             )
         if on_timer is not None:
             checked_function(on_timer, "on_timer=", "key", "context")
-        life = 0 if ttl is None else span_ms(ttl, "ttl")
+        ttl_ms = 0 if ttl is None else span_ms(ttl, "ttl")
         build = partial(
-            processor.process, processor.ProcessorRule(handle, punctuations, on_timer, life, ordered)
+            processor.process, processor.ProcessorRule(handle, punctuations, on_timer, ttl_ms, ordered)
         )
         flow = self.flow.placed("process", name).stateful(
             "process", build, layout="table", name=name, timing="timed", held_ports=("",) if on_timer else ()
@@ -240,9 +256,11 @@ class Stream(Aggregations[V, "Table[K, Any]"], Generic[K, V]):
         on: Callable[[V], Any] | None = None,
         name: str | None = None,
     ) -> "Stream[K, R]":
-        """Join by key with a table, or with the records of a stream that are `within` a time (before, after).
+        """Join by key with a table, or with the records of a stream that are `within` a duration or a pair (before,
+        after).
 
-        `combine` gets None for the side that is missing in a left or outer join. on: finds a global table's key.
+        In a left or outer join, `combine` gets None for the missing side. For a global table, `on` finds the key in
+        a value.
         """
         given: object = other
         if isinstance(given, Table | GlobalTable) and (within is not None or grace is not None):
@@ -279,7 +297,9 @@ class Stream(Aggregations[V, "Table[K, Any]"], Generic[K, V]):
         key: SerdeChoice | None = None,
         value: SerdeChoice | None = None,
     ) -> StreamTopology:
-        """Write each record to that one of `topics` which a function names, or for None to none."""
+        """Write each record to the topic that a function chooses from `topics`. If it returns None, the record is
+        skipped.
+        """
         checked_function(topic_of, "route", "record")
         names = () if isinstance(topics, str) else tuple(dict.fromkeys(topics))
         if not names:
@@ -290,19 +310,19 @@ class Stream(Aggregations[V, "Table[K, Any]"], Generic[K, V]):
 
 @attrs.frozen(eq=False)
 class GlobalTable(Generic[K, V]):
-    """The rows of a whole topic, which a stream can look into from any partition."""
+    """A table of which every instance has all rows, like a GlobalKTable. A stream can join it from any partition."""
 
     source: GlobalSource
 
 
 @attrs.frozen(eq=False, slots=False)
 class Table(Generic[K, V]):
-    """The latest value of each key, and the stream of its changes, in which None deletes."""
+    """The latest value of each key, like a KTable. It is also a stream of changes, in which None deletes a key."""
 
     flow: Flow
     is_stored: bool = False
     view: RowView | None = None
-    """How its rows derive from those of a store, if they do so without other state."""
+    """How the table's rows are computed from those of a store, if that takes no other state."""
 
     @property
     def _rows(self) -> Rows:
@@ -310,11 +330,11 @@ class Table(Generic[K, V]):
 
     @cached_property
     def stored_flow(self) -> Flow:
-        """The changes, from an operation that keeps the rows in its store. All joins of the table share it."""
+        """The table's changes, from an operation that keeps the rows in its store. All joins of the table share it."""
         return self.flow if self.is_stored else self.flow.materialized(None)
 
     def filter(self, test: Callable[[V], object]) -> "Table[K, V]":
-        """Keep the rows that pass. A row that ceases to is deleted."""
+        """Keep the rows that pass. A row that no longer passes is deleted."""
         return _table(self._rows.kept(test))
 
     def map(self, change: Callable[[V], R]) -> "Table[K, R]":
@@ -447,7 +467,7 @@ class WindowedStream(Aggregations[V, "WindowedTable[K, Any]"], Generic[K, V]):
 
 @attrs.frozen(eq=False)
 class WindowedTable(Generic[K, V]):
-    """The result of each key and window."""
+    """The result of a windowed aggregation: a value for each key and window."""
 
     results: WindowResults
 
@@ -456,7 +476,7 @@ class WindowedTable(Generic[K, V]):
         return self.results.updates.flow
 
     def filter(self, test: Callable[[V], object]) -> "WindowedTable[K, V]":
-        """Keep the results that pass. One that ceases to is deleted."""
+        """Keep the results that pass. A result that no longer passes is deleted."""
         return WindowedTable(self.results.kept(test))
 
     def map(self, change: Callable[[V], R]) -> "WindowedTable[K, R]":
@@ -475,7 +495,9 @@ class WindowedTable(Generic[K, V]):
         how: JoinKind = "inner",
         name: str | None = None,
     ) -> "WindowedTable[K, R]":
-        """Join with a table by the inner key, or once they are final, with the results of the same key and window."""
+        """Join with a table by the record's key, or with the final results of the same key and window in other
+        results.
+        """
         given: object = other
         if isinstance(given, WindowedTable):
             self.results.check_shared("A join")

@@ -1,4 +1,4 @@
-"""A topology: the value that an application is run from."""
+"""The topology: the finished graph of an application, from which it is run."""
 
 from typing import Any
 
@@ -13,7 +13,10 @@ from rafka.streams.plan import TopologyPlan
 
 @attrs.frozen(eq=False)
 class StreamTopology:
-    """All steps that lead to some ends. It holds no state. `first + second` has the ends of both."""
+    """The final operations of a graph ("ends"), with all steps that lead to them.
+
+    A topology holds no state. `first + second` is a topology with the ends of both.
+    """
 
     ends: tuple[Operation, ...]
     resources: tuple[StreamResource[Any], ...] = ()
@@ -30,7 +33,7 @@ class StreamTopology:
     def using(self, *resources: StreamResource[Any]) -> "StreamTopology":
         """Return this topology with resources, which each instance keeps open for its functions."""
         given: tuple[object, ...] = resources
-        if not all(isinstance(one, StreamResource) for one in given):
+        if not all(isinstance(resource, StreamResource) for resource in given):
             raise TopologyError("using() takes functions that are marked with @resource")
         return (
             StreamTopology(self.ends, tuple(dict.fromkeys(self.resources + resources))) if resources else self

@@ -1,6 +1,7 @@
-"""The graphs of windowed results: how they are made, and how they are filtered, joined and regrouped.
+"""Builds the graphs of windowed aggregations, and of the filters, joins and regroupings of their results.
 
-Their flows carry `Windowed` keys, but describe the inner key, which is what places them.
+These flows carry `Windowed` keys. But their key format describes the record's key inside, because that decides the
+partition.
 """
 
 from collections.abc import Callable
@@ -31,17 +32,20 @@ _OPERATORS: dict[str, tuple[_Operator, StoreLayout]] = {
     "sliding": (sliding_windows.aggregate, "sliding"),
 }
 _SIDES = Fold("join", lambda side: side, lambda sides, side: sides | side)
-"""Gathers the values of a join under the numbers of their sides."""
+"""The fold of a join of windowed results. It collects the values in a dict, under 0 for left and 1 for right."""
 
 
 @attrs.frozen
 class WindowResults:
-    """updates: each change of a result; finals: each result once; late: the records that came too late."""
+    """The three outputs of a windowed aggregation."""
 
     windows: Windows
     updates: Rows
+    """Each change of a result."""
     finals: Flow
+    """Each result once, when its window closes."""
     late: Flow
+    """The records that came after their windows had closed."""
 
     def kept(self, test: Callable[[Any], object]) -> "WindowResults":
         finals = self.finals.then("filter", partial(stateless.keep, test))
@@ -54,7 +58,11 @@ class WindowResults:
         return attrs.evolve(self, updates=updates, finals=finals)
 
     def looked_up(self, join: Callable[[Flow, _Combine], Flow], combine: _Combine) -> "WindowResults":
-        """Join with a table. join: does so for records under the inner key, whose values are window and result."""
+        """Join the results with a table.
+
+        `join` adds the join for a flow that is keyed by the record's key, and whose values are pairs of window and
+        result.
+        """
         checked_function(combine, "join", "left", "right")
 
         def with_row(pair: Any, row: Any) -> Any:
@@ -94,13 +102,14 @@ class WindowResults:
         return attrs.evolve(results, updates=Rows(results.finals, None))
 
     def check_shared(self, step: str) -> None:
-        """Refuse windows whose bounds are each key's own."""
+        """Raise TopologyError for windows whose bounds differ from key to key, such as sessions."""
         if self.windows.kind not in ("tumbling", "hopping", "daily"):
             raise TopologyError(
                 f"{step} needs tumbling, hopping or daily windows: each key has its own {self.windows}"
             )
 
     def _again(self, fold: Fold, name: str | None, flow: Flow, *others: Flow) -> "WindowResults":
+        """Aggregate final results again, in the same windows."""
         windows = attrs.evolve(
             self.windows, grace=0
         )  # the step waits for the windows above, and so for their grace
@@ -112,7 +121,7 @@ class WindowResults:
 
 
 def _items(flow: Flow, change: Callable[[Any, Any], tuple[Any, Any]]) -> Flow:
-    """Return records between their windowed and their inner keys, which lie in the same partitions."""
+    """Add a step that converts between windowed keys and the keys inside them. Both are in the same partition."""
     return flow.then("map_items", partial(stateless.map_items, change)).with_new_values()
 
 

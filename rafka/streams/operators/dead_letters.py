@@ -1,7 +1,7 @@
-"""Dead letters: records that are set aside, with the headers that Kafka Streams gives them.
+"""Dead letters: records that have failed and are written to a separate topic, with the headers of Kafka Streams.
 
-A record of a repartition topic is in a private format, and its offset means nothing to the user. So in a topology with
-dead letters it carries its origin in a header, and its letter is written as JSON.
+A record of a repartition topic is in a private format, and its offset means nothing to the user. So in a topology
+with dead letters, such a record carries its origin in a header, and its dead letter is written as JSON.
 """
 
 from typing import Any, Final, NamedTuple
@@ -17,7 +17,7 @@ PREFIX: Final = "__streams.errors."
 
 
 class StreamOrigin(NamedTuple):
-    """The place of a record."""
+    """The position of the source record from which a record descends."""
 
     topic: str
     partition: int
@@ -33,22 +33,22 @@ class StreamOrigin(NamedTuple):
 
 def split_origin(headers: Headers) -> tuple[StreamOrigin | None, Headers]:
     """Return the origin that a record of a repartition topic carries, if any, and its other headers."""
-    for at, (name, content) in enumerate(headers):
+    for index, (name, content) in enumerate(headers):
         if name == ORIGIN:
-            words = (content or b"").decode().split()
-            origin = StreamOrigin(words[0], int(words[1]), int(words[2])) if words else None
-            return origin, (*headers[:at], *headers[at + 1 :])
+            fields = (content or b"").decode().split()
+            origin = StreamOrigin(fields[0], int(fields[1]), int(fields[2])) if fields else None
+            return origin, (*headers[:index], *headers[index + 1 :])
     return None, headers
 
 
 def advice(error: BaseException) -> str:
-    """Return how records that fail so can be set aside."""
+    """Return the advice on how to turn records that fail with this error into dead letters."""
     catch = "" if isinstance(error, ResultRefused) else f" and catch={type(error).__name__}"
     return f"To set such records aside, give their stream() or table() dead_letters=TOPIC{catch}"
 
 
 def readable(key: Any, value: Any) -> tuple[bytes | None, bytes | None]:
-    """Return a key and a value as `to` writes new ones. What JSON cannot hold is written as its repr."""
+    """Encode a key and a value in the default formats of `to`. What JSON cannot hold is written as its repr."""
     written: list[bytes | None] = []
     for content, encode in ((key, natural_bytes), (value, JSON.encode)):
         try:
@@ -59,7 +59,7 @@ def readable(key: Any, value: Any) -> tuple[bytes | None, bytes | None]:
 
 
 def letter(row: OutputRow, origin: StreamOrigin | None, reason: str, message: str, **more: str) -> OutputRow:
-    """Return a record with headers that say where it is from and why it is set aside. more: further ones."""
+    """Return a record with added headers that say where it is from and why it failed. `more` adds further headers."""
     key, value, headers, time = row
     facts = {"exception": reason, "message": message[:1000], **(origin._asdict() if origin else {}), **more}
     added = [(PREFIX + name, str(fact).encode(errors="replace")) for name, fact in facts.items()]
@@ -67,5 +67,7 @@ def letter(row: OutputRow, origin: StreamOrigin | None, reason: str, message: st
 
 
 def post(context: TaskContext, topic: str, row: OutputRow) -> None:
-    """Write a letter to the partition that goes with the task's. The topic must be among the plan's sinks."""
+    """Write a dead letter to the partition that corresponds to the task's. The topic must be among the plan's
+    sinks.
+    """
     context.output.setdefault((topic, context.partition % context.partitions[topic]), []).append(row)

@@ -1,6 +1,11 @@
-"""Tumbling and hopping windows. A row's key is the window and then the record's key, so windows close in order.
+"""Aggregation in tumbling and hopping windows.
 
-Ports: "" for each new result, "final" for a window's result when it closes, "late" for records of closed windows.
+A row's key is the window's start and end followed by the record's key, so that windows close in the order of the
+store. Like all windowed aggregations, the operator has three output ports:
+
+- "": each new result of a window.
+- "final": a window's result, once, when the window closes.
+- "late": the records whose windows have all closed.
 """
 
 from collections.abc import Iterable, Iterator
@@ -17,7 +22,9 @@ from rafka.streams.operators.windows import Windows
 from rafka.streams.stores import ByteStore
 
 OPEN_FROM = b"open"
+"""The name of the stored number that holds the start of the earliest window that is still open."""
 KNOWN_KEYS = 20_000
+"""The most keys for which `_with_shortcut` caches the store key."""
 
 
 def _bounds(key: bytes) -> tuple[int, int]:
@@ -67,17 +74,18 @@ def aggregate(windows: Windows, fold: Fold, wiring: Wiring) -> list[Push]:
         if start < open_from:  # noqa: PLR1730 – faster than max()
             start = open_from
         while start <= time:
-            place = (start << 64 | start + size).to_bytes(16) + packed
-            row, own = get(place), value if start + advance > time else detached(value)
+            row_key = (start << 64 | start + size).to_bytes(16) + packed
+            # A fold may keep or change the value, so every window but the last gets a copy.
+            row, own_value = get(row_key), value if start + advance > time else detached(value)
             if row is None:
-                result, latest = first(own), time
+                result, latest = first(own_value), time
             else:
-                result, latest = add(row[0], own), row[1] if row[1] > time else time  # noqa: FURB136
+                result, latest = add(row[0], own_value), row[1] if row[1] > time else time  # noqa: FURB136
             if result is None:
                 raise TypeError(NO_RESULT)
-            put(place, result, latest)
+            put(row_key, result, latest)
             if headers:
-                headers.keep(place)
+                headers.keep(row_key)
             if update:
                 update(Windowed(key, start, start + size), result, latest)
             start += advance
@@ -86,10 +94,12 @@ def aggregate(windows: Windows, fold: Fold, wiring: Wiring) -> list[Push]:
 
 
 def _with_shortcut(push: Push, windows: Windows, fold: Fold, wiring: Wiring) -> Push:
-    """Return a `push` that is faster for the usual record: of a text key with a number in the latest window."""
+    """Wrap `push` with a fast path for the usual record: a text key whose aggregate in the latest window is a
+    number.
+    """
     cache, dirty = wiring.store.shortcut()
     update, add, size, clock = wiring.outputs.get(""), fold.add, windows.size, wiring.clock
-    known: dict[str, tuple[bytes, Windowed[str]]] = {}
+    row_keys: dict[str, tuple[bytes, Windowed[str]]] = {}
     context, keeps_headers = wiring.context, "final" in wiring.outputs
     start = end = 0
 
@@ -97,24 +107,24 @@ def _with_shortcut(push: Push, windows: Windows, fold: Fold, wiring: Wiring) -> 
         nonlocal start, end
         if time >= end:
             start, end = time - time % size, time - time % size + size
-            known.clear()
+            row_keys.clear()
         if type(key) is not str or value is None or not clock.hold <= start <= time:
             push(key, value, time)
             return
-        if key not in known:
-            if len(known) >= KNOWN_KEYS:
-                known.clear()
-            known[key] = stamp(start) + stamp(end) + pack_key(key), Windowed(key, start, end)
-        place, window = known[key]
-        row = cache.get(place)
+        if key not in row_keys:
+            if len(row_keys) >= KNOWN_KEYS:
+                row_keys.clear()
+            row_keys[key] = stamp(start) + stamp(end) + pack_key(key), Windowed(key, start, end)
+        row_key, window = row_keys[key]
+        row = cache.get(row_key)
         if type(row) is not tuple or (keeps_headers and context.headers):
             push(key, value, time)
             return
         result, latest = add(row[0], value), row[1] if row[1] > time else time  # noqa: FURB136
         if type(result) is type(row[0]):
-            cache[place], dirty[place] = (result, latest), None
+            cache[row_key], dirty[row_key] = (result, latest), None
         else:
-            wiring.store.put(place, checked(result), latest)
+            wiring.store.put(row_key, checked(result), latest)
         if update:
             update(window, result, latest)
 
@@ -123,8 +133,8 @@ def _with_shortcut(push: Push, windows: Windows, fold: Fold, wiring: Wiring) -> 
 
 def windows_of(store: ByteStore, key: bytes, since: int, until: int) -> Iterator[tuple[int, int, Any, int]]:
     """Yield start, end, result and time of a key's windows: one seek and one read for each window in the store."""
-    while found := store.range(ROWS + stamp(since), ROWS + stamp(until), 1):
-        window = found[0][0][1:17]
+    while next_rows := store.range(ROWS + stamp(since), ROWS + stamp(until), 1):
+        window = next_rows[0][0][1:17]
         start, end = _bounds(window)
         if data := store.get(ROWS + window + key):
             yield start, end, *unpack_row(data)

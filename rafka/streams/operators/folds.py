@@ -1,4 +1,4 @@
-"""Folds: how values become a result, and the operators that keep one result for each key."""
+"""Folds, which define aggregations, and the operators that keep one aggregate for each key without windows."""
 
 from collections.abc import Callable
 from typing import Any
@@ -13,21 +13,23 @@ NO_RESULT = "the aggregating function returned None: return the aggregate, also 
 
 @attrs.frozen
 class Fold:
-    """first: the result of one value; add, subtract: a result with one more or less; merge: two results as one.
-
-    finish: makes what the user sees of a stored result, if the two differ. It may return None for an empty group.
-    """
+    """The functions that define an aggregation such as count or sum."""
 
     name: str
     first: Callable[[Any], Any]
+    """Returns the aggregate of a single value."""
     add: Callable[[Any, Any], Any]
+    """Returns an aggregate with one more value."""
     merge: Callable[[Any, Any], Any] | None = None
+    """Combines two aggregates. Session windows need this."""
     subtract: Callable[[Any, Any], Any] | None = None
+    """Returns an aggregate with one value less. The aggregation of a table needs this."""
     finish: Callable[[Any], Any] | None = None
+    """Turns the stored aggregate into what the user sees, if the two differ. It may return None for an empty group."""
 
     @property
     def timing(self) -> str:
-        """See `Operation`."""
+        """Whether the result depends on the order of the values. See `Operation.timing`."""
         return "any" if self.name in ("count", "sum", "mean", "min", "max", "top", "distinct") else "ordered"
 
 
@@ -57,6 +59,7 @@ def aggregate(fold: Fold, wiring: Wiring) -> list[Push]:
             result = add(row[0], value)
             if row[1] > time:  # noqa: PLR1730 – faster than max()
                 time = row[1]
+        # A number that replaces a number goes straight into the cache. See `CachedStore.shortcut`.
         if type(cached) is tuple and type(result) is type(cached[0]):
             cache[packed], dirty[packed] = (result, time), None
         else:
@@ -67,7 +70,9 @@ def aggregate(fold: Fold, wiring: Wiring) -> list[Push]:
 
 
 def regroup(group_of: Callable[[Any], Any], wiring: Wiring) -> list[Push]:
-    """Turn a table's changes into pairs for its groups: the value that leaves, and the one that enters."""
+    """Turn a table's changes into changes of its groups. Each is a pair: the value that leaves, and the one that
+    enters.
+    """
     store, forward = wiring.store, wiring.forward
 
     def push(key: Any, value: Any, time: int) -> None:
@@ -97,13 +102,13 @@ def aggregate_groups(fold: Fold, wiring: Wiring) -> list[Push]:
 
     def push(key: Any, change: Any, time: int) -> None:
         packed, (old, new) = pack_key(key), change
-        result, before = store.get(packed) or (None, time)
+        result, previous_time = store.get(packed) or (None, time)
         if old is not None and result is not None:
             result = checked(subtract(result, old))
         if new is not None:
             result = checked(fold.first(new) if result is None else fold.add(result, new))
         if result is not None:
-            store.put(packed, result, max(time, before))
-            forward(key, result, max(time, before))
+            store.put(packed, result, max(time, previous_time))
+            forward(key, result, max(time, previous_time))
 
     return [push]

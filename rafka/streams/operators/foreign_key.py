@@ -1,7 +1,12 @@
 """The join of two tables by a foreign key, in the three steps of KIP-213.
 
-A left row subscribes to its foreign key at the right table's partition, which answers at once and after each change
-of the right row. An answer names the version of the left row that subscribed, so a stale one is recognised.
+    left table --> subscribe --(by foreign key)--> answer --(by left key)--> resolve --> result
+                                                     ^
+                                                right table
+
+A left row subscribes to its foreign key at the right table's partition, which answers at once and again after each
+change of the right row. An answer names the version of the left row that subscribed, so a stale answer can be
+ignored.
 """
 
 from collections.abc import Callable
@@ -14,17 +19,20 @@ from rafka.streams.operators.timeline import SavedNumber
 
 
 def subscribe(foreign_key_of: Callable[[Any], Any], wiring: Wiring) -> list[Push]:
-    """Keep the left rows, and send subscriptions. The port "local" carries what needs no answer from the right."""
+    """Store the left rows, and send their subscriptions. The port "local" carries results that need no answer.
+
+    A stored row is the value, its foreign key, its version, and whether it currently has a join result.
+    """
     store, send, local = wiring.store, wiring.forward, wiring.outputs["local"]
     version = SavedNumber(wiring, b"version")
 
     def push(key: Any, value: Any, time: int) -> None:
         packed = pack_key(key)
         row = store.get(packed)
-        _, old, _, has_result = row[0] if row else (None, None, None, False)
+        _, old_foreign, _, has_result = row[0] if row else (None, None, None, False)
         foreign = None if value is None else foreign_key_of(value)
-        if old is not None and (foreign is None or pack_key(foreign) != pack_key(old)):
-            send(old, [pack_key_as_given(key), None], time)
+        if old_foreign is not None and (foreign is None or pack_key(foreign) != pack_key(old_foreign)):
+            send(old_foreign, [pack_key_as_given(key), None], time)
         if value is None:
             if row:
                 store.delete(packed)
@@ -50,39 +58,41 @@ def answer(wiring: Wiring) -> list[Push]:
 
     def subscription(foreign: Any, request: Any, time: int) -> None:
         packed, (left_key, version) = pack_key(foreign), request
-        place = prefix_of(packed) + b"\0" + left_key
+        store_key = prefix_of(packed) + b"\0" + left_key
         if version is None:
-            store.raw.delete(place)
+            store.raw.delete(store_key)
             return
-        store.raw.put(place, store.pack(version))
-        value, then = right.get(packed) or (None, time)
-        forward(unpack_key(left_key), [version, value], max(time, then))
+        store.raw.put(store_key, store.pack(version))
+        value, right_time = right.get(packed) or (None, time)
+        forward(unpack_key(left_key), [version, value], max(time, right_time))
 
     def change(key: Any, value: Any, time: int) -> None:
         prefix = prefix_of(pack_key(key))
-        for place, version in entries(store.raw, prefix + b"\0", prefix + b"\1"):
-            forward(unpack_key(place[len(prefix) + 1 :]), [unpack(version), value], time)
+        for store_key, version in entries(store.raw, prefix + b"\0", prefix + b"\1"):
+            forward(unpack_key(store_key[len(prefix) + 1 :]), [unpack(version), value], time)
 
     return [subscription, change]
 
 
 def resolve(combine: Callable[[Any, Any], Any], keeps_unmatched: bool, wiring: Wiring) -> list[Push]:
-    """Combine an answer with the left row, which is in the store of `subscribe`, if that is still the same."""
+    """Combine an answer with the left row in the store of `subscribe`, unless that row has changed since it
+    subscribed.
+    """
     store, forward = wiring.table(0), wiring.forward
 
     def push(key: Any, reply: Any, time: int) -> None:
         if reply is None:
             forward(key, None, time)
             return
-        packed, (answered, right) = pack_key(key), reply
+        packed, (answered_version, right) = pack_key(key), reply
         row = store.get(packed)
-        if row is None or row[0][2] != answered:
+        if row is None or row[0][2] != answered_version:
             return
-        (left, foreign, version, had_result), then = row
+        (left, foreign, version, had_result), left_time = row
         has_result = right is not None or keeps_unmatched
         if has_result != had_result:
-            store.put(packed, [left, foreign, version, has_result], then)
+            store.put(packed, [left, foreign, version, has_result], left_time)
         if has_result or had_result:
-            forward(key, combine(left, right) if has_result else None, max(time, then))
+            forward(key, combine(left, right) if has_result else None, max(time, left_time))
 
     return [push, push]

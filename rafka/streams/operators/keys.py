@@ -8,7 +8,7 @@ from rafka.serdes.plain import dump_model
 
 K_co = TypeVar("K_co", covariant=True)
 _as_json = msgspec.json.Encoder(order="deterministic", enc_hook=dump_model).encode
-"""Sorts sets and dicts: the order of a set differs between processes, and a key's partition must not."""
+"""Encodes JSON with sorted sets and dicts. A set's order differs between processes, and a key's partition must not."""
 
 
 class Windowed(msgspec.Struct, Generic[K_co], frozen=True):
@@ -27,5 +27,5 @@ def natural_bytes(key: Any) -> bytes:
 
 
 def natural_placing(key: Any) -> bytes:
-    """Return the bytes that give a key's partition. All windows of a key share that of the key."""
+    """Return the bytes whose hash gives a key's partition. All windows of a key are in the partition of that key."""
     return natural_bytes(key.key if type(key) is Windowed else key)

@@ -15,7 +15,10 @@ _Formats = tuple[Serde[Any], Serde[Any]]
 
 
 class ModuleStep:
-    """given, written: the formats of the keys and values that the module gets, and of those that it writes."""
+    """A Wasm transform as a step of a topology.
+
+    `given` has the formats of the keys and values that the module receives, and `written` those of what it writes.
+    """
 
     def __init__(
         self,
@@ -45,11 +48,11 @@ class ModuleStep:
 
         def push(key: Any, value: Any, time: int) -> None:
             topic, partition, offset = place_of(context)
-            before = context.headers
+            input_headers = context.headers
             row = (
                 None if key is None else keys.encode(key),
                 None if value is None else values.encode(value),
-                before,
+                input_headers,
                 time,
                 -1 if offset is None else offset,
             )
@@ -59,6 +62,6 @@ class ModuleStep:
                     None if new_value is None else new_values.decode(new_value),
                     time,
                 )
-            context.headers = before
+            context.headers = input_headers
 
         return [push]

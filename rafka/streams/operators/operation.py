@@ -1,4 +1,9 @@
-"""An operation: one vertex of a topology's graph, and how a task turns it into functions."""
+"""The vertices of a topology's graph, and how a task turns them into functions.
+
+An `Operation` (or "step") describes a vertex, and has no state. Each task calls its `build` with a `Wiring`, and
+gets the "operator": one `Push` function for each input. An operator passes a record on by calling the `Push` of one
+of its output ports.
+"""
 
 from collections import Counter
 from collections.abc import Callable, Collection, Mapping, Sequence
@@ -14,7 +19,7 @@ from rafka.streams.stores import ByteStore
 from rafka.streams.timing.clock import StepClock
 
 Push = Callable[[Any, Any, int], None]
-"""Takes one record: key, value and time in ms. A table's change is a record too; the value None deletes."""
+"""A function that takes one record: its key, value and event time in ms. For a table, the value None deletes."""
 OutputRow = tuple[bytes | None, bytes | None, Headers, int]
 """Key, value, headers, timestamp in ms."""
 Catchable = type[Exception] | tuple[type[Exception], ...]
@@ -29,72 +34,83 @@ def discard(key: Any, value: Any, time: int) -> None:
 
 
 Alone = Callable[[Callable[[], None], Any, Any, int], bool]
-"""Runs what time has set off, and tells whether it stands. If not, the key, value and time are its dead letter."""
+"""Runs an action that time has triggered, so that it can fail without blaming an input record.
+
+It returns whether the action succeeded. If not, the other arguments (key, value and time) have become a dead
+letter.
+"""
 
 
 def unguarded(action: Callable[[], None], *_letter: Any) -> bool:
-    """The `Alone` of a task in which every failure is the end."""
+    """The `Alone` of a task without dead letters, where any failure stops the task."""
     action()
     return True
 
 
 @attrs.define
 class DropReport:
-    """Records that were left out for one reason. example: describes the first."""
+    """The records that were dropped for one reason, for the log."""
 
     example: str
+    """Describes the first of them."""
     records: int = 0
 
 
 @attrs.define(eq=False)
 class ReplacedRow:
-    """What a step without a store tells the filters below it, as a watched store does."""
+    """Tells downstream filters which row a change has replaced, for a step that has no store to watch."""
 
     previous: Any = None
 
 
 @attrs.define(eq=False)
 class TaskContext:
-    """What the operators of one task share.
-
-    partitions: how many each topic has; headers: those of the input record at hand; dropped: counts of records
-    by reason, since the task was made. Operators add themselves to the lists.
-    """
+    """The state that the operators of one task share, above all the current input record and the output buffers."""
 
     partition: int
     partitions: Mapping[str, int]
+    """The number of partitions of each topic."""
     headers: Headers = ()
+    """The headers of the current input record. Its results are written with them."""
     topic: str = ""
     row: RecordRow | None = None
-    """With `topic`, the input record at hand; None while time sets results off."""
+    """The current input record, which came from `topic`. None during work that time has triggered."""
     global_copies: Mapping[str, Sequence[ByteStore]] = attrs.Factory(dict)
     replaced: dict[object, ReplacedRow] = attrs.Factory(dict)
-    """By the rule of a join of tables: the pair of rows that its last change has replaced, if a filter asks."""
+    """For each join of tables, by its rule: the pair of rows that its last change replaced. Kept only if a filter
+    asks.
+    """
     must_pause: bool = False
-    """Whether to take no further record for now. Another thread may set it."""
+    """Whether the task must take no further record for now. Another thread may set it."""
     is_set_off: bool = False
-    """Whether time, and no record, has set off the step that is running."""
+    """Whether the running step was triggered by time, and not by a record."""
     output: dict[tuple[str, int], list[OutputRow]] = attrs.Factory(dict)
+    """The records written so far, by topic and partition."""
     dropped: Counter[str] = attrs.Factory(Counter)
+    """The number of dropped records by reason, since the task was made."""
     unreported: dict[str, DropReport] = attrs.Factory(dict)
+    """The drops that were not logged yet, by reason."""
     on_drop: Callable[[str, Any, Any, int], None] | None = None
     marked: Collection[str] = ()
-    """The topics that it writes with watermarks."""
+    """The repartition topics that the task writes with watermarks."""
     on_tick: list[Callable[[int], None]] = attrs.Factory(list)
+    """Hooks that are called with the wall-clock time, for punctuations."""
     before_flush: list[Callable[[], None]] = attrs.Factory(list)
+    """Hooks that write an operator's state in memory to its store."""
     after_batch: list[Callable[[], None]] = attrs.Factory(list)
+    """Hooks that process what an operator has gathered from a batch of records."""
 
     @property
     def hooks(self) -> tuple[list[Any], ...]:
-        """The lists that operators add themselves to."""
+        """The lists of hooks, to which operators add themselves when they are built."""
         return self.on_tick, self.before_flush, self.after_batch
 
     def forget_operators(self) -> None:
-        """Empty the lists, before the operators are built anew."""
+        """Remove all hooks, before the operators are rebuilt."""
         self.on_tick, self.before_flush, self.after_batch = [], [], []
 
     def drop(self, reason: str, key: Any, value: Any, time: int) -> None:
-        """Leave a record out. It is counted and logged, and is a dead letter if its source asks for that."""
+        """Drop a record. It is counted and logged, and becomes a dead letter if its source asks for that."""
         self.count_drop(reason, lambda: f"with the key {key!r:.100} and the time {time}")
         if self.on_drop is not None:
             self.on_drop(reason, key, value, time)
@@ -109,13 +125,15 @@ class TaskContext:
 
 @attrs.frozen(eq=False)
 class Wiring:
-    """What an operation is connected to in one task. outputs: the readers of each port that has any."""
+    """What an operation is connected to in one task."""
 
     context: TaskContext
     outputs: Mapping[str, Push]
+    """The function that passes a record downstream, for each port that has readers."""
     topic: str
     own_store: CachedStore | None
     input_stores: Sequence[CachedStore | None]
+    """For each input, the store of the operation that it comes from, if that has one."""
     own_clock: StepClock | None = None
     alone: Alone = unguarded
 
@@ -142,7 +160,7 @@ class Wiring:
 
 @attrs.frozen(eq=False)
 class Outlet:
-    """One output of an operation. Most have only the port ""."""
+    """One output port of an operation. Most operations have only the port ""."""
 
     operation: "Operation"
     port: str = ""
@@ -150,14 +168,16 @@ class Outlet:
 
 @attrs.frozen
 class StoreNeed:
-    """An operation's store. meaning: all that decides how entries are read; key_bytes: what places a key."""
+    """Describes the state store that an operation needs."""
 
     layout: StoreLayout
     meaning: str
+    """A text with everything that decides how the entries are interpreted. See `StorePlan.meaning`."""
     key_bytes: Callable[[Any], bytes]
+    """Returns the bytes whose hash gives a key's partition."""
     merge: Callable[[Any, Any], Any] | None = None
     finish: Callable[[Any], Any] | None = None
-    """Those of its fold, if it has one."""
+    """`merge` and `finish` are those of the operation's `Fold`, if it has one."""
 
 
 @attrs.frozen
@@ -171,45 +191,53 @@ class GlobalSource:
 
 @attrs.frozen
 class Intake:
-    """How the records of a topic are read. dead_letters: the topic for those that fail; None stops the task."""
+    """How the records of an input topic are read."""
 
     key: Serde[Any]
     value: Serde[Any]
     time: Callable[[Any], Any] | None = None
+    """Extracts the event time from a value. None uses the record's timestamp."""
     dead_letters: str | None = None
+    """The topic for records that fail. With None, such a record stops the task."""
     catch: Catchable = ()
-    """The exceptions of functions that make a record a dead letter."""
+    """The exceptions of the user's functions that make a record a dead letter."""
 
 
 @attrs.frozen(eq=False, repr=False)
 class Operation:
-    """A step of a topology. It holds no state, so any number of tasks can run it.
-
-    build: returns one function for each input. topic: the user's topic that it reads or writes. An operation with
-    an intake reads a topic; if it has an input too, that topic is an internal one, which `build` writes.
-
-    timing: "any" if its last results are the same in any order of the records, "ordered" if it needs them by time,
-    "timed" if it has a clock too. Without one, a join and a step with a store are "ordered". is_commutative: whether
-    a timed step's last results are the same in any order within its `grace`. held_ports: those whose records come
-    later than their times; the step tells its clock how far they are.
-    """
+    """A step of a topology. It holds no state, so any number of tasks can run it."""
 
     kind: str
     inputs: tuple[Outlet, ...] = ()
     build: Callable[[Wiring], Sequence[Push]] = lambda _: ()
+    """Makes the operator for one task, and returns one function for each input."""
     name: str | None = None
     detail: str = ""
     store: StoreNeed | None = None
     intake: Intake | None = None
+    """Set if the operation reads a topic. If it has an input too, it is a repartition, and `build` writes the
+    topic.
+    """
     topic: str | None = None
+    """The user's topic that the operation reads or writes."""
     partitions: int = 0
     timing: Literal["any", "ordered", "timed"] | None = None
+    """How the operation depends on the order of its records.
+
+    - "any": its final results are the same in any order.
+    - "ordered": it needs the records in event-time order.
+    - "timed": it needs that order, and also has an event-time clock.
+    - None: "ordered" for a join or a step with a store, and otherwise "any".
+    """
     grace: int = 0
     is_commutative: bool = False
+    """Whether a timed step's final results are the same for any order of the records within its `grace`."""
     held_ports: tuple[str, ...] = ()
+    """The ports whose records are emitted later than their event times. The step sets its clock's hold for them."""
     call: CallRule | None = None
-    """Of the step of an async function, which has a `CallStep` in place of `build`."""
+    """Set for `map_async`, which is built by a `CallStep` and not by `build`."""
     looks_into: GlobalSource | None = None
+    """The global table that the operation looks up rows in."""
 
     @property
     def is_repartition(self) -> bool:

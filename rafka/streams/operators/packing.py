@@ -1,7 +1,9 @@
-"""Python values as the bytes of stores and repartition topics: MessagePack, extended so that types come back.
+"""Serializes ("packs") Python values for stores and repartition topics: MessagePack, with extensions that keep
+types.
 
-Unlike pickle's, these bytes cannot make the reader import a module or call a function: a class is looked up among
-the modules that are loaded, and only enums and classes of records are made.
+Unlike pickle, this format cannot make the reader import a module or call a function. A class is looked up among the
+modules that are already loaded, and only enums and record classes (dataclasses, attrs classes, structs, named
+tuples and pydantic models) are instantiated.
 """
 
 import dataclasses
@@ -63,10 +65,13 @@ _EXTENSIONS: dict[int, tuple[type, Callable[[Any], Any], Callable[[Any], Any]]] 
     12: (deque, lambda items: [list(items), items.maxlen], lambda parts: deque(*parts)),
     13: (defaultdict, _defaultdict_parts, lambda parts: defaultdict(_FACTORIES[parts[0]], parts[1])),
 }
-"""By code, which is stored and never changes: a type, how it becomes plainer values, and how it comes back."""
+"""The extension types by code: the type, its conversion to plainer values, and the conversion back.
+
+The codes are stored, and must never change.
+"""
 _CODES = {kind: code for code, (kind, _, _) in _EXTENSIONS.items()}
 _NOT_TEXT = b"\xff"
-"""Begins a key that is not a string. No UTF-8 does."""
+"""The first byte of a packed key that is not a string. UTF-8 never contains it."""
 _BUFFER_BYTES = 256
 _SIGNED = 1 << 63
 _pack_number = msgspec.msgpack.encode
@@ -93,18 +98,18 @@ def _member(module: str, name: str) -> Any:
 
 def _imported_name(module: str) -> str:
     """Return the name that a module has when it is imported, also if it runs as the program."""
-    found = sys.modules.get(module) if module in _MAIN else None
-    if spec := getattr(found, "__spec__", None):
+    main = sys.modules.get(module) if module in _MAIN else None
+    if spec := getattr(main, "__spec__", None):
         return str(spec.name)
-    file = getattr(found, "__file__", None)
+    file = getattr(main, "__file__", None)
     return str(file).replace("\\", "/").rpartition("/")[2].removesuffix(".py") if file else module
 
 
 def _find(module: str, name: str) -> Any:
-    """Return a class, whichever way its file was started when the class was stored, and whichever way now."""
-    found = _member(module, name)
-    if found is not None:
-        return found
+    """Find a stored class, even if its file ran as the program then and is imported now, or the other way round."""
+    member = _member(module, name)
+    if member is not None:
+        return member
     if module in _MAIN:
         return _once_in_main(name, len(sys.modules))
     return _member("__main__", name) if module == _imported_name("__main__") else None
@@ -112,25 +117,26 @@ def _find(module: str, name: str) -> Any:
 
 @cache
 def _once_in_main(name: str, _loaded_modules: int) -> Any:
-    """Return the application's class of this name, for older state that calls its module `__main__`.
+    """Find a class that older state has stored under the module name `__main__`, among the application's modules.
 
-    Of several, it is the one beside a topology.
+    If several modules have a class of that name, the one that also defines a topology is taken. `_loaded_modules`
+    only keeps the cache from answering after further imports.
     """
-    ours = {*sys.stdlib_module_names, "rafka"}
-    found = [
+    excluded = {*sys.stdlib_module_names, "rafka"}
+    candidates = [
         kind
         for module, content in list(sys.modules.items())
-        if module.partition(".")[0] not in ours
+        if module.partition(".")[0] not in excluded
         and name.partition(".")[0] in getattr(content, "__dict__", ())
         and "site-packages" not in (getattr(content, "__file__", None) or "")
         and isinstance(kind := _member(module, name), type)
         and kind.__module__ == module
     ]
-    if len(found) > 1:
-        found = [
-            kind for kind in found if any(map(_is_topology, vars(sys.modules[kind.__module__]).values()))
+    if len(candidates) > 1:
+        candidates = [
+            kind for kind in candidates if any(map(_is_topology, vars(sys.modules[kind.__module__]).values()))
         ]
-    return found[0] if len(found) == 1 else None
+    return candidates[0] if len(candidates) == 1 else None
 
 
 def _is_topology(value: object) -> bool:
@@ -162,12 +168,14 @@ def _extend(value: Any) -> Any:
     elif is_model(kind):
         return msgpack.ExtType(_OBJECT, _packed_model(address, value))
     else:
-        content = {one: getattr(value, one) for one in _fields(kind) or ()}
+        content = {field: getattr(value, field) for field in _fields(kind) or ()}
     return msgpack.ExtType(_OBJECT, pack([*address, content]))
 
 
 def _packed_model(address: tuple[str, str], model: Any) -> bytes:
-    """Return a model's fields, which come back unvalidated; or its JSON, if a field has a type such as a URL."""
+    """Pack a pydantic model as its fields, which come back without validation, or as JSON if a field cannot be
+    packed.
+    """
     try:
         return pack([*address, dict(model)])
     except Unwritable:
@@ -199,11 +207,11 @@ def _restore(code: int, data: memoryview) -> Any:
 
 def _record(kind: Any, fields: tuple[str, ...], content: dict[str, Any]) -> Any:
     """Make a record. A field that its class has lost is left out, and one that it has gained takes its default."""
-    known = {name: content[name] for name in fields if name in content}
+    values = {name: content[name] for name in fields if name in content}
     if issubclass(kind, msgspec.Struct | tuple):
-        return kind(**known)
-    record = object.__new__(kind) if len(known) == len(fields) else kind(**_arguments(kind, known))
-    for name, value in known.items():  # converters and __post_init__ have had their turn
+        return kind(**values)
+    record = object.__new__(kind) if len(values) == len(fields) else kind(**_arguments(kind, values))
+    for name, value in values.items():  # converters and __post_init__ have had their turn
         object.__setattr__(record, name, value)
     return record
 
@@ -212,7 +220,9 @@ def _arguments(kind: Any, known: dict[str, Any]) -> dict[str, Any]:
     """Return the fields of a dataclass or an attrs class as its constructor takes them."""
     fields: Any = attrs.fields(kind) if attrs.has(kind) else dataclasses.fields(kind)
     return {
-        getattr(one, "alias", one.name): known[one.name] for one in fields if one.init and one.name in known
+        getattr(field, "alias", field.name): known[field.name]
+        for field in fields
+        if field.init and field.name in known
     }
 
 
@@ -227,7 +237,7 @@ def packer() -> Callable[[Any], bytes]:
 
 
 unpack: Callable[[Buffer], Any] = msgspec.msgpack.Decoder(ext_hook=_restore).decode
-"""Returns a new value that equals the one packed. msgspec reads faster, but would write a tuple as a list."""
+"""Returns a new value equal to the one that was packed. msgspec reads faster, but would write a tuple as a list."""
 
 
 def unpack_row(data: bytes) -> tuple[Any, int]:
@@ -246,7 +256,10 @@ def pack_key(key: Any) -> bytes:
 
 
 def _canonical(part: Any, sequence: type | None) -> Any:
-    """Return one form for all that are equal. sequence: what lists and tuples become; None leaves them as they are."""
+    """Return the same form for all equal parts of a key.
+
+    Lists and tuples are converted to the type `sequence`, or are left as they are if that is None.
+    """
     kind: Any = type(part)
     if kind is str or kind is int:
         return part
@@ -264,7 +277,7 @@ def _canonical(part: Any, sequence: type | None) -> Any:
 
 
 def pack_key_as_given(key: Any) -> bytes:
-    """Return a key for its way to another partition. It keeps the order of a dict, which its format may write."""
+    """Pack a key for a repartition topic. Unlike `pack_key`, this keeps a dict's order, which its format may write."""
     return pack_key(key) if type(key) is str or type(key) is int else _NOT_TEXT + pack(_tupled(key))
 
 

@@ -1,4 +1,4 @@
-"""A user's function with state of its own, its timers and its punctuations."""
+"""The operator of `process()`: a user's function with its own state, timers and punctuations."""
 
 from collections.abc import Callable, Iterable, Sequence
 from datetime import datetime, timedelta
@@ -20,10 +20,7 @@ from rafka.streams.operators.windows import TimeSpan, span_ms, span_text
 
 
 class ProcessorContext:
-    """What a processor, a timer or a punctuation is given.
-
-    time: that of the record, the timer or the punctuation, in ms. timer: the name of the timer that is due.
-    """
+    """The `context` argument of a processor function, a timer function or a punctuation."""
 
     def __init__(
         self, wiring: Wiring, state: KeyedState | None = None, timers: KeyTimers | None = None
@@ -33,12 +30,15 @@ class ProcessorContext:
         self._earliest = 0
         """The first time for which a timer can still be set."""
         self.time = 0
+        """The time of the record, the timer or the punctuation, in ms."""
         self.timer = ""
+        """The name of the timer that is firing."""
         self.partition = wiring.context.partition
         self.state = KeyedState(wiring.store, KeyTimers(wiring.store.raw)) if state is None else state
+        """The processor's state in this partition."""
 
     def begin_call(self, key: Any, time: int, earliest: int) -> None:
-        """Stand for the next call of a function. Only the processor's step calls this."""
+        """Prepare the context for the next call of a function. Only the processor's operator calls this."""
         self._key, self.time, self._earliest = key, time, earliest
 
     @property
@@ -57,9 +57,10 @@ class ProcessorContext:
         return place_of(self._task)[2]
 
     def set_timer(self, when: int | datetime | TimeSpan, name: str = "", *, key: Any = None) -> None:
-        """Have `on_timer` called at a time, or after a duration from `time`. It replaces the key's timer of that name.
+        """Have `on_timer` called at a time, or a duration after `time`. This replaces the key's timer of the same
+        name.
 
-        key: by default that of the record or the timer at hand.
+        `key` defaults to the key of the current record or timer.
         """
         due = (
             self.time + span_ms(when, "The timer", 0)
@@ -90,6 +91,8 @@ _Results = Iterable[tuple[Any, Any]] | None
 
 @attrs.frozen
 class Punctuation:
+    """A function that a processor calls every `interval` ms of stream time or wall-clock time. Made by `every`."""
+
     interval: int
     action: Callable[[ProcessorContext], _Results]
     clock: Literal["stream", "wall"]
@@ -101,7 +104,7 @@ def every(
     *,
     clock: Literal["stream", "wall"] = "stream",
 ) -> Punctuation:
-    """Return a call for each time that the clock passes a multiple of the interval; missed ones are not made up."""
+    """Return a punctuation that runs whenever the clock passes a multiple of the interval. Missed runs are skipped."""
     if clock not in ("stream", "wall"):
         raise TopologyError(f'The clock is {clock!r}: use "stream" or "wall"')
     if not callable(action):
@@ -111,17 +114,21 @@ def every(
 
 @attrs.frozen
 class ProcessorRule:
-    """ttl: the time to live of rows in ms, or 0. is_ordered: whether the state can be read in ranges."""
+    """The arguments of `process()`."""
 
     handle: Callable[[Any, Any, ProcessorContext], _Results]
     punctuations: Sequence[Punctuation]
     on_timer: Callable[[Any, ProcessorContext], _Results] | None
     ttl: int
+    """The time to live of the state's rows in ms, or 0 for no limit."""
     is_ordered: bool
+    """Whether the state can be read in ranges."""
 
 
 class _Processor:
-    """When each punctuation is next due is in the store, like the timers, so that a restart changes nothing."""
+    """The operator of `process()`. Timers and due times of punctuations are in the store, so they survive a
+    restart.
+    """
 
     def __init__(self, rule: ProcessorRule, wiring: Wiring) -> None:
         self._rule, self._task, self._clock = rule, wiring.context, wiring.clock
@@ -131,9 +138,16 @@ class _Processor:
         self._state = KeyedState(wiring.store, self._timers, rule.ttl, is_ordered=rule.is_ordered)
         self._context = ProcessorContext(wiring, self._state, self._timers if rule.on_timer else None)
         self._after_record: list[Callable[[int], None]] = []
-        for index, one in reversed(list(enumerate(rule.punctuations))):
-            hooks = self._after_record if one.clock == "stream" else wiring.context.on_tick
-            hooks.insert(0, partial(self._punctuate, one, f"{one.clock} {one.interval} {index}".encode()))
+        for index, punctuation in reversed(list(enumerate(rule.punctuations))):
+            hooks = self._after_record if punctuation.clock == "stream" else wiring.context.on_tick
+            hooks.insert(
+                0,
+                partial(
+                    self._punctuate,
+                    punctuation,
+                    f"{punctuation.clock} {punctuation.interval} {index}".encode(),
+                ),
+            )
         if rule.on_timer or rule.ttl:
             self._clock.on_advance = self._advance
         else:
@@ -152,10 +166,13 @@ class _Processor:
             task.headers, task.row = headers, row
 
     def _row_time(self) -> int:
-        """Return the time that a row's life begins at: the step's, which unlike a record's never goes back."""
+        """Return the time from which a row's TTL counts: the step's event time, which unlike a record's never goes
+        back.
+        """
         return max(self._clock.time, 0)
 
     def _finish(self, results: Iterable[object] | None, time: int) -> None:
+        """Forward a function's results, and then store the values of the state that it may have changed in place."""
         lent = self._state.lent
         for pair in results or ():
             if not isinstance(pair, tuple) or len(pair) != 2:
@@ -165,7 +182,7 @@ class _Processor:
             self._state.save()
 
     def _set_off(self, call: Callable[[], _Results], key: Any, what: dict[str, str], time: int) -> None:
-        """Make the call of a timer or a punctuation. One that becomes a dead letter is not made again."""
+        """Call a timer function or a punctuation. A call that fails and becomes a dead letter is not repeated."""
         if not self._alone(lambda: self._finish(call(), time), key, what, time):
             self._state.forget()
 
@@ -181,7 +198,10 @@ class _Processor:
                 )
 
     def _advance(self, now: int) -> None:
-        """Run timers and expiries in their order, with those that they set: the time's steps then do not matter."""
+        """Run the due timers and expiries in time order, including those that they set.
+
+        So the result does not depend on the size of the steps in which time advances.
+        """
         context, on_timer = self._context, self._rule.on_timer
         while entry := self._timers.take_before(now):
             due, packed, name = entry

@@ -14,7 +14,7 @@ from rafka.streams.operators.windows import Windows
 
 
 def aggregate(windows: Windows, fold: Fold, wiring: Wiring) -> list[Push]:
-    """Fold a stream by key and session. A record joins the open sessions within its gap into one."""
+    """Fold a stream by key and session. A record merges all open sessions within its gap into one."""
     rows, now = WindowRows(wiring, windows.kept), SavedNumber(wiring, b"time")
     gap, merge = windows.size, fold.merge
     assert merge is not None
@@ -33,16 +33,16 @@ def aggregate(windows: Windows, fold: Fold, wiring: Wiring) -> list[Push]:
             return
         packed, open_from = pack_key(key), now.value - lifetime
         later = rows.ending(packed, max(time - gap, open_from), END_OF_TIME)
-        near = list(takewhile(lambda one: one[0] <= time + gap, later))
-        start, end = (min(time, near[0][0]), max(time, near[-1][1])) if near else (time, time)
+        nearby = list(takewhile(lambda session: session[0] <= time + gap, later))
+        start, end = (min(time, nearby[0][0]), max(time, nearby[-1][1])) if nearby else (time, time)
         if end < open_from:
             rows.refuse_late(key, value, time)
             return
-        results = [unpack(data)[0] for _, _, data in near]
+        results = [unpack(data)[0] for _, _, data in nearby]
         result = fold.add(checked(reduce(merge, results)), value) if results else fold.first(value)
-        is_new = not near or near[0][:2] != (start, end)
+        is_new = not nearby or nearby[0][:2] != (start, end)
         if is_new:
-            for old_start, old_end, _ in near:
+            for old_start, old_end, _ in nearby:
                 rows.retract(Windowed(key, old_start, old_end), packed, old_end)
         rows.put(Windowed(key, start, end), packed, checked(result), end, is_new=is_new)
 

@@ -1,7 +1,8 @@
-"""Sliding windows, as KIP-450 defines them: both ends are included, and none starts before 0.
+"""Sliding windows, as KIP-450 defines them: both ends are included, and no window starts before 0.
 
-Each record has the window that ends with it, and the one that starts just after it once another record falls into
-that. A new window is folded from the buffered records, in the order of their arrival.
+Each record defines two windows: the one that ends with the record, and the one that starts just after it. The
+second exists only once another record falls into it. A new window is aggregated from the buffered records, in the
+order of their arrival.
 """
 
 from typing import Any
@@ -17,7 +18,7 @@ from rafka.streams.operators.windows import Windows
 
 def _folded(fold: Fold, records: list[tuple[int, int, bytes]]) -> tuple[Any, int]:
     """Return the result and the latest time of buffered records."""
-    first, *others = (unpack(data) for _, _, data in sorted(records, key=lambda one: one[1]))
+    first, *others = (unpack(data) for _, _, data in sorted(records, key=lambda record: record[1]))
     result = checked(fold.first(first))
     for value in others:
         result = checked(fold.add(result, value))
@@ -50,14 +51,16 @@ def aggregate(windows: Windows, fold: Fold, wiring: Wiring) -> list[Push]:
         packed = pack_key(key)
         sequence.value += 1
         buffer.add(packed, time, sequence.value, wiring.store.pack(value))
-        near = list(buffer.between(packed, time - size - 1, time + size + 1))
-        known = {start: data for start, _, data in rows.ending(packed, max(time, open_from), time + size + 1)}
-        previous = [one[0] + 1 for one in near if one[0] < time][-1:]
-        for start in sorted({*known, max(time - size, 0), time + 1, *previous}):
+        nearby = list(buffer.between(packed, time - size - 1, time + size + 1))
+        existing = {
+            start: data for start, _, data in rows.ending(packed, max(time, open_from), time + size + 1)
+        }
+        previous = [record[0] + 1 for record in nearby if record[0] < time][-1:]
+        for start in sorted({*existing, max(time - size, 0), time + 1, *previous}):
             window = Windowed(key, start, start + size)
-            if start in known:
+            if start in existing:
                 if start <= time:
-                    result, latest = unpack(known[start])
+                    result, latest = unpack(existing[start])
                     rows.put(
                         window,
                         packed,
@@ -66,7 +69,7 @@ def aggregate(windows: Windows, fold: Fold, wiring: Wiring) -> list[Push]:
                         is_new=False,
                     )
             elif window.end >= open_from and (
-                inside := [one for one in near if start <= one[0] <= window.end]
+                inside := [record for record in nearby if start <= record[0] <= window.end]
             ):
                 rows.put(window, packed, *_folded(fold, inside), is_new=True)
 

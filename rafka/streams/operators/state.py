@@ -1,7 +1,8 @@
-"""An operator's view of its store: rows through a cache, ranges, and numbers such as its stream time.
+"""An operator's view of its state store: rows behind a write-back cache, and named numbers such as its stream time.
 
-The cache holds only what cannot be changed in place: numbers, and the packed form of all else. An
-operator therefore gets the same value from the cache as it would from the store after a restart.
+A row is a value with the time of its last change. The cache holds only what cannot be changed in place: numbers,
+and the packed form of everything else. An operator therefore gets the same value from the cache as it would get
+from the store after a restart.
 """
 
 from collections.abc import Callable, Iterator
@@ -12,7 +13,9 @@ from rafka.streams.operators.packing import packer, unpack, unpack_row
 from rafka.streams.stores import ByteStore
 
 ROWS = b"r"
-"""Begins the keys of the entries that queries see. Other first bytes are the operator's own."""
+"""The first byte of the keys of rows, which queries can see. Keys with other first bytes are private to the
+operator.
+"""
 ROWS_END = b"s"
 NUMBERS = b"n"
 END_OF_TIME = (1 << 63) - 1
@@ -22,11 +25,11 @@ CACHE_BYTES = 16 << 20
 _ENTRY_BYTES = 200
 
 _Cached = tuple[Any, int] | bytes | None
-"""A row: its value and time, or those two packed, or None where the store has none."""
+"""A cached row: a number and its time, or any other value and its time packed, or None if there is no such row."""
 
 
 def stamp(time: int) -> bytes:
-    """Return a time, or another number that is not negative, as bytes of the same order."""
+    """Encode a time, or another number that is not negative, as bytes that sort in the same order."""
     return time.to_bytes(8)
 
 
@@ -45,7 +48,10 @@ def _weight(key: bytes, row: _Cached) -> int:
 
 
 class CachedStore:
-    """Rows of a value and a time, written back at a flush. `raw` is the store itself, for keys that are no rows."""
+    """The rows of one store, with a cache that is written back at a flush.
+
+    `raw` is the underlying store, for entries that are not rows.
+    """
 
     def __init__(self, raw: ByteStore) -> None:
         self.raw = raw
@@ -62,7 +68,11 @@ class CachedStore:
         """In a watched store, a new object after each write. A reader can tell by it whether it has got that change."""
 
     def watch(self) -> "CachedStore":
-        """Keep `previous` from now on. Operators are built from the last to the first, so a later one may ask."""
+        """Start to keep `previous` and `last_write`.
+
+        Operators are built from the last to the first, so a downstream operator can ask for this before the writer
+        is built.
+        """
 
         def noting(write: Callable[..., None], key: bytes, *row: Any) -> None:
             self.previous = (self.get(key) or (None,))[0]
@@ -75,7 +85,7 @@ class CachedStore:
         return self
 
     def get(self, key: bytes) -> tuple[Any, int] | None:
-        """Return a row's value, which is the caller's to change, and its time."""
+        """Return a row's value and its time, or None. The caller may change the value."""
         if key in self._cache:
             row = self._cache[key]
         else:
@@ -92,7 +102,7 @@ class CachedStore:
         return self._held(key) is not None
 
     def has_value(self, key: bytes, value: Any) -> bool:
-        """Return whether a row is this value, packed."""
+        """Return whether a row is stored in packed form, and has this value."""
         row = self._held(key)
         return type(row) is bytes and row.startswith(self.pack(value), 1)
 
@@ -106,9 +116,10 @@ class CachedStore:
         self._dirty[key] = None
 
     def shortcut(self) -> tuple[dict[bytes, Any], dict[bytes, None]]:
-        """Return the cache and the keys to write, with which a count or a sum can do without `get` and `put`.
+        """Return the cache and its dirty keys, so that a count or a sum can bypass `get` and `put` for speed.
 
-        A row that is a tuple there may be replaced by another number and time. Its key must then be written.
+        The caller may replace a row that is a tuple with another number and time, and must then mark its key dirty.
+        A watched store returns an empty cache, since its writes must go through `put`.
         """
         return {} if self.is_watched else self._cache, self._dirty
 
@@ -117,6 +128,7 @@ class CachedStore:
         self._dirty[key] = None
 
     def _hold(self, key: bytes, row: _Cached) -> None:
+        """Put a row into the cache. A full cache is flushed and emptied first."""
         if self._size > CACHE_BYTES:
             self.flush()
             self._cache.clear()
@@ -138,20 +150,20 @@ class CachedStore:
                 self._size -= _weight(row, self._cache.pop(row))
 
     def number(self, name: bytes, default: int) -> int:
-        """Return a number of the operator's own."""
+        """Return a named number that the operator keeps in the store."""
         if name not in self._numbers:
             data = self.raw.get(NUMBERS + name)
             self._numbers[name] = default if data is None else int.from_bytes(data, signed=True)
         return self._numbers[name]
 
     def set_number(self, name: bytes, number: int) -> None:
-        """Write a number, unless it is as it was: an idle task leaves its changelog alone."""
+        """Write a named number, unless it is unchanged, so that an idle task writes nothing to its changelog."""
         if self._numbers.get(name) != number:
             self._numbers[name] = number
             self.raw.put(NUMBERS + name, number.to_bytes(9, signed=True))
 
     def forget(self) -> None:
-        """Empty the cache without writing it, for a store that was put back."""
+        """Empty the cache without writing it, after the store was rolled back."""
         self._cache.clear()
         self._dirty.clear()
         self._numbers.clear()

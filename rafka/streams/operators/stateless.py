@@ -1,4 +1,4 @@
-"""The steps without state. A function of the value alone is never called with None."""
+"""The operators without state. A function that takes only the value is never called with None."""
 
 from collections.abc import Callable, Iterable, Sequence
 from typing import Any
@@ -30,7 +30,7 @@ def keep_items(test: Callable[[Any, Any], object], wiring: Wiring) -> list[Push]
 
 
 def keep_rows(test: Callable[[Any], object], wiring: Wiring) -> list[Push]:
-    """Turn a table's rows that do not pass into deletions, where no store says whether they passed before."""
+    """Filter a table whose previous rows are unknown: every row that does not pass becomes a deletion."""
     forward = wiring.forward
     return [lambda key, value, time: forward(key, value if value is not None and test(value) else None, time)]
 
@@ -38,10 +38,10 @@ def keep_rows(test: Callable[[Any], object], wiring: Wiring) -> list[Push]:
 def keep_stored_rows(
     test: Callable[[Any], object], view: Callable[[Any, Any], Any], join: object, wiring: Wiring
 ) -> list[Push]:
-    """Forward the rows that pass, and delete those that cease to.
+    """Filter a table whose previous rows are known: forward the rows that pass, and delete those that no longer do.
 
-    The rows derive from those of a join with this rule, or else from the store of the last input.
-    view: makes a row of that one's key and value.
+    The previous row comes from the table join with the rule `join`, or else from the store of the last input.
+    `view` applies the steps in between to it.
     """
     root = wiring.context.replaced.setdefault(join, ReplacedRow()) if join else wiring.table(-1).watch()
     forward = wiring.forward
@@ -86,8 +86,8 @@ def flat_map(expand: Callable[[Any], Iterable[Any]], wiring: Wiring) -> list[Pus
 
     def push(key: Any, value: Any, time: int) -> None:
         if value is not None:
-            for one in expand(value):
-                forward(key, one, time)
+            for new_value in expand(value):
+                forward(key, new_value, time)
 
     return [push]
 

@@ -1,4 +1,4 @@
-"""The join of two streams: records of one key whose times are close."""
+"""The windowed join of two streams, which matches records of the same key whose event times are close."""
 
 from collections.abc import Callable
 from functools import partial
@@ -16,9 +16,8 @@ LEFT, RIGHT = 0, 1
 
 @attrs.frozen
 class JoinRule:
-    """A right record matches from `before` ms before a left one until `after` ms after it.
-
-    keeps: for each side, whether a record without a match gives a result.
+    """How two streams are joined. A right record matches from `before` ms before a left one until `after` ms after
+    it.
     """
 
     combine: Callable[[Any, Any], Any]
@@ -26,10 +25,15 @@ class JoinRule:
     after: int
     grace: int
     keeps: tuple[bool, bool]
+    """For the left and the right side, whether a record without a match gives a result."""
 
 
 class _StreamJoin:
-    """A match is forwarded at once; the lack of one, when the stream time has passed the record's window and grace."""
+    """The operator of a stream join, which buffers the records of both sides.
+
+    A match is forwarded at once. In a left or outer join, a record without a match is forwarded when the stream
+    time has passed its window and the grace period.
+    """
 
     def __init__(self, rule: JoinRule, wiring: Wiring) -> None:
         self._rule = rule
@@ -38,7 +42,7 @@ class _StreamJoin:
         self._unmatched, self._headers = Agenda(wiring.store.raw, b"u"), KeptHeaders(wiring)
         self._now, self._sequence = SavedNumber(wiring, b"time"), SavedNumber(wiring, b"sequence")
         self._ahead = rule.after, rule.before
-        """For each side, how much later than its record a match may be."""
+        """For each side, how much later than a record its match may be."""
         self._clock, self._wait = wiring.clock, max(self._ahead) + rule.grace
         self._clock.on_advance, self._clock.reach = self._close, self._wait + 1 if any(rule.keeps) else 0
         self._clock.needs_keys = not any(rule.keeps)
@@ -55,12 +59,14 @@ class _StreamJoin:
             return
         packed, data, closes = pack_key(key), self._pack(value), time + self._ahead[side]
         is_matched = False
-        for when, sequence, match in self._buffers[other].between(packed, time - self._ahead[other], closes):
+        for match_time, sequence, match in self._buffers[other].between(
+            packed, time - self._ahead[other], closes
+        ):
             is_matched = True
             if rule.keeps[other]:
-                self._unmatched.remove(when + self._ahead[other], _item(other, packed, sequence))
+                self._unmatched.remove(match_time + self._ahead[other], _item(other, packed, sequence))
                 self._headers.take(stamp(sequence))
-            self._emit(side, key, unpack(data), unpack(match), max(time, when))
+            self._emit(side, key, unpack(data), unpack(match), max(time, match_time))
         self._sequence.value += 1
         if time >= kept_from:
             self._buffers[side].add(packed, time, self._sequence.value, data)
@@ -68,9 +74,11 @@ class _StreamJoin:
             return
         if rule.keeps[side] and closes >= open_from:
             self._headers.keep(stamp(self._sequence.value))
-            given = pack_key_as_given(key)  # its format may write a dict in this order
+            original_key = pack_key_as_given(key)  # its format may write a dict in this order
             self._unmatched.add(
-                closes, _item(side, packed, self._sequence.value), b"" if given == packed else given
+                closes,
+                _item(side, packed, self._sequence.value),
+                b"" if original_key == packed else original_key,
             )
         elif rule.keeps[side]:
             self._emit(side, key, value, None, time)
@@ -82,15 +90,16 @@ class _StreamJoin:
         self._forward(key, combine(value, match) if side == LEFT else combine(match, value), time)
 
     def _close(self, now: int) -> None:
+        """Forward the unmatched records whose windows have closed, and delete the records that can no longer match."""
         self._now.value = max(self._now.value, now)
         open_from = self._now.value - self._rule.grace
-        for closes, item, given in self._unmatched.take_before(open_from):
+        for closes, item, original_key in self._unmatched.take_before(open_from):
             sequence, side, key = int.from_bytes(item[:8]), item[8], item[9:]
             time = closes - self._ahead[side]
             data = self._buffers[side].get(key, time, sequence)
             assert data is not None
             self._headers.push_with(
-                item[:8], self._emit, side, unpack_key(given or key), unpack(data), None, time
+                item[:8], self._emit, side, unpack_key(original_key or key), unpack(data), None, time
             )
         for buffer in self._buffers:
             buffer.expire_before(open_from - sum(self._ahead))

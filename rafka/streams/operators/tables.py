@@ -1,4 +1,4 @@
-"""Tables in stores, and the joins that look into them by key."""
+"""The operators that keep a table in a store, and that join a stream or a table with a table by key."""
 
 from collections.abc import Callable
 from functools import partial
@@ -14,7 +14,7 @@ _Combine = Callable[[Any, Any], Any]
 
 
 def materialize(wiring: Wiring) -> list[Push]:
-    """Keep the latest value of each key. The deletion of a key that is not there goes no further."""
+    """Keep the latest value of each key. The deletion of a key that is not there is not forwarded."""
     store, forward = wiring.store, wiring.forward
 
     def push(key: Any, value: Any, time: int) -> None:
@@ -50,10 +50,11 @@ def join_stream(combine: _Combine, keeps_unmatched: bool, wiring: Wiring) -> lis
 
 @attrs.frozen(eq=False)
 class TableJoinRule:
-    """keeps: for each side, whether a row without a match is in the result."""
+    """How two tables are joined."""
 
     combine: _Combine
     keeps: tuple[bool, bool]
+    """For the left and the right side, whether a row without a match is in the result."""
 
     def has_result(self, left: Any, right: Any) -> bool:
         if left is None:
@@ -65,7 +66,7 @@ class TableJoinRule:
 
 
 def join_tables(rule: TableJoinRule, wiring: Wiring) -> list[Push]:
-    """Join two tables by key, where each change reaches the join before the other table changes."""
+    """Join two independent tables by key: each change reaches the join before the other table changes."""
     stores, forward, replaced = (
         (wiring.table(0), wiring.table(1)),
         wiring.forward,
@@ -75,26 +76,28 @@ def join_tables(rule: TableJoinRule, wiring: Wiring) -> list[Push]:
         store.watch()
 
     def push(side: int, key: Any, value: Any, time: int) -> None:
-        match, then = stores[1 - side].get(pack_key(key)) or (None, time)
+        match, match_time = stores[1 - side].get(pack_key(key)) or (None, time)
         left, right = (match, value) if side else (value, match)
         if replaced:
             replaced.previous = (
                 [detached(match), stores[1].previous] if side else [stores[0].previous, detached(match)]
             )
         if rule.has_result(left, right):
-            forward(key, rule.combine(left, right), max(time, then))
+            forward(key, rule.combine(left, right), max(time, match_time))
         elif value is None and (
             match is not None or rule.keeps[side]
         ):  # a store deletes only rows that it had
-            forward(key, None, max(time, then))
+            forward(key, None, max(time, match_time))
 
     return [partial(push, 0), partial(push, 1)]
 
 
 def join_views(rule: TableJoinRule, wiring: Wiring) -> list[Push]:
-    """Join two tables that one record may change both, once it has changed both.
+    """Join two tables that a single record may both change, without emitting a result for the state in between.
 
-    The further inputs are the origins of the two. This step reads them after all steps that lead to the tables.
+    The first two inputs are the tables, whose changes are only noted. The further inputs are the steps that the two
+    tables derive from. Their records reach this step after all steps that lead to the tables, and then the noted
+    keys are joined.
     """
     stores, forward = (wiring.table(0).watch(), wiring.table(1).watch()), wiring.forward
     replaced = wiring.context.replaced.get(rule)
@@ -116,11 +119,11 @@ def join_views(rule: TableJoinRule, wiring: Wiring) -> list[Push]:
                 return
         while changed:
             key, time, former = changed.pop(packed := next(iter(changed)))
-            (left, first), (right, second) = (store.get(packed) or (None, time) for store in stores)
+            (left, left_time), (right, right_time) = (store.get(packed) or (None, time) for store in stores)
             before = [former.get(0, left), former.get(1, right)]
             if replaced:
                 replaced.previous = detached(before)
             if rule.has_result(left, right) or rule.has_result(*before):
-                forward(key, rule.result(left, right), max(time, first, second))
+                forward(key, rule.result(left, right), max(time, left_time, right_time))
 
     return [partial(note, 0), partial(note, 1), *[settle] * (len(wiring.input_stores) - 2)]

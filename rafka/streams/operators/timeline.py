@@ -1,6 +1,8 @@
-"""Stored structures for operators whose windows follow the records: sessions, sliding windows and joins.
+"""Data structures in a state store, for operators whose windows depend on the records: sessions, sliding windows,
+joins.
 
-Each is ordered by key and then by time, and has an agenda, ordered by time, that says what closes or expires next.
+Their entries are ordered by key and then by time. Each structure also has an `Agenda`, an index ordered by time,
+that says what closes or expires next.
 """
 
 from collections.abc import Callable, Iterable, Iterator
@@ -15,7 +17,7 @@ from rafka.streams.stores import ByteStore
 
 
 def _sized(key: bytes) -> bytes:
-    """Return a key in a form that begins no other."""
+    """Prefix a key with its length, so that no key is a prefix of another."""
     return len(key).to_bytes(4) + key
 
 
@@ -29,19 +31,19 @@ class SavedNumber:
 
 
 class KeptHeaders:
-    """The headers that go with a result which is written later: those of its latest record that had any."""
+    """Stores the headers for a result that is emitted later: those of its latest input record that had any."""
 
     def __init__(self, wiring: Wiring) -> None:
         self._store, self._context = wiring.store, wiring.context
 
     def keep(self, item: bytes) -> None:
-        """Keep those of the record at hand."""
+        """Store the headers of the current record for an item."""
         if self._context.headers:
             self._store.set_number(b"headers", 1)
             self._store.raw.put(b"h" + item, self._store.pack(list(map(list, self._context.headers))))
 
     def take(self, item: bytes) -> Headers:
-        """Remove and return an item's."""
+        """Remove and return the headers of an item."""
         data = self._store.raw.get(b"h" + item) if self._store.number(b"headers", 0) else None
         if data is None:
             return ()
@@ -50,19 +52,19 @@ class KeptHeaders:
 
     def push_with(self, item: bytes, push: Callable[..., None], *record: Any) -> None:
         """Forward an item's result with its headers, and forget them."""
-        before, self._context.headers = self._context.headers, self.take(item)
+        outer_headers, self._context.headers = self._context.headers, self.take(item)
         push(*record)
-        self._context.headers = before
+        self._context.headers = outer_headers
 
 
 class Agenda:
-    """Items that fall due at a time."""
+    """A priority queue in a store: items ordered by the time at which they are due, each with an optional note."""
 
     def __init__(self, store: ByteStore, prefix: bytes) -> None:
         self._store = store
         self._prefix = prefix
         self._earliest = 0
-        """No item is due before it, which spares most records a look at the store."""
+        """No item is due before this time. It saves most records a read of the store."""
 
     def add(self, time: int, item: bytes, note: bytes = b"") -> None:
         self._store.put(self._prefix + stamp(time) + item, note)
@@ -86,7 +88,7 @@ class Agenda:
 
 
 class RecordBuffer:
-    """Packed values by key, time and a sequence number that tells records of one time apart."""
+    """Buffered records in a store, ordered by key, time and a sequence number that tells records of one time apart."""
 
     def __init__(self, store: ByteStore, prefix: bytes) -> None:
         self._store = store
@@ -105,8 +107,8 @@ class RecordBuffer:
 
     def between(self, key: bytes, first: int, last: int) -> Iterator[tuple[int, int, bytes]]:
         """Yield time, sequence number and value of a key's records with first <= time <= last."""
-        for place, data in entries(self._store, self._place(key, first), self._place(key, last + 1)):
-            yield int.from_bytes(place[-16:-8]), int.from_bytes(place[-8:]), data
+        for store_key, data in entries(self._store, self._place(key, first), self._place(key, last + 1)):
+            yield int.from_bytes(store_key[-16:-8]), int.from_bytes(store_key[-8:]), data
 
     def expire_before(self, time: int) -> None:
         for due, item, _ in self._expiry.take_before(time):
@@ -114,7 +116,10 @@ class RecordBuffer:
 
 
 class WindowRows:
-    """The results of windows, by key and end. It serves the ports that `fixed_windows` describes."""
+    """The results of session or sliding windows, ordered by key and window end.
+
+    It also emits them, to the ports that `fixed_windows.py` describes.
+    """
 
     def __init__(self, wiring: Wiring, kept: int) -> None:
         self._store, self._pack = wiring.store.raw, wiring.store.pack
@@ -130,29 +135,29 @@ class WindowRows:
 
     def ending(self, key: bytes, first: int, last: int) -> Iterator[tuple[int, int, bytes]]:
         """Yield start, end and the packed result and time of a key's windows with first <= end <= last."""
-        for place, data in entries(
+        for store_key, data in entries(
             self._store, self._place(key, 0, max(first, 0)), self._place(key, 0, last + 1)
         ):
-            yield int.from_bytes(place[-8:]), int.from_bytes(place[-16:-8]), data
+            yield int.from_bytes(store_key[-8:]), int.from_bytes(store_key[-16:-8]), data
 
     def put(self, window: Windowed[Any], key: bytes, result: Any, time: int, *, is_new: bool) -> None:
-        place = self._place(key, window.start, window.end)
+        store_key = self._place(key, window.start, window.end)
         if self._watched:
-            self._note_previous(self._watched, place)
-        self._store.put(place, self._pack([result, time]))
+            self._note_previous(self._watched, store_key)
+        self._store.put(store_key, self._pack([result, time]))
         if self._final:
-            self._headers.keep(place)
+            self._headers.keep(store_key)
         if is_new:
             self._closing.add(window.end, stamp(window.start) + key)
         self._update(window, result, time)
 
     def retract(self, window: Windowed[Any], key: bytes, time: int) -> None:
         """Delete an open window that has become part of another."""
-        place = self._place(key, window.start, window.end)
+        store_key = self._place(key, window.start, window.end)
         if self._watched:
-            self._note_previous(self._watched, place)
-        self._store.delete(place)
-        self._headers.take(place)
+            self._note_previous(self._watched, store_key)
+        self._store.delete(store_key)
+        self._headers.take(store_key)
         self._closing.remove(window.end, stamp(window.start) + key)
         self._update(window, None, time)
 
@@ -168,23 +173,28 @@ class WindowRows:
         """Close the windows that end before a time, and delete those that have been kept long enough."""
         for end, item, _ in self._closing.take_before(time):
             key, start = item[8:], int.from_bytes(item[:8])
-            place = self._place(key, start, end)
-            if self._final and (data := self._store.get(place)):
+            store_key = self._place(key, start, end)
+            if self._final and (data := self._store.get(store_key)):
                 self._headers.push_with(
-                    place, self._final, Windowed(unpack_key(key), start, end), *unpack_row(data)
+                    store_key, self._final, Windowed(unpack_key(key), start, end), *unpack_row(data)
                 )
             if self._kept:
                 self._expiry.add(end, item)
             else:
-                self._store.delete(place)
+                self._store.delete(store_key)
         for end, item, _ in self._expiry.take_before(time - self._kept):
             self._store.delete(self._place(item[8:], int.from_bytes(item[:8]), end))
 
 
 def read_all(rows: Iterable[tuple[bytes, bytes]]) -> Iterator[tuple[bytes, int, int, Any, int]]:
     """Yield key, start, end, result and time of the entries of `WindowRows`."""
-    for place, data in rows:
-        yield place[5:-16], int.from_bytes(place[-8:]), int.from_bytes(place[-16:-8]), *unpack_row(data)
+    for store_key, data in rows:
+        yield (
+            store_key[5:-16],
+            int.from_bytes(store_key[-8:]),
+            int.from_bytes(store_key[-16:-8]),
+            *unpack_row(data),
+        )
 
 
 def windows_of(store: ByteStore, key: bytes, since: int, until: int) -> Iterator[tuple[int, int, Any, int]]:

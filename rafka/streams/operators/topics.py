@@ -18,11 +18,11 @@ from rafka.streams.operators.packing import PACKED_KEY
 from rafka.streams.timing.marks import is_mark
 
 LATEST_TIME = 253_402_300_799_999
-"""The end of the year 9999. A later time is one in micro- or nanoseconds."""
+"""The end of the year 9999. A later time is probably in microseconds or nanoseconds."""
 SECONDS_OF_TODAY = range(10**9, 10**10)
 """As seconds, the years 2001 to 2286. As milliseconds, some weeks of 1970."""
 REMEMBERED_KEYS = 20_000
-"""How many keys' partitions a writer keeps, since hashing a key costs more than the rest of its work."""
+"""For how many keys a writer caches the partition, since hashing a key costs more than the rest of its work."""
 REMEMBERED_KEY_BYTES = 128
 _EPOCH = datetime.fromtimestamp(0, UTC)
 _MILLISECOND = timedelta(milliseconds=1)
@@ -78,11 +78,11 @@ def _id_headers(intake: Intake) -> list[str]:
 
 
 def _without_headers(context: TaskContext, names: list[str], push: Push) -> Push:
-    """Results get a schema id of their own, which the header of their input would override."""
+    """Wrap `push` to remove the input's schema id headers, which would override the schema id of the results."""
 
     def push_without(key: Any, value: Any, time: int) -> None:
         headers = context.headers
-        context.headers = tuple(one for one in headers if one[0] not in names)
+        context.headers = tuple(header for header in headers if header[0] not in names)
         push(key, value, time)
         context.headers = headers
 
@@ -104,6 +104,7 @@ class TopicReader:
         self._readers.append((_decoder(intake), push, intake))
 
     def clock(self) -> Callable[[RecordRow], int] | None:
+        """Return the function that gives a record's event time, or None if all readers use the record's timestamp."""
         decode = next((decode for decode, _, intake in self._readers if intake.time), None)
         if decode is None:
             return None
@@ -145,7 +146,7 @@ class TopicReader:
         return len(rows)
 
     def _read_for_one(self, rows: Sequence[RecordRow], push: Push, intake: Intake) -> int:
-        """Do as `read` does, with fewer calls, for a single reader that goes by timestamps."""
+        """A faster `read` for the usual case: a single reader that uses the records' timestamps."""
         context, read_key, read_value = self._context, intake.key.decode, intake.value.decode
         key: Any
         value: Any
@@ -179,7 +180,7 @@ class TopicReader:
         )
 
     def doubt(self, row: RecordRow) -> str:
-        """Return a warning if a record's time looks like one of today in seconds; else ""."""
+        """Return a warning if a record's time looks like seconds and not milliseconds. Otherwise return ""."""
         time = (self.clock() or itemgetter(3))(row)
         if time not in SECONDS_OF_TODAY:
             return ""
@@ -192,7 +193,9 @@ class TopicReader:
         return f"The record at {StreamOrigin(self._topic, self._context.partition, row[4])},"
 
     def _set_aside(self, row: RecordRow, intake: Intake, error: Exception) -> None:
-        """Write a record to the dead-letter topic as it came: once, however many steps read its topic."""
+        """Write an unreadable record unchanged to the dead-letter topic, only once however many steps read its
+        topic.
+        """
         context, topic = self._context, intake.dead_letters
         if intake.key.name == PACKED_KEY.name and is_mark(row[0]):
             return  # an earlier version of the topology needed watermarks here
@@ -220,11 +223,15 @@ def writer(
     placing_bytes: Callable[[Any], bytes],
     no_key: bytes | None = None,
 ) -> Push:
-    """Return the function that writes records to a topic. Those without a key stay with the task's partition."""
+    """Return the function that writes records to a topic.
+
+    `placing_bytes` gives the bytes whose hash decides a key's partition. A record without a key goes to the
+    partition that corresponds to the task's, and its key is written as `no_key`.
+    """
     count = context.partitions[topic]
-    lists = [context.output.setdefault((topic, partition), []) for partition in range(count)]
-    keyless = lists[context.partition % count]
-    texts: dict[object, tuple[bytes, list[OutputRow]]] = {}
+    buffers = [context.output.setdefault((topic, partition), []) for partition in range(count)]
+    keyless = buffers[context.partition % count]
+    text_routes: dict[object, tuple[bytes, list[OutputRow]]] = {}
 
     @lru_cache(REMEMBERED_KEYS)
     def remembered_partition(placing: bytes) -> int:
@@ -235,17 +242,17 @@ def writer(
             return no_key, keyless
         written, placing = write_key(key), placing_bytes(key)
         if len(placing) > REMEMBERED_KEY_BYTES:
-            return written, lists[partition_of(placing, count)]
-        found = written, lists[remembered_partition(placing) if count > 1 else 0]
+            return written, buffers[partition_of(placing, count)]
+        routed = written, buffers[remembered_partition(placing) if count > 1 else 0]
         if type(key) is str or (type(key) is Windowed and type(key.key) is str):
-            if len(texts) >= REMEMBERED_KEYS:
-                texts.clear()
-            texts[key] = found
-        return found
+            if len(text_routes) >= REMEMBERED_KEYS:
+                text_routes.clear()
+            text_routes[key] = routed
+        return routed
 
     def push(key: Any, value: Any, time: int) -> None:
         is_text = type(key) is str or (type(key) is Windowed and type(key.key) is str)
-        written, rows = (is_text and texts.get(key)) or route(key)
+        written, rows = (is_text and text_routes.get(key)) or route(key)
         rows.append((written, None if value is None else write_value(value), context.headers, time))
 
     return push

@@ -22,7 +22,7 @@ _LAST_DAY = 253_402_041_600_000
 
 
 def span_ms(span: TimeSpan, what: str, least: int = 1) -> int:
-    """Return a duration in ms. what: its name, for an error."""
+    """Return a duration in ms, or raise TopologyError. `what` names the duration in the error message."""
     given: object = span
     if isinstance(given, timedelta):
         length = given // timedelta(milliseconds=1)
@@ -46,20 +46,21 @@ def span_text(length: int) -> str:
 
 @attrs.frozen
 class Windows:
-    """size: for sessions, the gap; for days, the longest; for counted ones, records.
-
-    kept: how long a closed window stays for queries.
-    """
+    """The definition of a kind of windows. All durations are in milliseconds."""
 
     kind: Literal["tumbling", "hopping", "sliding", "session", "daily", "counted"]
     size: int
+    """The length of a window. For sessions it is the gap, for days the longest day, and for count windows a count."""
     advance: int
+    """The distance between the starts of tumbling or hopping windows."""
     grace: int
+    """How long after its end a window still takes records."""
     kept: int
+    """How long a closed window stays in the store for queries."""
     zone: str = ""
 
     def __str__(self) -> str:
-        """Return the shape, which decides what stored windows mean; grace and `keep` do not."""
+        """Describe the windows' shape, which decides what stored windows mean. The grace and `kept` are left out."""
         if self.kind in ("daily", "counted"):
             return f"{self.kind}({self.zone or self.size})"
         every = f", every {span_text(self.advance)}" if self.kind == "hopping" else ""
@@ -90,7 +91,7 @@ def _day_around(zone: str, moment: int) -> tuple[int, int]:
 
 
 def _day_of(zone: str, moment: int) -> tuple[int, int]:
-    """Return the bounds of a time's local day. They are remembered for each quarter of an hour."""
+    """Return the start and the end of a time's local day. They are cached for each quarter of an hour."""
     moment = min(max(moment, 0), _LAST_DAY)
     bounds = _day_around(zone, moment - moment % _QUARTER)
     return bounds if moment < bounds[1] else _day_around(zone, bounds[1])
@@ -143,7 +144,7 @@ def daily(zone: str, *, grace: TimeSpan = "0s", keep: TimeSpan = "0s") -> Window
 
 
 def counted(records: int) -> Windows:
-    """Return windows of so many records of a key, back to back. Their bounds number its records from 0."""
+    """Return back-to-back windows of this many records of a key. Their bounds are record numbers, counted from 0."""
     if type(records) is not int or records < 1:
         raise TopologyError(f"counted() needs a whole number from 1, not {records!r:.60}")
     return Windows("counted", records, 0, 0, 0)

@@ -1,4 +1,8 @@
-"""Finds keys that would silently miss each other: by how they are written, and by where their producer put them."""
+"""Detects keys that would silently miss each other in a join or an aggregation.
+
+There are two causes. A key's format may write equal keys differently, or different keys alike (`checked_spelling`).
+And a producer may have partitioned a source topic differently from the topology (`PlacementCheck`).
+"""
 
 from collections.abc import Callable, Collection, Mapping, Sequence
 from typing import Any, Final
@@ -16,14 +20,14 @@ from rafka.streams.operators.routing.forks import detached
 SPELLED_KEYS: Final = 20_000
 SPELLED_KEY_BYTES: Final = 512
 FIRST_RECORDS: Final = 256
-"""How many of a topic's records are all checked for their partition. After them, one in `SAMPLE_OFFSETS` is."""
+"""How many records of a topic are all checked for their partition. After them, one in `SAMPLE_OFFSETS` is."""
 SAMPLE_OFFSETS: Final = 512
 CONVINCING_KEYS: Final = 32
-"""So many keys lie where Java would put them by chance at most once in four billion times."""
+"""This many keys are all in the partitions of Java's partitioner by chance at most once in four billion times."""
 
 
 def checked_spelling(spell: Callable[[Any], bytes]) -> Callable[[Any], bytes]:
-    """Return `spell` for one task. It raises unless recent keys have the same bytes exactly if they are equal."""
+    """Wrap a key encoder for one task. It raises if, among recent keys, equal bytes and equal keys do not coincide."""
     keys: dict[bytes, Any] = {}
     spellings: dict[Any, bytes] = {}
 
@@ -31,27 +35,27 @@ def checked_spelling(spell: Callable[[Any], bytes]) -> Callable[[Any], bytes]:
         written, kind = spell(key), type(key)
         if kind is Windowed or len(written) > SPELLED_KEY_BYTES:
             return written
-        known = keys.get(written)
-        if known is None:
+        earlier_key = keys.get(written)
+        if earlier_key is None:
             if len(keys) >= SPELLED_KEYS:
                 keys.clear()
                 spellings.clear()
             keys[written] = key if kind is str else _noted(detached(key), written)
-        elif (type(known) is not kind or known != key) and pack_key(known) != pack_key(key):
+        elif (type(earlier_key) is not kind or earlier_key != key) and pack_key(earlier_key) != pack_key(key):
             raise Unwritable(
-                f"the keys {known!r:.60} and {key!r:.60} differ, and are both written as {written!r:.60}: "
+                f"the keys {earlier_key!r:.60} and {key!r:.60} differ, and are both written as {written!r:.60}: "
                 "give all keys one type"
             )
         return written
 
     def _noted(key: Any, written: bytes) -> Any:
         try:
-            before = spellings.setdefault(tuple(key) if type(key) is list else key, written)
+            earlier_bytes = spellings.setdefault(tuple(key) if type(key) is list else key, written)
         except TypeError:
-            before = spellings.setdefault((None, pack_key(key)), written)
-        if before != written:
+            earlier_bytes = spellings.setdefault((None, pack_key(key)), written)
+        if earlier_bytes != written:
             raise Unwritable(
-                f"two keys are equal, and are written as {before!r:.60} and as {written!r:.60}: "
+                f"two keys are equal, and are written as {earlier_bytes!r:.60} and as {written!r:.60}: "
                 "give all keys one type and one form"
             )
         return key
@@ -60,18 +64,22 @@ def checked_spelling(spell: Callable[[Any], bytes]) -> Callable[[Any], bytes]:
 
 
 class _Source:
-    """peers: the topics whose records meet this one's by key; store: one that is asked by key, if there is any."""
+    """What `PlacementCheck` knows about one source topic."""
 
     def __init__(self, key: Serde[Any], topic: str) -> None:
         self.key, self.encode = key, key.encoder(topic, "key")
         self.peers: set[str] = set()
+        """The topics whose records meet this topic's by key."""
         self.store = ""
+        """The name of a store of this topic's records that may be queried by key, or empty."""
         self.checked = self.next_offset = 0
         self.placed: set[bytes] = set()
+        """Distinct keys that were found in the expected partition."""
         self.complaint = ""
+        """Describes the first key that was in an unexpected partition, or is empty."""
 
     def placing(self, given: bytes, headers: Headers) -> bytes | None:
-        """Return the bytes by which the topology would place a key, or None for an unreadable one."""
+        """Return the bytes by which the topology would partition a key, or None if the key is unreadable."""
         if self.key.encoder_of_subject and not self.peers:
             return given  # writing would register a schema
         try:
@@ -83,14 +91,15 @@ class _Source:
 def _readers_above(one: Operation) -> list[Operation]:
     if one.intake:
         return [one]
-    return list(dict.fromkeys(found for outlet in one.inputs for found in _readers_above(outlet.operation)))
+    return list(dict.fromkeys(reader for outlet in one.inputs for reader in _readers_above(outlet.operation)))
 
 
 class PlacementCheck:
-    """Samples the keys of the sources that a task takes to be partitioned by key.
+    """Samples the keys of the source topics that a task assumes to be partitioned by key.
 
-    Any partitioner serves a store, and a join of topics that share it: then only queries by key miss, which is worth a
-    warning. It is an error to meet records that were placed otherwise.
+    A store works with any partitioner, and so does a join of topics that share one. Only queries by key miss then,
+    which is worth a warning. But it is an error if the records must meet those of a topic that is partitioned
+    differently.
     """
 
     def __init__(
@@ -102,16 +111,20 @@ class PlacementCheck:
     ) -> None:
         self._partition, self._partitions = partition, partitions
         self._sources: dict[str, _Source] = {}
-        for one, name in operations.items():
-            if not one.store and one.kind != "join":
+        for operation, name in operations.items():
+            if not operation.store and operation.kind != "join":
                 continue
-            readers = _readers_above(one)
+            readers = _readers_above(operation)
             for reader in readers:
                 if reader.intake and reader.topic and partitions.get(reader.topic, 1) > 1:
                     source = self._sources.setdefault(reader.topic, _Source(reader.intake.key, reader.topic))
-                    if one.kind not in ("process", "map_async"):  # these may not care for keys
+                    if operation.kind not in ("process", "map_async"):  # these may not care for keys
                         source.peers |= {topics[other] for other in readers} - {reader.topic}
-                    if one.store and one.store.layout != "private" and _is_asked(one, operations):
+                    if (
+                        operation.store
+                        and operation.store.layout != "private"
+                        and _is_asked(operation, operations)
+                    ):
                         source.store = name
 
     def sample(self, topic: str, rows: Sequence[RecordRow], warn: Callable[[str], None]) -> None:
@@ -124,22 +137,22 @@ class PlacementCheck:
         ):
             return
         source.next_offset = rows[0][4] + SAMPLE_OFFSETS
-        for given, _, headers, _, offset in rows[: max(FIRST_RECORDS - source.checked, 1)]:
+        for raw_key, _, headers, _, offset in rows[: max(FIRST_RECORDS - source.checked, 1)]:
             source.checked += 1
             if (
                 not source.complaint
-                and given is not None
-                and (placing := source.placing(given, headers)) is not None
+                and raw_key is not None
+                and (placing := source.placing(raw_key, headers)) is not None
             ):
-                source.complaint = self._complaint(source, topic, given, placing, offset)
+                source.complaint = self._complaint(source, topic, raw_key, placing, offset)
                 if source.complaint and source.store:
                     warn(
                         f"{source.complaint}: queries of {source.store} by key will miss rows without .repartition()"
                     )
-        for one in self._sources.values():
-            if one.complaint and (peer := next(filter(self._is_placed, sorted(one.peers)), None)):
+        for sampled in self._sources.values():
+            if sampled.complaint and (peer := next(filter(self._is_placed, sorted(sampled.peers)), None)):
                 raise ProcessingFailed(
-                    f"{one.complaint}, so it would miss the records of {peer}. Call .repartition() on its stream or "
+                    f"{sampled.complaint}, so it would miss the records of {peer}. Call .repartition() on its stream or "
                     "table, or write it as Java's producer does (for librdkafka: partitioner=murmur2_random)"
                 )
 
@@ -156,12 +169,12 @@ class PlacementCheck:
         )
 
     def _is_placed(self, topic: str) -> bool:
-        """Return whether a topic is known to be partitioned as the topology does it, as an internal one is."""
+        """Return whether a topic is known to be partitioned as the topology expects. An internal topic always is."""
         source = self._sources.get(topic)
         return source is None or (len(source.placed) >= CONVINCING_KEYS and not source.complaint)
 
 
 def _is_asked(one: Operation, operations: Collection[Operation]) -> bool:
-    """Return whether a store is more than the way of a table to its repartition."""
+    """Return whether a store may be queried, and is not just a table on its way to a repartition."""
     readers = [other for other in operations if any(outlet.operation is one for outlet in other.inputs)]
     return bool(one.name) or not readers or not all(other.is_repartition for other in readers)

@@ -1,4 +1,4 @@
-"""Global tables: every instance has a copy of each partition, and any task looks into them by any key.
+"""Global tables: every instance has a copy of each partition, and any task can look up any key in them.
 
 A copy holds each value as it was written, under its packed key. A task finds the copies among its stores.
 """
@@ -22,35 +22,40 @@ def copy_name(topic: str, partition: int) -> str:
 
 def copies_of(topic: str, stores: Mapping[str, ByteStore]) -> list[ByteStore]:
     """Return the copies of a topic's partitions, in their order."""
-    return [stores[name] for at in range(len(stores)) if (name := copy_name(topic, at)) in stores]
+    return [
+        stores[name] for partition in range(len(stores)) if (name := copy_name(topic, partition)) in stores
+    ]
 
 
 def changes_of(
     source: GlobalSource, rows: Iterable[Sequence[Any]], left_out: list[Sequence[Any]]
 ) -> dict[bytes, bytes | None]:
-    """Return what records make of a copy. One whose key is null or unreadable could never be asked for."""
+    """Return the changes that records make to a copy.
+
+    Records with a null or unreadable key could never be looked up, and are appended to `left_out`.
+    """
     changes = {}
     for row in rows:
         key, value, headers, *_ = row
         try:
-            place = None if key is None else _place(source, source.key.whole(key, headers, "key"))
+            store_key = None if key is None else _place(source, source.key.whole(key, headers, "key"))
         except ValueError:
-            place = None
-        if place is None:
+            store_key = None
+        if store_key is None:
             left_out.append(row)
         else:
-            changes[place] = None if value is None else source.value.whole(value, headers)
+            changes[store_key] = None if value is None else source.value.whole(value, headers)
     return changes
 
 
 def apply_to(copy: ByteStore, source: GlobalSource, rows: Iterable[Sequence[Any]]) -> int:
     """Write records to a copy, and return how many are left out."""
     left_out: list[Sequence[Any]] = []
-    for place, value in changes_of(source, rows, left_out).items():
+    for store_key, value in changes_of(source, rows, left_out).items():
         if value is None:
-            copy.delete(place)
+            copy.delete(store_key)
         else:
-            copy.put(place, value)
+            copy.put(store_key, value)
     return len(left_out)
 
 
@@ -71,13 +76,15 @@ def look_up(
 
     @lru_cache(REMEMBERED_KEYS)
     def whereabouts(written: bytes) -> tuple[bytes, Sequence[ByteStore]]:
-        """Any partitioner may have placed the key. Java's is the likeliest."""
+        """Return a key's store key, and the copies to search. Any partitioner may have been used, but Java's is
+        tried first.
+        """
         first = partition_of(written, len(copies))
         return _place(source, written), (*copies[first:], *copies[:first])
 
     def row_of(key: Any) -> Any:
-        place, candidates = whereabouts(encode(key))
-        data = next((found for copy in candidates if (found := copy.get(place)) is not None), None)
+        store_key, candidates = whereabouts(encode(key))
+        data = next((stored for copy in candidates if (stored := copy.get(store_key)) is not None), None)
         return None if data is None else source.value.decode(data)
 
     def push(key: Any, value: Any, time: int) -> None:

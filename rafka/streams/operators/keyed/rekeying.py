@@ -1,7 +1,8 @@
-"""Brings the keys of a store from version 0.2 into the form of `pack_key`.
+"""Converts the keys of a store written by version 0.2 to the encoding of `pack_key`.
 
 That version kept the order of a dict, told a set from a frozenset, and named the program's own classes after
-`__main__`. None of this entered a key's partition, so each store is mended alone. A second run changes nothing.
+`__main__`. None of this affected a key's partition, so each store partition can be converted on its own. A second
+run changes nothing.
 """
 
 from collections.abc import Callable
@@ -14,17 +15,18 @@ from rafka.streams.operators.state import ROWS, ROWS_END, entries
 from rafka.streams.stores import ByteStore
 
 _SIZED: Final = 0
-"""In place of an offset: the key follows the first byte and its own length, and more follows the key."""
+"""Used in place of an offset if the record's key is not at the end: it follows the first byte and a 4-byte length."""
 _OFFSETS: Final = {
     **dict.fromkeys((b"a", b"b", b"e", b"s"), _SIZED),  # buffered records, and subscriptions
     **dict.fromkeys((b"A", b"B", b"E", b"c", b"x"), 17),  # their agendas, and those of windows
     b"u": 18,  # the agenda of unmatched records
 }
-"""Where a record's key is within an entry's, by the first byte."""
+"""The offset of the record's key within a store key, by the store key's first byte."""
 _ROW_OFFSETS: Final = {"table": 1, "private": 1, "windows": 17, "sessions": _SIZED, "sliding": _SIZED}
 
 
 def _mended(place: bytes, offset: int) -> bytes:
+    """Return a store key with the record's key, which is at `offset`, in the current encoding."""
     start = offset or 5
     end = len(place) if offset else start + int.from_bytes(place[1:5])
     if place[start : start + 1] != b"\xff":
@@ -49,16 +51,16 @@ def _united(first: bytes, second: bytes, merge: Callable[[Any, Any], Any] | None
 def rekey(store: ByteStore, layout: StoreLayout, merge: Callable[[Any, Any], Any] | None) -> int:
     """Move the entries whose keys have changed, and return how many.
 
-    Two rows that were one key all along become one: by `merge`, or else the later stays.
+    Two rows that turn out to have the same key are combined with `merge`. Without it, the later row is kept.
     """
     offsets, moved = {**_OFFSETS, ROWS: _ROW_OFFSETS[layout]}, 0
     start, end = (ROWS + b"\xff", ROWS_END) if layout == "table" else (b"", b"\xff")
-    for place, _ in entries(store, start, end):
-        if place[:1] in offsets and (mended := _mended(place, offsets[place[:1]])) != place:
-            data, present = store.get(place) or b"", store.get(mended)
-            if place[:1] == b"u":
-                data = place[offsets[b"u"] :]  # the key as it was given
-            store.delete(place)
-            store.put(mended, _united(present, data, merge) if present and place[:1] == ROWS else data)
+    for store_key, _ in entries(store, start, end):
+        if store_key[:1] in offsets and (mended := _mended(store_key, offsets[store_key[:1]])) != store_key:
+            data, present = store.get(store_key) or b"", store.get(mended)
+            if store_key[:1] == b"u":
+                data = store_key[offsets[b"u"] :]  # the key as it was given
+            store.delete(store_key)
+            store.put(mended, _united(present, data, merge) if present and store_key[:1] == ROWS else data)
             moved += 1
     return moved

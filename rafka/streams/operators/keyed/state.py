@@ -10,13 +10,15 @@ from rafka.streams.operators.routing.forks import IMMUTABLE
 from rafka.streams.operators.state import ROWS, ROWS_END, CachedStore, entries
 
 _INDEX, _INDEX_END = b"o", b"p"
-"""Between them, an entry for each key in its `_sortable` form. Its value is the packed key."""
+"""The bounds of an ordered state's index. It has an entry for each key in `_sortable` form, with the packed key."""
 _SIGN: Final = 1 << 63
 _BITS: Final = struct.Struct(">d")
 
 
 def _sortable(key: Any) -> bytes:
-    """Return bytes in the order of the keys, which begin those of no other key. Types come in the order below."""
+    """Encode a key as bytes that sort like the key, and are no prefix of another key's. Types sort in the order
+    below.
+    """
     if key is None:
         return b"\x01"
     if isinstance(key, int | float):
@@ -24,6 +26,7 @@ def _sortable(key: Any) -> bytes:
         rest = key - int(float(key)) if isinstance(key, int) else 0  # what a double cannot hold
         return (
             b"\x02"
+            # Flipping the sign bit, or all bits of a negative number, makes a double's bytes sort like its value.
             + (bits ^ (2 * _SIGN - 1 if bits & _SIGN else _SIGN)).to_bytes(8)
             + (_SIGN + rest).to_bytes(8)
         )
@@ -44,22 +47,26 @@ class KeyedState(MutableMapping[Any, Any]):
         self, store: CachedStore, timers: KeyTimers, ttl: int = 0, *, is_ordered: bool = False
     ) -> None:
         self.time = 0
-        """The time that rows get."""
+        """The time that rows get when they are written."""
         self.lent: dict[bytes, Any] = {}
-        """The changeable values that the running function has, by packed key."""
+        """The mutable values that the running function was given or has assigned, by packed key. `save` stores
+        them.
+        """
         self._assigned: set[bytes] = set()
         self._store, self._timers, self._ttl, self._is_ordered = store, timers, ttl, is_ordered
         self._count: int | None = None
-        """The number of rows, from the first time that it is asked for."""
+        """The number of rows. It is tracked only once it has been asked for."""
         self._adopt_settings()
 
     def _adopt_settings(self) -> None:
-        """Catch up with an order or a time to live that the rows were not written under."""
+        """Build the index or the expiries for existing rows, if `ordered` or `ttl` has changed since they were
+        written.
+        """
         store = self._store
         if store.number(b"ordered", 0) != self._is_ordered:
             store.set_number(b"ordered", self._is_ordered)
-            for place, _ in entries(store.raw, _INDEX, _INDEX_END):
-                store.raw.delete(place)
+            for store_key, _ in entries(store.raw, _INDEX, _INDEX_END):
+                store.raw.delete(store_key)
             for packed, _, _ in store.rows() if self._is_ordered else ():
                 store.raw.put(_index_place(packed), packed)
         if store.number(b"ttl", 0) != self._ttl:
@@ -119,7 +126,7 @@ class KeyedState(MutableMapping[Any, Any]):
 
     def __iter__(self) -> Iterator[Any]:
         """Iterate over the keys as they are now; the loop may change the state."""
-        return iter([unpack_key(place[1:]) for place, _ in self._entries()])
+        return iter([unpack_key(store_key[1:]) for store_key, _ in self._entries()])
 
     def _entries(self) -> Iterator[tuple[bytes, bytes]]:
         self._store.flush()
@@ -137,13 +144,14 @@ class KeyedState(MutableMapping[Any, Any]):
         return bool(self._store.raw.range(ROWS, ROWS_END, 1))
 
     def clear(self) -> None:
-        for place, _ in self._entries():
-            self._remove(place[1:])
+        for store_key, _ in self._entries():
+            self._remove(store_key[1:])
 
     def range(self, start: Any = None, end: Any = None, *, prefix: Any = None) -> Iterator[tuple[Any, Any]]:
-        """Yield, in order, the keys and values with start <= key < end. prefix: a text or a tuple that begins them.
+        """Yield the keys and values with start <= key < end, in order.
 
-        The loop may change and delete the rows that it has seen.
+        With `prefix`, a text or a tuple, only the keys that begin with it are included. The loop may change and
+        delete the rows that it has seen.
         """
         if not self._is_ordered:
             raise TypeError("state.range() needs process(…, ordered=True)")
@@ -167,14 +175,14 @@ class KeyedState(MutableMapping[Any, Any]):
         self._assigned.clear()
 
     def forget(self) -> None:
-        """Drop what a function that has failed did to the values and the count."""
+        """Discard what a failed function did to the values and the count."""
         self._store.forget()
         self.lent.clear()
         self._assigned.clear()
         self._count = None
 
     def expire(self, packed: bytes, time: int) -> None:
-        """Delete a row whose life ends at this time. One that was written since is looked at again later."""
+        """Delete a row whose TTL ends at this time. If it was written again meanwhile, schedule its new expiry."""
         row = self._store.get(packed) if self._ttl else None
         if row is not None and row[1] + self._ttl <= time:
             self._remove(packed)

@@ -1,7 +1,9 @@
-"""A processor's timers and the expiries of its rows: one agenda in its store, so nothing is ever scanned.
+"""A processor's timers and the expiries of its rows. They share one index by time, so the store is never scanned.
 
-t  name  key        → the time of a key's timer
-T  time  name  key    the agenda; the name 0xFF marks an expiry, which so comes after the timers of its time
+    "t"  name  key          the time of a key's timer is the value
+    "T"  time  name  key    the agenda: everything that is due, in time order
+
+An expiry has the name 0xFF, and so comes after the timers of the same time.
 """
 
 from typing import Final
@@ -22,12 +24,12 @@ def _item(key: bytes, name: str) -> bytes:
 
 
 class KeyTimers:
-    """Keys are packed."""
+    """The timers and expiries in one store. All keys are packed keys."""
 
     def __init__(self, store: ByteStore) -> None:
         self._store = store
         self._next = _AGENDA
-        """No entry of the agenda is before it, which spares most records a look at the store."""
+        """No entry of the agenda sorts before this store key. It saves most records a read of the store."""
 
     def time_of(self, key: bytes, name: str) -> int | None:
         data = self._store.get(_TIMES + _item(key, name))
@@ -35,11 +37,11 @@ class KeyTimers:
 
     def set(self, key: bytes, name: str, time: int | None) -> None:
         """Give a timer another time. None cancels it."""
-        item, before = _item(key, name), self.time_of(key, name)
-        if time == before:
+        item, old_time = _item(key, name), self.time_of(key, name)
+        if time == old_time:
             return
-        if before is not None:
-            self._store.delete(_AGENDA + stamp(before) + item)
+        if old_time is not None:
+            self._store.delete(_AGENDA + stamp(old_time) + item)
         if time is None:
             self._store.delete(_TIMES + item)
         else:
@@ -50,21 +52,23 @@ class KeyTimers:
         self._add(time, _EXPIRY + key)
 
     def _add(self, time: int, item: bytes) -> None:
-        place = _AGENDA + stamp(time) + item
-        self._store.put(place, b"")
-        self._next = min(self._next, place)
+        store_key = _AGENDA + stamp(time) + item
+        self._store.put(store_key, b"")
+        self._next = min(self._next, store_key)
 
     def take_before(self, time: int) -> tuple[int, bytes, str | None] | None:
-        """Remove the first entry if it is due before a time, and return its time, key and name: None for an expiry."""
+        """Remove the first entry if it is due before a time, and return its time, key and name. An expiry's name is
+        None.
+        """
         bound = _AGENDA + stamp(time)
         if self._next >= bound:
             return None
-        found = self._store.range(self._next, _AGENDA_END, 1)
-        place = self._next = found[0][0] if found else _AGENDA_END
-        if place >= bound:
+        first = self._store.range(self._next, _AGENDA_END, 1)
+        store_key = self._next = first[0][0] if first else _AGENDA_END
+        if store_key >= bound:
             return None
-        self._store.delete(place)
-        due, item = int.from_bytes(place[1:9]), place[9:]
+        self._store.delete(store_key)
+        due, item = int.from_bytes(store_key[1:9]), store_key[9:]
         if item[:1] == _EXPIRY:
             return due, item[1:], None
         self._store.delete(_TIMES + item)

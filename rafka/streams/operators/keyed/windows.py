@@ -1,6 +1,7 @@
-"""Windows of which each record has exactly one: local days, runs of a key's records, and those of earlier results.
+"""Aggregation in the windows of which each record has exactly one.
 
-They have the ports of `fixed_windows`, and all but the runs have its rows.
+These are local days, count windows, and the windows of results that are aggregated again. All have the ports that
+`fixed_windows.py` describes, and all but count windows store their rows in the same way.
 """
 
 from collections.abc import Callable
@@ -18,7 +19,9 @@ from rafka.streams.operators.windows import Windows
 
 
 def _folding(windows: Windows, fold: Fold, wiring: Wiring) -> Callable[[Any, int, Any, int], None]:
-    """Return the function that adds a key's value, of some time, to the window with a given start."""
+    """Return a function that adds a value to a key's window. It takes the key, the window's start, the value and
+    its time.
+    """
     store, clock, update = wiring.store, wiring.clock, wiring.forward
     open_from = store.number(OPEN_FROM, 0)
 
@@ -38,12 +41,12 @@ def _folding(windows: Windows, fold: Fold, wiring: Wiring) -> Callable[[Any, int
             wiring.outputs.get("late", discard)(key, value, time)
             return
         end = windows.end_of(start)
-        place = stamp(start) + stamp(end) + pack_key(key)
-        before, latest = store.get(place) or (None, time)
-        result = checked(fold.first(value) if before is None else fold.add(before, value))
-        store.put(place, result, max(time, latest))
+        row_key = stamp(start) + stamp(end) + pack_key(key)
+        previous, latest = store.get(row_key) or (None, time)
+        result = checked(fold.first(value) if previous is None else fold.add(previous, value))
+        store.put(row_key, result, max(time, latest))
         if "final" in wiring.outputs:
-            headers.keep(place)
+            headers.keep(row_key)
         update(Windowed(key, start, end), result, max(time, latest))
 
     clock.on_advance, clock.reach, clock.needs_keys = close, windows.size + windows.grace, True
@@ -70,7 +73,9 @@ def by_given_window(windows: Windows, fold: Fold, wiring: Wiring) -> list[Push]:
 
 
 def by_count(windows: Windows, fold: Fold, wiring: Wiring) -> list[Push]:
-    """Fold each `size` records of a key. Its row is the number of its records, and the open window's result."""
+    """Fold every `size` records of a key. The key's row holds the number of its records, and the open window's
+    result.
+    """
     store, update, final, size = wiring.store, wiring.forward, wiring.outputs.get("final"), windows.size
 
     def push(key: Any, value: Any, time: int) -> None:
@@ -78,10 +83,10 @@ def by_count(windows: Windows, fold: Fold, wiring: Wiring) -> list[Push]:
             wiring.context.drop("null", key, value, time)
             return
         packed = pack_key(key)
-        (seen, before), latest = store.get(packed) or ((0, None), time)
-        result = checked(fold.first(value) if before is None else fold.add(before, value))
+        (seen, previous), latest = store.get(packed) or ((0, None), time)
+        result = checked(fold.first(value) if previous is None else fold.add(previous, value))
         start, is_full = seen - seen % size, (seen + 1) % size == 0
-        window, time = Windowed(key, start, start + size), time if before is None else max(time, latest)
+        window, time = Windowed(key, start, start + size), time if previous is None else max(time, latest)
         store.put(packed, [seen + 1, None if is_full else result], time)
         update(window, detached(result) if is_full and final else result, time)
         if is_full and final:

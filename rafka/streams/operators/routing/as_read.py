@@ -1,6 +1,7 @@
-"""Keeps the bytes of keys and values that no step has replaced. Encoding them again would lose digits and fields.
+"""Writes keys and values that no step has replaced with the bytes that they were read with.
 
-The bytes are those of the record at hand. In a repartition topic they follow a mark, in place of the packed value.
+Decoding and encoding them again could lose digits and unknown fields. The bytes are taken from the task's current
+input record. In a repartition topic, they are written after the byte `MARK`, in place of the packed value.
 """
 
 from collections.abc import Callable
@@ -12,46 +13,54 @@ from rafka.streams.operators.operation import Outlet, TaskContext
 from rafka.streams.operators.packing import PACKED, pack, unpack
 
 MARK: Final = b"\xc1"
-"""Begins no MessagePack."""
+"""A byte with which no MessagePack value begins."""
 _KEEP_BOTH: Final = {"filter", "filter_items", "filter_records", "branch", "merge", "peek", "route"} | {
     "set_headers",
     "set_time",
     "table",
 }
-_EXACT: Final = {one.name for one in (BYTES, TEXT, INT32, INT64)}
+_EXACT: Final = {serde.name for serde in (BYTES, TEXT, INT32, INT64)}
 KEEP_KEYS: Final = _KEEP_BOTH | {"map", "map_with_key", "map_records", "flat_map"}
 KEEP_VALUES: Final = _KEEP_BOTH | {"key_by"}
 
 
 def can_lose(form: Serde[Any] | None) -> bool:
-    """Return whether a format's bytes are worth keeping. A registry's name a schema that the new topic may not have."""
+    """Return whether a format's original bytes should be kept.
+
+    Those of a registry's format are not, since they name a schema that the output topic may not have.
+    """
     return form is not None and form.name not in _EXACT and not form.encoder_of_subject
 
 
 def sources_of(outlet: Outlet, steps: set[str]) -> set[str] | None:
-    """Return the user's topics whose records come here directly; None unless all pass only through these steps."""
-    one = outlet.operation
-    if one.intake and not one.inputs:
-        return {one.topic or ""}
-    if one.intake:
-        return set() if steps is KEEP_VALUES and one.intake.value.name == "as read" else None
-    if outlet.port in one.held_ports:
+    """Return the user's topics whose records reach an outlet without a repartition.
+
+    The result is None unless all records pass only through the kinds of operations in `steps`.
+    """
+    operation = outlet.operation
+    if operation.intake and not operation.inputs:
+        return {operation.topic or ""}
+    if operation.intake:
+        return set() if steps is KEEP_VALUES and operation.intake.value.name == "as read" else None
+    if outlet.port in operation.held_ports:
         return None
-    if outlet.port != "late" and one.kind not in steps:
+    if outlet.port != "late" and operation.kind not in steps:
         return None
-    found = [sources_of(above, steps) for above in one.inputs]
-    return None if None in found else {topic for some in found for topic in some or ()}
+    upstream = [sources_of(above, steps) for above in operation.inputs]
+    return None if None in upstream else {topic for topics in upstream for topic in topics or ()}
 
 
 def carried(form: Serde[Any], *, is_as_read: bool) -> Serde[Any]:
-    """Return the format of a repartition topic's values: packed, or if they are as read, marked bytes of `form`."""
+    """Return the format of a repartition topic's values: packed, or with `is_as_read` also the original bytes of
+    `form`.
+    """
     if not is_as_read:
         return PACKED
     return Serde("as read", pack, lambda data: form.decode(data[1:]) if data[:1] == MARK else unpack(data))
 
 
 def value_finder(context: TaskContext, sources: set[str], form: Serde[Any]) -> Callable[[Any], bytes | None]:
-    """Return what gives the bytes of the value at hand, or None for a deletion."""
+    """Return a function that gives the bytes to write for the current record's value, or None for a deletion."""
 
     def find(value: Any) -> bytes | None:
         data = context.row and context.row[1]

@@ -1,4 +1,4 @@
-"""Where one record goes to several steps. A function may change what it is given, so each gets its own."""
+"""Passes one record to several steps. A user's function may change its argument, so each step gets its own copy."""
 
 from collections.abc import Sequence
 from copy import deepcopy
@@ -14,7 +14,9 @@ IMMUTABLE: Final = frozenset((str, int, float, bool, bytes, type(None), Decimal,
 
 
 def detached(value: Any) -> Any:
-    """Return an equal value that shares nothing changeable with this one. A lock or a socket stays itself."""
+    """Return an equal value that shares nothing mutable with this one. What cannot be copied, like a lock, is
+    shared.
+    """
     kind = type(value)
     if kind in IMMUTABLE or (kind is Windowed and type(value.key) in IMMUTABLE):
         return value
@@ -29,17 +31,19 @@ def detached(value: Any) -> Any:
 
 
 def fan_out(readers: Sequence[tuple[Push, bool]]) -> Push:
-    """Return the function that gives a record to each of several. readers: each with whether it may change it."""
+    """Return a function that passes a record to all readers. Each reader comes with whether it may change the
+    record.
+    """
     if len(readers) <= 1:
         return readers[0][0] if readers else discard
     *others, (last, _) = readers
 
     def push(key: Any, value: Any, time: int) -> None:
-        for one, may_change in others:
+        for reader, may_change in others:
             if may_change:
-                one(key if type(key) is str else detached(key), detached(value), time)
+                reader(key if type(key) is str else detached(key), detached(value), time)
             else:
-                one(key, value, time)
+                reader(key, value, time)
         last(key, value, time)
 
     return push

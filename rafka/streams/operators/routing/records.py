@@ -1,4 +1,4 @@
-"""The steps that see more of a record than its key and value: time, headers and place."""
+"""The operators that see more of a record than its key and value: its time, headers, topic, partition and offset."""
 
 import sys
 from collections.abc import Callable, Iterable, Mapping, Sequence
@@ -18,10 +18,10 @@ GivenHeaders = Mapping[str, bytes | str | None] | Iterable[tuple[str, bytes | st
 
 @attrs.frozen
 class StreamRecord(Generic[K_co, V_co]):
-    """A record with its surroundings. time: its event time in ms.
+    """A record with its metadata, as the user's functions see it.
 
-    topic, partition, offset: where the task has read it, which after a repartition is an internal topic.
-    A result that time has set off has neither topic nor offset.
+    `time` is the event time in ms. `topic`, `partition` and `offset` say where the task has read the record, which
+    after a repartition is an internal topic. A result that time has triggered has neither topic nor offset.
     """
 
     key: K_co
@@ -34,14 +34,14 @@ class StreamRecord(Generic[K_co, V_co]):
 
     def header(self, name: str) -> bytes | None:
         """Return the last header of a name."""
-        return next((content for one, content in reversed(self.headers) if one == name), None)
+        return next((content for header_name, content in reversed(self.headers) if header_name == name), None)
 
 
 _OfRecord = Callable[[StreamRecord[Any, Any]], Any]
 
 
 def place_of(context: TaskContext) -> tuple[str | None, int, int | None]:
-    """Return the topic, partition and offset of the record at hand."""
+    """Return the topic, partition and offset of the current input record."""
     row = context.row
     return (None, context.partition, None) if row is None else (context.topic, context.partition, row[4])
 
@@ -78,11 +78,15 @@ def _pairs(given: Any) -> list[tuple[str, bytes | str | None]]:
 
 
 def _changed(headers: Headers, given: Any) -> Headers:
-    """Return headers in which those that are given replace their namesakes. None only removes."""
+    """Return headers in which the given ones replace those of the same name. A value of None only removes."""
     pairs = _pairs(given)
     names = {name for name, _ in pairs}
-    added = [(name, one.encode() if isinstance(one, str) else one) for name, one in pairs if one is not None]
-    return (*(one for one in headers if one[0] not in names), *added)
+    added = [
+        (name, content.encode() if isinstance(content, str) else content)
+        for name, content in pairs
+        if content is not None
+    ]
+    return (*(header for header in headers if header[0] not in names), *added)
 
 
 def constant_headers(given: GivenHeaders) -> _OfRecord:
@@ -101,10 +105,10 @@ def set_headers(headers_of: _OfRecord, wiring: Wiring) -> list[Push]:
     context, forward = wiring.context, wiring.forward
 
     def push(key: Any, value: Any, time: int) -> None:
-        before = context.headers
-        context.headers = _changed(before, headers_of(_record(context, key, value, time)))
+        input_headers = context.headers
+        context.headers = _changed(input_headers, headers_of(_record(context, key, value, time)))
         forward(key, value, time)
-        context.headers = before
+        context.headers = input_headers
 
     return [push]
 
