@@ -16,11 +16,11 @@ def _in_order(ends: Iterable[Operation]) -> list[Operation]:
     """Return all operations that lead to these, each after its inputs."""
     order: dict[Operation, None] = {}
 
-    def visit(one: Operation) -> None:
-        if one not in order:
-            for outlet in one.inputs:
+    def visit(operation: Operation) -> None:
+        if operation not in order:
+            for outlet in operation.inputs:
                 visit(outlet.operation)
-            order[one] = None
+            order[operation] = None
 
     for end in ends:
         visit(end)
@@ -39,8 +39,8 @@ def _components(links: Iterable[Iterable[H]]) -> list[set[H]]:
     return components
 
 
-def _sources(one: Operation) -> list[str]:
-    return [source.topic for source in _in_order([one]) if source.intake and source.topic]
+def _sources(operation: Operation) -> list[str]:
+    return [source.topic for source in _in_order([operation]) if source.intake and source.topic]
 
 
 def _names(order: Sequence[Operation]) -> dict[Operation, str]:
@@ -114,14 +114,14 @@ class _Compiler:
             if operation.is_repartition
         }
 
-    def _internal(self, one: Operation, suffix: str) -> str:
+    def _internal(self, operation: Operation, suffix: str) -> str:
         return checked_name(
-            f"{self._application}-{self._names[one]}-{suffix}", "The name of an internal topic"
+            f"{self._application}-{self._names[operation]}-{suffix}", "The name of an internal topic"
         )
 
-    def _reader(self, one: Operation) -> Operation | str:
+    def _reader(self, operation: Operation) -> Operation | str:
         """Return the vertex that an operation's output comes from. All that read one topic share a subtopology."""
-        return self._topics[one] if one.intake else one
+        return self._topics[operation] if operation.intake else operation
 
     def plan(self) -> TopologyPlan:
         links: list[list[Operation | str]] = []
@@ -183,26 +183,26 @@ class _Compiler:
                         intakes.setdefault(topic, operation.intake)
         return intakes
 
-    def _inputs(self, one: Operation) -> set[str]:
+    def _inputs(self, operation: Operation) -> set[str]:
         """Return the topics whose records reach an operation within its subtopology."""
-        if one.intake:
-            return {self._topics[one]}
-        return {topic for outlet in one.inputs for topic in self._inputs(outlet.operation)}
+        if operation.intake:
+            return {self._topics[operation]}
+        return {topic for outlet in operation.inputs for topic in self._inputs(outlet.operation)}
 
-    def _store(self, subtopology: str, one: Operation) -> StorePlan:
-        assert one.store is not None
-        is_rekeyed = any(step.kind in ("key_by", "map_items", "group_by") for step in _in_order([one]))
-        origin = ", ".join(sorted(set(_sources(one)))) + (" under new keys" if is_rekeyed else "")
+    def _store(self, subtopology: str, operation: Operation) -> StorePlan:
+        assert operation.store is not None
+        is_rekeyed = any(step.kind in ("key_by", "map_items", "group_by") for step in _in_order([operation]))
+        origin = ", ".join(sorted(set(_sources(operation)))) + (" under new keys" if is_rekeyed else "")
         return StorePlan(
-            self._names[one],
-            self._internal(one, "changelog"),
+            self._names[operation],
+            self._internal(operation, "changelog"),
             subtopology,
-            one.store.layout,
-            f"{one.store.meaning}, of {origin}",
-            tuple(sorted(self._inputs(one))),
-            one.store.key_bytes,
-            one.store.merge,
-            one.store.finish,
+            operation.store.layout,
+            f"{operation.store.meaning}, of {origin}",
+            tuple(sorted(self._inputs(operation))),
+            operation.store.key_bytes,
+            operation.store.merge,
+            operation.store.finish,
         )
 
 

@@ -131,12 +131,12 @@ def _rank(value: Any) -> tuple[int, Any]:
     return (0, value) if isinstance(value, int | float | Decimal) and value == value else (1, pack_key(value))  # noqa: PLR0124
 
 
-def _merge_distinct(known: list[Any], others: list[Any]) -> list[Any]:
+def _merge_distinct(distinct: list[Any], others: list[Any]) -> list[Any]:
     for value in others:
-        index = bisect_left(known, rank := _rank(value), key=_rank)
-        if index == len(known) or _rank(known[index]) != rank:
-            known.insert(index, value)
-    return known
+        index = bisect_left(distinct, rank := _rank(value), key=_rank)
+        if index == len(distinct) or _rank(distinct[index]) != rank:
+            distinct.insert(index, value)
+    return distinct
 
 
 class Aggregations(Generic[V, Result]):

@@ -56,10 +56,8 @@ def with_checked_keys(build: _Build, *sides: Flow) -> _Build:
         push(key, value, time)
 
     def build_checked(wiring: Wiring) -> list[Push]:
-        check, pushes = (
-            formats[0].encode if formats else checked_spelling(natural_placing),
-            list(build(wiring)),
-        )
+        check = formats[0].encode if formats else checked_spelling(natural_placing)
+        pushes = list(build(wiring))
         for index, side in enumerate(sides):
             if not side.key:
                 pushes[index] = partial(checked, check, pushes[index])
@@ -94,7 +92,7 @@ def of_streams(
         "timing": "timed",
         "grace": rule.grace,
         "is_commutative": True,
-        "held_ports": ("",) * any(keeps),
+        "held_ports": ("",) if any(keeps) else (),
     }
     return left.stateful(
         "join", build, right, layout="private", name=name, detail=detail, **timing

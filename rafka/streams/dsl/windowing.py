@@ -110,9 +110,8 @@ class WindowResults:
 
     def _again(self, fold: Fold, name: str | None, flow: Flow, *others: Flow) -> "WindowResults":
         """Aggregate final results again, in the same windows."""
-        windows = attrs.evolve(
-            self.windows, grace=0
-        )  # the step waits for the windows above, and so for their grace
+        # The step waits for the final results upstream, so their grace period has already passed.
+        windows = attrs.evolve(self.windows, grace=0)
         layout: StoreLayout = "private" if others else "windows"
         build = joins.with_checked_keys(partial(single_windows.by_given_window, windows, fold), flow, *others)
         return _results(

@@ -216,13 +216,13 @@ def _record(kind: Any, fields: tuple[str, ...], content: dict[str, Any]) -> Any:
     return record
 
 
-def _arguments(kind: Any, known: dict[str, Any]) -> dict[str, Any]:
+def _arguments(kind: Any, values: dict[str, Any]) -> dict[str, Any]:
     """Return the fields of a dataclass or an attrs class as its constructor takes them."""
     fields: Any = attrs.fields(kind) if attrs.has(kind) else dataclasses.fields(kind)
     return {
-        getattr(field, "alias", field.name): known[field.name]
+        getattr(field, "alias", field.name): values[field.name]
         for field in fields
-        if field.init and field.name in known
+        if field.init and field.name in values
     }
 
 

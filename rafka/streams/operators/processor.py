@@ -186,15 +186,18 @@ class _Processor:
         if not self._alone(lambda: self._finish(call(), time), key, what, time):
             self._state.forget()
 
-    def _punctuate(self, one: Punctuation, name: bytes, now: int) -> None:
+    def _punctuate(self, punctuation: Punctuation, name: bytes, now: int) -> None:
         due = self._store.number(name, -1)
         if now >= due:
-            self._store.set_number(name, (now // one.interval + 1) * one.interval)
-            if due >= 0 or one.clock == "stream":  # as in Kafka Streams, the first record punctuates
+            self._store.set_number(name, (now // punctuation.interval + 1) * punctuation.interval)
+            if due >= 0 or punctuation.clock == "stream":  # as in Kafka Streams, the first record punctuates
                 self._context.begin_call(None, now, self._clock.time)
                 self._state.time = self._row_time() if self._rule.ttl else now
                 self._set_off(
-                    partial(one.action, self._context), None, {"every": span_text(one.interval)}, now
+                    partial(punctuation.action, self._context),
+                    None,
+                    {"every": span_text(punctuation.interval)},
+                    now,
                 )
 
     def _advance(self, now: int) -> None:

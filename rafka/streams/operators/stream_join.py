@@ -44,7 +44,8 @@ class _StreamJoin:
         self._ahead = rule.after, rule.before
         """For each side, how much later than a record its match may be."""
         self._clock, self._wait = wiring.clock, max(self._ahead) + rule.grace
-        self._clock.on_advance, self._clock.reach = self._close, self._wait + 1 if any(rule.keeps) else 0
+        self._clock.on_advance = self._close
+        self._clock.reach = self._wait + 1 if any(rule.keeps) else 0
         self._clock.needs_keys = not any(rule.keeps)
 
     def push(self, side: int, key: Any, value: Any, time: int) -> None:

@@ -67,11 +67,9 @@ class TableJoinRule:
 
 def join_tables(rule: TableJoinRule, wiring: Wiring) -> list[Push]:
     """Join two independent tables by key: each change reaches the join before the other table changes."""
-    stores, forward, replaced = (
-        (wiring.table(0), wiring.table(1)),
-        wiring.forward,
-        wiring.context.replaced.get(rule),
-    )
+    stores = wiring.table(0), wiring.table(1)
+    forward = wiring.forward
+    replaced = wiring.context.replaced.get(rule)
     for store in stores if replaced else ():
         store.watch()
 

@@ -161,8 +161,8 @@ class WindowRows:
         self._closing.remove(window.end, stamp(window.start) + key)
         self._update(window, None, time)
 
-    def _note_previous(self, watched: CachedStore, place: bytes) -> None:
-        data = self._store.get(place)
+    def _note_previous(self, watched: CachedStore, store_key: bytes) -> None:
+        data = self._store.get(store_key)
         watched.previous = None if data is None else unpack_row(data)[0]
 
     def refuse_late(self, key: Any, value: Any, time: int) -> None:

@@ -78,20 +78,22 @@ class _Source:
         self.complaint = ""
         """Describes the first key that was in an unexpected partition, or is empty."""
 
-    def placing(self, given: bytes, headers: Headers) -> bytes | None:
+    def placing(self, raw_key: bytes, headers: Headers) -> bytes | None:
         """Return the bytes by which the topology would partition a key, or None if the key is unreadable."""
         if self.key.encoder_of_subject and not self.peers:
-            return given  # writing would register a schema
+            return raw_key  # writing would register a schema
         try:
-            return self.encode(self.key.decode(self.key.whole(given, headers, "key")))
+            return self.encode(self.key.decode(self.key.whole(raw_key, headers, "key")))
         except (ValueError, TypeError):
             return None
 
 
-def _readers_above(one: Operation) -> list[Operation]:
-    if one.intake:
-        return [one]
-    return list(dict.fromkeys(reader for outlet in one.inputs for reader in _readers_above(outlet.operation)))
+def _readers_above(operation: Operation) -> list[Operation]:
+    if operation.intake:
+        return [operation]
+    return list(
+        dict.fromkeys(reader for outlet in operation.inputs for reader in _readers_above(outlet.operation))
+    )
 
 
 class PlacementCheck:
@@ -152,19 +154,19 @@ class PlacementCheck:
         for sampled in self._sources.values():
             if sampled.complaint and (peer := next(filter(self._is_placed, sorted(sampled.peers)), None)):
                 raise ProcessingFailed(
-                    f"{sampled.complaint}, so it would miss the records of {peer}. Call .repartition() on its stream or "
-                    "table, or write it as Java's producer does (for librdkafka: partitioner=murmur2_random)"
+                    f"{sampled.complaint}, so it would miss the records of {peer}. Call .repartition() on its "
+                    "stream or table, or write it as Java's producer does (for librdkafka: partitioner=murmur2_random)"
                 )
 
-    def _complaint(self, source: _Source, topic: str, given: bytes, placing: bytes, offset: int) -> str:
+    def _complaint(self, source: _Source, topic: str, raw_key: bytes, placing: bytes, offset: int) -> str:
         proper = partition_of(placing, self._partitions[topic])
         if proper == self._partition:
             if len(source.placed) < CONVINCING_KEYS:
                 source.placed.add(placing)
             return ""
-        other_bytes = "" if placing == given else f", as the topology writes it ({placing!r:.60}),"
+        other_bytes = "" if placing == raw_key else f", as the topology writes it ({placing!r:.60}),"
         return (
-            f"The key {given!r:.60} at offset {offset} of {topic} is in partition {self._partition}, "
+            f"The key {raw_key!r:.60} at offset {offset} of {topic} is in partition {self._partition}, "
             f"and{other_bytes} belongs in {proper}"
         )
 
@@ -174,7 +176,7 @@ class PlacementCheck:
         return source is None or (len(source.placed) >= CONVINCING_KEYS and not source.complaint)
 
 
-def _is_asked(one: Operation, operations: Collection[Operation]) -> bool:
+def _is_asked(operation: Operation, operations: Collection[Operation]) -> bool:
     """Return whether a store may be queried, and is not just a table on its way to a repartition."""
-    readers = [other for other in operations if any(outlet.operation is one for outlet in other.inputs)]
-    return bool(one.name) or not readers or not all(other.is_repartition for other in readers)
+    readers = [other for other in operations if any(outlet.operation is operation for outlet in other.inputs)]
+    return bool(operation.name) or not readers or not all(other.is_repartition for other in readers)

@@ -25,17 +25,19 @@ _OFFSETS: Final = {
 _ROW_OFFSETS: Final = {"table": 1, "private": 1, "windows": 17, "sessions": _SIZED, "sliding": _SIZED}
 
 
-def _mended(place: bytes, offset: int) -> bytes:
+def _mended(store_key: bytes, offset: int) -> bytes:
     """Return a store key with the record's key, which is at `offset`, in the current encoding."""
     start = offset or 5
-    end = len(place) if offset else start + int.from_bytes(place[1:5])
-    if place[start : start + 1] != b"\xff":
-        return place
+    end = len(store_key) if offset else start + int.from_bytes(store_key[1:5])
+    if store_key[start : start + 1] != b"\xff":
+        return store_key
     try:
-        key = pack_key(unpack_key(place[start:end]))
+        key = pack_key(unpack_key(store_key[start:end]))
     except ValueError:  # its class is gone, so no record can have this key
-        return place
-    return place[:offset] + key if offset else place[:1] + len(key).to_bytes(4) + key + place[end:]
+        return store_key
+    return (
+        store_key[:offset] + key if offset else store_key[:1] + len(key).to_bytes(4) + key + store_key[end:]
+    )
 
 
 def _united(first: bytes, second: bytes, merge: Callable[[Any, Any], Any] | None) -> bytes:
