@@ -1,15 +1,21 @@
-"""The leader of a mirrored partition as a follower of the source: it appends the source's batches unchanged.
+"""Copies one partition from a mirror's source cluster: its leader here appends the source's batches unchanged.
 
-It reads as a consumer, so it gets only what the source has committed. Each fetch carries the epoch of the last record,
-and the source says whether its log still begins with this one (KIP-595). If not, copying stops: only an operator may
-decide to lose committed records. The next fetch leaves while the last response is being replicated, but no further one.
+The leader fetches as a consumer, so it gets only what the source has committed. Each fetch carries the epoch of the
+last copied record, and the source answers whether the logs have diverged (KIP-595). If they have, copying stops,
+because only an operator may decide to lose committed records. The next fetch is sent while the last response is
+being replicated in this cluster, but no further one.
 
-Epochs can mislead, so a `HistoryCheck` follows each interruption and each new leader epoch of the source. It also
-follows an answer that names an older epoch which reaches this log's end: the source may have forgotten the later ones.
+Equal epochs do not prove equal records, so a `HistoryCheck` compares batches after each interruption and each new
+leader epoch of the source. A check also follows a response that names an older epoch which reaches this log's end,
+because the source may have forgotten the later epochs.
 
-The log starts where the source's does. If that is beyond its end, a marker that resets the producers (`marker.py`)
-takes the last missing offset. It reaches the followers like any batch, and is deleted with all that lies before it.
-An empty log has no epoch to ask about. If the source starts before it, that is reported: it may be another history.
+The log start offset follows the source's. If the source's start is beyond this log's end, the copier skips ahead by
+appending a marker that resets the producers (`marker.py`) at the last missing offset. The marker reaches the
+followers like any batch, and is then deleted with everything before it. An empty log has no epoch to ask about, so
+if the source has records before it, the copier reports them: they may belong to another history.
+
+Findings that must outlast this leader are reported to the controller as facts (`MirrorFact`). A fact is "recorded"
+once the metadata image shows it.
 """
 
 from collections.abc import Callable
@@ -33,61 +39,94 @@ from rafka.core.types import Buffer, Now, Uuid
 MS: Final = 1_000_000
 BACKOFF_NS: Final = 200_000_000
 BATCH_BYTES: Final = 16 << 10
-"""This many bytes cost as much of a turn's share as a batch does."""
+"""Every this many bytes of a batch count as one more batch against the budget of `step`."""
 _NOTHING: Final = b""
 
 
 @mutable(repr=False)
 class PartitionCopier:
-    """Copies one partition while this broker leads it. wake: asks for a `step`.
+    """The state of copying one mirrored partition, for as long as this broker leads it.
 
-    source_start, source_end: the source's log start offset and high watermark, as last seen; the end is -1 at first.
-    caught_up_ns: the last time at which the source had nothing that is not committed here.
-    rewound_to: the end up to which a rewind has compared the histories; -1 if none has.
-    is_new: the log is yet to begin, so it misses nothing by starting where the source does.
+    A `SourceFetcher` calls `position` for each fetch and `received` with the response. The `MirrorLink` calls
+    `step`, which appends. No single field holds the state; these fields express it:
+
+     state         expressed by                    ends when
+     ------------  ------------------------------  -----------------------------------------------------
+     fetching      `is_ready`                      a response leads to one of the states below
+     checking      `_check` is not None            the `HistoryCheck` has a result, or no longer applies
+     skipping      `_skip_to` > log end offset     markers have moved the log end to `_skip_to`
+     appending     `_unread` is not empty          `step` has appended or dropped all fetched batches
+     replicating   high watermark < `_awaited`     the response before the last one is committed here
+     backing off   now < `retry_at`                that time has come; `problem` usually has the reason
+     diverged      `_parted` >= 0                  the fact is recorded, and the link drops this copier
+
+    States can overlap. A copier that is checking or has diverged still fetches, but appends nothing. Moving the log
+    start offset (`_is_trimming`) runs beside all states.
     """
 
     node: NodeContext
     partition: Partition
     source_id: Uuid
+    """The id of the topic at the source."""
     reporter: FactReporter
     wake: Callable[["PartitionCopier"], None]
+    """Asks the link to call `step`."""
     caught_up_ns: int
+    """The last time at which everything that the source had was also committed here. The lag is measured from it."""
     rewound_to: int = -1
+    """The offset to which a rewind has truncated the log after comparing the histories, or -1 without a rewind."""
     is_new: bool = True
+    """Whether copying has yet to begin, so that starting at the source's log start offset is no loss."""
     leader_id: int = NO_NODE
+    """The partition's leader at the source."""
     leader_epoch: int = NO_EPOCH
+    """The partition's leader epoch at the source."""
     source_start: int = 0
+    """The highest log start offset that the source has shown."""
     source_end: int = -1
+    """The source's high watermark in its last response, or -1 before the first."""
     problem: str = ""
+    """Why copying is held up, as DescribeMirrors shows it. Empty if it is not."""
     retry_at: int = 0
+    """The monotonic time in nanoseconds before which the partition is not fetched."""
     appended_ns: int = 0
+    """The monotonic time of the last append."""
     _whole_ns: int | None = None
-    """A time after which the source has written all tombstones that this log lacks and needs; None if unknown."""
+    """The source wrote every tombstone that this log still needs after this time. None if no such time is known."""
     _thinned_to: int = 0
-    """The end of the offsets that have been reported for coming late."""
+    """The end of the offsets that have been reported as `MirrorFact.THINNED`."""
     _revived_to: int = 0
-    """The end of the offsets that have been reported because the source has them again."""
+    """The end of the offsets that the source was found to have before this log's start (`MirrorFact.REVIVED`)."""
     _is_trimming: bool = False
+    """Whether a deletion of the records before `source_start` is in progress."""
     _trim_at: int = 0
+    """The monotonic time in nanoseconds before which a refused deletion is not tried again."""
     _unread: memoryview | bytes = _NOTHING
+    """The fetched batches that have not been appended yet."""
     _end: int = 0
-    """The log end offset that the fetch in flight, or `_unread`, continues. A full disk may take batches back."""
+    """The log end offset that the fetch in flight, or `_unread`, continues from.
+
+    A full disk may truncate the log meanwhile. The log end then differs, and the fetched batches are dropped.
+    """
     _awaited: int = 0
     """The offset that must be committed before the next fetch."""
     _skip_to: int = 0
+    """If this is beyond the log end, the offsets in between are skipped with markers before anything is appended."""
     _check: HistoryCheck | None = None
     _asked_epoch: int = NO_EPOCH
     """The source's leader epoch in the last fetch."""
     _checked_epoch: int | None = None
     """The source's leader epoch in the last check; None after an interruption."""
     _begun_epoch: int | None = None
-    """The same for the fetch that began `_check`, which was the last to compare epochs."""
+    """The source's leader epoch in the fetch that began `_check`; None after an interruption.
+
+    That fetch was the last one in which the source compared epochs.
+    """
     _parted: int = -1
-    """The offset of a divergence that is not on record yet; -1 if none. A later answer may no longer show it."""
+    """The offset at which the logs diverge, or -1. It is kept because a later response may no longer show it."""
     _is_parting_logged: bool = False
     _goal: tuple[int, int] | None = None
-    """An end of the source that is not committed here yet, and when it was seen."""
+    """A high watermark of the source that is not committed here yet, and the time at which it was seen."""
 
     def __attrs_post_init__(self) -> None:
         log = self.partition.log
@@ -113,7 +152,7 @@ class PartitionCopier:
         return self._check is not None and self._check.is_reading
 
     def position(self) -> tuple[int, int, int]:
-        """Begin a fetch: return its offset, the epoch of the record before it, and the source's leader epoch."""
+        """Begin a fetch, and return its fetch offset, last fetched epoch and current leader epoch."""
         log = self.partition.log
         end = self._end = log.log_end_offset
         self._asked_epoch = self.leader_epoch
@@ -125,49 +164,57 @@ class PartitionCopier:
         return max(end, self.source_start), epoch, self.leader_epoch
 
     def received(self, data: PartitionData, now: Now) -> None:
-        """Take the partition's part of a response without an error."""
+        """Handle this partition's part of a Fetch response, which has no error."""
         log = self.partition.log
         if self._end != log.log_end_offset:
             return
         if self._parted >= 0:
             self.diverged(self._parted, now)
             return
-        asked = max(self._end, self.source_start)
+        fetch_offset = max(self._end, self.source_start)
         self.source_start = max(self.source_start, data.log_start_offset)
         self.source_end = data.high_watermark
         self.wake(self)
-        if (parted := data.diverging_epoch).end_offset >= 0:
-            shared = min(parted.end_offset, max(log.epoch_end(parted.epoch)[1], 0))
-            if self.source_start < self._end <= parted.end_offset:
-                self._begin_check(shared)
+        if (diverging := data.diverging_epoch).end_offset >= 0:
+            common_end = min(diverging.end_offset, max(log.epoch_end(diverging.epoch)[1], 0))
+            if self.source_start < self._end <= diverging.end_offset:
+                # The epoch that the source names reaches this log's end, so it may only have forgotten later
+                # epochs.
+                self._begin_check(common_end)
             elif self.source_start < self._end:
-                self.diverged(shared, now)
+                self.diverged(common_end, now)
             return
         records: Buffer = (
             data.records if isinstance(data.records, bytes | bytearray | memoryview) else _NOTHING
         )
-        if (continuing := self._checked(records, now)) is None:
+        if (new_records := self._checked(records, now)) is None:
             return
-        records = continuing
+        records = new_records
         if len(records) < HEADER_BYTES:
-            if asked > self._revived_to:
-                self._is_revival_recorded(data.log_start_offset, asked)
-        elif not self._is_revival_recorded(data.log_start_offset, asked):
+            if fetch_offset > self._revived_to:
+                self._is_revival_recorded(data.log_start_offset, fetch_offset)
+        elif not self._is_revival_recorded(data.log_start_offset, fetch_offset):
             self.retry_at = now.mono + BACKOFF_NS
             return
         self.problem = ""
-        self.is_new = self.is_new and asked > self._end
+        self.is_new = self.is_new and fetch_offset > self._end
         self._awaited = self._end
         if len(records) >= HEADER_BYTES:
             self._unread = memoryview(records)
-            self._skip_to = min(asked, size_at(records, 0)[0])
-            if self._skip_to <= self._end < asked and not self.is_new:  # the source starts inside this batch
-                self._is_loss_recorded(self._end, asked)
-        elif data.high_watermark == asked:
-            self._skip_to = asked
+            self._skip_to = min(fetch_offset, size_at(records, 0)[0])
+            if (
+                self._skip_to <= self._end < fetch_offset and not self.is_new
+            ):  # the source starts inside this batch
+                self._is_loss_recorded(self._end, fetch_offset)
+        elif data.high_watermark == fetch_offset:
+            self._skip_to = fetch_offset
 
     def _is_revival_recorded(self, start: int, asked: int) -> bool:
-        """Report the source's records that a fetch at `asked` has left unchecked; False until that is on record."""
+        """Report records that the source has before the fetch offset `asked` and that this log does not have.
+
+        `start` is the source's log start offset. Returns True if there are no such records, or the fact is
+        recorded.
+        """
         partition = self.partition
         if not 0 <= start < asked <= max(partition.log.log_start_offset, self.source_start):
             return True
@@ -178,21 +225,22 @@ class PartitionCopier:
         return False
 
     def out_of_range(self, start: int, end: int, now: Now) -> None:
-        """Take the source's start and end offsets, after it has refused the position.
+        """Handle the source's start and end offsets, which were looked up after an OFFSET_OUT_OF_RANGE.
 
-        They were looked up by name and may be a new topic's, so they count once a fetch by id is answered.
+        ListOffsets names a topic by its name, so the offsets may belong to a new topic. A divergence is therefore
+        reported only after a later fetch, which uses the topic's id, has been answered.
         """
-        own_end = self.partition.log.log_end_offset
+        local_end = self.partition.log.log_end_offset
         if self._parted >= 0:
             self.diverged(self._parted, now)
-        elif end < max(own_end, self.source_start):
-            self._parted, self.retry_at = min(end, own_end), 0
-        elif start >= own_end and start > self.source_start:
+        elif end < max(local_end, self.source_start):
+            self._parted, self.retry_at = min(end, local_end), 0
+        elif start >= local_end and start > self.source_start:
             self.source_start, self.retry_at, self.problem = start, 0, ""
             self.wake(self)
 
     def confirmed(self, now: Now) -> None:
-        """Note that a response has shown the source's end, also by leaving the partition out."""
+        """Update the lag after a response. A session leaves out an unchanged partition, which confirms its end too."""
         if self.problem or self.source_end < 0:
             return
         if self.partition.high_watermark >= self.source_end:
@@ -231,8 +279,11 @@ class PartitionCopier:
         self._checked_epoch = self._begun_epoch = None
 
     def _checked(self, records: Buffer, now: Now) -> Buffer | None:
-        """Return those of the fetched records that continue this log; None while that is unknown."""
+        """Begin or advance the history check. Return the fetched records that continue this log, or None if
+        unknown.
+        """
         pending, has_batch = self._check, len(records) >= HEADER_BYTES
+        # Only a record that both logs still have can be compared.
         is_comparable = self._end > max(self.partition.log.log_start_offset, self.source_start)
         if pending is None:
             if not is_comparable:
@@ -271,6 +322,7 @@ class PartitionCopier:
         self.wake(self)
 
     def _compared(self, pending: HistoryCheck, records: memoryview, now: Now) -> Buffer | None:
+        """Give the first fetched batch to the check. Return the records to append if the check has passed."""
         first = Header(records)
         finding = pending.compare(first)
         if finding is HistoryFinding.PARTED:
@@ -285,7 +337,10 @@ class PartitionCopier:
         return None
 
     def _may_pass_unproven(self, pending: HistoryCheck, first: Header, now: Now) -> bool:
-        """Whether copying may go on without a proof: once that is on record, or after a rewind's own comparison."""
+        """Whether copying may go on although the check could not prove that the histories are equal.
+
+        It may at the cut of a compacted log that a rewind has compared already, or once the fact is recorded.
+        """
         partition, unproven = self.partition, (pending.offset, self._end)
         is_at_cut = first.base_offset < self._end or (first.is_control and first.base_offset == self._end)
         if is_at_cut and self._end == self.rewound_to and partition.log.config.cleanup_compact:
@@ -309,7 +364,10 @@ class PartitionCopier:
         )
 
     def step(self, share: int, now: Now) -> int:
-        """Do as much work as is possible now and a turn's share allows. Return what is left of the share."""
+        """Trim, skip or append, as far as that is possible now.
+
+        `share` is how many more batches the link may append in this turn of the node. Returns what is left of it.
+        """
         partition, log = self.partition, self.partition.log
         if partition.following is not None or self.node.partitions.of_log(log) is None:
             return share
@@ -325,25 +383,26 @@ class PartitionCopier:
         return share
 
     def _append_unread(self, share: int, now: Now) -> int:
-        data, batches, at = memoryview(self._unread), list[Batch](), 0
+        data, batches, position = memoryview(self._unread), list[Batch](), 0
         end, epoch = self._end, self.partition.log.epochs.latest
         while share > 0:
-            if len(data) - at < HEADER_BYTES or size_at(data, at)[1] > len(data) - at:
-                at = len(data)  # the response ends inside a batch
+            if len(data) - position < HEADER_BYTES or size_at(data, position)[1] > len(data) - position:
+                position = len(data)  # the response ends inside a batch
                 break
             try:
-                header = check(data, at)
+                header = check(data, position)
             except CorruptRecord as error:
                 self.fail(f"the source's batch after offset {end} cannot be read: {error.reason}", now)
                 break
             if not self._may_follow(header, end, epoch, now):
                 break
-            batches.append((data[at : at + header.size_bytes], header))
-            at += header.size_bytes
+            batches.append((data[position : position + header.size_bytes], header))
+            position += header.size_bytes
             share -= 1 + header.size_bytes // BATCH_BYTES
             end, epoch = header.last_offset + 1, header.leader_epoch
+        # `fail` may have dropped the unread batches during the loop.
         if self._unread:
-            self._unread = data[at:] if at < len(data) else _NOTHING
+            self._unread = data[position:] if position < len(data) else _NOTHING
         if batches:
             self._notice_thinning(batches, now)
             self._append(batches, now)
@@ -390,6 +449,7 @@ class PartitionCopier:
     # ---- records that the source no longer has -------------------------------------------------------
 
     def _trim(self, now: Now) -> None:
+        """Move the log start offset towards the source's, but not past the high watermark."""
         log = self.partition.log
         start = min(self.source_start, self.partition.high_watermark)
         if start > log.log_start_offset and not self._is_trimming and now.mono >= self._trim_at:
@@ -402,33 +462,36 @@ class PartitionCopier:
         self.wake(self)
 
     def _skip(self, now: Now) -> None:
-        """Move the log's end towards the source's start, once the loss is on record."""
+        """Append a marker that moves the log end towards `_skip_to`. A loss of records must be recorded first."""
         log, end = self.partition.log, self._end
         if not self.is_new and not self._is_loss_recorded(end, self.source_start):
             return
         if log.log_start_offset < end and log.transactions is not None and log.transactions.open:
             return  # the marker would show their records as committed
         offset = min(self._skip_to - 1, end + RELATIVE_OFFSET_MAX)
-        level, name = ("info", "mirror begins") if self.is_new else ("error", "mirror skipped records")
-        self.node.out.note(level, name, log=log.directory, offset=offset + 1, after=end)
+        level, message = ("info", "mirror begins") if self.is_new else ("error", "mirror skipped records")
+        self.node.out.note(level, message, log=log.directory, offset=offset + 1, after=end)
         marker = memoryview(build_marker(PRODUCER_RESET, now.wall))
         patch(marker, offset, max(log.epochs.latest, 0))
         self._append([(marker, Header(marker))], now)
         self.is_new = self.is_new and self._end < self._skip_to
 
     def _is_loss_recorded(self, start: int, end: int) -> bool:
-        """Report that some offsets were never copied, and return whether the metadata has their start."""
+        """Report that the offsets from `start` to `end` were never copied. Return whether the recorded fact has
+        `start`.
+        """
         partition = self.partition
-        known = fact(self.node.image, partition.topic, partition.index, MirrorFact.SKIPPED)
-        is_known = bool(known) and known[0] <= start < known[1]
-        if not is_known or known[1] < end:
-            self.reporter.report(partition, MirrorFact.SKIPPED, (known[0] if is_known else start, end))
-        return is_known
+        recorded = fact(self.node.image, partition.topic, partition.index, MirrorFact.SKIPPED)
+        is_recorded = bool(recorded) and recorded[0] <= start < recorded[1]
+        if not is_recorded or recorded[1] < end:
+            self.reporter.report(partition, MirrorFact.SKIPPED, (recorded[0] if is_recorded else start, end))
+        return is_recorded
 
     def _notice_thinning(self, batches: list[Batch], now: Now) -> None:
-        """Report gaps that arrive after a lag in which the source's cleaner may have removed tombstones.
+        """Report gaps in a compacted log that arrive so late that the source may have removed tombstones from them.
 
-        An empty log needs none for what it has yet to get. A new leader knows only when the log last grew.
+        An empty log needs no tombstones for records that it has not got yet. A new leader does not know when the
+        log was last caught up, and uses the time of the last append instead.
         """
         log, end = self.partition.log, batches[-1][1].last_offset + 1
         if not log.config.cleanup_compact:

@@ -1,9 +1,11 @@
-"""Copies the erasures of a Rafka source. A mirrored log has the source's epochs, so they fit as they are.
+"""Copies erasures, which remove chosen records from a topic, from a mirror's source if the source runs Rafka.
 
-    ApiVersions ──▶ DescribeErasures ──▶ EraseRecords
+    ApiVersions ──▶ DescribeErasures ──▶ EraseRecords in this cluster
 
-An erasure raises the leader epoch of all its topic's partitions. So a round asks only about the topics whose first
-partition has a new epoch.
+An erasure refers to leader epochs. A mirrored log has the source's epochs, so the erasure applies here unchanged.
+
+An erasure also raises the leader epoch of all partitions of its topic. A round (see `rounds.py`) therefore asks
+only about the topics whose first partition has a new epoch.
 """
 
 from rafka.core.api.api_versions_response import ApiVersionsResponse
@@ -24,15 +26,18 @@ from rafka.core.types import Now, Uuid
 
 
 class ErasureRounds(Rounds):
-    """The rounds of the one broker that follows a mirror's metadata."""
+    """The periodic copying of erasures, on the one broker that follows the source's metadata."""
 
     def __init__(self, node: NodeContext, source: SourceCluster) -> None:
         super().__init__(node, source, "erasures")
         self._copied: dict[Uuid, tuple[int, int]] = {}
-        """By a topic's id here: how many of the source's erasures it has, and the epoch at which they were all."""
+        """By local topic id: how many erasures have been copied, and the source's epoch at which these were all, or
+        0.
+        """
         self._due: dict[str, tuple[Uuid, int]] = {}
-        """By the source's name of a topic of this round: its id here, and the source's epoch."""
+        """The topics of this round by their names at the source, each with its local id and the source's epoch."""
         self._sent: dict[Uuid, tuple[int, int]] = {}
+        """The entries for `_copied` that wait for this cluster's answer to EraseRecords."""
         self._refusals: list[str] = []
         self._has_more = False
 
@@ -42,9 +47,13 @@ class ErasureRounds(Rounds):
         self._due, self._sent, self._refusals = {}, {}, []
         for topic in topics_of(image, mirror.name, MIRRORING):
             name = topic.name.removeprefix(mirror.prefix)
-            theirs = self.source.topics.get(name)
-            if theirs is not None and theirs.partitions and theirs.topic_id == source_id(image, topic.name):
-                epoch = theirs.partitions[0].leader_epoch
+            source_topic = self.source.topics.get(name)
+            if (
+                source_topic is not None
+                and source_topic.partitions
+                and source_topic.topic_id == source_id(image, topic.name)
+            ):
+                epoch = source_topic.partitions[0].leader_epoch
                 if epoch > self._copied.get(topic.topic_id, (0, 0))[1]:
                     self._due[name] = topic.topic_id, epoch
         self._has_more = False
@@ -56,7 +65,10 @@ class ErasureRounds(Rounds):
             if not isinstance(response, ApiVersionsResponse):
                 self.failed("erasures", response)
             elif ERASURES.is_in(
-                {one.name: (one.min_version, one.max_version) for one in response.supported_features}
+                {
+                    feature.name: (feature.min_version, feature.max_version)
+                    for feature in response.supported_features
+                }
             ):
                 requests += [
                     (
@@ -77,8 +89,8 @@ class ErasureRounds(Rounds):
             if not isinstance(response, DescribeErasuresResponse):
                 self.failed("erasures", response)
             elif response.error_code:
-                why = code_of(response.error_code).name
-                self._refusals.append(f"{request.topic}: the source does not show its erasures: {why}")
+                reason = code_of(response.error_code).name
+                self._refusals.append(f"{request.topic}: the source does not show its erasures: {reason}")
             elif (
                 topic is not None
                 and 0 < len(response.partitions) <= len(topic.partitions)
@@ -89,10 +101,10 @@ class ErasureRounds(Rounds):
                 self._has_more = self._has_more or count < response.count
                 (self._sent if response.erasures else self._copied)[topic.topic_id] = reached
                 if response.erasures:
-                    wanted = EraseRecordsRequest(
+                    erase_request = EraseRecordsRequest(
                         topic=topic.name, topic_id=topic.topic_id, adopted=response.erasures
                     )
-                    requests.append((image.node_id, wanted))
+                    requests.append((image.node_id, erase_request))
         self.ask(requests, self._adopted, now)
 
     def _adopted(self, outcomes: StageOutcomes, now: Now) -> None:
@@ -101,8 +113,8 @@ class ErasureRounds(Rounds):
             if not isinstance(response, EraseRecordsResponse):
                 self.failed("erasures", response)
             elif response.error_code:
-                why = response.error_message or code_of(response.error_code).name
-                self._refusals.append(f"{request.topic}: the source's erasures are not applied: {why}")
+                reason = response.error_message or code_of(response.error_code).name
+                self._refusals.append(f"{request.topic}: the source's erasures are not applied: {reason}")
             else:
                 self._copied[request.topic_id] = self._sent[request.topic_id]
         self.finish(now, has_more=self._has_more and not self._refusals, refusals=self._refusals)

@@ -1,7 +1,8 @@
-"""Fetches a mirror's partitions from one broker of the source, with one request in flight, in a session (KIP-227).
+"""Fetches a mirror's partitions from one broker of the source, in a fetch session (KIP-227).
 
-Over a long link the size of a response decides the throughput, so one partition may fill it. Over a thin one a large
-response would time out. So the size doubles while full responses come quickly, and halves when one is slow.
+Only one request is in flight. On a link with high latency the size of a response therefore decides the throughput,
+and a single partition may fill it. On a link with little bandwidth a large response would time out. So the size
+limit doubles while well-filled responses come quickly, and halves after a slow one.
 """
 
 from collections.abc import Callable
@@ -23,33 +24,42 @@ from rafka.core.types import Now, Token, TopicIdPartition
 
 WAIT_MS: Final = 500
 SOON_MS: Final = 10
-"""The wait while a partition is left out whose last records are replicated or read, or whose range is looked up."""
+"""The shorter `max_wait_ms` of a fetch that leaves out a partition which will soon be ready again.
+
+Such a partition is replicating its last records, reading its log for a history check, or in a `_RangeLookup`.
+"""
 TIMEOUT_MS: Final = 30_000
 FIRST_BYTES: Final = 1 << 20
 LEAST_BYTES: Final = 64 << 10
 QUICK_MS, SLOW_MS = 2_000, 6_000
 IDS_FROM: Final = 13
+"""The first version of Fetch that names topics by id."""
 EARLIEST, LATEST = -2, -1
 MS: Final = 1_000_000
 
 
 @mutable(repr=False)
 class SourceFetcher:
-    """on_answer: takes the number of bytes that a response has brought. copiers: by the source's topic id."""
+    """The fetch session with one broker of the source. It hands each response to the partitions' copiers."""
 
     source: SourceCluster
     address: Address
     on_answer: Callable[[int, Now], None]
+    """Called after each response or failure, with the number of record bytes received."""
     copiers: dict[TopicIdPartition, PartitionCopier] = field(factory=dict)
+    """The partitions to fetch, by the source's topic id and the partition index."""
     _asked: dict[TopicIdPartition, PartitionCopier] = field(factory=dict)
+    """The partitions of the request in flight. Empty if there is none."""
     _told: dict[TopicIdPartition, tuple[int, int, int, int]] = field(factory=dict)
-    """The session's content: each partition's position and limit."""
+    """What the source's session holds for each partition: the result of `position`, and the byte limit."""
     looked_up: set[PartitionCopier] = field(factory=set)
-    """Those that wait for a `_RangeLookup`."""
+    """The copiers that wait for a `_RangeLookup`."""
     _session_id: int = 0
     _session_epoch: int = 0
     _rest_until: int = 0
+    """The monotonic time in nanoseconds before which no fetch is sent, after throttling or an error."""
     _size_bytes: int = FIRST_BYTES
+    """The current size limit of a response."""
     _asked_ns: int = 0
 
     def fetch(self, bytes_max: int, now: Now) -> None:
@@ -57,24 +67,30 @@ class SourceFetcher:
         if self._asked or now.mono < self._rest_until:
             return
         asked = self._asked = {
-            key: one for key, one in self.copiers.items() if one.is_ready(now) and one not in self.looked_up
+            key: copier
+            for key, copier in self.copiers.items()
+            if copier.is_ready(now) and copier not in self.looked_up
         }
         if not asked:
             return
-        if any(key in self._told and (one.problem or not one.is_checked) for key, one in asked.items()):
+        if any(
+            key in self._told and (copier.problem or not copier.is_checked) for key, copier in asked.items()
+        ):
             self._session_epoch, self._told = 0, {}  # the session would not repeat what it has said
         recent_ns = now.mono - WAIT_MS * MS
         is_hurried = any(
-            one.appended_ns > recent_ns or one.is_checking
-            for key, one in self.copiers.items()
+            copier.appended_ns > recent_ns or copier.is_checking
+            for key, copier in self.copiers.items()
             if key not in asked
         )
-        told = {key: (*one.position(), bytes_max) for key, one in asked.items()}
+        positions = {key: (*copier.position(), bytes_max) for key, copier in asked.items()}
         changed = grouped(
-            (key[0], _wanted(key[1], *at)) for key, at in told.items() if self._told.get(key) != at
+            (key[0], _wanted(key[1], *position))
+            for key, position in positions.items()
+            if self._told.get(key) != position
         )
-        gone = grouped(key for key in self._told if key not in told)
-        self._told, self._asked_ns = told, now.mono
+        forgotten = grouped(key for key in self._told if key not in positions)
+        self._told, self._asked_ns = positions, now.mono
         self._size_bytes = min(self._size_bytes, bytes_max)
         request = FetchRequest(
             max_wait_ms=SOON_MS if is_hurried or self.looked_up else WAIT_MS,
@@ -82,23 +98,27 @@ class SourceFetcher:
             max_bytes=self._size_bytes,
             session_id=self._session_id,
             session_epoch=self._session_epoch,
-            topics=[FetchTopic(topic_id=key, partitions=some) for key, some in changed.items()],
+            topics=[
+                FetchTopic(topic_id=topic_id, partitions=partitions)
+                for topic_id, partitions in changed.items()
+            ],
             forgotten_topics_data=[
-                ForgottenTopic(topic_id=key, partitions=some) for key, some in gone.items()
+                ForgottenTopic(topic_id=topic_id, partitions=partitions)
+                for topic_id, partitions in forgotten.items()
             ],
         )
         self.source.send(self, self.address, "fetch", request, TIMEOUT_MS)
 
     def answered(self, event: PeerEvent, now: Now) -> None:
         """Hand a response to the copiers that this fetcher still has."""
-        asked = {key: one for key, one in self._asked.items() if self.copiers.get(key) is one}
+        asked = {key: copier for key, copier in self._asked.items() if self.copiers.get(key) is copier}
         self._asked, size_bytes = {}, 0
         response = event.body if isinstance(event, Answered) and event.api_version >= IDS_FROM else None
         if not isinstance(response, FetchResponse):
-            why = "it must be Kafka 3.1 or later" if isinstance(event, Answered) else event.reason
+            reason = "it must be Kafka 3.1 or later" if isinstance(event, Answered) else event.reason
             self._lose_session()
             for copier in asked.values():
-                copier.fail(f"cannot fetch from {self.address[0]}:{self.address[1]}: {why}", now)
+                copier.fail(f"cannot fetch from {self.address[0]}:{self.address[1]}: {reason}", now)
             self.source.refresh(now)
         elif response.error_code:
             self._rest_until = 0 if self._session_epoch else now.mono + BACKOFF_NS
@@ -123,6 +143,7 @@ class SourceFetcher:
             self._told = {}
 
     def _take(self, response: FetchResponse, asked: dict[TopicIdPartition, PartitionCopier], now: Now) -> int:
+        """Advance the session, give each copier its part of the response, and return the number of record bytes."""
         if response.session_id == self._session_id and 0 < self._session_epoch < INT32_MAX:
             self._session_epoch += 1
         else:
@@ -169,15 +190,16 @@ def _wanted(index: int, offset: int, last_epoch: int, leader_epoch: int, bytes_m
 
 @mutable(repr=False)
 class _RangeLookup:
-    """Asks for the start and then the end of a partition at the source. own_end: of the log here, when it began.
+    """A pair of ListOffsets requests for the start and end of a partition at the source, after OFFSET_OUT_OF_RANGE.
 
-    Retention may move the start again at any time, so the next fetch must follow soon: both requests leave together,
-    and no fetch waits at the source meanwhile.
+    Retention may move the start again at any time, so the next fetch must follow soon. Both requests are therefore
+    sent together, and fetches wait only `SOON_MS` at the source meanwhile.
     """
 
     fetcher: SourceFetcher
     copier: PartitionCopier
     own_end: int
+    """The local log end offset when the lookup began."""
     _found: dict[Token, int | None] = field(factory=dict)
     """The offset for each request: None until its outcome is known, -1 after a failure."""
 
@@ -185,20 +207,22 @@ class _RangeLookup:
         fetcher, copier = self.fetcher, self.copier
         fetcher.looked_up.add(copier)
         for timestamp in (EARLIEST, LATEST):
-            wanted = ListOffsetsPartition(
+            lookup = ListOffsetsPartition(
                 partition_index=copier.partition.index,
                 current_leader_epoch=copier.leader_epoch,
                 timestamp=timestamp,
             )
             request = ListOffsetsRequest(
-                replica_id=-1, topics=[ListOffsetsTopic(name=topic, partitions=[wanted])]
+                replica_id=-1, topics=[ListOffsetsTopic(name=topic, partitions=[lookup])]
             )
             self._found[fetcher.source.send(self, fetcher.address, "offsets", request)] = None
 
     def answered(self, event: PeerEvent, now: Now) -> None:
         copier, response = self.copier, event.body if isinstance(event, Answered) else None
         topics = response.topics if isinstance(response, ListOffsetsResponse) else []
-        offsets = [one.offset for topic in topics for one in topic.partitions if not one.error_code]
+        offsets = [
+            partition.offset for topic in topics for partition in topic.partitions if not partition.error_code
+        ]
         self._found[event.token] = offsets[0] if offsets else -1
         start, end = self._found.values()
         if start is None or end is None:

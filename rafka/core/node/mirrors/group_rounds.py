@@ -1,22 +1,30 @@
 """Copies the offsets that groups have committed at a mirror's source, with their leader epochs and metadata.
 
-    ListGroups ──▶ OffsetFetch ──▶ ListOffsets, ListGroups and OffsetFetch here ──▶ OffsetCommit here
+Each round (see `rounds.py`) has these stages. "Here" is the target cluster.
 
-An offset is never copied beyond the high watermark here. One that this broker has placed follows the source in both
-directions. Any other may be a consumer's progress here, so it never goes back. A mirror with a prefix leaves a group
-alone once consumers have joined it here: each region may run its own under that name, and they would skip records.
-A group that has members here keeps all its offsets: its coordinator refuses the commit. It also refuses one if the
-offset that was read here has changed since. An offset that stands still at the source is compared with the one here
-every FULL_EVERY rounds, because a late commit or a deletion may have changed that.
+    at the source:  ListGroups ──▶ OffsetFetch ──▶ DescribeConfigs, if offsets may come back
+    here:           ListOffsets, ListGroups and OffsetFetch ──▶ OffsetCommit
 
-No broker lists the groups of a partition of `__consumer_offsets` that has no leader, or says that some are missing.
-Only that topic's metadata shows it.
+The rules:
+
+- An offset is never copied beyond the high watermark here.
+- An offset that this broker has committed here (a "placed" offset) follows the source forwards and backwards. Any
+  other offset may be the progress of a consumer here, so it is never moved back.
+- A group that has members here keeps all its offsets, because its coordinator refuses the commit. The coordinator
+  also refuses a commit if the offset has changed since this round read it.
+- A mirror with a topic prefix leaves a group alone once consumers have joined it here. Each region may run its own
+  group of that name, and copied offsets would make the consumers skip records.
+- An offset that does not change at the source is still compared every FULL_EVERY rounds, because a late commit or a
+  deletion may have changed it here.
+- A consumer waits until its partition has reached the leader epoch of its committed offset. An epoch that this
+  cluster has not reached is therefore left out, and added later.
 
 With a prefix, offsets also come back from the source's copies of this cluster's topics, so that a group can move
-between active regions. Only groups that have had members there count: the others' offsets came from here.
+between active regions. This applies only to groups that have had members at the source, because the offsets of the
+other groups came from here.
 
-A consumer waits until its partition has the leader epoch of its commit. So an epoch that this cluster has not reached
-is left out, and added once it has.
+If a partition of the source's `__consumer_offsets` has no leader, ListGroups silently omits its groups. The round
+reads that topic's metadata to notice this.
 """
 
 from collections.abc import Iterator
@@ -65,15 +73,15 @@ _HAS_MEMBERS: Final = (
 )
 
 _Place = tuple[str, Uuid, int]
-"""A group, and a partition by this cluster's topic id."""
+"""The key of a committed offset: group id, this cluster's topic id, and partition index."""
 _Commit = tuple[int, int, str]
 """Offset, leader epoch and metadata."""
 PlacedOffsets = dict[_Place, int]
-"""The offsets here that are known to have come from the source. They outlast a revision, but not the process."""
+"""The offsets that this broker has committed here. They survive a change of the mirror's settings, not a restart."""
 
 
 class GroupRounds(Rounds):
-    """The rounds of the one broker that follows a mirror's groups."""
+    """The periodic copying of group offsets, on the one broker that follows the source's metadata."""
 
     def __init__(self, node: NodeContext, source: SourceCluster, placed: PlacedOffsets) -> None:
         super().__init__(node, source, "groups")
@@ -82,30 +90,34 @@ class GroupRounds(Rounds):
         """The source's commits that need no more copying."""
         self._renew_at = 0
         self._wanted: dict[_Place, _Commit] = {}
+        """The source's commits that this round compares with the offsets here."""
         self._listed: set[_Place] = set()
-        """The source's commits in the last round."""
+        """The keys of all commits that the source had in the last round."""
         self._joined: set[str] = set()
         """The groups that have had members at the source, if the mirror has a prefix."""
         self._fetched: list[tuple[str, OffsetFetchResponseTopics]] = []
         self._returned: set[Uuid] = set()
-        """This cluster's own topics whose copies the source's groups read."""
+        """The ids of this cluster's own topics whose copies at the source are read by the source's groups."""
         self._has_more = False
         self._count = 0
+        """The number of rounds so far."""
         self._is_unsure = False
-        """Whether the source does not show if all groups have a coordinator."""
+        """Whether the mirror may not describe the source's `__consumer_offsets`, and so cannot tell if groups are
+        missing.
+        """
 
     def first_stage(self, now: Now) -> None:
         """Ask each broker of the source for its groups."""
         source = self.source
         if now.mono >= self._renew_at:
-            for place in self._placed.keys() - self._listed if self._listed else ():
-                del self._placed[place]
+            for key in self._placed.keys() - self._listed if self._listed else ():
+                del self._placed[key]
             self._copied, self._renew_at = {}, now.mono + RENEW_NS
         if source.problem or not source.brokers:
             self.finish(now, has_more=True)
             return
         brokers = source.brokers.values() if source.mirror.groups.include else ()
-        requests: list[tuple[Receiver, Message]] = [(one, ListGroupsRequest()) for one in brokers]
+        requests: list[tuple[Receiver, Message]] = [(broker, ListGroupsRequest()) for broker in brokers]
         self._count, self._is_unsure = self._count + 1, False
         if brokers and CONSUMER_OFFSETS in source.topics:
             self._check_coordinators(source.topics[CONSUMER_OFFSETS])
@@ -116,14 +128,19 @@ class GroupRounds(Rounds):
 
     def _check_coordinators(self, offsets: MetadataResponseTopic) -> None:
         self._is_unsure = offsets.error_code == ErrorCode.TOPIC_AUTHORIZATION_FAILED
-        lost = [one.partition_index for one in offsets.partitions if one.leader_id not in self.source.brokers]
-        if lost:
-            self.failed("groups", f"{CONSUMER_OFFSETS}-{min(lost)} has no leader at the source")
+        leaderless = [
+            partition.partition_index
+            for partition in offsets.partitions
+            if partition.leader_id not in self.source.brokers
+        ]
+        if leaderless:
+            self.failed("groups", f"{CONSUMER_OFFSETS}-{min(leaderless)} has no leader at the source")
 
     def _fetch(self, outcomes: StageOutcomes, now: Now) -> None:
+        """Ask each broker of the source for the offsets of its selected groups."""
         requests: list[tuple[Receiver, Message]] = []
         self._joined = set()
-        for to, _, response in outcomes:
+        for receiver, _, response in outcomes:
             if isinstance(response, MetadataResponse):
                 for topic in response.topics:
                     self._check_coordinators(topic)
@@ -133,90 +150,133 @@ class GroupRounds(Rounds):
                     "groups", response.error_code if isinstance(response, ListGroupsResponse) else response
                 )
                 continue
-            names = [
-                one.group_id for one in response.groups if "share" not in (one.group_type, one.protocol_type)
+            group_ids = [
+                group.group_id
+                for group in response.groups
+                if "share" not in (group.group_type, group.protocol_type)
             ]
-            selected = [one for one in names if self.source.mirror.groups.selects(one) and not prefix_of(one)]
-            requests += ((to, one) for one in _offset_fetches(selected))
+            selected = [
+                group_id
+                for group_id in group_ids
+                if self.source.mirror.groups.selects(group_id) and not prefix_of(group_id)
+            ]
+            requests += ((receiver, request) for request in _offset_fetches(selected))
             if self.source.mirror.prefix:
-                self._joined.update(one.group_id for one in response.groups if one.protocol_type)
+                self._joined.update(group.group_id for group in response.groups if group.protocol_type)
         self.ask(requests, self._find_copies, now)
 
     def _find_copies(self, outcomes: StageOutcomes, now: Now) -> None:
-        """Ask which topics follow this cluster's. That comes after the offsets, which mean the same only until then."""
-        source, own = self.source, self.node.image.topics
+        """Ask which of the source's topics mirror this cluster's, so that their offsets can come back.
+
+        This is asked after the offsets were read, because an offset means the same in both clusters only for as
+        long as the copy is still being mirrored.
+        """
+        source, local_topics = self.source, self.node.image.topics
         self._fetched = list(self._topics_in(outcomes))
-        read = (self._source_id(topic) for group, topic in self._fetched if group in self._joined)
-        names = [source.by_id[one].name or "" for one in dict.fromkeys(read) if one in source.by_id]
+        consumed_ids = (self._source_id(topic) for group, topic in self._fetched if group in self._joined)
+        names = [
+            source.by_id[topic_id].name or ""
+            for topic_id in dict.fromkeys(consumed_ids)
+            if topic_id in source.by_id
+        ]
         keys = [MIRROR_SOURCE, MIRROR_STATE]
+        # Only a name that is a prefix followed by the name of a local topic can belong to a copy.
         resources = [
             DescribeConfigsResource(resource_type=TOPIC, resource_name=name, configuration_keys=keys)
             for name in names
-            if any(name[at:] in own for at in range(1, len(name)))
+            if any(name[start:] in local_topics for start in range(1, len(name)))
         ]
         requests = [(source.address, DescribeConfigsRequest(resources=resources))] if resources else []
         self.ask(requests, self._compare, now)
 
     def _source_id(self, topic: OffsetFetchResponseTopics) -> Uuid:
-        known = self.source.topics.get(topic.name)
-        return topic.topic_id if known is None else known.topic_id
+        """Return the topic's id at the source, whether the response names the topic by name or by id."""
+        metadata = self.source.topics.get(topic.name)
+        return topic.topic_id if metadata is None else metadata.topic_id
 
     def _copies_in(self, outcomes: StageOutcomes) -> Iterator[tuple[Uuid, TopicImage]]:
+        """Yield the source's id of each topic that mirrors an unmirrored topic of this cluster, with that local
+        topic.
+        """
         image = self.node.image
         for _, _, response in outcomes:
             if not isinstance(response, DescribeConfigsResponse):
                 self.failed("offsets", response)
                 continue
-            own = {key.hex(): one for key, one in image.topics_by_id.items()}
+            local_by_hex_id = {key.hex(): local_topic for key, local_topic in image.topics_by_id.items()}
             for result in response.results:
-                marks = {one.name: one.value or "" for one in result.configs}
+                settings = {config.name: config.value or "" for config in result.configs}
                 copy, topic = (
                     self.source.topics.get(result.resource_name),
-                    own.get(marks.get(MIRROR_SOURCE, "")),
+                    local_by_hex_id.get(settings.get(MIRROR_SOURCE, "")),
                 )
                 if copy is None or topic is None or image.log_config(topic.name).is_mirrored:
                     continue
-                if marks.get(MIRROR_STATE) == MIRRORING:
+                if settings.get(MIRROR_STATE) == MIRRORING:
                     yield copy.topic_id, topic
 
     def _compare(self, outcomes: StageOutcomes, now: Now) -> None:
         """Ask this cluster about the partitions and groups whose offsets have changed at the source."""
         image, source = self.node.image, self.source
         mirrored = {
-            source_id(image, one.name): one for one in topics_of(image, source.mirror.name, MIRRORING)
+            source_id(image, local.name): local for local in topics_of(image, source.mirror.name, MIRRORING)
         }
-        found: dict[_Place, _Commit] = {}
+        source_commits: dict[_Place, _Commit] = {}
         fetched, self._fetched, returned = self._fetched, [], dict(self._copies_in(outcomes))
-        self._returned = {one.topic_id for one in returned.values()}
+        self._returned = {local.topic_id for local in returned.values()}
         for group, topic in fetched:
-            key = self._source_id(topic)
-            own = mirrored.get(key) or (returned.get(key) if group in self._joined else None)
-            for one in topic.partitions if own is not None else ():
-                assert own is not None
-                place = group, own.topic_id, one.partition_index
-                commit = one.committed_offset, one.committed_leader_epoch, one.metadata or ""
-                is_valid = not one.error_code and commit[0] >= 0 and 0 <= place[2] < len(own.partitions)
-                if is_valid and not is_halted(image, own.name, place[2]):
-                    found[place] = max(
-                        commit, found.get(place, commit)
+            source_topic_id = self._source_id(topic)
+            local_topic = mirrored.get(source_topic_id) or (
+                returned.get(source_topic_id) if group in self._joined else None
+            )
+            for partition in topic.partitions if local_topic is not None else ():
+                assert local_topic is not None
+                key = group, local_topic.topic_id, partition.partition_index
+                commit = (
+                    partition.committed_offset,
+                    partition.committed_leader_epoch,
+                    partition.metadata or "",
+                )
+                is_valid = (
+                    not partition.error_code and commit[0] >= 0 and 0 <= key[2] < len(local_topic.partitions)
+                )
+                if is_valid and not is_halted(image, local_topic.name, key[2]):
+                    source_commits[key] = max(
+                        commit, source_commits.get(key, commit)
                     )  # a former coordinator may answer too
-        self._listed = set(found)
-        self._copied = {place: one for place, one in self._copied.items() if found.get(place) == one}
+        self._listed = set(source_commits)
+        self._copied = {
+            key: source_commit
+            for key, source_commit in self._copied.items()
+            if source_commits.get(key) == source_commit
+        }
         is_full = self._count % FULL_EVERY == 0
-        self._wanted = {place: one for place, one in found.items() if is_full or place not in self._copied}
-        groups = list(dict.fromkeys(place[0] for place in self._wanted))
+        self._wanted = {
+            key: source_commit
+            for key, source_commit in source_commits.items()
+            if is_full or key not in self._copied
+        }
+        groups = list(dict.fromkeys(key[0] for key in self._wanted))
         if groups and image.topic(CONSUMER_OFFSETS) is None:
+            # FindCoordinator makes this cluster create its offsets topic. The next round can then commit.
             self._has_more = True
             self.ask(
                 [(image.node_id, FindCoordinatorRequest(coordinator_keys=groups[:1]))], self._committed, now
             )
             return
-        by_node = grouped((self.node.brokers.coordinator_of(CONSUMER_OFFSETS, one), one) for one in groups)
-        fetches = [(node_id, one) for node_id, some in by_node.items() for one in _offset_fetches(some)]
+        by_node = grouped(
+            (self.node.brokers.coordinator_of(CONSUMER_OFFSETS, group_id), group_id) for group_id in groups
+        )
+        fetches = [
+            (node_id, request)
+            for node_id, group_ids in by_node.items()
+            for request in _offset_fetches(group_ids)
+        ]
         listings = [(node_id, ListGroupsRequest()) for node_id in by_node]
         self.ask([*self._end_lookups(), *listings, *fetches], self._commit, now)
 
     def _topics_in(self, outcomes: StageOutcomes) -> Iterator[tuple[str, OffsetFetchResponseTopics]]:
+        """Yield each group id and topic in the OffsetFetch responses, and note the failures."""
         for _, request, response in outcomes:
             if not isinstance(request, OffsetFetchRequest):
                 continue
@@ -229,94 +289,103 @@ class GroupRounds(Rounds):
                 yield from ((group.group_id, topic) for topic in group.topics)
 
     def _end_lookups(self) -> Iterator[tuple[Receiver, Message]]:
+        """Yield a ListOffsets request for each local leader of a wanted partition."""
         by_id = self.node.image.topics_by_id
-        places = dict.fromkeys(place[1:] for place in self._wanted)
+        partitions = dict.fromkeys(key[1:] for key in self._wanted)
         by_leader = grouped(
-            (by_id[key].partitions[index].leader, (by_id[key].name, index)) for key, index in places
+            (by_id[topic_id].partitions[index].leader, (by_id[topic_id].name, index))
+            for topic_id, index in partitions
         )
-        for leader, some in by_leader.items():
+        for leader, led in by_leader.items():
             parts = grouped(
-                (name, ListOffsetsPartition(partition_index=at, timestamp=LATEST)) for name, at in some
+                (name, ListOffsetsPartition(partition_index=index, timestamp=LATEST)) for name, index in led
             )
-            topics = [ListOffsetsTopic(name=name, partitions=wanted) for name, wanted in parts.items()]
+            topics = [ListOffsetsTopic(name=name, partitions=lookups) for name, lookups in parts.items()]
             yield leader, ListOffsetsRequest(replica_id=-1, topics=topics)
 
     def _commit(self, outcomes: StageOutcomes, now: Now) -> None:
+        """Decide for each wanted offset whether to commit it here, or to leave it and tell the operator why."""
         image, ends = self.node.image, _ends_in(outcomes)
-        own = {
-            (group, topic.topic_id, one.partition_index): one.committed_offset
+        local_offsets = {
+            (group, topic.topic_id, partition.partition_index): partition.committed_offset
             for group, topic in self._topics_in(outcomes)
-            for one in topic.partitions
+            for partition in topic.partitions
         }
-        known = self._groups_in(outcomes)
+        local_groups = self._groups_in(outcomes)
         if self.source.mirror.prefix:  # a group that is left alone follows as a whole once it is deleted
-            joined = {group for group, one in known.items() if one.protocol_type}
-            self._copied = {place: one for place, one in self._copied.items() if place[0] not in joined}
+            joined = {group for group, listing in local_groups.items() if listing.protocol_type}
+            self._copied = {key: copied for key, copied in self._copied.items() if key[0] not in joined}
         commits: list[tuple[str, tuple[Uuid, OffsetCommitRequestPartition]]] = []
         notices: dict[str, str] = {}
-        for place, commit in self._wanted.items():
-            (group, topic_id, index), topic = place, image.topic_by_id(place[1])
-            if topic is None or group not in known or not self._is_copied(topic, index):
+        for key, commit in self._wanted.items():
+            (group, topic_id, index), topic = key, image.topic_by_id(key[1])
+            if topic is None or group not in local_groups or not self._is_copied(topic, index):
                 continue
-            if place in self._copied and own.get(place) == commit[0]:
+            if key in self._copied and local_offsets.get(key) == commit[0]:
                 continue
-            self._copied.pop(place, None)
+            self._copied.pop(key, None)
             if (end := ends.get((topic.name, index))) is None:
                 self.failed("offsets", f"the end of {topic.name}-{index} is not known")
                 continue
             offset, epoch = commit[:2] if commit[0] <= end[0] else end
             is_reached = epoch <= max(end[1], topic.partitions[index].leader_epoch)
-            here, listed = own.get(place, -1), known[group]
-            if listed.group_state not in _WITHOUT_MEMBERS:
-                if here < 0:
+            local_offset, local_group = local_offsets.get(key, -1), local_groups[group]
+            if local_group.group_state not in _WITHOUT_MEMBERS:
+                if local_offset < 0:
                     notices.setdefault(
                         group, f"has members here, so its offsets in {topic.name} do not follow"
                     )
-            elif self.source.mirror.prefix and listed.protocol_type:
-                if here != commit[0]:
-                    kept = f"keeps its own offset {here}" if here >= 0 else "has no offset"
+            elif self.source.mirror.prefix and local_group.protocol_type:
+                if local_offset != commit[0]:
+                    kept = f"keeps its own offset {local_offset}" if local_offset >= 0 else "has no offset"
                     where = f"in {topic.name}-{index}, where the source has {commit[0]}"
                     notices.setdefault(group, f"{kept} {where}: delete the group here if it is to follow")
-            elif self._is_own(place, here, commit[0]):
-                where = f"{here} in {topic.name}-{index}, where the source has {commit[0]}"
+            elif self._is_own(key, local_offset, commit[0]):
+                where = f"{local_offset} in {topic.name}-{index}, where the source has {commit[0]}"
                 notices.setdefault(group, f"keeps its own offset {where}: reset it here if it is to follow")
-            elif offset > here or (offset == commit[0] and (offset < here or is_reached)):
+            elif offset > local_offset or (offset == commit[0] and (offset < local_offset or is_reached)):
+                # The offset moves forward, follows the source back, or is committed again with its epoch.
                 entry = OffsetCommitRequestPartition(
                     partition_index=index,
                     committed_offset=offset,
                     committed_leader_epoch=epoch if is_reached else -1,
                     committed_metadata=commit[2],
-                    expected_offset=max(here, -1),
+                    expected_offset=max(local_offset, -1),
                 )
                 commits.append((group, (topic_id, entry)))
         self.notices = [GROUPS_UNSURE] if self._is_unsure else []
-        self.notices += (f"the group {group} {what}" for group, what in notices.items())
+        self.notices += (f"the group {group} {notice}" for group, notice in notices.items())
         by_group = list(grouped(commits).items())
         self._has_more = len(by_group) > COMMITS_A_ROUND
-        self.ask([self._commit_request(*one) for one in by_group[:COMMITS_A_ROUND]], self._committed, now)
+        self.ask(
+            [self._commit_request(*group_commits) for group_commits in by_group[:COMMITS_A_ROUND]],
+            self._committed,
+            now,
+        )
 
     def _groups_in(self, outcomes: StageOutcomes) -> dict[str, ListedGroup]:
-        """Return the groups whose coordinators here have told their offsets and their state."""
+        """Return the groups for which the local coordinator has answered both OffsetFetch and ListGroups."""
         listings: dict[Receiver, dict[str, ListedGroup]] = {}
-        for to, request, response in outcomes:
+        for receiver, request, response in outcomes:
             if isinstance(response, ListGroupsResponse) and not response.error_code:
-                listings[to] = {one.group_id: one for one in response.groups}
+                listings[receiver] = {group.group_id: group for group in response.groups}
             elif isinstance(request, ListGroupsRequest):
-                why = response.error_code if isinstance(response, ListGroupsResponse) else response
-                self.failed("the groups here", why)
+                reason = response.error_code if isinstance(response, ListGroupsResponse) else response
+                self.failed("the groups here", reason)
         return {
-            group.group_id: listings[to].get(group.group_id) or ListedGroup()
-            for to, _, response in outcomes
-            if isinstance(response, OffsetFetchResponse) and to in listings
+            group.group_id: listings[receiver].get(group.group_id) or ListedGroup()
+            for receiver, _, response in outcomes
+            if isinstance(response, OffsetFetchResponse) and receiver in listings
             for group in response.groups
             if not group.error_code
         }
 
     def _is_own(self, place: _Place, here: int, theirs: int) -> bool:
-        """Whether a group's offset here is to stay, although the source has another."""
+        """Whether the local offset must stay: it is ahead of the source's, and this broker did not commit it."""
         return theirs < here != self._placed.get(place)
 
     def _is_copied(self, topic: TopicImage, index: int) -> bool:
+        """Whether a partition's offsets mean the same in both clusters, so that they may be copied."""
         image = self.node.image
         is_shared = image.log_config(topic.name).is_mirrored or topic.topic_id in self._returned
         return is_shared and not is_halted(image, topic.name, index)
@@ -326,9 +395,9 @@ class GroupRounds(Rounds):
     ) -> tuple[Receiver, Message]:
         topics = [
             OffsetCommitRequestTopic(
-                name=self.node.image.topics_by_id[key].name, topic_id=key, partitions=some
+                name=self.node.image.topics_by_id[topic_id].name, topic_id=topic_id, partitions=partitions
             )
-            for key, some in grouped(entries).items()
+            for topic_id, partitions in grouped(entries).items()
         ]
         coordinator = self.node.brokers.coordinator_of(CONSUMER_OFFSETS, group)
         return coordinator, OffsetCommitRequest(group_id=group, topics=topics)
@@ -341,7 +410,10 @@ class GroupRounds(Rounds):
                 self.failed("offsets", response)
                 continue
             codes = [
-                one.error_code for topic in response.topics for one in topic.partitions if one.error_code
+                partition.error_code
+                for topic in response.topics
+                for partition in topic.partitions
+                if partition.error_code
             ]
             if ErrorCode.UNSTABLE_OFFSET_COMMIT in codes:
                 self._has_more = True
@@ -350,34 +422,36 @@ class GroupRounds(Rounds):
                 self.failed(f"the offsets of {request.group_id}", codes[0])
                 continue
             for topic in request.topics:
-                for one in topic.partitions:
-                    place = request.group_id, topic.topic_id, one.partition_index
+                for partition in topic.partitions:
+                    key = request.group_id, topic.topic_id, partition.partition_index
                     if not codes:
-                        self._placed[place] = one.committed_offset
+                        self._placed[key] = partition.committed_offset
                     if (
                         not codes
-                        and (one.committed_offset, one.committed_leader_epoch) == self._wanted[place][:2]
+                        and (partition.committed_offset, partition.committed_leader_epoch)
+                        == self._wanted[key][:2]
                     ):
-                        self._copied[place] = self._wanted[place]
+                        self._copied[key] = self._wanted[key]
         has_more, self._has_more = self._has_more, False
         self.finish(now, has_more=has_more)
 
 
 def _offset_fetches(groups: list[str]) -> Iterator[Message]:
-    for at in range(0, len(groups), GROUPS_A_REQUEST):
-        wanted = [
-            OffsetFetchRequestGroup(group_id=one, topics=None) for one in groups[at : at + GROUPS_A_REQUEST]
+    for start in range(0, len(groups), GROUPS_A_REQUEST):
+        request_groups = [
+            OffsetFetchRequestGroup(group_id=group_id, topics=None)
+            for group_id in groups[start : start + GROUPS_A_REQUEST]
         ]
-        yield OffsetFetchRequest(groups=wanted)
+        yield OffsetFetchRequest(groups=request_groups)
 
 
 def _ends_in(outcomes: StageOutcomes) -> dict[tuple[str, int], tuple[int, int]]:
     """Return each partition's high watermark, and the epoch of the record before it."""
     return {
-        (topic.name, one.partition_index): (one.offset, one.leader_epoch)
+        (topic.name, partition.partition_index): (partition.offset, partition.leader_epoch)
         for _, _, response in outcomes
         if isinstance(response, ListOffsetsResponse)
         for topic in response.topics
-        for one in topic.partitions
-        if not one.error_code
+        for partition in topic.partitions
+        if not partition.error_code
     }

@@ -1,10 +1,15 @@
-"""The leader's part in the two changes of a partition's direction. Each ends with a fact for the controller.
+"""What a partition's leader does when the partition stops or starts being mirrored.
 
-failover    Abort the open transactions, and reset the producers: their ids are the source's, and this cluster gives
-            the same ones out. Once these markers are committed, report where the copied records end. A leader that
-            takes over meanwhile appends markers again; the failover's epoch tells all of them from copied records.
-rewind      Every replica truncates its log before it takes its role (`replicas/manager.py`). Report once no replica
-            that could be elected has yet to do so.
+A failover makes a mirrored partition writable. The leader aborts the open transactions and resets the producers,
+because their ids came from the source and this cluster hands out the same ids. Once these markers are committed, it
+reports the cut: the offset at which the copied records end. A leader that takes over meanwhile appends the markers
+again. All markers have at least the failover's leader epoch, which distinguishes them from copied records.
+
+A rewind truncates a partition to the history that it shares with the source, so that it can be mirrored. Every
+replica truncates its log before it takes its role (`replicas/manager.py`). The leader reports once every replica
+that could be elected has done so.
+
+Both reports go to the controller, as a `MirrorFact`.
 """
 
 from typing import Final
@@ -25,13 +30,14 @@ ABORTED_MAX: Final = 500
 
 @mutable(repr=False)
 class Handover:
-    """The failover or rewind of a partition, for one leader epoch. is_due: `step` has yet to succeed."""
+    """The failover or rewind of one partition, during one leader epoch."""
 
     node: NodeContext
     partition: Partition
     reporter: FactReporter
     leader_epoch: int
     is_due: bool = True
+    """Whether `step` still has to be called."""
 
     def step(self, now: Now) -> None:
         """Do the leader's part, if that is possible now."""
@@ -47,6 +53,7 @@ class Handover:
             self._append_markers(now)
 
     def _have_all_fetched(self) -> bool:
+        """Whether every electable replica has fetched from this leader, which it does only after truncating."""
         leading = self.partition.leading
         if leading is None:
             return True
@@ -56,16 +63,21 @@ class Handover:
 
     @property
     def _failover_epoch(self) -> int:
-        found = fact(self.node.image, self.partition.topic, 0, MirrorFact.EPOCH)
-        return found[0] if found else self.leader_epoch + 1
+        """The first leader epoch after the failover. While that is unknown, an epoch that this leader has not
+        reached.
+        """
+        recorded = fact(self.node.image, self.partition.topic, 0, MirrorFact.EPOCH)
+        return recorded[0] if recorded else self.leader_epoch + 1
 
     def _append_markers(self, now: Now) -> None:
         partition, log = self.partition, self.partition.log
         aborts = [
-            TransactionMarker(ProducerIdAndEpoch(one, max(log.producers.epoch_of(one), 0)), False, 0)
-            for one in (() if log.transactions is None else log.transactions.open)
+            TransactionMarker(
+                ProducerIdAndEpoch(producer_id, max(log.producers.epoch_of(producer_id), 0)), False, 0
+            )
+            for producer_id in (() if log.transactions is None else log.transactions.open)
         ]
-        views = [memoryview(build_marker(one, now.wall)) for one in (*aborts, PRODUCER_RESET)]
+        views = [memoryview(build_marker(marker, now.wall)) for marker in (*aborts, PRODUCER_RESET)]
         self.node.partitions.append(partition, [(view, Header(view)) for view in views], now)
         partition.acks.wait(log.log_end_offset, self)
 
@@ -75,16 +87,22 @@ class Handover:
         if partition.leader_epoch != self.leader_epoch or log.transactions is None:
             return
         epoch = self._failover_epoch
-        cut = next((start for one, start in log.epochs.entries if one >= epoch), log.log_end_offset)
+        cut = next(
+            (start for entry_epoch, start in log.epochs.entries if entry_epoch >= epoch), log.log_end_offset
+        )
         ranges = log.transactions.aborted.overlapping(cut, log.log_end_offset)
-        aborted = [(producer_id, first) for producer_id, first, marker in ranges if marker >= cut]
-        for producer_id, first in aborted:
+        aborted = [
+            (producer_id, first_offset)
+            for producer_id, first_offset, marker_offset in ranges
+            if marker_offset >= cut
+        ]
+        for producer_id, first_offset in aborted:
             self.node.out.note(
                 "warning",
                 "failover aborted a transaction",
                 log=log.directory,
                 producer=producer_id,
-                offset=first,
+                offset=first_offset,
             )
         numbers = [cut, *(number for pair in aborted[:ABORTED_MAX] for number in pair)]
         self.reporter.report(partition, MirrorFact.CUT, numbers)

@@ -1,8 +1,9 @@
-"""Compares a mirrored log with its source by their batches, because leader epochs can confirm a wrong history.
+"""Checks that a mirrored log has the same history as its source by comparing batches.
 
-A source that starts from a disk snapshot uses an epoch twice. One that rebuilds its epochs from a compacted log counts
-each gap to the epoch before it. So the copier fetches an offset that it has already, usually the last one. The same
-batch confirms the history, and another refutes it. If both have one epoch, bisection finds where the logs part.
+Leader epochs alone can confirm a wrong history. A source that starts from a disk snapshot uses an epoch twice, and
+one that rebuilds its epochs from a compacted log assigns each gap to the epoch before it. So the copier fetches an
+offset that it already has, usually the last one. An equal batch confirms the history, and a different batch refutes
+it. If the different batches have the same epoch, a binary search finds where the logs diverge.
 """
 
 from collections.abc import Callable
@@ -17,31 +18,37 @@ from rafka.core.types import Now
 
 
 class HistoryFinding(Enum):
-    """What a batch of the source shows."""
+    """The result of comparing one batch of the source with the local log."""
 
     SAME = auto()
     PARTED = auto()
-    """The logs part at the check's offset."""
+    """The logs diverge at `HistoryCheck.offset`."""
     UNPROVEN = auto()
     """Compaction or erasure has changed or removed the batch to compare."""
     UNDECIDED = auto()
-    """The check's offset must be fetched."""
+    """The check needs another batch: fetch `HistoryCheck.offset` next."""
 
 
 @mutable(repr=False)
 class HistoryCheck:
-    """start, end: the offsets that both logs should have. offset: the one to fetch. on_read: follows `read`."""
+    """One comparison of a local log with the source's, which may take several fetches."""
 
     log: Log
     start: int
+    """The first offset that both logs should have. The binary search raises it past batches that agree."""
     end: int
+    """The local log end offset when the check began."""
     offset: int
+    """The offset to fetch and compare next."""
     on_read: Callable[[Now], None]
+    """Called when `read` has finished."""
     is_reading: bool = False
     is_read: bool = False
+    """Whether the local batch at `offset` has been read, so that `compare` may be called."""
     _own: Header | None = None
-    """This log's batch at the offset; None if it is gone."""
+    """The header of the local batch at `offset`; None if that batch is gone."""
     _differs_at: int | None = None
+    """The upper bound of the binary search. None until a difference has been found."""
 
     @property
     def has_difference(self) -> bool:
@@ -59,8 +66,8 @@ class HistoryCheck:
         self.on_read(now)
 
     def compare(self, theirs: Header) -> HistoryFinding:
-        """Take the source's first batch from the offset on."""
-        own = self._own
+        """Compare the first batch that the source returned for `offset` with the local one, and advance the check."""
+        local = self._own
         if self._differs_at is None:
             if theirs.base_offset >= self.end:
                 return HistoryFinding.UNPROVEN
@@ -71,14 +78,15 @@ class HistoryCheck:
                 self.offset = self.end - 1
                 self.read()
                 return HistoryFinding.UNDECIDED
-            if theirs.last_offset == self.offset and (own is None or _may_be_same(own, theirs)):
-                is_same = own is not None and own.crc == theirs.crc
+            if theirs.last_offset == self.offset and (local is None or _may_be_same(local, theirs)):
+                is_same = local is not None and local.crc == theirs.crc
                 return HistoryFinding.SAME if is_same else HistoryFinding.UNPROVEN
             self._differs_at = self.end
-        if own is not None and _may_be_same(own, theirs):
-            self.start = own.last_offset + 1
+        # The logs differ somewhere. Take one step of the binary search between `start` and `_differs_at`.
+        if local is not None and _may_be_same(local, theirs):
+            self.start = local.last_offset + 1
         else:
-            self._differs_at = self.offset if own is None else min(self.offset, own.base_offset)
+            self._differs_at = self.offset if local is None else min(self.offset, local.base_offset)
         if self.start >= self._differs_at:
             self.offset = self.start
             return HistoryFinding.PARTED

@@ -1,4 +1,8 @@
-"""One broker's work for one mirror: the partitions that it leads and, on one broker, the metadata and the groups."""
+"""All the work that one broker does for one mirror.
+
+Each broker copies the mirrored partitions that it leads. One chosen broker also follows the source's topics, group
+offsets and erasures. The package's docstring shows how the parts fit together.
+"""
 
 from typing import Final
 from zlib import crc32
@@ -21,20 +25,23 @@ from rafka.core.replication.partition import NO_NODE, Partition
 from rafka.core.types import MonoNs, Now, TopicIdPartition
 
 BATCHES_A_TURN: Final = 400
+"""The most batches that a link appends in one turn of the node, so that other work is not delayed."""
 SECOND_NS: Final = 1_000_000_000
 FETCHES_A_SECOND: Final = 8
-"""Under a limit on bandwidth, a fetch takes this share of a second's bytes."""
+"""With a bandwidth limit, one fetch may take at most one second's bytes divided by this number."""
 
 
 class MirrorLink:
-    """rounds: none unless this is the broker that follows the metadata. fetched_bytes: since the node began."""
+    """One broker's connection to one mirror's source, with the copiers, fetchers and handovers that use it."""
 
     def __init__(self, node: NodeContext, mirror: Mirror) -> None:
         self.node = node
         self.source = SourceCluster(node.out, mirror, node.control.controller.cluster_id, self._assign)
         self.copiers: dict[Partition, PartitionCopier] = {}
         self.rounds: tuple[Rounds, ...] = ()
+        """The periodic copying of metadata. Empty unless this is the chosen broker."""
         self.fetched_bytes = 0
+        """The record bytes that this link has fetched so far."""
         self._reporter = FactReporter(node, mirror.name)
         self._placed: PlacedOffsets = {}
         self._handovers: dict[Partition, Handover] = {}
@@ -46,10 +53,11 @@ class MirrorLink:
         self._busy: dict[PartitionCopier, None] = {}
         """The copiers that have work besides fetching."""
         self._is_lost = False
-        """Whether some partition's leader at the source is unknown."""
+        """Whether the source's leader of some partition is unknown."""
         self._bytes_per_second = 0
-        """This broker's share of the limit."""
+        """This broker's share of the mirror's bandwidth limit; 0 without a limit."""
         self._spent_until = 0
+        """The monotonic time in nanoseconds until which the bytes fetched so far use up the bandwidth limit."""
 
     def end(self) -> None:
         """Stop all work."""
@@ -67,8 +75,8 @@ class MirrorLink:
                 fetcher.copiers.pop((copier.source_id, partition.index), None)
 
     def _end_rounds(self) -> None:
-        for one in self.rounds:
-            one.end()
+        for rounds in self.rounds:
+            rounds.end()
         self.rounds = ()
 
     def count_problems(self) -> int:
@@ -76,18 +84,20 @@ class MirrorLink:
         image, mirror = self.node.image, self.source.mirror
         kinds = MirrorFact.DIVERGED, *NOTICES
         reported = sum(
-            any(fact(image, topic.name, one.index, kind) for kind in kinds)
+            any(fact(image, topic.name, partition.index, kind) for kind in kinds)
             for topic in topics_of(image, mirror.name, MIRRORING)
-            for one in topic.partitions
-            if one.leader == image.node_id
+            for partition in topic.partitions
+            if partition.leader == image.node_id
         )
-        failing = sum(bool(one.problem) for one in self.copiers.values()) if mirror.state == MIRRORING else 0
-        return reported + failing + sum(len(one.problems) for one in self.rounds)
+        failing = (
+            sum(bool(copier.problem) for copier in self.copiers.values()) if mirror.state == MIRRORING else 0
+        )
+        return reported + failing + sum(len(rounds.problems) for rounds in self.rounds)
 
     # ---- this cluster's metadata ---------------------------------------------------------------------
 
     def follow(self, mirror: Mirror, now: Now) -> None:
-        """Bring the work in line with the image, and with the partitions that this broker leads."""
+        """Start and stop copiers, handovers and rounds to match the metadata image and the partitions led here."""
         node, image = self.node, self.node.image
         is_syncing = mirror.state == MIRRORING and self._is_chosen(mirror)
         if mirror.revision != self.source.mirror.revision or not is_syncing:
@@ -98,28 +108,34 @@ class MirrorLink:
             self.rounds = metadata, groups, ErasureRounds(node, self.source)
         topics = topics_of(image, mirror.name, MIRRORING, STOPPING)
         self._begun = {
-            (topic.topic_id, one.index)
+            (topic.topic_id, partition_image.index)
             for topic in topics
-            for one in topic.partitions
+            for partition_image in topic.partitions
             if self._begun is None
-            or (topic.topic_id, one.index) in self._begun
-            or one.leader not in (image.node_id, NO_NODE)
+            or (topic.topic_id, partition_image.index) in self._begun
+            or partition_image.leader not in (image.node_id, NO_NODE)
         }
         copiers, handovers, self.copiers, self._handovers = self.copiers, self._handovers, {}, {}
         for topic in topics:
             for partition in (node.partitions.by_id(topic.topic_id) or {}).values():
                 if partition.following is None and not node.is_opening(partition):
                     self._lead(topic, partition, copiers.get(partition), handovers.get(partition), now)
-        leaders = {one.leader for topic in topics for one in topic.partitions} - {NO_NODE}
+        leaders = {partition_image.leader for topic in topics for partition_image in topic.partitions} - {
+            NO_NODE
+        }
+        # The limit is divided evenly among the leaders, rounding up.
         self._bytes_per_second = -(-mirror.bytes_per_second // max(len(leaders), 1))
         self._assign(now)
 
     def _is_chosen(self, mirror: Mirror) -> bool:
-        """Whether this broker follows the metadata. For a moment two may, which is harmless."""
+        """Whether this broker follows the source's metadata: the active broker with the highest hash does.
+
+        For a moment two brokers may both be chosen, which is harmless.
+        """
         image = self.node.image
-        active = [one.node_id for one in image.brokers.values() if one.is_active]
+        active = [broker.node_id for broker in image.brokers.values() if broker.is_active]
         return image.node_id == max(
-            active, key=lambda one: crc32(f"{one} {mirror.name}".encode()), default=None
+            active, key=lambda node_id: crc32(f"{node_id} {mirror.name}".encode()), default=None
         )
 
     def _lead(
@@ -130,6 +146,9 @@ class MirrorLink:
         handover: Handover | None,
         now: Now,
     ) -> None:
+        """Give a partition the handover or copier that its state needs, reusing the existing one if it still
+        applies.
+        """
         image, name, index = self.node.image, topic.name, partition.index
         assert self._begun is not None
         is_stopping = image.own_config(name)[MIRROR_STATE] == STOPPING
@@ -160,19 +179,19 @@ class MirrorLink:
     def _assign(self, now: Now) -> None:
         """Give each partition to the fetcher of its leader at the source."""
         source = self.source
-        led: dict[Address, list[PartitionCopier]] = {}
+        by_leader: dict[Address, list[PartitionCopier]] = {}
         self._is_lost = False
         for copier in self.copiers.values() if source.mirror.state == MIRRORING else ():
-            found = self._leader_of(copier)
-            if isinstance(found, str):
-                copier.problem, self._is_lost = found, True
+            leader = self._leader_of(copier)
+            if isinstance(leader, str):
+                copier.problem, self._is_lost = leader, True
             else:
-                led.setdefault(found, []).append(copier)
-        self._distribute(led)
+                by_leader.setdefault(leader, []).append(copier)
+        self._distribute(by_leader)
         self._pump_soon(now)
 
     def _leader_of(self, copier: PartitionCopier) -> Address | str:
-        """Return where to fetch a partition, or why that is unknown."""
+        """Return the address of the partition's leader at the source, or a message that says why there is none."""
         source, index = self.source, copier.partition.index
         topic = source.by_id.get(copier.source_id)
         if not source.cluster_id:
@@ -183,13 +202,13 @@ class MirrorLink:
             )
         if index >= len(topic.partitions):
             return f"the source has no such partition{IF_RESTORED}"
-        found = topic.partitions[index]
-        if found.leader_epoch >= copier.leader_epoch:  # a broker may report a former leader (KIP-320)
-            copier.leader_id, copier.leader_epoch = found.leader_id, found.leader_epoch
+        remote = topic.partitions[index]
+        if remote.leader_epoch >= copier.leader_epoch:  # a broker may report a former leader (KIP-320)
+            copier.leader_id, copier.leader_epoch = remote.leader_id, remote.leader_epoch
         if copier.leader_epoch < copier.partition.log.epochs.latest:
             return f"the source's leader epoch {copier.leader_epoch} is older than the copied records{IF_RESTORED}"
-        if found.leader_epoch < copier.leader_epoch and copier.leader_id == NO_NODE:
-            return f"the source's leader epoch is {found.leader_epoch}, and was {copier.leader_epoch}{IF_RESTORED}"
+        if remote.leader_epoch < copier.leader_epoch and copier.leader_id == NO_NODE:
+            return f"the source's leader epoch is {remote.leader_epoch}, and was {copier.leader_epoch}{IF_RESTORED}"
         return source.brokers.get(copier.leader_id, "it has no leader at the source")
 
     def _distribute(self, led: dict[Address, list[PartitionCopier]]) -> None:
@@ -197,10 +216,12 @@ class MirrorLink:
             if address not in self._fetchers:
                 self._fetchers[address] = SourceFetcher(self.source, address, self._fetched)
         for address, fetcher in self._fetchers.items():
-            wanted = {(one.source_id, one.partition.index): one for one in led.get(address, ())}
+            wanted = {(copier.source_id, copier.partition.index): copier for copier in led.get(address, ())}
             for key in wanted.keys() - fetcher.copiers.keys():
                 wanted[key].interrupted()
-            fetcher.copiers = {key: one for key, one in fetcher.copiers.items() if key in wanted} | wanted
+            fetcher.copiers = {
+                key: copier for key, copier in fetcher.copiers.items() if key in wanted
+            } | wanted
 
     # ---- copying -------------------------------------------------------------------------------------
 
@@ -233,17 +254,17 @@ class MirrorLink:
                 share = copier.step(share, now)
                 if copier.has_work:
                     self._busy[copier] = None
-        at = now.mono + BACKOFF_NS
+        retry_at = now.mono + BACKOFF_NS
         if self._is_lost:
             self.source.refresh(now)
         if self.source.mirror.state == MIRRORING and (self.copiers or self.rounds):
             self.source.take_turns(now)
         if self._bytes_per_second and now.mono < self._spent_until:
-            at = min(at, self._spent_until)
+            retry_at = min(retry_at, self._spent_until)
         else:
             self._fetch(now)
         if self.copiers or self._handovers:
-            node.out.alarms.set(self._pump, MonoNs(0 if share <= 0 else at))
+            node.out.alarms.set(self._pump, MonoNs(0 if share <= 0 else retry_at))
 
     def _fetch(self, now: Now) -> None:
         bytes_max = self.source.mirror.fetch_bytes_max

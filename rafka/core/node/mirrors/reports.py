@@ -1,4 +1,8 @@
-"""Sends the facts that the leaders of mirrored partitions find to the controller, one request at a time."""
+"""Sends facts about mirrored partitions to the controller, one request at a time.
+
+A fact (`MirrorFact`) is a finding of a partition's leader, such as a divergence from the source. The controller
+records it in the metadata, so that it outlasts the leader.
+"""
 
 from collections.abc import Iterable
 from typing import Final
@@ -18,12 +22,16 @@ _Facts = dict[tuple[Uuid, int, MirrorFact], ReportedMirrorFact]
 
 @mutable(repr=False)
 class FactReporter:
-    """The facts of one mirror. A fact is sent until the controller has decided about it, or a newer one replaces it."""
+    """One broker's queue of facts for one mirror.
+
+    A fact is sent again until the controller has decided about it, or a newer fact of the same kind replaces it.
+    """
 
     node: NodeContext
     mirror: str
     _unsent: _Facts = field(factory=dict)
     _sent: _Facts = field(factory=dict)
+    """The facts of the request in flight. Empty if there is none."""
 
     def report(self, partition: Partition, kind: MirrorFact, numbers: Iterable[int]) -> None:
         """Send a fact, together with the others of this turn."""
@@ -44,7 +52,7 @@ class FactReporter:
             self.node.brokers.send(self, self.node.image.node_id, request)
 
     def answered(self, event: PeerEvent, now: Now) -> None:
-        """Send the next facts, or these again."""
+        """Send the next facts, together with the last ones if the request has failed."""
         response = event.body if isinstance(event, Answered) else None
         is_decided = isinstance(response, UpdateMirrorResponse) and not response.error_code
         sent, self._sent = self._sent, {}

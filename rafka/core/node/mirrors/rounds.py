@@ -1,4 +1,8 @@
-"""The shape of a mirror's periodic work: a round is some stages, and a stage is requests that are sent together."""
+"""The base class for a mirror's periodic work, such as copying topic settings or group offsets.
+
+One pass of that work is a round, which consists of stages. A stage sends several requests together, and the next
+stage begins when all of them have been answered or have failed.
+"""
 
 from abc import abstractmethod
 from collections.abc import Callable, Iterable
@@ -15,8 +19,9 @@ from rafka.core.types import MonoNs, Now, Token
 
 MS: Final = 1_000_000
 HURRY_MS: Final = 100
+"""The interval after a round that has left work undone."""
 FULL_EVERY: Final = 10
-"""Every so many rounds also compare what rarely changes, and try again what was refused."""
+"""Every tenth round is a full one: it also compares what rarely changes, and retries what was refused."""
 Receiver = Address | int
 """A broker of the source by its address, or one of this cluster by its id."""
 StageOutcomes = list[tuple[Receiver, Message, Message | str]]
@@ -24,19 +29,22 @@ StageOutcomes = list[tuple[Receiver, Message, Message | str]]
 
 
 class Rounds:
-    """Runs a round every refresh.interval.ms. A new revision of the mirror gets new `Rounds`.
+    """A task that runs one round every `refresh.interval.ms`. Subclasses implement the stages.
 
-    problems, notices: those of the last round; a notice holds nothing up.
-    is_complete: whether a round has had no failure.
+    When the mirror's settings change, the link replaces its `Rounds` with new ones.
     """
 
     def __init__(self, node: NodeContext, source: SourceCluster, lane: str) -> None:
         self.node = node
         self.source = source
         self.problems: list[str] = []
+        """What went wrong in the last round."""
         self.notices: list[str] = []
+        """Remarks of the last round for the operator. Unlike a problem, a notice holds nothing up."""
         self.is_complete = False
+        """Whether any round has finished without a failure and without work left."""
         self._lane = lane
+        """The name of the connection to the source that these rounds use."""
         self._failures: list[str] = []
         self._began_ns = 0
         self._has_ended = False
@@ -65,39 +73,45 @@ class Rounds:
         then: Callable[[StageOutcomes, Now], None],
         now: Now,
     ) -> None:
-        """Send the requests of a stage, and give their outcomes to the next."""
+        """Send the requests of a stage, and call `then` with the outcomes once all are known."""
         self._next_stage, self._outcomes = then, []
-        for to, request in requests:
-            if isinstance(to, int):
-                token = self.node.brokers.send(self, to, request, channels.MIRRORED_OFFSETS)
+        for receiver, request in requests:
+            if isinstance(receiver, int):
+                token = self.node.brokers.send(self, receiver, request, channels.MIRRORED_OFFSETS)
             else:
-                token = self.source.send(self, to, self._lane, request)
-            self._asked[token] = to, request
+                token = self.source.send(self, receiver, self._lane, request)
+            self._asked[token] = receiver, request
         if not self._asked:
             then([], now)
 
     def answered(self, event: PeerEvent, now: Now) -> None:
-        """Take one outcome."""
-        to, request = self._asked.pop(event.token)
-        self._outcomes.append((to, request, event.body if isinstance(event, Answered) else event.reason))
+        """Collect the outcome of one request, and run the next stage after the last outcome."""
+        receiver, request = self._asked.pop(event.token)
+        self._outcomes.append(
+            (receiver, request, event.body if isinstance(event, Answered) else event.reason)
+        )
         if not self._asked and not self._has_ended:
             assert self._next_stage is not None
             self._next_stage(self._outcomes, now)
 
     def failed(self, what: str, why: Message | str | int) -> None:
-        """Note a failure of this round. why: a reason, or an error code."""
+        """Note a failure of this round. `why` is a reason or an error code."""
         self._failures.append(f"{what}: {code_of(why).name if isinstance(why, int) else why}")
 
     def finish(self, now: Now, *, has_more: bool = False, refusals: Iterable[str] = ()) -> None:
-        """End the round. has_more: it has left work for the next. refusals: problems that a retry will not solve."""
+        """End the round, and schedule the next.
+
+        With `has_more`, this round has left work, and the next begins sooner. `refusals` are problems that an
+        immediate retry would not solve; they do not keep the round from being complete.
+        """
         problems = list(dict.fromkeys([*self._failures, *refusals]))
-        for one in problems[:10]:
-            if one not in self.problems:
+        for problem in problems[:10]:
+            if problem not in self.problems:
                 self.node.out.note(
-                    "warning", "mirror has a problem", mirror=self.source.mirror.name, problem=one
+                    "warning", "mirror has a problem", mirror=self.source.mirror.name, problem=problem
                 )
         self.problems = problems
         self.is_complete = self.is_complete or not (self._failures or has_more)
         interval_ms = self.source.mirror.interval_ms
-        at = self._began_ns + (min(HURRY_MS, interval_ms) if has_more else interval_ms) * MS
-        self.node.out.alarms.set(self._begin, MonoNs(max(at, now.mono + MS)))
+        next_round_ns = self._began_ns + (min(HURRY_MS, interval_ms) if has_more else interval_ms) * MS
+        self.node.out.alarms.set(self._begin, MonoNs(max(next_round_ns, now.mono + MS)))

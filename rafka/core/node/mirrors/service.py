@@ -1,4 +1,7 @@
-"""The mirrors of one broker, and DescribeMirrors. docs/decisions/0094-mirror-as-a-follower.md has the design."""
+"""The service that runs a broker's mirrors and answers DescribeMirrors.
+
+A mirror copies topics from another cluster. docs/decisions/0094-mirror-as-a-follower.md has the design.
+"""
 
 from rafka.core.api.describe_mirrors_request import DescribeMirrorsRequest
 from rafka.core.api.describe_mirrors_response import (
@@ -35,12 +38,12 @@ class MirrorService:
         self._is_serving = False
 
     def on_begin(self, now: Now) -> None:
-        """Begin to work."""
+        """Start the mirrors."""
         self._is_serving = True
         self._follow(now)
 
     def on_end(self, now: Now) -> None:
-        """Stop."""
+        """Stop the mirrors."""
         self._is_serving = False
         self._follow(now)
 
@@ -56,14 +59,19 @@ class MirrorService:
             self.node.out.alarms.set(self._follow, MonoNs(0))
 
     def _follow(self, now: Now) -> None:
+        """Create, update and end links to match the mirrors in the metadata image."""
         node = self.node
         node.out.alarms.clear(self._follow)
-        wanted = node.image.mirror_configs if self._is_serving else {}
-        for name in [name for name in self.links if name not in wanted]:
+        mirror_configs = node.image.mirror_configs if self._is_serving else {}
+        for name in [name for name in self.links if name not in mirror_configs]:
             self.links.pop(name).end()
-        for name, given in sorted(wanted.items()):
+        for name, settings in sorted(mirror_configs.items()):
             link = self.links.get(name)
-            mirror = link.source.mirror if link and link.source.mirror.given == given else Mirror(name, given)
+            mirror = (
+                link.source.mirror
+                if link and link.source.mirror.given == settings
+                else Mirror(name, settings)
+            )
             if link is None or link.source.mirror.source_cluster_id not in ("", mirror.source_cluster_id):
                 if link is not None:  # it was deleted, and created again for another source
                     link.end()
@@ -82,29 +90,31 @@ class MirrorService:
         )
 
     def _describe(self, wanted: str, now: Now) -> DescribeMirrorsResponse:
-        """Describe one mirror; "": all."""
+        """Describe the mirror with this name, or all mirrors if the name is empty."""
         image = self.node.image
         return DescribeMirrorsResponse(
             metadata_offset=image.offset,
             mirrors=[_described(link) for name, link in sorted(self.links.items()) if wanted in ("", name)],
             topics=[
                 self._topic(image.topics[name], now)
-                for name, own in sorted(image.topic_configs.items())
-                if MIRROR_NAME in own and wanted in ("", own[MIRROR_NAME])
+                for name, topic_config in sorted(image.topic_configs.items())
+                if MIRROR_NAME in topic_config and wanted in ("", topic_config[MIRROR_NAME])
             ],
         )
 
     def _topic(self, topic: TopicImage, now: Now) -> DescribedMirrorTopic:
-        own = self.node.image.own_config(topic.name)
-        link = self.links.get(own[MIRROR_NAME])
+        topic_config = self.node.image.own_config(topic.name)
+        link = self.links.get(topic_config[MIRROR_NAME])
         return DescribedMirrorTopic(
             name=topic.name,
             topic_id=topic.topic_id,
-            mirror=own[MIRROR_NAME],
-            state=own[MIRROR_STATE],
+            mirror=topic_config[MIRROR_NAME],
+            state=topic_config[MIRROR_STATE],
             source_topic_id=source_id(self.node.image, topic.name),
-            origins=list(entries(own.get(MIRROR_ORIGINS, ""))),
-            partitions=[self._partition(link, topic.name, one.index, now) for one in topic.partitions],
+            origins=list(entries(topic_config.get(MIRROR_ORIGINS, ""))),
+            partitions=[
+                self._partition(link, topic.name, partition.index, now) for partition in topic.partitions
+            ],
         )
 
     def _partition(
@@ -130,7 +140,7 @@ class MirrorService:
 
 def _described(link: MirrorLink) -> DescribedMirror:
     mirror = link.source.mirror
-    is_synced = bool(link.rounds) and all(one.is_complete for one in link.rounds)
+    is_synced = bool(link.rounds) and all(rounds.is_complete for rounds in link.rounds)
     return DescribedMirror(
         name=mirror.name,
         state=mirror.state,
@@ -141,6 +151,6 @@ def _described(link: MirrorLink) -> DescribedMirror:
             if name in MIRROR_SETTINGS
         ],
         synced_revision=mirror.revision if is_synced else -1,
-        problems=[problem for one in link.rounds for problem in one.problems[:PROBLEMS_MAX]],
-        notices=[notice for one in link.rounds for notice in one.notices[:PROBLEMS_MAX]],
+        problems=[problem for rounds in link.rounds for problem in rounds.problems[:PROBLEMS_MAX]],
+        notices=[notice for rounds in link.rounds for notice in rounds.notices[:PROBLEMS_MAX]],
     )

@@ -1,7 +1,8 @@
-"""One broker's view of a mirror's source: its brokers and topics, and the channels to them.
+"""One broker's view of a mirror's source cluster: its brokers and topics, and the connections to them.
 
-A broker that has lost its controller may go on answering, as the leader of partitions that have moved. So the brokers
-take turns at being asked. Only such a broker lists itself, so the turn leaves it and does not come back.
+A source broker that has lost its controller may go on answering with stale metadata, as the leader of partitions
+that have moved. So the mirror does not keep asking one broker, but rotates through those that the metadata lists.
+The healthy brokers no longer list the stale one, so the rotation leaves it and does not return.
 """
 
 from collections.abc import Callable, Mapping
@@ -23,10 +24,11 @@ TIMEOUT_MS: Final = 10_000
 REFRESH_NS: Final = 200_000_000
 """The least time between two requests for the leaders."""
 TURN_NS: Final = 5_000_000_000
+"""The time between two steps of the rotation through the source's brokers."""
 IF_RESTORED: Final = (
     ": if this lasts, it was restored from older files, and `rafka mirror verify` tells what differs"
 )
-"""Ends the report of a leader epoch that has gone back. A broker with stale metadata shows one for a moment."""
+"""Ends the message about a leader epoch that has gone back. Stale metadata can also cause that for a moment."""
 
 
 def all_topics() -> MetadataRequest:
@@ -35,7 +37,7 @@ def all_topics() -> MetadataRequest:
 
 
 def login_of(given: Mapping[str, str]) -> ForeignLogin:
-    """Return the TLS and SASL of a mirror with these settings."""
+    """Return the TLS and SASL settings for connections to the source, from a mirror's settings."""
     protocol = given.get("security.protocol", "")
     tls = tuple(sorted(pair for pair in given.items() if pair[0].startswith("ssl.")))
     mechanism, user, password = (
@@ -46,39 +48,47 @@ def login_of(given: Mapping[str, str]) -> ForeignLogin:
 
 @mutable(repr=False)
 class SourceCluster:
-    """own_id: this cluster's id. problem: why the last request for metadata has failed, or empty."""
+    """The cached metadata of a mirror's source, and the means to send requests to its brokers."""
 
     out: Outbox
     mirror: Mirror
     own_id: str
+    """The id of this cluster, the target."""
     on_learned: Callable[[Now], None]
+    """Called by `learn`, after a success and after a failure."""
     cluster_id: str = ""
+    """The source's cluster id; empty until it has answered."""
     brokers: dict[int, Address] = field(factory=dict)
     topics: dict[str, MetadataResponseTopic] = field(factory=dict)
     by_id: dict[Uuid, MetadataResponseTopic] = field(factory=dict)
     problem: str = ""
+    """Why the last Metadata request failed; empty if it succeeded."""
     _position: int = 0
+    """Selects `address` among the known addresses."""
     _is_asked: bool = False
+    """Whether the request of `refresh` is in flight."""
     _ask_at: int = 0
+    """The earliest monotonic time in nanoseconds for the next `refresh`."""
     _turn_at: int = 0
+    """The earliest monotonic time in nanoseconds for the next `take_turns`."""
     _turns: int = 0
     _successor: tuple[Token, Address] | None = None
-    """The request to the broker whose turn it is, while in flight."""
+    """The token and receiver of the request of `take_turns`, while it is in flight."""
 
     def _known(self) -> list[Address]:
-        servers = [found for one in self.mirror.servers if (found := address_of(one))]
+        servers = [address for server in self.mirror.servers if (address := address_of(server))]
         return list(dict.fromkeys([*servers, *self.brokers.values()]))
 
     @property
     def address(self) -> Address:
         """The broker to ask about the cluster. After a failure it is the next one."""
-        known = self._known()
-        return known[self._position % len(known)]
+        addresses = self._known()
+        return addresses[self._position % len(addresses)]
 
     def send(
         self, sender: Asker, to: Address, lane: str, request: Message, timeout_ms: int = TIMEOUT_MS
     ) -> Token:
-        """Send a request to a broker of the source."""
+        """Send a request to a broker of the source. Each `lane` has a connection of its own."""
         channel = ForeignChannel(f"mirror-{self.mirror.name}-{lane}", login_of(self.mirror.given))
         return channel.send(self.out, sender, to, request, timeout_ms)
 
@@ -89,14 +99,16 @@ class SourceCluster:
             self.send(self, self.address, "metadata", all_topics())
 
     def take_turns(self, now: Now) -> None:
-        """Ask the next listed broker, if it is time. It takes over only if it answers."""
+        """Ask the next broker of the rotation for metadata, if that is due. It becomes `address` only if it
+        answers.
+        """
         if self._successor is not None or now.mono < self._turn_at:
             return
         self._turn_at = now.mono + TURN_NS
         if len(self.brokers) > 1:
             self._turns += 1
-            to = sorted(self.brokers.values())[self._turns % len(self.brokers)]
-            self._successor = self.send(self, to, "metadata", all_topics()), to
+            next_address = sorted(self.brokers.values())[self._turns % len(self.brokers)]
+            self._successor = self.send(self, next_address, "metadata", all_topics()), next_address
 
     def answered(self, event: PeerEvent, now: Now) -> None:
         """Take the outcome of `refresh` or `take_turns`."""
@@ -105,11 +117,11 @@ class SourceCluster:
             self._is_asked = False
             self.learn(outcome, now)
             return
-        to, self._successor = self._successor[1], None
+        next_address, self._successor = self._successor[1], None
         if not self._wrong_with(outcome):
             self.learn(outcome, now)
-            if to in (known := self._known()):
-                self._position = known.index(to)
+            if next_address in (addresses := self._known()):
+                self._position = addresses.index(next_address)
 
     def learn(self, outcome: Message | str, now: Now) -> None:
         """Take a Metadata response, or the reason why there is none."""
@@ -120,14 +132,19 @@ class SourceCluster:
         else:
             assert isinstance(outcome, MetadataResponse)
             self.cluster_id = outcome.cluster_id or ""
-            self.brokers = {one.node_id: (one.host, one.port) for one in outcome.brokers}
-            self.topics = {one.name: one for one in outcome.topics if one.name and one.partitions}
-            self.by_id = {one.topic_id: one for one in self.topics.values()}
+            self.brokers = {broker.node_id: (broker.host, broker.port) for broker in outcome.brokers}
+            self.topics = {
+                source_topic.name: source_topic
+                for source_topic in outcome.topics
+                if source_topic.name and source_topic.partitions
+            }
+            self.by_id = {source_topic.topic_id: source_topic for source_topic in self.topics.values()}
             for topic in self.topics.values():
-                topic.partitions.sort(key=lambda one: one.partition_index)
+                topic.partitions.sort(key=lambda partition: partition.partition_index)
         self.on_learned(now)
 
     def _wrong_with(self, outcome: Message | str) -> str:
+        """Return why the outcome of a Metadata request cannot be used; empty if it can."""
         if not isinstance(outcome, MetadataResponse):
             return f"the source cannot be reached: {outcome}"
         if outcome.error_code or not outcome.brokers or not outcome.cluster_id:
@@ -136,7 +153,7 @@ class SourceCluster:
             return "the source has this cluster's id"
         if self.mirror.source_cluster_id not in ("", outcome.cluster_id):
             return f"the source is now the cluster {outcome.cluster_id}, not {self.mirror.source_cluster_id}"
-        if any(one.partitions and one.topic_id == ZERO_UUID for one in outcome.topics):
+        if any(topic.partitions and topic.topic_id == ZERO_UUID for topic in outcome.topics):
             return "the source's topics have no ids: it must be Kafka 3.1 or later"
         return ""
 

@@ -1,11 +1,15 @@
-"""Keeps a mirror's topics, partitions, leader epochs, settings and ACLs like the source's.
+"""Keeps a mirror's topics, partitions, leader epochs, settings and ACLs equal to the source's.
+
+Each round (see `rounds.py`) reads from the source, and sends the differences to this cluster's controller:
 
     Metadata ──▶ DescribeConfigs, DescribeAcls ──▶ UpdateMirror, if anything differs
 
-A setting follows if the source's topic overrides it, or if its value there differs from the default here: after a
-failover the topic must keep its records for as long as it did at the source. A topic whose records have come through
-this cluster is not mirrored back, so mirrors cannot loop. A mirror with a prefix leaves out the source's own mirrored
-topics, or each of three regions would get another's records by two ways.
+A setting is copied if the source's topic overrides it, or if its value there differs from the default here, because
+after a failover the topic must keep its records for as long as it did at the source.
+
+A topic whose records have come through this cluster is not mirrored back, so mirrors cannot loop. A mirror with a
+prefix leaves out the topics that the source itself mirrors. Otherwise each of three regions would get another
+region's records twice, by two routes.
 """
 
 from typing import Final
@@ -51,25 +55,27 @@ TOPICS_A_ROUND: Final = 200
 
 
 class TopicRounds(Rounds):
-    """The rounds of the one broker that follows a mirror's metadata."""
+    """The periodic copying of topics, settings and ACLs, on the one broker that follows the source's metadata."""
 
     def __init__(self, node: NodeContext, source: SourceCluster) -> None:
         super().__init__(node, source, "metadata")
         self._count = 0
+        """The number of rounds so far, not counting those that only continued unfinished work."""
         self._compared: set[Uuid] = set()
         """The topics whose settings have been read since the last full round began."""
         self._present: set[Uuid] = set()
-        """Those whose names were taken here in the last round."""
+        """The source's ids of the wanted topics whose names existed in this cluster in the last round."""
         self._prefixes: set[str] = set()
-        """Those under which this cluster's topics appear at the source."""
+        """The prefixes with which the source mirrors this cluster's topics."""
         self._has_acls = False
+        """Whether the ACLs have been dealt with since the last full round began."""
         self._has_more = False
         self._refusals: dict[str, str] = {}
-        """By the source's name of a topic; "" for the ACLs."""
+        """Why a topic cannot be mirrored, by its name at the source. The empty name stands for the ACLs."""
         self._frozen: set[str] = set()
-        """The mirrored topics that are read-only at the source, by its names."""
+        """The source's names of the mirrored topics that are read-only there."""
         self._unreversed: set[str] = set()
-        """The topics that have failed over from this cluster to the source, and are not followed."""
+        """The topics that have failed over from this cluster to the source, and are not being mirrored back."""
 
     def first_stage(self, now: Now) -> None:
         """Ask for the source's topics."""
@@ -87,18 +93,22 @@ class TopicRounds(Rounds):
             self.failed("metadata", source.problem)
             self._end(now)
             return
-        wanted = {name: one for name, one in source.topics.items() if self._is_wanted(name, one)}
-        self._refusals = {name: why for name, why in self._refusals.items() if name in wanted or not name}
+        wanted = {name: topic for name, topic in source.topics.items() if self._is_wanted(name, topic)}
+        self._refusals = {
+            name: reason for name, reason in self._refusals.items() if name in wanted or not name
+        }
         self._frozen &= wanted.keys()
         self._unreversed = {
             name for name in self._unreversed if name in wanted and not self._is_followed(name, wanted[name])
         }
-        own, prefix = self.node.image.topics, source.mirror.prefix
-        present = {one.topic_id for name, one in wanted.items() if prefix + name in own}
+        local_topics, prefix = self.node.image.topics, source.mirror.prefix
+        present = {topic.topic_id for name, topic in wanted.items() if prefix + name in local_topics}
+        # A topic that has disappeared from this cluster is compared again, so that it can be created.
         self._compared -= self._present - present
         self._present = present
-        names = [name for name, one in wanted.items() if one.topic_id not in self._compared]
-        names.sort(key=lambda name: prefix + name in own)
+        names = [name for name, topic in wanted.items() if topic.topic_id not in self._compared]
+        # Topics that do not exist here yet come first.
+        names.sort(key=lambda name: prefix + name in local_topics)
         self._has_more = len(names) > TOPICS_A_ROUND
         resources = [
             DescribeConfigsResource(resource_type=TOPIC, resource_name=name, configuration_keys=None)
@@ -119,9 +129,15 @@ class TopicRounds(Rounds):
         return not topic.is_internal and mirror.selects_topic(name)
 
     def _is_followed(self, name: str, topic: MetadataResponseTopic) -> bool:
+        """Whether this mirror is copying the topic now, and the source has not replaced it with one of the same
+        name.
+        """
         image, mirror = self.node.image, self.source.mirror
-        own = image.own_config(mirror.prefix + name)
-        is_mirrored = (own.get(MIRROR_NAME), own.get(MIRROR_STATE)) == (mirror.name, MIRRORING)
+        local_config = image.own_config(mirror.prefix + name)
+        is_mirrored = (local_config.get(MIRROR_NAME), local_config.get(MIRROR_STATE)) == (
+            mirror.name,
+            MIRRORING,
+        )
         return is_mirrored and source_id(image, mirror.prefix + name) == topic.topic_id
 
     def _update(self, outcomes: StageOutcomes, now: Now) -> None:
@@ -130,13 +146,15 @@ class TopicRounds(Rounds):
             name=mirror.name, revision=mirror.revision, source_cluster_id=source.cluster_id
         )
         topics = {
-            name: _described(name, one) for name, one in source.topics.items() if self._has_grown(name, one)
+            name: _described(name, topic)
+            for name, topic in source.topics.items()
+            if self._has_grown(name, topic)
         }
         for _, _, response in outcomes:
             if isinstance(response, DescribeConfigsResponse):
                 for result in response.results:
-                    if (found := self._with_settings(result)) is not None:
-                        topics[found.name] = found
+                    if (described := self._with_settings(result)) is not None:
+                        topics[described.name] = described
             elif isinstance(response, DescribeAclsResponse):
                 request.acls = self._acls(response)
             else:
@@ -148,18 +166,19 @@ class TopicRounds(Rounds):
             self._end(now)
 
     def _has_grown(self, name: str, topic: MetadataResponseTopic) -> bool:
+        """Whether a mirrored topic needs more partitions or a higher leader epoch to keep up with the source."""
         if not self._is_followed(name, topic):
             return False
-        own = self.node.image.topics[self.source.mirror.prefix + name].partitions
-        pairs = zip(own, topic.partitions, strict=False)
-        return len(own) < len(topic.partitions) or any(
-            is_epoch_due(a.leader_epoch, b.leader_epoch) for a, b in pairs
+        local_partitions = self.node.image.topics[self.source.mirror.prefix + name].partitions
+        pairs = zip(local_partitions, topic.partitions, strict=False)
+        return len(local_partitions) < len(topic.partitions) or any(
+            is_epoch_due(local.leader_epoch, remote.leader_epoch) for local, remote in pairs
         )
 
     def _with_settings(self, result: DescribeConfigsResult) -> SourceTopic | None:
         """Return a topic with its settings, if it is new here or they differ."""
         image, source, name = self.node.image, self.source, result.resource_name
-        topic, local = source.topics.get(name), source.mirror.prefix + name
+        topic, local_name = source.topics.get(name), source.mirror.prefix + name
         if topic is None or result.error_code == ErrorCode.UNKNOWN_TOPIC_OR_PARTITION:
             return None
         self._compared.add(topic.topic_id)
@@ -168,39 +187,40 @@ class TopicRounds(Rounds):
         if result.error_code:
             self._refusals[name] = f"the source does not show its settings: {code_of(result.error_code).name}"
             return None
-        theirs = {entry.name: entry.value or "" for entry in result.configs}
-        origins = entries(theirs.get(MIRROR_ORIGINS, ""))
+        source_config = {entry.name: entry.value or "" for entry in result.configs}
+        origins = entries(source_config.get(MIRROR_ORIGINS, ""))
         settings = self._followed_settings(result)
         if self._is_followed(name, topic):
-            (self._frozen.add if theirs.get(READ_ONLY) == "true" else self._frozen.discard)(name)
-            own = image.own_config(local)
-            if all(own.get(key) == settings.get(key) for key in source.mirror.followed_settings):
+            (self._frozen.add if source_config.get(READ_ONLY) == "true" else self._frozen.discard)(name)
+            local_config = image.own_config(local_name)
+            if all(local_config.get(key) == settings.get(key) for key in source.mirror.followed_settings):
                 return None
-        elif source.own_id in origins and not self._is_independent(theirs):
-            starts = (at for at in range(1, len(name)) if name[at:] in image.topics)
-            self._prefixes.update(name[:at] for at in starts)
-            if has_failed_over(theirs, source.mirror.name, source.own_id) and not source.mirror.prefix:
+        elif source.own_id in origins and not self._is_independent(source_config):
+            # The topic's records came from this cluster, so mirroring it would make a loop.
+            starts = (start for start in range(1, len(name)) if name[start:] in image.topics)
+            self._prefixes.update(name[:start] for start in starts)
+            if has_failed_over(source_config, source.mirror.name, source.own_id) and not source.mirror.prefix:
                 self._unreversed.add(name)
             return None
-        elif theirs.get(MIRROR_STATE) == MIRRORING and not source.mirror.copies_mirrored:
+        elif source_config.get(MIRROR_STATE) == MIRRORING and not source.mirror.copies_mirrored:
             return None
-        elif local in image.topics:
-            self._refusals[name] = f"this cluster has a topic {local} of its own"
+        elif local_name in image.topics:
+            self._refusals[name] = f"this cluster has a topic {local_name} of its own"
             return None
-        found = _described(name, topic)
-        found.origins = [*origins, source.cluster_id]
-        found.settings = [SourceTopicSetting(name=key, value=text) for key, text in settings.items()]
-        return found
+        described = _described(name, topic)
+        described.origins = [*origins, source.cluster_id]
+        described.settings = [SourceTopicSetting(name=key, value=text) for key, text in settings.items()]
+        return described
 
     def _is_independent(self, theirs: dict[str, str]) -> bool:
         """Whether a former copy is now another region's own topic: it takes writes, and its original is gone."""
         if not self.source.mirror.prefix or theirs.get(MIRROR_STATE) != STOPPED:
             return False
-        return all(one.hex() != theirs.get(MIRROR_SOURCE) for one in self.node.image.topics_by_id)
+        return all(topic_id.hex() != theirs.get(MIRROR_SOURCE) for topic_id in self.node.image.topics_by_id)
 
     def _followed_settings(self, result: DescribeConfigsResult) -> dict[str, str]:
         defaults = resolve.topic_defaults(self.node.image.layers())
-        found = {}
+        settings = {}
         for entry in result.configs:
             if entry.name in self.source.mirror.followed_settings and entry.value is not None:
                 try:
@@ -208,33 +228,36 @@ class TopicRounds(Rounds):
                 except ConfigError:
                     text = entry.value  # the controller says what is wrong with it
                 if entry.config_source == resolve.TOPIC or text != defaults[entry.name][0]:
-                    found[entry.name] = text
-        return found
+                    settings[entry.name] = text
+        return settings
 
     def _acls(self, response: DescribeAclsResponse) -> list[SourceAcl] | None:
+        """Return the ACLs that this cluster should have from the source, or None if they cannot be copied."""
         if response.error_code:
             self._has_acls = True
             self._refusals[""] = f"the source does not show them: {code_of(response.error_code).name}"
             return None
         self._refusals.pop("", None)
-        theirs = [acl_of(one, resource) for resource in response.resources for one in resource.acls]
-        if is_echoed(theirs, self.source.mirror, self.node.image, self._prefixes):
+        source_acls = [
+            acl_of(description, resource) for resource in response.resources for description in resource.acls
+        ]
+        if is_echoed(source_acls, self.source.mirror, self.node.image, self._prefixes):
             self._has_acls = True
             self._refusals[""] = (
                 "the source copies this cluster's: turn acls.enable off in one of the mirrors"
             )
             return None
-        acls = followed_acls(theirs, self.source.mirror, self.node.image)
-        return [SourceAcl(**acl_fields(one)) for one in acls]
+        acls = followed_acls(source_acls, self.source.mirror, self.node.image)
+        return [SourceAcl(**acl_fields(acl)) for acl in acls]
 
     def _updated(self, outcomes: StageOutcomes, now: Now) -> None:
         _, request, response = outcomes[0]
         assert isinstance(request, UpdateMirrorRequest)
         if isinstance(response, UpdateMirrorResponse) and not response.error_code:
-            refused = {one.name: one.reason for one in response.refusals}
+            refused = {refusal.name: refusal.reason for refusal in response.refusals}
             self._refusals |= refused | ({"": response.error_message} if response.error_message else {})
             self._has_acls = self._has_acls or request.acls is not None
-            changed = [one for one in request.topics if one.name not in refused]
+            changed = [topic for topic in request.topics if topic.name not in refused]
             self._has_more = self._has_more or bool(changed)  # the next round sees whether all of it was done
         else:
             changed = request.topics
@@ -242,11 +265,11 @@ class TopicRounds(Rounds):
                 "the controller",
                 response.error_code if isinstance(response, UpdateMirrorResponse) else response,
             )
-        self._compared.difference_update(one.topic_id for one in changed)
+        self._compared.difference_update(topic.topic_id for topic in changed)
         self._end(now)
 
     def _end(self, now: Now) -> None:
-        refusals = [f"{name or 'ACLs'}: {why}" for name, why in self._refusals.items()]
+        refusals = [f"{name or 'ACLs'}: {reason}" for name, reason in self._refusals.items()]
         self.notices = [
             f"{name} is read-only at the source: if another mirror was promoted, its new records arrive only after "
             "`rafka mirror reverse` at the source"
@@ -261,5 +284,5 @@ def _described(name: str, topic: MetadataResponseTopic) -> SourceTopic:
         name=name,
         topic_id=topic.topic_id,
         replication_factor=len(topic.partitions[0].replica_nodes),
-        leader_epochs=[one.leader_epoch for one in topic.partitions],
+        leader_epochs=[partition.leader_epoch for partition in topic.partitions],
     )
