@@ -234,9 +234,12 @@ class PartitionCopier:
         if self._parted >= 0:
             self.diverged(self._parted, now)
         elif end < max(local_end, self.source_start):
-            self._parted, self.retry_at = min(end, local_end), 0
+            self._parted = min(end, local_end)
+            self.retry_at = 0
         elif start >= local_end and start > self.source_start:
-            self.source_start, self.retry_at, self.problem = start, 0, ""
+            self.source_start = start
+            self.retry_at = 0
+            self.problem = ""
             self.wake(self)
 
     def confirmed(self, now: Now) -> None:
@@ -249,11 +252,15 @@ class PartitionCopier:
             self._goal = self.source_end, now.mono
 
     def _caught_up(self, at_ns: int) -> None:
-        self.caught_up_ns, self._whole_ns, self._goal = at_ns, at_ns, None
+        self.caught_up_ns = at_ns
+        self._whole_ns = at_ns
+        self._goal = None
 
     def fail(self, problem: str, now: Now) -> None:
         """Drop what has been fetched, and try again in a while."""
-        self.problem, self.retry_at, self._unread = problem, now.mono + BACKOFF_NS, _NOTHING
+        self.problem = problem
+        self.retry_at = now.mono + BACKOFF_NS
+        self._unread = _NOTHING
         self.interrupted()
 
     def diverged(self, offset: int, now: Now) -> None:
@@ -263,7 +270,8 @@ class PartitionCopier:
             self.node.out.note(
                 "error", "mirror diverged", log=log.directory, offset=offset, end=log.log_end_offset
             )
-        self._parted, self._is_parting_logged = offset, True
+        self._parted = offset
+        self._is_parting_logged = True
         self.fail(f"the histories part at offset {offset}", now)
         self.reporter.report(self.partition, MirrorFact.DIVERGED, (offset, log.log_end_offset))
 
@@ -282,7 +290,8 @@ class PartitionCopier:
         """Begin or advance the history check. Return the fetched records that continue this log, or None if
         unknown.
         """
-        pending, has_batch = self._check, len(records) >= HEADER_BYTES
+        pending = self._check
+        has_batch = len(records) >= HEADER_BYTES
         # Only a record that both logs still have can be compared.
         is_comparable = self._end > max(self.partition.log.log_start_offset, self.source_start)
         if pending is None:
@@ -341,7 +350,8 @@ class PartitionCopier:
 
         It may at the cut of a compacted log that a rewind has compared already, or once the fact is recorded.
         """
-        partition, unproven = self.partition, (pending.offset, self._end)
+        partition = self.partition
+        unproven = pending.offset, self._end
         is_at_cut = first.base_offset < self._end or (first.is_control and first.base_offset == self._end)
         if is_at_cut and self._end == self.rewound_to and partition.log.config.cleanup_compact:
             return True
@@ -383,7 +393,9 @@ class PartitionCopier:
         return share
 
     def _append_unread(self, share: int, now: Now) -> int:
-        data, batches, position = memoryview(self._unread), list[Batch](), 0
+        data = memoryview(self._unread)
+        batches: list[Batch] = []
+        position = 0
         end, epoch = self._end, self.partition.log.epochs.latest
         while share > 0:
             if len(data) - position < HEADER_BYTES or size_at(data, position)[1] > len(data) - position:
@@ -423,9 +435,8 @@ class PartitionCopier:
             # The source is a mirror that has skipped records, and has yet to move its start.
             return self._is_loss_recorded(end, header.last_offset + 1)
         else:
-            return (
-                header.leader_epoch <= self.partition.leader_epoch
-            )  # or the controller is about to raise it
+            # A batch of a later epoch waits until the controller has raised this partition's leader epoch.
+            return header.leader_epoch <= self.partition.leader_epoch
         return False
 
     def _append(self, batches: list[Batch], now: Now) -> None:
@@ -433,7 +444,8 @@ class PartitionCopier:
         partition.log.append_as_follower(batches, now, is_leader=True)
         partition.wake_watchers()
         self.node.partitions.copied(partition)
-        self._end, self.appended_ns = partition.log.log_end_offset, now.mono
+        self._end = partition.log.log_end_offset
+        self.appended_ns = now.mono
         partition.acks.wait(self._end, self)
 
     def committed(self, _now: Now, /) -> None:

@@ -82,7 +82,8 @@ class ErasureRounds(Rounds):
         self.ask(requests, self._adopt, now)
 
     def _adopt(self, outcomes: StageOutcomes, now: Now) -> None:
-        image, requests = self.node.image, list[tuple[Receiver, Message]]()
+        image = self.node.image
+        requests: list[tuple[Receiver, Message]] = []
         for _, request, response in outcomes:
             assert isinstance(request, DescribeErasuresRequest)
             topic = image.topic_by_id(self._due[request.topic][0])
@@ -97,10 +98,13 @@ class ErasureRounds(Rounds):
                 and response.topic_id == source_id(image, topic.name)
             ):
                 count = request.list_from + len(response.erasures)
-                reached = count, response.partitions[0].leader_epoch if count >= response.count else 0
-                self._has_more = self._has_more or count < response.count
-                (self._sent if response.erasures else self._copied)[topic.topic_id] = reached
-                if response.erasures:
+                is_complete = count >= response.count
+                progress = count, (response.partitions[0].leader_epoch if is_complete else 0)
+                self._has_more = self._has_more or not is_complete
+                if not response.erasures:
+                    self._copied[topic.topic_id] = progress
+                else:
+                    self._sent[topic.topic_id] = progress
                     erase_request = EraseRecordsRequest(
                         topic=topic.name, topic_id=topic.topic_id, adopted=response.erasures
                     )

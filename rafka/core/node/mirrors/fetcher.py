@@ -76,7 +76,8 @@ class SourceFetcher:
         if any(
             key in self._told and (copier.problem or not copier.is_checked) for key, copier in asked.items()
         ):
-            self._session_epoch, self._told = 0, {}  # the session would not repeat what it has said
+            # An incremental fetch omits unchanged partitions, but these need an answer, so send a full fetch.
+            self._session_epoch, self._told = 0, {}
         recent_ns = now.mono - WAIT_MS * MS
         is_hurried = any(
             copier.appended_ns > recent_ns or copier.is_checking
@@ -90,7 +91,8 @@ class SourceFetcher:
             if self._told.get(key) != position
         )
         forgotten = grouped(key for key in self._told if key not in positions)
-        self._told, self._asked_ns = positions, now.mono
+        self._told = positions
+        self._asked_ns = now.mono
         self._size_bytes = min(self._size_bytes, bytes_max)
         request = FetchRequest(
             max_wait_ms=SOON_MS if is_hurried or self.looked_up else WAIT_MS,
@@ -112,7 +114,8 @@ class SourceFetcher:
     def answered(self, event: PeerEvent, now: Now) -> None:
         """Hand a response to the copiers that this fetcher still has."""
         asked = {key: copier for key, copier in self._asked.items() if self.copiers.get(key) is copier}
-        self._asked, size_bytes = {}, 0
+        self._asked = {}
+        size_bytes = 0
         response = event.body if isinstance(event, Answered) and event.api_version >= IDS_FROM else None
         if not isinstance(response, FetchResponse):
             reason = "it must be Kafka 3.1 or later" if isinstance(event, Answered) else event.reason
@@ -138,7 +141,8 @@ class SourceFetcher:
             copier.interrupted()
 
     def _begin_session(self, session_id: int) -> None:
-        self._session_id, self._session_epoch = session_id, 1 if session_id else 0
+        self._session_id = session_id
+        self._session_epoch = 1 if session_id else 0
         if not session_id:
             self._told = {}
 
@@ -154,7 +158,7 @@ class SourceFetcher:
             for data in topic.partitions:
                 key = topic.topic_id, data.partition_index
                 if (copier := asked.get(key)) is None:
-                    # If the partition returns, the session would not repeat this.
+                    # This data is dropped, and the session would not send it again, so the next fetch is a full one.
                     self._session_epoch, self._told = 0, {}
                     continue
                 if data.error_code:
@@ -164,8 +168,9 @@ class SourceFetcher:
                 if isinstance(data.records, bytes | bytearray | memoryview) and data.records:
                     size_bytes += len(data.records)
                     self.copiers[key] = self.copiers.pop(key)  # a full fetch lists the others first
-        for copier in asked.values() if not response.throttle_time_ms else ():
-            copier.confirmed(now)
+        if not response.throttle_time_ms:
+            for copier in asked.values():
+                copier.confirmed(now)
         return size_bytes
 
     def _refused(self, copier: PartitionCopier, data: PartitionData, now: Now) -> None:
@@ -218,7 +223,8 @@ class _RangeLookup:
             self._found[fetcher.source.send(self, fetcher.address, "offsets", request)] = None
 
     def answered(self, event: PeerEvent, now: Now) -> None:
-        copier, response = self.copier, event.body if isinstance(event, Answered) else None
+        copier = self.copier
+        response = event.body if isinstance(event, Answered) else None
         topics = response.topics if isinstance(response, ListOffsetsResponse) else []
         offsets = [
             partition.offset for topic in topics for partition in topic.partitions if not partition.error_code

@@ -118,7 +118,8 @@ class GroupRounds(Rounds):
             return
         brokers = source.brokers.values() if source.mirror.groups.include else ()
         requests: list[tuple[Receiver, Message]] = [(broker, ListGroupsRequest()) for broker in brokers]
-        self._count, self._is_unsure = self._count + 1, False
+        self._count += 1
+        self._is_unsure = False
         if brokers and CONSUMER_OFFSETS in source.topics:
             self._check_coordinators(source.topics[CONSUMER_OFFSETS])
         elif brokers:  # only an answer by name tells a hidden topic from a missing one
@@ -206,10 +207,8 @@ class GroupRounds(Rounds):
             local_by_hex_id = {key.hex(): local_topic for key, local_topic in image.topics_by_id.items()}
             for result in response.results:
                 settings = {config.name: config.value or "" for config in result.configs}
-                copy, topic = (
-                    self.source.topics.get(result.resource_name),
-                    local_by_hex_id.get(settings.get(MIRROR_SOURCE, "")),
-                )
+                copy = self.source.topics.get(result.resource_name)
+                topic = local_by_hex_id.get(settings.get(MIRROR_SOURCE, ""))
                 if copy is None or topic is None or image.log_config(topic.name).is_mirrored:
                     continue
                 if settings.get(MIRROR_STATE) == MIRRORING:
@@ -222,15 +221,17 @@ class GroupRounds(Rounds):
             source_id(image, local.name): local for local in topics_of(image, source.mirror.name, MIRRORING)
         }
         source_commits: dict[_Place, _Commit] = {}
-        fetched, self._fetched, returned = self._fetched, [], dict(self._copies_in(outcomes))
+        fetched, self._fetched = self._fetched, []
+        returned = dict(self._copies_in(outcomes))
         self._returned = {local.topic_id for local in returned.values()}
         for group, topic in fetched:
             source_topic_id = self._source_id(topic)
             local_topic = mirrored.get(source_topic_id) or (
                 returned.get(source_topic_id) if group in self._joined else None
             )
-            for partition in topic.partitions if local_topic is not None else ():
-                assert local_topic is not None
+            if local_topic is None:
+                continue
+            for partition in topic.partitions:
                 key = group, local_topic.topic_id, partition.partition_index
                 commit = (
                     partition.committed_offset,
@@ -241,9 +242,8 @@ class GroupRounds(Rounds):
                     not partition.error_code and commit[0] >= 0 and 0 <= key[2] < len(local_topic.partitions)
                 )
                 if is_valid and not is_halted(image, local_topic.name, key[2]):
-                    source_commits[key] = max(
-                        commit, source_commits.get(key, commit)
-                    )  # a former coordinator may answer too
+                    # A former coordinator may answer too, so the highest commit is kept.
+                    source_commits[key] = max(commit, source_commits.get(key, commit))
         self._listed = set(source_commits)
         self._copied = {
             key: source_commit
@@ -318,7 +318,8 @@ class GroupRounds(Rounds):
         commits: list[tuple[str, tuple[Uuid, OffsetCommitRequestPartition]]] = []
         notices: dict[str, str] = {}
         for key, commit in self._wanted.items():
-            (group, topic_id, index), topic = key, image.topic_by_id(key[1])
+            group, topic_id, index = key
+            topic = image.topic_by_id(topic_id)
             if topic is None or group not in local_groups or not self._is_copied(topic, index):
                 continue
             if key in self._copied and local_offsets.get(key) == commit[0]:
@@ -329,7 +330,8 @@ class GroupRounds(Rounds):
                 continue
             offset, epoch = commit[:2] if commit[0] <= end[0] else end
             is_reached = epoch <= max(end[1], topic.partitions[index].leader_epoch)
-            local_offset, local_group = local_offsets.get(key, -1), local_groups[group]
+            local_offset = local_offsets.get(key, -1)
+            local_group = local_groups[group]
             if local_group.group_state not in _WITHOUT_MEMBERS:
                 if local_offset < 0:
                     notices.setdefault(
@@ -380,9 +382,9 @@ class GroupRounds(Rounds):
             if not group.error_code
         }
 
-    def _is_own(self, place: _Place, here: int, theirs: int) -> bool:
+    def _is_own(self, key: _Place, local_offset: int, source_offset: int) -> bool:
         """Whether the local offset must stay: it is ahead of the source's, and this broker did not commit it."""
-        return theirs < here != self._placed.get(place)
+        return local_offset > source_offset and local_offset != self._placed.get(key)
 
     def _is_copied(self, topic: TopicImage, index: int) -> bool:
         """Whether a partition's offsets mean the same in both clusters, so that they may be copied."""

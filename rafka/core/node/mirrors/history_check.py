@@ -57,12 +57,14 @@ class HistoryCheck:
 
     def read(self) -> None:
         """Read this log's batch at the offset. `is_read` stays false if that must be tried again."""
-        self.is_reading, self.is_read = True, self.offset < self.log.written_offset
+        self.is_reading = True
+        self.is_read = self.offset < self.log.written_offset
         run(self.log.read_batches(self.offset, 1), self.log.out, self._take)
 
-    def _take(self, found: list[Batch] | ErrorCode, now: Now) -> None:
-        self.is_reading, self.is_read = False, self.is_read and found != ErrorCode.KAFKA_STORAGE_ERROR
-        self._own = found[0][1] if isinstance(found, list) and found else None
+    def _take(self, result: list[Batch] | ErrorCode, now: Now) -> None:
+        self.is_reading = False
+        self.is_read = self.is_read and result != ErrorCode.KAFKA_STORAGE_ERROR
+        self._own = result[0][1] if isinstance(result, list) and result else None
         self.on_read(now)
 
     def compare(self, theirs: Header) -> HistoryFinding:
@@ -95,10 +97,12 @@ class HistoryCheck:
         return HistoryFinding.UNDECIDED
 
 
-def _may_be_same(own: Header, theirs: Header) -> bool:
+def _may_be_same(local: Header, remote: Header) -> bool:
     """Whether two batches agree in what compaction and erasure do not change."""
-    if (own.last_offset, own.leader_epoch) != (theirs.last_offset, theirs.leader_epoch):
+    if (local.last_offset, local.leader_epoch) != (remote.last_offset, remote.leader_epoch):
         return False
     return (
-        own.crc == theirs.crc if own.is_intact and theirs.is_intact else own.producer_id == theirs.producer_id
+        local.crc == remote.crc
+        if local.is_intact and remote.is_intact
+        else local.producer_id == remote.producer_id
     )

@@ -115,7 +115,8 @@ class MirrorLink:
             or (topic.topic_id, partition_image.index) in self._begun
             or partition_image.leader not in (image.node_id, NO_NODE)
         }
-        copiers, handovers, self.copiers, self._handovers = self.copiers, self._handovers, {}, {}
+        copiers, self.copiers = self.copiers, {}
+        handovers, self._handovers = self._handovers, {}
         for topic in topics:
             for partition in (node.partitions.by_id(topic.topic_id) or {}).values():
                 if partition.following is None and not node.is_opening(partition):
@@ -211,12 +212,14 @@ class MirrorLink:
             return f"the source's leader epoch is {remote.leader_epoch}, and was {copier.leader_epoch}{IF_RESTORED}"
         return source.brokers.get(copier.leader_id, "it has no leader at the source")
 
-    def _distribute(self, led: dict[Address, list[PartitionCopier]]) -> None:
-        for address in led:
+    def _distribute(self, by_leader: dict[Address, list[PartitionCopier]]) -> None:
+        for address in by_leader:
             if address not in self._fetchers:
                 self._fetchers[address] = SourceFetcher(self.source, address, self._fetched)
         for address, fetcher in self._fetchers.items():
-            wanted = {(copier.source_id, copier.partition.index): copier for copier in led.get(address, ())}
+            wanted = {
+                (copier.source_id, copier.partition.index): copier for copier in by_leader.get(address, ())
+            }
             for key in wanted.keys() - fetcher.copiers.keys():
                 wanted[key].interrupted()
             fetcher.copiers = {

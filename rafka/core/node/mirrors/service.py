@@ -89,16 +89,18 @@ class MirrorService:
             Reply(event.conn, event.correlation, self._describe(event.body.name, now))
         )
 
-    def _describe(self, wanted: str, now: Now) -> DescribeMirrorsResponse:
+    def _describe(self, mirror_name: str, now: Now) -> DescribeMirrorsResponse:
         """Describe the mirror with this name, or all mirrors if the name is empty."""
         image = self.node.image
         return DescribeMirrorsResponse(
             metadata_offset=image.offset,
-            mirrors=[_described(link) for name, link in sorted(self.links.items()) if wanted in ("", name)],
+            mirrors=[
+                _described(link) for name, link in sorted(self.links.items()) if mirror_name in ("", name)
+            ],
             topics=[
                 self._topic(image.topics[name], now)
                 for name, topic_config in sorted(image.topic_configs.items())
-                if MIRROR_NAME in topic_config and wanted in ("", topic_config[MIRROR_NAME])
+                if MIRROR_NAME in topic_config and mirror_name in ("", topic_config[MIRROR_NAME])
             ],
         )
 

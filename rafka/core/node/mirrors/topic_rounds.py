@@ -79,7 +79,8 @@ class TopicRounds(Rounds):
 
     def first_stage(self, now: Now) -> None:
         """Ask for the source's topics."""
-        self._count += not self._has_more
+        if not self._has_more:
+            self._count += 1
         if self._count % FULL_EVERY == 0 and not self._has_more:
             self._compared.clear()
             self._has_acls = False
@@ -178,7 +179,8 @@ class TopicRounds(Rounds):
     def _with_settings(self, result: DescribeConfigsResult) -> SourceTopic | None:
         """Return a topic with its settings, if it is new here or they differ."""
         image, source, name = self.node.image, self.source, result.resource_name
-        topic, local_name = source.topics.get(name), source.mirror.prefix + name
+        topic = source.topics.get(name)
+        local_name = source.mirror.prefix + name
         if topic is None or result.error_code == ErrorCode.UNKNOWN_TOPIC_OR_PARTITION:
             return None
         self._compared.add(topic.topic_id)
@@ -191,7 +193,10 @@ class TopicRounds(Rounds):
         origins = entries(source_config.get(MIRROR_ORIGINS, ""))
         settings = self._followed_settings(result)
         if self._is_followed(name, topic):
-            (self._frozen.add if source_config.get(READ_ONLY) == "true" else self._frozen.discard)(name)
+            if source_config.get(READ_ONLY) == "true":
+                self._frozen.add(name)
+            else:
+                self._frozen.discard(name)
             local_config = image.own_config(local_name)
             if all(local_config.get(key) == settings.get(key) for key in source.mirror.followed_settings):
                 return None
@@ -212,11 +217,13 @@ class TopicRounds(Rounds):
         described.settings = [SourceTopicSetting(name=key, value=text) for key, text in settings.items()]
         return described
 
-    def _is_independent(self, theirs: dict[str, str]) -> bool:
+    def _is_independent(self, source_config: dict[str, str]) -> bool:
         """Whether a former copy is now another region's own topic: it takes writes, and its original is gone."""
-        if not self.source.mirror.prefix or theirs.get(MIRROR_STATE) != STOPPED:
+        if not self.source.mirror.prefix or source_config.get(MIRROR_STATE) != STOPPED:
             return False
-        return all(topic_id.hex() != theirs.get(MIRROR_SOURCE) for topic_id in self.node.image.topics_by_id)
+        return all(
+            topic_id.hex() != source_config.get(MIRROR_SOURCE) for topic_id in self.node.image.topics_by_id
+        )
 
     def _followed_settings(self, result: DescribeConfigsResult) -> dict[str, str]:
         defaults = resolve.topic_defaults(self.node.image.layers())
