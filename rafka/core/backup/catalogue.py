@@ -1,7 +1,9 @@
-"""The restore points that a store has, and the deletion of those that have expired.
+"""Lists the restore points in a store, and deletes those that have expired.
 
-Only whole chains are deleted, each beginning with its marker, and only those with a lower number than a chain that has
-a restore point. So whoever deletes, however late and by whatever clock, the highest such chain stays whole.
+Points belong to chains, each of which is a full copy followed by incremental points. A chain counts only while its
+marker object exists. Only whole chains are deleted, marker first, and only those with a lower number than a chain
+that has a restore point. So the highest chain with a point always stays whole, whoever deletes, however late, and
+by whatever clock.
 """
 
 from rafka.core.backup.names import CHAINS, DATA, POINTS, ROOT, SOURCE, ChainId, PointId, chain_of, point_of
@@ -13,21 +15,24 @@ from rafka.core.shape import value
 
 @value
 class Catalogue:
-    """The backup of one cluster. points: those of `chains`. Both are oldest first."""
+    """The chains and restore points in the backup of one cluster, both oldest first."""
 
     source: str
+    """The name of the cluster's folder in the store."""
     chains: list[ChainId]
     points: list[PointId]
+    """The points of `chains`. Points of a chain without a marker are left out."""
 
     def at(self, time_ms: int | None) -> PointId | None:
         """Return the last restore point that has nothing from after a time; without a time, the last of all.
 
-        A chain's first point is cut before its full copy, during which the chain before it has gone on.
+        A chain's first point is cut before its full copy, and the previous chain goes on during that copy. The
+        previous chain's last point may therefore be the newer one.
         """
-        found = [one for one in self.points if time_ms is None or one.time_ms <= time_ms][-2:]
-        if len(found) == 2 and not found[1].number and found[0].time_ms > found[1].time_ms:
-            return found[0]
-        return found[-1] if found else None
+        last_two = [point for point in self.points if time_ms is None or point.time_ms <= time_ms][-2:]
+        if len(last_two) == 2 and not last_two[1].number and last_two[0].time_ms > last_two[1].time_ms:
+            return last_two[0]
+        return last_two[-1] if last_two else None
 
 
 def read_sources() -> Script[list[str]]:
@@ -37,6 +42,7 @@ def read_sources() -> Script[list[str]]:
         folder = page[0].name.split("/")[1]
         if SOURCE.fullmatch(folder):
             sources.append(folder)
+        # Skip the rest of this cluster's folder.
         after = max(f"{ROOT}/{folder}/z", page[0].name)
     return sources
 
@@ -44,26 +50,29 @@ def read_sources() -> Script[list[str]]:
 def read_catalogue(source: str) -> Script[Catalogue]:
     """List a cluster's backup. Raises BackupError."""
     points: list[PointId | None] = []
-    yield from each_entry(f"{ROOT}/{source}/{POINTS}", lambda one: points.append(point_of(one.name)))
+    yield from each_entry(f"{ROOT}/{source}/{POINTS}", lambda entry: points.append(point_of(entry.name)))
     markers: dict[ChainId | None, None] = {}
-    yield from each_entry(f"{ROOT}/{source}/{CHAINS}", lambda one: markers.setdefault(chain_of(one.name)))
-    counted = sorted(one for one in points if one is not None and one.chain in markers)
-    return Catalogue(source, [one for one in markers if one is not None], counted)
+    yield from each_entry(f"{ROOT}/{source}/{CHAINS}", lambda entry: markers.setdefault(chain_of(entry.name)))
+    counted = sorted(point for point in points if point is not None and point.chain in markers)
+    return Catalogue(source, [chain for chain in markers if chain is not None], counted)
 
 
 def expire(catalogue: Catalogue, oldest_ms: int) -> Script[None]:
-    """Delete the chains that no restore to `oldest_ms` or later needs, and what is left of any. Raises BackupError."""
+    """Delete the chains that no restore to `oldest_ms` or later needs, and the remains of deleted ones.
+
+    Raises BackupError.
+    """
     oldest = catalogue.at(oldest_ms)
     if oldest is None:
         return
-    for kind in (CHAINS, POINTS, DATA):
+    for folder in (CHAINS, POINTS, DATA):
         after = ""
-        while page := (yield from page_of(f"{ROOT}/{catalogue.source}/{kind}", after)):
-            found = [(chain, one.name) for one in page if (chain := chain_of(one.name)) is not None]
-            doomed = [(chain, name) for chain, name in found if chain < oldest.chain]
-            if kind != CHAINS:  # a chain may have begun since the markers were listed
-                yield from delete(list(dict.fromkeys(chain.folder(CHAINS) for chain, _ in doomed)))
-            yield from delete([name for _, name in doomed])
-            if len(page) < OBJECTS_MAX or (found and found[-1][0] >= oldest.chain):
+        while page := (yield from page_of(f"{ROOT}/{catalogue.source}/{folder}", after)):
+            objects = [(chain, entry.name) for entry in page if (chain := chain_of(entry.name)) is not None]
+            expired = [(chain, name) for chain, name in objects if chain < oldest.chain]
+            if folder != CHAINS:  # a chain may have begun since the markers were listed
+                yield from delete(list(dict.fromkeys(chain.folder(CHAINS) for chain, _ in expired)))
+            yield from delete([name for _, name in expired])
+            if len(page) < OBJECTS_MAX or (objects and objects[-1][0] >= oldest.chain):
                 break
             after = page[-1].name

@@ -1,4 +1,4 @@
-"""The records that a read_committed consumer would get of a partition in a restore point."""
+"""Filters a partition's batches in a restore point down to the records that a read_committed consumer would get."""
 
 from collections.abc import Iterable, Iterator
 
@@ -11,17 +11,21 @@ from rafka.core.record.marker import marker_of
 
 
 class CommittedRecords:
-    """Give all batches to `study`, and then all again to `records`. They raise CorruptRecord."""
+    """A filter that needs two passes: give all batches to `study`, and then all of them again to `records`.
+
+    Both methods raise CorruptRecord.
+    """
 
     def __init__(self, cut: Cut, erasures: Iterable[Erasure], codecs: Codecs) -> None:
         self._cut = cut
         self._codecs = codecs
         self._erasures = Erasures()
-        for number, one in enumerate(erasures, 1):
-            self._erasures.add(str(number), one.text)
+        for number, erasure in enumerate(erasures, 1):
+            self._erasures.add(str(number), erasure.text)
         self._open: dict[int, list[int]] = {}
         """The base offsets of each producer's batches since its last marker."""
         self._uncommitted: set[int] = set()
+        """The base offsets of the transactional batches for which no commit marker has been seen."""
 
     def study(self, batches: list[Batch]) -> None:
         """Note the batches whose transaction has no commit marker."""
@@ -34,11 +38,13 @@ class CommittedRecords:
                 self._uncommitted.difference_update(ended if marker.is_commit else ())
 
     def records(self, batches: list[Batch]) -> Iterator[Record]:
-        """Yield those that are committed, and neither deleted nor erased."""
+        """Yield the records that are committed, and neither deleted nor erased."""
         for view, header in batches:
             if header.is_control or not header.count or header.base_offset in self._uncommitted:
                 continue
-            found = [one for one in records_of(view, self._codecs) if one.offset >= self._cut.start_offset]
-            keys = {one.key for one in found if one.key is not None}
+            records = [
+                record for record in records_of(view, self._codecs) if record.offset >= self._cut.start_offset
+            ]
+            keys = {record.key for record in records if record.key is not None}
             erased = self._erasures.erased(keys, self._cut.partition, header.leader_epoch)
-            yield from (one for one in found if one.key not in erased)
+            yield from (record for record in records if record.key not in erased)

@@ -1,4 +1,8 @@
-"""The erasures that a restore applies: the newest that the backup knows, and not those of its restore point."""
+"""Finds the erasures that a restore must apply. An erasure removes the records with certain keys from a topic.
+
+A restore applies the newest erasures that the backup knows, not only those of its restore point. Otherwise
+restoring an older point would bring erased records back.
+"""
 
 from collections.abc import Iterable, Iterator, Sequence
 from typing import NamedTuple
@@ -19,7 +23,7 @@ ErasuresByTopic = dict[Uuid, Sequence[Erasure]]
 
 
 class SavedErasures(NamedTuple):
-    """A topic's list from outside the backup."""
+    """A topic's erasures that were saved outside the backup."""
 
     topic_id: Uuid
     erasures: Sequence[Erasure]
@@ -30,44 +34,51 @@ def newest_erasures(
 ) -> Script[ErasuresByTopic]:
     """Return all known erasures of each of a point's topics; some may come twice. Raises BackupError."""
     wanted, last = dict.fromkeys(topics), catalogue.points[-1]
-    found = yield from _stored_erasures(catalogue, point, wanted)
-    more = list(_with_forks(image_of((yield from read_state(point)).metadata), saved)) if saved else []
+    by_topic = yield from _stored_erasures(catalogue, point, wanted)
+    additional = list(_with_forks(image_of((yield from read_state(point)).metadata), saved)) if saved else []
     # A new chain's first point is cut before its full copy, so the old chain may have gone beyond it.
-    for beyond in [one for one in catalogue.points[:-1] if one.chain != last.chain][-1:]:
-        if beyond.time_ms >= last.time_ms:
-            image = image_of((yield from read_state(beyond)).metadata)
-            more += [
-                SavedErasures(one.topic_id, erasures_of(image, one.name)) for one in image.topics.values()
+    for previous in [other for other in catalogue.points[:-1] if other.chain != last.chain][-1:]:
+        if previous.time_ms >= last.time_ms:
+            image = image_of((yield from read_state(previous)).metadata)
+            additional += [
+                SavedErasures(topic.topic_id, erasures_of(image, topic.name))
+                for topic in image.topics.values()
             ]
-    for topic_id, erasures in more:
+    for topic_id, erasures in additional:
         if erasures and topic_id in wanted:
-            found[topic_id] = [*found.get(topic_id, ()), *erasures]
-    return found
+            by_topic[topic_id] = [*by_topic.get(topic_id, ()), *erasures]
+    return by_topic
 
 
 def _with_forks(image: Image, saved: Sequence[SavedErasures]) -> Iterator[SavedErasures]:
-    for one in saved:
-        forks = descendants(image, one.topic_id)
-        if not forks and image.topic_by_id(one.topic_id) is None:
-            about = f"a list of erasures is of the topic with the id {one.topic_id.hex()}"
+    """Yield each saved list, and what the topic's forks inherit of it. Raises BackupError if it fits no topic."""
+    for saved_list in saved:
+        forks = descendants(image, saved_list.topic_id)
+        if not forks and image.topic_by_id(saved_list.topic_id) is None:
+            about = f"a list of erasures is of the topic with the id {saved_list.topic_id.hex()}"
             raise BackupError(f"{about}, and the restore point has neither it nor a fork of it: leave it out")
-        yield one
-        yield from (SavedErasures(fork.topic_id, inherited(one.erasures)) for fork in forks)
+        yield saved_list
+        yield from (SavedErasures(fork.topic_id, inherited(saved_list.erasures)) for fork in forks)
 
 
 def _stored_erasures(catalogue: Catalogue, point: PointId, topics: Iterable[Uuid]) -> Script[ErasuresByTopic]:
-    """Return the list of each of a point's topics, from the last point that has the topic."""
-    later = [one for one in catalogue.points if one >= point]
-    read: dict[int, ErasuresByTopic] = {}
-    found: ErasuresByTopic = {}
+    """Return the erasures of each of a point's topics, from the last restore point that still has the topic."""
+    later = [other for other in catalogue.points if other >= point]
+    by_point: dict[int, ErasuresByTopic] = {}
+    by_topic: ErasuresByTopic = {}
     for topic_id in topics:
-        has, lacks, probe = -1, len(later), len(later) - 1
-        while has + 1 < lacks:
-            if probe not in read:
+        # A binary search among the later points. It probes the newest first, which usually has the topic.
+        last_with, first_without, probe = -1, len(later), len(later) - 1
+        while last_with + 1 < first_without:
+            if probe not in by_point:
                 image = image_of((yield from read_state(later[probe])).metadata)
-                read[probe] = {one.topic_id: erasures_of(image, one.name) for one in image.topics.values()}
-            has, lacks = (probe, lacks) if topic_id in read[probe] else (has, probe)
-            probe = (has + lacks) // 2
-        if erasures := read[has][topic_id]:
-            found[topic_id] = erasures
-    return found
+                by_point[probe] = {
+                    topic.topic_id: erasures_of(image, topic.name) for topic in image.topics.values()
+                }
+            last_with, first_without = (
+                (probe, first_without) if topic_id in by_point[probe] else (last_with, probe)
+            )
+            probe = (last_with + first_without) // 2
+        if erasures := by_point[last_with][topic_id]:
+            by_topic[topic_id] = erasures
+    return by_topic

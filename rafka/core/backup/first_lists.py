@@ -1,4 +1,8 @@
-"""The `__remote_extents` that a restored cluster begins with. Its lists borrow the segments of the restore point."""
+"""Builds the topic `__remote_extents` with which a restored cluster begins.
+
+That topic lists the extents (objects in the store) of each tiered partition. The first lists point at the segments
+of the restore point, so the new cluster can read those records without downloading them.
+"""
 
 from collections.abc import Iterator, Sequence
 from hashlib import blake2b
@@ -27,7 +31,11 @@ REPLICAS: Final = 3
 
 
 def topic_records(old: Image, point: PointId, brokers: Sequence[int]) -> list[Message]:
-    """Return the topic with the origin's settings and number of replicas, if it had one, and with another id."""
+    """Return the metadata records that create the topic.
+
+    It gets a new id, and the settings and number of replicas that it had in the original cluster, if it existed
+    there.
+    """
     topic_id = Uuid(b"\x01" + blake2b(point.name.encode(), digest_size=15).digest())
     before = old.topic(REMOTE_EXTENTS)
     replicas = sorted(brokers)[: REPLICAS if before is None else len(before.partitions[0].replicas)]
@@ -43,9 +51,9 @@ def topic_records(old: Image, point: PointId, brokers: Sequence[int]) -> list[Me
 
 
 def list_batches(cuts: Sequence[Cut], lists: ExtentsByLog, time_ms: int) -> Iterator[Batch]:
-    """Yield the topic's log."""
+    """Yield the batches of the topic's log."""
     records, offset = _list_records(cuts, lists), 0
-    while page := [Record(*one) for one in islice(records, BATCH_RECORDS)]:
+    while page := [Record(*record) for record in islice(records, BATCH_RECORDS)]:
         batch = bytearray(build_batch(page, timestamp=time_ms))
         patch(batch, offset, 0)
         offset += len(page)

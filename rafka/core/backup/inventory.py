@@ -1,6 +1,6 @@
-"""Finds out whether the store still has all that a chain's points name.
+"""Checks that the store still has every object that the restore points of a chain refer to.
 
-Each point builds on those before it, so one lost object spoils all later points too. Only names are compared:
+Each point builds on those before it, so one lost object spoils all later points too. Only names are compared;
 `rafka backup verify` checks the bytes.
 """
 
@@ -21,32 +21,39 @@ _ID: Final = Struct(">Q")
 
 @mutable(repr=False)
 class Inventory:
-    """The objects that a point and its ancestors name, with eight bytes for each. Each point is read once."""
+    """The ids of the objects that a point and its ancestors refer to, in eight bytes each. Each point is read once."""
 
     _points: bytearray = field(factory=bytearray)
     _bundles: bytearray = field(factory=bytearray)
     _segments: bytearray = field(factory=bytearray)
     _unread: list[tuple[PointId, int]] = field(factory=list)
-    """The walks that a failure has cut short: the next point of each, and the number at which it ends."""
+    """The unfinished walks from a point to its ancestors: the next point to read, and the number of the last one."""
     _count: int = 0
+    """The number of points that have been read, or are covered by `_unread`."""
 
     def check(self, point: PointId) -> Script[None]:
-        """Take the last checked point or a descendant. Raises DamagedBackup if an object is gone, and BackupError."""
+        """Check a point, which must be the last checked point or one of its descendants.
+
+        Raises DamagedBackup if an object is missing, and BackupError if the store fails.
+        """
         if point.number >= self._count:
             self._unread.append((point, self._count))
             self._count = point.number + 1
         while self._unread:
-            step, last = self._unread[-1]
-            parent = yield from self._add(step)
-            self._unread[-1:] = [(parent, last)] if parent is not None and step.number > last else []
+            ancestor, last_number = self._unread[-1]
+            parent = yield from self._add(ancestor)
+            self._unread[-1:] = (
+                [(parent, last_number)] if parent is not None and ancestor.number > last_number else []
+            )
         chain = point.chain
         yield from _find(chain.folder(POINTS), _point_id, self._points, point)
         yield from _find(chain.folder(DATA), bundle_of, self._bundles, point)
         yield from _find(f"{ROOT}/{chain.source}/{SEGMENTS}", segment_id, self._segments, point)
 
     def _add(self, point: PointId) -> Script[PointId | None]:
+        """Add the objects of one point, and return its parent."""
         head, segments = (yield from read_head(point)), []
-        bundles = dict.fromkeys(one.bundle for one in (yield from head.read_pieces()))
+        bundles = dict.fromkeys(piece.bundle for piece in (yield from head.read_pieces()))
         for position in head.segment_pages:
             segments.append(segment_ids((yield from head.read_segments(position))))  # noqa: PERF401 – it yields
         self._points += _ID.pack(point.number << 32 | point.nonce)
@@ -61,13 +68,17 @@ def _point_id(name: str) -> int | None:
 
 
 def _find(folder: str, id_of: Callable[[str], int | None], named: bytearray, point: PointId) -> Script[None]:
-    """Between long stretches, a small read of the point lets a broker serve others."""
+    """Raise DamagedBackup unless the folder has an object for each id in `named`."""
     if not named:
         return
     listed: set[int | None] = set()
-    yield from each_entry(folder, lambda one: listed.add(id_of(one.name)))
+    yield from each_entry(folder, lambda entry: listed.add(id_of(entry.name)))
     for start in range(0, len(named), TURN_ENTRIES_BYTES):
         if start:
+            # The result is not used. Waiting for it lets the broker serve others during a long check.
             yield GetObject(point.name, 0, 1)
-        if any(one not in listed for (one,) in _ID.iter_unpack(named[start : start + TURN_ENTRIES_BYTES])):
+        if any(
+            object_id not in listed
+            for (object_id,) in _ID.iter_unpack(named[start : start + TURN_ENTRIES_BYTES])
+        ):
             raise DamagedBackup(f"an object in {folder} is missing")

@@ -1,7 +1,8 @@
-"""Writes the batches of a restore point as a partition's log: plain segments, whose indexes the first start builds.
+"""Writes a partition of a restore point as plain log segments. The broker builds their indexes when it first
+starts.
 
-Every replica gets the same bytes. A transaction that is open at the end is aborted: no commit was under way while the
-point was cut, so none of its partitions has a commit marker.
+Every replica gets the same bytes. A transaction that is open at the end is aborted. That is consistent, because no
+commit was under way while the point was cut, so none of the transaction's partitions has a commit marker.
 """
 
 from typing import Final
@@ -24,7 +25,10 @@ _NO_SEGMENT: Final = File("")
 
 @mutable(repr=False)
 class LogFiles:
-    """Call `begin`, then `append` any number of times, then `end`. They raise StorageError."""
+    """The writer of one restored log. Call `begin`, then `append` any number of times, then `end`.
+
+    All three raise StorageError.
+    """
 
     directory: File
     cut: Cut
@@ -51,7 +55,7 @@ class LogFiles:
             yield from replace(File(f"{self.directory}/{LOG_START}"), text, 0)
 
     def append(self, batches: list[Batch]) -> Script[None]:
-        """Write the next batches, without those that are deleted."""
+        """Write the next batches, leaving out those before the log start offset."""
         views: list[memoryview] = []
         for view, header in batches:
             if header.last_offset < self.cut.start_offset:
@@ -70,7 +74,7 @@ class LogFiles:
         yield from self._write(views)
 
     def end(self, time_ms: int) -> Script[None]:
-        """Abort the open transactions, in a later epoch of their producers, and make all durable."""
+        """Abort the open transactions, with a higher epoch of their producers, and make the log durable."""
         self.aborted = len(self._open)
         for producer_id, epoch in list(self._open.items()):
             fenced = ProducerIdAndEpoch(producer_id, min(epoch, LAST_EPOCH) + 1)
@@ -81,6 +85,7 @@ class LogFiles:
         ensure((yield SyncDir(self.directory)))
 
     def _note(self, header: Header) -> None:
+        """Track which producers have an open transaction."""
         if header.resets_producers:
             self._open.clear()
         elif header.is_transactional and not header.is_control:
@@ -89,7 +94,7 @@ class LogFiles:
             self._open.pop(header.producer_id, None)
 
     def _roll(self, first: Header) -> Script[None]:
-        """A segment begins where the last one has ended, also if compaction has left a gap there."""
+        """Start a new segment. It begins where the last one ended, even if compaction has left a gap there."""
         yield from self._sync()
         self._segments += 1
         self._base_offset = self._end_offset if self._file else min(self.cut.start_offset, first.base_offset)

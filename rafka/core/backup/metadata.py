@@ -1,8 +1,8 @@
-"""The metadata that a restore point keeps, and the metadata of the new cluster that is made from it.
+"""The metadata that a restore point keeps, and the metadata of a new cluster that is restored from it.
 
-Topics keep their ids, which encrypted batches depend on. The new cluster has no nodes yet, and nothing that would let
-it act in the name of its origin: no backup, no mirror, no receipts, and no list of the origin's objects.
-A diskless topic becomes a tiered one with replicas, since its newest records are restored to disks.
+Topics keep their ids, on which encrypted batches depend. The new cluster has no nodes yet, and nothing that would
+let it act in the name of the original cluster: no backup, no mirror, no receipts, and no list of the original's
+objects. A diskless topic becomes a tiered topic with replicas, because its newest records are restored to disks.
 """
 
 from collections.abc import Iterable, Iterator, Sequence
@@ -32,45 +32,48 @@ from rafka.core.stored.topic_record import TopicRecord
 from rafka.core.types import ZERO_UUID, NodeId
 
 NOT_COPIED: Final = (TRANSACTION_STATE, REMOTE_EXTENTS)
-"""A restore point has no undecided transaction, and has copies of the tiered records."""
+"""Topics that are not backed up: a point has no undecided transaction, and has its own copies of tiered records."""
 DISKLESS_REPLICAS: Final = 3
 RETENTION: Final = "retention.ms"
 _TIES: Final = ("rafka.mirror.", "rafka.fork.", ERASURE + STORED)
-"""How the names of the records begin that tie a topic to another one, or to its objects."""
+"""The name prefixes of the settings that tie a topic to another topic, or to its objects in the store."""
 
 
 def kept_metadata(image: Image) -> list[bytes]:
     """Encode what a restore point keeps of an image."""
     nodes = (RegisterBrokerRecord, RegisterControllerRecord)
-    return [encode(one) for one in records_of_image(image) if not isinstance(one, nodes)]
+    return [encode(record) for record in records_of_image(image) if not isinstance(record, nodes)]
 
 
 def image_of(metadata: Iterable[bytes]) -> Image:
     """Return the image of a restore point. Raises BackupError."""
-    records = [decode(one) for one in metadata]
+    records = [decode(encoded) for encoded in metadata]
     if None in records:
         raise BackupError("the restore point has metadata of a later Rafka: use that one")
-    return _folded(one for one in records if one is not None)
+    return _folded(record for record in records if record is not None)
 
 
 def restored_image(old: Image, cuts: Iterable[Cut], brokers: Sequence[int]) -> Image:
     """Return the first metadata of a cluster with these brokers, each of which has all records of its replicas."""
-    return _folded(_restored_records(old, {one.key: one for one in cuts}, sorted(brokers)))
+    return _folded(_restored_records(old, {cut.key: cut for cut in cuts}, sorted(brokers)))
 
 
 def suspend_retention(image: Image) -> None:
-    """Let no record of a restored cluster expire by its age. The first check comes too soon for a person."""
-    for name in [one for one in image.topics if one == AUDIT_TOPIC or one not in INTERNAL_TOPICS]:
+    """Switch off retention by age in a restored cluster.
+
+    The first retention check would otherwise delete old records before an operator could change the setting.
+    """
+    for name in [topic for topic in image.topics if topic == AUDIT_TOPIC or topic not in INTERNAL_TOPICS]:
         image.apply(ConfigRecord(resource_type=TOPIC, resource_name=name, name=RETENTION, value="-1"))
 
 
 def make_tiered(image: Image, name: str) -> bool:
     """Switch a restored topic's tiering on. Return False if it is on already, or other settings forbid it."""
-    own = image.own_config(name)
-    if is_tiered(own):
+    topic_config = image.own_config(name)
+    if is_tiered(topic_config):
         return False
     try:
-        check_tiering(effective({**own, IS_TIERED: "true"}, image.layers()))
+        check_tiering(effective({**topic_config, IS_TIERED: "true"}, image.layers()))
     except ConfigError:
         return False
     image.apply(ConfigRecord(resource_type=TOPIC, resource_name=name, name=IS_TIERED, value="true"))
@@ -92,17 +95,20 @@ def first_state(key: LogKey, replicas: list[int], leader_epoch: int) -> Partitio
 
 
 def switched_off(old: Image) -> list[str]:
-    """Return a sentence for each thing that the restored cluster does not go on with."""
+    """Return a sentence for each feature of the original cluster that the restored one does not continue."""
     configs = old.topic_configs
-    receipts = [name for name, own in configs.items() if own.get(RECEIPTS) == "on"]
+    receipts = [name for name, config in configs.items() if config.get(RECEIPTS) == "on"]
     nodes = [name for name in old.broker_configs if name]
-    told = (
+    changes = (
         ("mirrors are removed, and their topics take writes", list(old.mirror_configs)),
         ("receipts are off", receipts),
-        ("diskless topics are tiered ones", [name for name, own in configs.items() if is_diskless(own)]),
+        (
+            "diskless topics are tiered ones",
+            [name for name, config in configs.items() if is_diskless(config)],
+        ),
         ("the settings of single brokers are left out", nodes),
     )
-    return [f"{what}: {', '.join(names)}" for what, names in told if names]
+    return [f"{change}: {', '.join(names)}" for change, names in changes if names]
 
 
 def _folded(records: Iterable[Message]) -> Image:
@@ -115,16 +121,23 @@ def _folded(records: Iterable[Message]) -> Image:
 def _restored_records(
     old: Image, cuts: dict[tuple[bytes, int], Cut], brokers: list[int]
 ) -> Iterator[Message]:
-    """The image ignores the partitions and settings of a topic that is left out."""
-    placed = {node for topic in old.topics.values() for one in topic.partitions for node in one.replicas}
-    keeps_places, turn = placed == set(brokers), 0
+    """Yield the metadata records of the new cluster. The image ignores those that belong to a topic which is left
+    out.
+    """
+    old_brokers = {
+        node for topic in old.topics.values() for partition in topic.partitions for node in partition.replicas
+    }
+    keeps_replicas, next_broker = old_brokers == set(brokers), 0
     for record in records_of_image(old):
         if isinstance(record, PartitionRecord) and (cut := cuts.get((record.topic_id, record.partition_id))):
-            replicas = [one for one in record.replicas if one not in record.removing_replicas]
+            replicas = [node_id for node_id in record.replicas if node_id not in record.removing_replicas]
             was_diskless = is_diskless(old.own_config(old.topics_by_id[record.topic_id].name))
-            if was_diskless or not keeps_places:
+            if was_diskless or not keeps_replicas:
                 count = min(DISKLESS_REPLICAS if was_diskless else len(replicas), len(brokers))
-                replicas, turn = [brokers[(turn + at) % len(brokers)] for at in range(count)], turn + 1
+                replicas, next_broker = (
+                    [brokers[(next_broker + at) % len(brokers)] for at in range(count)],
+                    next_broker + 1,
+                )
             yield first_state(cut.key, replicas, max(record.leader_epoch, cut.last_epoch))
         elif isinstance(record, ConfigRecord) and (record.name, record.value) == (DISKLESS, "true"):
             yield replaced(record, name=IS_TIERED)
@@ -138,10 +151,12 @@ def _is_restored(record: Message, old: Image) -> bool:
         return record.name not in NOT_COPIED
     if not isinstance(record, ConfigRecord):
         return not isinstance(record, PartitionRecord | ProducerIdsRecord)
-    kind, resource, name = record.resource_type, record.resource_name, record.name
-    if kind == BROKER:
+    resource_type, resource, name = record.resource_type, record.resource_name, record.name
+    if resource_type == BROKER:
         return not resource and name != BACKUP_ENABLE
-    if kind == TOPIC:
-        is_mirrors = name in MIRROR_MARKS or (name == READ_ONLY and MIRROR_STATE in old.own_config(resource))
-        return name != RECEIPTS and not is_mirrors and not name.startswith(_TIES)
-    return kind not in (MIRROR, RECEIPT_FACTS)
+    if resource_type == TOPIC:
+        is_from_mirror = name in MIRROR_MARKS or (
+            name == READ_ONLY and MIRROR_STATE in old.own_config(resource)
+        )
+        return name != RECEIPTS and not is_from_mirror and not name.startswith(_TIES)
+    return resource_type not in (MIRROR, RECEIPT_FACTS)

@@ -1,14 +1,14 @@
-"""The names of a backup's objects.
+"""The names of a backup's objects. `<source>` stands for the cluster that is backed up.
 
     backups/<source>/chains/<chain>                            the marker; without it the chain does not count
     backups/<source>/points/<chain>/<number>-<time>-<nonce>    a restore point (`points.py`)
-    backups/<source>/data/<chain>/<nonce>                      a bundle: the pieces that one broker has copied at once
-    backups/<source>/segments/<maker>/…                        a chain's copy of an extent's object (`store/extents.py`)
+    backups/<source>/data/<chain>/<nonce>                      a bundle: batches that one broker has copied at once
+    backups/<source>/segments/<maker>/…                        a copy of a tiered object (`store/extents.py`)
     backups/<source>/pins/<home>                               empty; that restored cluster still needs segments
 
-A chain, `<number>-<time>-<nonce>`, is a full copy and what was appended to the logs since. Of other chains it needs
-only the segments that its marker lists (`segments.py`). Names of chains sort by their numbers. Objects never change,
-and no name is used twice.
+A chain, named `<number>-<time>-<nonce>`, is a full copy and what was appended to the logs since. The names of
+chains sort by their numbers. A segment's maker is the chain that copied it. Of other chains, a chain needs only the
+segments that its marker lists (`segments.py`). Objects never change, and no name is used twice.
 """
 
 import re
@@ -24,14 +24,15 @@ _POINT: Final = re.compile(rf"{ROOT}/(\w+)/{POINTS}/([\w-]+)/(\d{{10}})-(\d{{13}
 
 
 class ChainId(NamedTuple):
-    """A chain of a source."""
+    """Identifies a chain of restore points."""
 
     source: str
     text: str
+    """The chain's name: `<number>-<time>-<nonce>`."""
 
     @property
     def number(self) -> int:
-        """One more than that of the newest chain that its maker knew."""
+        """One more than the number of the newest chain that the coordinator knew when it began this one."""
         return int(self.text[:8])
 
     @property
@@ -41,7 +42,7 @@ class ChainId(NamedTuple):
 
     @property
     def home(self) -> bytes:
-        """The home of the segments that it copies: its source, and then its number and nonce, which are the maker."""
+        """The `Extent.home` of the segments that this chain copies: the source, then the chain's number and nonce."""
         return bytes.fromhex(f"{self.source}{self.number:08x}{self.text[-8:]}")
 
     def folder(self, kind: str) -> str:
@@ -54,14 +55,13 @@ class ChainId(NamedTuple):
 
 
 class PointId(NamedTuple):
-    """A restore point. It has nothing that happened after `time_ms`. number: how many points it builds on.
-
-    Points sort in the order in which they were made, also if a clock was wrong.
-    """
+    """Identifies a restore point. Points sort in the order in which they were made, even if a clock was wrong."""
 
     chain: ChainId
     number: int
+    """How many points it builds on; 0 for the first point of a chain."""
     time_ms: int
+    """The point has nothing that happened after this time."""
     nonce: int
 
     @property
@@ -71,7 +71,7 @@ class PointId(NamedTuple):
 
 
 def source_of(cluster_id: str, first_producer_id: int) -> str:
-    """Return the folder of a cluster. Any restore changes the second argument, so a copy has a folder of its own."""
+    """Return the name of a cluster's folder. A restore changes `first_producer_id`, so a copy gets its own folder."""
     return blake2b(f"{first_producer_id} {cluster_id}".encode(), digest_size=8).hexdigest()
 
 
@@ -86,7 +86,7 @@ def new_chain(source: str, number: int, wall_ms: int, nonce: int) -> ChainId:
 
 
 def chain_of(name: str) -> ChainId | None:
-    """Return the chain of an object; None if it is of none."""
+    """Return the chain to which an object belongs; None if it belongs to none."""
     parts = name.split("/")
     return ChainId(parts[1], parts[3]) if len(parts) > 3 and CHAIN.fullmatch(parts[3]) else None
 

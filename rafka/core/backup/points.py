@@ -1,12 +1,14 @@
-"""The object of a restore point.
+"""Encodes and reads the object of a restore point, which has four parts:
 
-    head     version int8 (0), the parent's time int64 and nonce uint32, sizes and CRCs of the parts; then its own CRC
-    pieces   the rows of those that were copied since the parent, in the order of each partition's offsets
-    segments the rows of those that were copied or taken over since the parent, in pages with a CRC each
-    state    zlib: parts with an int32 size each. The cluster id, the rows of all cuts, then the metadata records
+    head      version int8 (0), the parent's time int64 and nonce uint32, sizes and CRCs of the parts, its own CRC
+    pieces    a row for each piece copied since the parent, in the order of each partition's offsets
+    segments  a row for each segment copied or reused since the parent, in pages with a CRC each
+    state     zlib of parts with an int32 size each: the cluster id, the rows of all cuts, the metadata records
 
-A restore needs the state of its point, and the rows of that point and of all its ancestors. Two coordinators may
-continue the same parent: the chain then has two branches, and each is right.
+The parent is the previous point of the chain. Pieces and segments say where the records are; `rows.py` has the
+format of the rows. A restore needs the state of its point, and the rows of that point and of all its ancestors.
+
+Two coordinators may continue the same parent. The chain then has two branches, and both are valid.
 """
 
 import zlib
@@ -45,19 +47,21 @@ class _Fields(NamedTuple):
 
 @value
 class PointState:
-    """A cluster at a restore point. metadata: the encoded records of its image."""
+    """The state of a cluster at a restore point."""
 
     cluster_id: str
     cuts: list[Cut]
     metadata: list[bytes]
+    """The encoded records of the metadata image."""
 
 
 class PointHead(NamedTuple):
-    """The head of a point, with its first bytes, which seldom leave anything to read."""
+    """The decoded head of a restore point, through which its other parts are read."""
 
     point: PointId
     fields: _Fields
     first: bytes
+    """The first `FIRST_BYTES` of the object. For most points that is all of it, so no further request is needed."""
 
     @property
     def parent(self) -> PointId | None:
@@ -74,7 +78,7 @@ class PointHead(NamedTuple):
     def read_pieces(self) -> Script[list[CopiedPiece]]:
         """Return its own pieces. Raises BackupError."""
         size_bytes, crc = self.fields.pieces_bytes, self.fields.pieces_crc
-        return pieces_in((yield from self.read(_HEAD_BYTES, size_bytes, lambda one: crc32c(one) == crc)))
+        return pieces_in((yield from self.read(_HEAD_BYTES, size_bytes, lambda data: crc32c(data) == crc)))
 
     def read_segments(self, position: int) -> Script[bytes]:
         """Return the rows of a page. Raises BackupError."""
@@ -96,7 +100,8 @@ def encode_point(
     packed = zlib.compress(_joined([state.cluster_id.encode(), cut_rows(state.cuts), *state.metadata]), 1)
     before = (0, 0) if parent is None else (parent.time_ms, parent.nonce)
     pages = [
-        _sealed(point, bytes(segments[at : at + _PAGE_BYTES])) for at in range(0, len(segments), _PAGE_BYTES)
+        _sealed(point, bytes(segments[start : start + _PAGE_BYTES]))
+        for start in range(0, len(segments), _PAGE_BYTES)
     ]
     sizes = len(pieces), crc32c(pieces), sum(map(len, pages)), len(packed), crc32c(packed)
     return [_sealed(point, _HEAD.pack(VERSION, *before, *sizes)), pieces, *pages, packed]
@@ -126,13 +131,13 @@ def read_state(point: PointId) -> Script[PointState]:
     """Return the cluster at a point. Raises BackupError."""
     head = yield from read_head(point)
     position, fields = head.segment_pages.stop, head.fields
-    packed = yield from head.read(position, fields.state_bytes, lambda one: crc32c(one) == fields.state_crc)
+    packed = yield from head.read(position, fields.state_bytes, lambda data: crc32c(data) == fields.state_crc)
     cluster_id, cuts, *metadata = _parts(zlib.decompress(packed))
     return PointState(cluster_id.decode(), cuts_in(cuts), metadata)
 
 
 def _sealed(point: PointId, data: bytes) -> bytes:
-    """The name counts too, so that no other object passes for this one."""
+    """Append a CRC that also covers the point's name, so that no other object can pass for this one."""
     return data + crc32c_from(crc32c(point.name.encode()), data).to_bytes(4)
 
 
@@ -141,7 +146,7 @@ def _is_sealed(point: PointId, data: bytes) -> bool:
 
 
 def _joined(parts: Iterable[bytes]) -> bytes:
-    return b"".join(len(one).to_bytes(4) + one for one in parts)
+    return b"".join(len(part).to_bytes(4) + part for part in parts)
 
 
 def _parts(data: bytes) -> list[bytes]:

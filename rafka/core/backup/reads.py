@@ -1,4 +1,4 @@
-"""Requests to the store for scripts that end with a sentence if they cannot go on."""
+"""Object store requests for the backup's scripts. A failure raises `BackupError` with a message for the operator."""
 
 from collections.abc import Callable
 from typing import Final
@@ -14,7 +14,10 @@ from rafka.core.types import Token
 READS_MAX: Final = 4
 """How often the same bytes are read before they count as damaged."""
 READ_AHEAD: Final = Token(-1)
-"""Marks a get whose answer is not used: the same get follows later. Only scripts that run outside a node have it."""
+"""Marks a get that only prefetches: its answer is not used, and the same get follows later.
+
+Only scripts that run outside a node use it.
+"""
 
 
 class BackupError(RafkaError):
@@ -34,7 +37,7 @@ def ensure_stored(answer: DiskEvent) -> None:
 
 
 def read_until(name: str, position: int, length: int, is_intact: Callable[[bytes], bool]) -> Script[bytes]:
-    """Read a range, again if it was damaged on the way. Raises BackupError."""
+    """Read a range, and repeat the read if `is_intact` rejects the bytes. Raises BackupError."""
     for _ in range(READS_MAX):
         answer = yield GetObject(name, position, length)
         ensure_stored(answer)

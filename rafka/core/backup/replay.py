@@ -1,7 +1,11 @@
-"""Reads the records of a restore point: first which pieces it needs, newest first, then their bytes, oldest first.
+"""Reads the records of a restore point.
 
-A partition that was copied anew has older pieces in the chain too. They are passed over, since the new ones already
-reach back to its start. Memory grows with the partitions, the points and the segments, and not with the pieces.
+A point stores only the pieces (runs of a partition's batches) that are new since its parent. `plan_replay` walks
+from the point back through its ancestors to find where each partition begins. `replay` then reads the bytes, oldest
+first.
+
+A partition that was copied again from its start also has older pieces in the chain. These are skipped. Memory grows
+with the number of partitions, points and segments, but not with the number of pieces.
 """
 
 from collections import deque
@@ -25,48 +29,50 @@ from rafka.core.store.extents import Extent
 TakeBatches = Callable[[LogKey, list[Batch]], Script[None]]
 AHEAD_MAX: Final = 32
 AHEAD_BYTES_MAX: Final = 64 << 20
-"""The limits of the bundles and chunks that are asked for before their turn."""
+"""With AHEAD_MAX, the limit on the bundles and chunks that are prefetched."""
 
 
 @value
 class ReplayPlan:
-    """points: those with needed pieces, oldest first. firsts: the point's number and the place of each first piece.
-
-    extents: the segments, which come before the pieces.
-    """
+    """What `replay` must read to restore some partitions."""
 
     points: list[PointId]
+    """The points that have needed pieces, oldest first."""
     firsts: dict[LogKey, tuple[int, int]]
+    """Each partition's first needed piece: the number of its point, and its index among that point's pieces."""
     extents: ExtentsByLog
+    """Each partition's segments, whose records come before those of its pieces."""
     size_bytes: int
 
 
 def plan_replay(point: PointId, cuts: Sequence[Cut]) -> Script[ReplayPlan]:
     """Find the segments and pieces of some of a point's partitions. Raises BackupError."""
     extents = yield from read_extents(point, cuts)
-    tails = (one.tail for one in cuts)
+    tails = (cut.tail for cut in cuts)
     lacking = {
-        one.key: (one.start_offset, one.end_offset) for one in tails if one.start_offset < one.end_offset
+        cut.key: (cut.start_offset, cut.end_offset) for cut in tails if cut.start_offset < cut.end_offset
     }
-    points, firsts, size_bytes = [], {}, sum(one.size_bytes for one in extents.values())
-    step: PointId | None = point
-    while lacking and step is not None:
-        pieces, parent = yield from read_pieces(step)
+    points, firsts, size_bytes = [], {}, sum(segments.size_bytes for segments in extents.values())
+    ancestor: PointId | None = point
+    while lacking and ancestor is not None:
+        pieces, parent = yield from read_pieces(ancestor)
         before = size_bytes
-        for place, piece in reversed(list(enumerate(pieces))):
+        for piece_index, piece in reversed(list(enumerate(pieces))):
             if piece.key not in lacking:
                 continue
             start, end = lacking[piece.key]
             if piece.end_offset != end:
-                raise DamagedBackup(f"{step.name} has a piece that ends at {piece.end_offset}, not at {end}")
+                raise DamagedBackup(
+                    f"{ancestor.name} has a piece that ends at {piece.end_offset}, not at {end}"
+                )
             size_bytes += piece.size_bytes
             lacking[piece.key] = start, piece.start_offset
             if piece.start_offset <= start:
                 del lacking[piece.key]
-                firsts[piece.key] = step.number, place
+                firsts[piece.key] = ancestor.number, piece_index
         if size_bytes > before:
-            points.append(step)
-        step = parent
+            points.append(ancestor)
+        ancestor = parent
     if lacking:
         raise DamagedBackup(
             f"the chain of {point.name} lacks the first records of {len(lacking)} partition(s)"
@@ -75,9 +81,9 @@ def plan_replay(point: PointId, cuts: Sequence[Cut]) -> Script[ReplayPlan]:
 
 
 def replay(plan: ReplayPlan, take: TakeBatches) -> Script[None]:
-    """Give `take` the checked batches of each partition, in order. The first may lie below its start.
+    """Give `take` the checked batches of each partition, in order. The first may lie below the log start offset.
 
-    It costs one request for each bundle, and for each chunk of a segment. Raises BackupError.
+    This costs one request for each bundle, and one for each chunk of a segment. Raises BackupError.
     """
     stored_ends = {}
     for key, extents in plan.extents.items():
@@ -89,15 +95,15 @@ def replay(plan: ReplayPlan, take: TakeBatches) -> Script[None]:
         pieces, _ = yield from read_pieces(point)
         needed = (
             piece
-            for place, piece in enumerate(pieces)
-            if piece.key in plan.firsts and plan.firsts[piece.key] <= (point.number, place)
+            for piece_index, piece in enumerate(pieces)
+            if piece.key in plan.firsts and plan.firsts[piece.key] <= (point.number, piece_index)
         )
-        for bundle, together in groupby(needed, key=lambda one: one.bundle):
-            group = list(together)
+        for bundle, bundle_pieces in groupby(needed, key=lambda needed_piece: needed_piece.bundle):
+            group = list(bundle_pieces)
             start, end = group[0].position, group[-1].position + group[-1].size_bytes
             ahead.append((GetObject(point.chain.bundle(bundle), start, end - start, READ_AHEAD), group))
             yield ahead[-1][0]
-            while len(ahead) > AHEAD_MAX or sum(one.length for one, _ in ahead) > AHEAD_BYTES_MAX:
+            while len(ahead) > AHEAD_MAX or sum(get.length for get, _ in ahead) > AHEAD_BYTES_MAX:
                 yield from _take_bundle(*ahead.popleft(), stored_ends, take)
     while ahead:
         yield from _take_bundle(*ahead.popleft(), stored_ends, take)
@@ -120,7 +126,7 @@ def _take_bundle(
     data = yield from read_until(get.name, get.position, get.length, partial(_fit, pieces))
     for piece in pieces:
         batches, stored_end = split(_part(data, piece, get.position)), stored_ends.get(piece.key, 0)
-        yield from take(piece.key, [one for one in batches if one[1].last_offset >= stored_end])
+        yield from take(piece.key, [batch for batch in batches if batch[1].last_offset >= stored_end])
 
 
 def _part(data: bytes, piece: CopiedPiece, start: int) -> memoryview:
@@ -128,4 +134,4 @@ def _part(data: bytes, piece: CopiedPiece, start: int) -> memoryview:
 
 
 def _fit(pieces: list[CopiedPiece], data: bytes) -> bool:
-    return all(crc32c(_part(data, one, pieces[0].position)) == one.crc for one in pieces)
+    return all(crc32c(_part(data, piece, pieces[0].position)) == piece.crc for piece in pieces)

@@ -1,4 +1,7 @@
-"""What a backup knows of a partition, as rows of fixed size: the same in requests and in the store."""
+"""What a backup knows about a partition: cuts, pieces and segments, encoded as rows of fixed size.
+
+The rows are the same in BackUpLogs requests and in the stored restore points.
+"""
 
 from collections.abc import Iterable, Iterator
 from struct import Struct
@@ -19,14 +22,14 @@ _WANTED: Final = Struct(f"{_CUT.size}s{_PROGRESS.size}s")
 SEGMENT_BYTES: Final = _SEGMENT.size
 WANTED_BYTES: Final = _WANTED.size
 OUTDATED: Final = -1
-"""The end offset of a piece that says: the log does not continue what is copied."""
+"""As the end offset of a piece, this says that the log no longer continues what was copied."""
 
 
 class Cut(NamedTuple):
-    """The committed offsets of a partition at one moment. last_epoch: of the last record; -1: unknown.
+    """The committed offsets of a partition at one moment.
 
-    stored_end, stored_epoch: those of its last extent, or of a boundary that its leader has set; 0: it has none. A
-    restore point has the records below that as segments, and the others as pieces.
+    A restore point has the records below `stored_end` as segments, which are objects in the format of tiered
+    storage, and the others as pieces.
     """
 
     topic_id: Uuid
@@ -35,8 +38,11 @@ class Cut(NamedTuple):
     start_offset: int
     end_offset: int
     last_epoch: int
+    """The leader epoch of the last record; -1 if unknown."""
     stored_end: int = 0
+    """The end offset of the last extent, or a boundary that the leader has set (`local_segments.py`); 0 if neither."""
     stored_epoch: int = -1
+    """The leader epoch of the record before `stored_end`."""
 
     @property
     def key(self) -> LogKey:
@@ -45,27 +51,27 @@ class Cut(NamedTuple):
 
     @property
     def tail(self) -> "Cut":
-        """The same without the records in extents."""
+        """This cut without the records below `stored_end`."""
         return self._replace(
             start_offset=max(self.start_offset, self.stored_end), stored_end=0, stored_epoch=-1
         )
 
 
 class CopyProgress(NamedTuple):
-    """The offsets that a chain has copied of a partition.
-
-    least_end: compaction may have removed some of these records in favour of later ones, up to this offset. No
-    restore point may end below it.
-    """
+    """The offsets of a partition that a chain has copied."""
 
     start_offset: int
     end_offset: int
     last_epoch: int = -1
     least_end: int = 0
+    """No restore point may end below this offset.
+
+    Compaction may have removed some of the copied records in favour of later ones, up to this offset.
+    """
 
 
 class CopiedPiece(NamedTuple):
-    """Consecutive batches of a partition, and their place in a bundle. The offsets are as in `CopyProgress`."""
+    """A piece: consecutive batches of a partition, and where they are stored. The offsets are as in `CopyProgress`."""
 
     topic_id: Uuid
     partition: int
@@ -74,7 +80,9 @@ class CopiedPiece(NamedTuple):
     last_epoch: int = -1
     least_end: int = 0
     bundle: int = 0
+    """The nonce in the name of the bundle, the object that has the batches."""
     position: int = 0
+    """The byte position of the batches in the bundle."""
     size_bytes: int = 0
     crc: int = 0
 
@@ -86,7 +94,7 @@ class CopiedPiece(NamedTuple):
 
 def cut_rows(cuts: Iterable[Cut]) -> bytes:
     """Encode cuts."""
-    return b"".join(_CUT.pack(*one) for one in cuts)
+    return b"".join(_CUT.pack(*cut) for cut in cuts)
 
 
 def cuts_in(rows: Buffer) -> list[Cut]:
@@ -96,7 +104,7 @@ def cuts_in(rows: Buffer) -> list[Cut]:
 
 def piece_rows(pieces: Iterable[CopiedPiece]) -> bytes:
     """Encode pieces."""
-    return b"".join(_PIECE.pack(*one) for one in pieces)
+    return b"".join(_PIECE.pack(*piece) for piece in pieces)
 
 
 def pieces_in(rows: Buffer) -> list[CopiedPiece]:
@@ -110,7 +118,7 @@ def segment_row(key: LogKey, extent: Extent) -> bytes:
 
 
 def segments_from_last(rows: bytes) -> Iterator[tuple[LogKey, int, bytes]]:
-    """Yield the partition, the end offset and the extent's row of each copy, backwards."""
+    """Yield the partition, the end offset and the encoded extent of each segment row, from last to first."""
     for end in range(len(rows), 0, -_SEGMENT.size):
         topic_id, partition, end_offset = _SEGMENT.unpack_from(rows, end - _SEGMENT.size)
         yield (topic_id, partition), end_offset, rows[end - EXTENT_BYTES : end]
@@ -122,7 +130,7 @@ def wanted_rows(wanted: Iterable[tuple[Cut, CopyProgress]]) -> bytes:
 
 
 def wanted_in(rows: Buffer) -> list[tuple[Cut, CopyProgress]]:
-    """Decode such rows."""
+    """Decode the result of `wanted_rows`."""
     return [
         (Cut._make(_CUT.unpack(cut)), CopyProgress._make(_PROGRESS.unpack(progress)))
         for cut, progress in _WANTED.iter_unpack(rows)

@@ -1,10 +1,15 @@
-"""The segments of a backup: copies of the objects of tiered topics, which chains share, and parts of other logs.
+"""Reads, shares and deletes the segments of a backup.
 
-A chain names the segments that it has copied itself, and those that its marker lists. It may take over those of a
-restore point only if that point's marker is still there after its own was stored. So a segment that is older than a
-listing of the markers, and that no listed chain may name, is garbage for good, whoever else begins or deletes chains.
+A segment is a copy of an object of a tiered topic, or an object of that format made from a local log. The chain
+that copied a segment is its maker. Later chains reuse the segments of tiered topics instead of copying them again.
 
-    marker   for each segment the number of its maker and its nonce, uint32 each; then the CRC. Empty if it lists none
+A chain may refer to the segments that it has made, and to those that its marker object lists. It may reuse the
+segments of a restore point only if that point's marker still exists after its own marker was stored. So a segment
+is garbage for good if it is older than a listing of the markers and no listed chain may refer to it, whoever else
+begins or deletes chains meanwhile.
+
+A marker has the number of the maker and the nonce of each segment, as uint32 each, and then a CRC. A marker that
+lists no segment is empty.
 """
 
 import itertools
@@ -39,7 +44,7 @@ ExtentsByLog = dict[LogKey, Extents]
 
 TURN_BYTES: Final = 2 << 20
 TURN_ENTRIES_BYTES: Final = 400_000
-"""How much of extents' rows, and of a marker, one turn works on."""
+"""With TURN_BYTES, how many bytes of a marker or of rows are processed before the broker may serve others."""
 _ENTRY: Final = Struct(">Q")
 _NAME: Final = re.compile(rf"{ROOT}/\w+/{SEGMENTS}/([0-9a-f]{{16}})/.*-([0-9a-f]{{8}})")
 _LISTED: Final = Struct(">60x4s32x4s")
@@ -50,29 +55,34 @@ _LISTED_ROW: Final = Struct(f">{SEGMENT_BYTES - _LISTED.size}x{_LISTED.format[1:
 def read_extents(point: PointId, cuts: Iterable[Cut]) -> Script[ExtentsByLog]:
     """Return the segments of those of a point's partitions that have any. Raises BackupError.
 
-    Each begins where the one before it ends. If a partition was copied anew, the newest row with that end counts.
+    Each segment begins where the previous one ends. If a partition was copied again, the newest row with that end
+    offset counts.
     """
     lacking = {
-        one.key: (one.start_offset, one.stored_end) for one in cuts if one.start_offset < one.stored_end
+        cut.key: (cut.start_offset, cut.stored_end) for cut in cuts if cut.start_offset < cut.stored_end
     }
     pages: dict[LogKey, list[bytes]] = {key: [] for key in lacking}
-    step: PointId | None = point
-    while lacking and step is not None:
-        head = yield from read_head(step)
+    ancestor: PointId | None = point
+    while lacking and ancestor is not None:
+        head = yield from read_head(ancestor)
         for position in reversed(head.segment_pages):
             for key, rows in grouped(_needed((yield from head.read_segments(position)), lacking)).items():
                 pages[key].append(b"".join(reversed(rows)))
-        step = head.parent
+        ancestor = head.parent
     if lacking:
         raise DamagedBackup(f"the chain of {point.name} lacks segments of {len(lacking)} partition(s)")
     lists = {key: Extents() for key in pages}
-    backwards = ((key, own.pop()) for key, own in pages.items() for _ in range(len(own)))
+    backwards = (
+        (key, partition_pages.pop())
+        for key, partition_pages in pages.items()
+        for _ in range(len(partition_pages))
+    )
     yield from _paced(point.name, backwards, lambda key, rows: lists[key].extend(rows))
     return lists
 
 
 def _needed(rows: bytes, lacking: dict[LogKey, tuple[int, int]]) -> Iterator[tuple[LogKey, bytes]]:
-    """Yield, backwards, the extents that end where the lacking offsets do, and take them from those."""
+    """Yield, from last to first, each extent that ends where a range in `lacking` ends, and shorten that range."""
     for key, end_offset, row in segments_from_last(rows):
         if key in lacking and lacking[key][1] == end_offset:
             start, end = lacking[key] = lacking[key][0], int.from_bytes(row[:8])
@@ -82,7 +92,9 @@ def _needed(rows: bytes, lacking: dict[LogKey, tuple[int, int]]) -> Iterator[tup
 
 
 def _paced(name: str, pages: Iterable[tuple[K, bytes]], take: Callable[[K, bytes], object]) -> Script[None]:
-    """Give `take` each page. Between long stretches, a small read of some object lets a broker serve others."""
+    """Give `take` each page. After every TURN_BYTES, wait for a tiny read of `name`, so the broker can serve
+    others.
+    """
     size_bytes = 0
     for key, page in pages:
         take(key, page)
@@ -99,21 +111,24 @@ def read_index(extent: Extent) -> Script[ExtentIndex]:
 
 
 def read_chunk(extent: Extent, index: ExtentIndex, number: int, topic_id: bytes) -> Script[list[Batch]]:
-    """Return a chunk as a topic's readers see it: with epoch 0 if another has uploaded it. Raises BackupError."""
+    """Return a chunk's batches as readers of a topic see them. Raises BackupError.
+
+    If another topic uploaded the extent, as the parent of a fork does, the batches get leader epoch 0.
+    """
     data = yield from read_checked(extent.object_id.name, *index.range_of(number))
     if extent.topic_id == topic_id:
         return split(memoryview(data))
-    own = memoryview(bytearray(data))
-    for view, header in split(own):
+    patched = memoryview(bytearray(data))
+    for view, header in split(patched):
         patch(view, header.base_offset, 0)
-    return split(own)
+    return split(patched)
 
 
 # ---- sharing -----------------------------------------------------------------------------------------
 
 
 def begin_chain(chain: ChainId, before: ChainId | None, spare: ExtentsByLog) -> Script[ExtentsByLog]:
-    """Store a chain's marker. Return the segments of the chain before that it may name. Raises BackupError."""
+    """Store a chain's marker, and return the segments of the previous chain that it may reuse. Raises BackupError."""
     listed = bytearray()
     yield from _paced(
         (before or chain).folder(CHAINS),
@@ -127,38 +142,40 @@ def begin_chain(chain: ChainId, before: ChainId | None, spare: ExtentsByLog) -> 
 
 
 def segment_id(name: str) -> int | None:
-    """Return what a marker lists for an object; None if it is no segment."""
+    """Return the id under which a marker lists an object; None if the object is no segment."""
     parts = _NAME.fullmatch(name)
     return None if parts is None else int(parts[1][:8] + parts[2], 16)
 
 
 def segment_ids(rows: bytes) -> bytes:
-    """Return what a marker lists for a point's rows of segments."""
+    """Return the ids of a point's segment rows, packed as in a marker."""
     return b"".join(itertools.chain.from_iterable(_LISTED_ROW.iter_unpack(rows)))
 
 
 def read_pins(source: str) -> Script[list[str]]:
     """Return the names of the pins of a backup. Raises BackupError."""
-    return [one.name for one in (yield from page_of(f"{ROOT}/{source}/{PINS}", ""))]
+    return [entry.name for entry in (yield from page_of(f"{ROOT}/{source}/{PINS}", ""))]
 
 
 def collect_segments(source: str) -> Script[None]:
     """Delete the segments that no chain may name, unless a restored cluster has a pin. Raises BackupError."""
     after = ""
-    read: set[ChainId] = set()
+    read_chains: set[ChainId] = set()
     listed: set[int] = set()
     while page := (yield from page_of(f"{ROOT}/{source}/{SEGMENTS}", after)):
         markers = yield from _markers(source)
-        makers = {one.home[8:].hex() for one in markers}
-        others = [parts for one in page if (parts := _NAME.fullmatch(one.name)) and parts[1] not in makers]
+        live_makers = {listed_chain.home[8:].hex() for listed_chain in markers}
+        others = [
+            parts for entry in page if (parts := _NAME.fullmatch(entry.name)) and parts[1] not in live_makers
+        ]
         for chain, marker in markers.items() if others else ():
-            if chain not in read:
+            if chain not in read_chains:
                 yield from _add_listed(marker, listed)
-                read.add(chain)
-        doomed = [parts[0] for parts in others if segment_id(parts[0]) not in listed]
-        if doomed and (yield from read_pins(source)):
+                read_chains.add(chain)
+        garbage = [parts[0] for parts in others if segment_id(parts[0]) not in listed]
+        if garbage and (yield from read_pins(source)):
             return
-        yield from delete(doomed)
+        yield from delete(garbage)
         if len(page) < OBJECTS_MAX:
             return
         after = page[-1].name
@@ -173,19 +190,25 @@ def _pages(lists: ExtentsByLog) -> Iterator[tuple[LogKey, bytes]]:
 def _markers(source: str) -> Script[dict[ChainId, Entry]]:
     entries: list[Entry] = []
     yield from each_entry(f"{ROOT}/{source}/{CHAINS}", entries.append)
-    return {chain: one for one in entries if (chain := chain_of(one.name)) is not None}
+    return {chain: entry for entry in entries if (chain := chain_of(entry.name)) is not None}
 
 
 def _add_listed(marker: Entry, listed: set[int]) -> Script[None]:
-    """A marker that is deleted meanwhile fails the collection: a chain that the listing lacks may have its segments."""
+    """Add the segment ids in a marker to `listed`.
+
+    If the marker has been deleted meanwhile, this raises and so ends the collection: a chain that began after the
+    listing may have reused the marker's segments.
+    """
     if marker.size:
         data = yield from read_until(
-            marker.name, 0, marker.size, lambda one: crc32c(one[:-4]).to_bytes(4) == one[-4:]
+            marker.name, 0, marker.size, lambda content: crc32c(content[:-4]).to_bytes(4) == content[-4:]
         )
         for start in range(0, len(data) - 4, TURN_ENTRIES_BYTES):
             if start:
                 yield GetObject(marker.name, 0, 1)
             listed.update(
-                one
-                for (one,) in _ENTRY.iter_unpack(data[start : min(start + TURN_ENTRIES_BYTES, len(data) - 4)])
+                entry
+                for (entry,) in _ENTRY.iter_unpack(
+                    data[start : min(start + TURN_ENTRIES_BYTES, len(data) - 4)]
+                )
             )

@@ -1,8 +1,14 @@
-"""Adds restore points to one chain: cut the cluster, have the leaders copy what is new, and store the point.
+"""Adds restore points to one chain, which is a full copy of the cluster followed by incremental ones.
 
-What was copied for an attempt that fails is kept for the next, so a full copy of many hours survives any number of
-elections. Its first attempt is seldom a restore point: retention and compaction have moved on meanwhile.
-The pieces of a tiered partition begin behind its extents, which `chain_segments.py` copies.
+An attempt has three phases. A `Round` cuts the cluster, which fixes an end offset for each partition. The leaders
+then upload the new batches up to these cuts, as pieces (runs of one partition's batches) packed into bundles
+(objects). Finally the writer stores the restore point, which lists the cuts and the pieces.
+
+What a failed attempt has copied is kept for the next, so a full copy of many hours survives any number of leader
+elections. The first attempt of such a copy seldom gives a restore point, because retention and compaction have
+changed the logs meanwhile.
+
+The pieces of a tiered partition begin where its tiered records end. `chain_segments.py` copies those.
 """
 
 from collections import deque
@@ -36,16 +42,13 @@ from rafka.core.script import Script, run
 from rafka.core.types import Now, Token
 
 BUNDLES_AT_ONCE: Final = 4
-"""For each broker that one bundle has not been enough for."""
+"""The most COPY requests in flight to one broker. An attempt begins with one, and sends more if that was too few."""
 PARTITIONS_MAX: Final = 5_000
-"""In one request."""
+"""The most partitions in one COPY request."""
 
 
 class ChainWriter:
-    """on_attempt: takes the writer after each attempt. point: the last one stored. problem: of the last attempt.
-
-    is_orphaned: the store no longer has `point`, so nothing can build on it.
-    """
+    """Makes the restore points of one chain, on the backup's coordinator, one `attempt` at a time."""
 
     def __init__(
         self,
@@ -59,19 +62,25 @@ class ChainWriter:
         self.cluster_id = cluster_id
         self.chain = chain
         self.on_attempt = on_attempt
+        """Called with this writer after each attempt, whether it has succeeded or not."""
         self.point: PointId | None = None
+        """The last restore point that was stored."""
         self.progress: dict[LogKey, CopyProgress] = {}
+        """The offsets that have been copied as pieces, by partition."""
         self.problem = ""
+        """Why the last attempt failed; empty if it succeeded."""
         self.is_orphaned = False
+        """Whether the store has lost `point`, so that no further point can build on it."""
         self.inventory = Inventory()
         self._segments = ChainSegments(node.brokers, chain, self._segments_changed, spare)
         self._session = self._pieces_bytes = 0
         self._pieces = bytearray()
-        """The rows of those since `point`."""
+        """The encoded rows of the pieces copied since `point`."""
         self._round: Round | None = None
         self._queues: dict[int, deque[Cut]] = {}
-        """By leader: the partitions that are behind their cut, and in no request."""
+        """By leader: the partitions that are not copied up to their cuts, and are in no request."""
         self._asked: dict[Token, tuple[int, list[Cut]]] = {}
+        """The leader and the partitions of each COPY request in flight."""
         self._cut: ClusterCut | None = None
         self._obstacle = ""
         """Why the present attempt will give no restore point."""
@@ -79,14 +88,14 @@ class ChainWriter:
 
     @property
     def copied_bytes(self) -> int:
-        """The size of the records that it has uploaded."""
+        """The bytes of records that have been uploaded for this writer."""
         return self._pieces_bytes + self._segments.copied_bytes
 
     def resume(self, point: PointId, cuts: list[Cut]) -> None:
-        """Go on from a stored point."""
+        """Continue the chain from a stored restore point with these cuts."""
         self.point = point
         self.progress = {
-            one.key: CopyProgress(one.tail.start_offset, one.end_offset, one.last_epoch) for one in cuts
+            cut.key: CopyProgress(cut.tail.start_offset, cut.end_offset, cut.last_epoch) for cut in cuts
         }
         self._segments.resume(cuts)
 
@@ -112,6 +121,7 @@ class ChainWriter:
     # ---- the copy ------------------------------------------------------------------------------------
 
     def _was_cut(self, result: ClusterCut | str, now: Now) -> None:
+        """Begin to copy up to the cuts of a finished round, or end the attempt if `result` is a reason for failure."""
         if isinstance(result, str):
             self._end(result, now)
             return
@@ -129,6 +139,7 @@ class ChainWriter:
         self._conclude(now)
 
     def _ask(self, leader: int, at_once: int) -> None:
+        """Divide a leader's queued partitions evenly among new requests, until `at_once` requests are in flight."""
         queue = self._queues[leader]
         for room in range(at_once - sum(one[0] == leader for one in self._asked.values()), 0, -1):
             cuts = [queue.popleft() for _ in range(min(-(-len(queue) // room), PARTITIONS_MAX))]
@@ -161,7 +172,7 @@ class ChainWriter:
         self._conclude(now)
 
     def _take(self, cut: Cut, piece: CopiedPiece) -> bool:
-        """Return whether more of the partition is to be copied for this cut."""
+        """Record a copied piece, and return whether more of the partition must be copied to reach the cut."""
         before = self.progress.pop(cut.key)
         if piece.end_offset != OUTDATED:
             least_end = max(before.least_end, piece.least_end)
@@ -187,6 +198,7 @@ class ChainWriter:
     # ---- the point -----------------------------------------------------------------------------------
 
     def _conclude(self, now: Now) -> None:
+        """End the attempt once nothing is in flight: store the restore point, or report the obstacle."""
         if self._asked or self._cut is None or (self._segments.awaited and not self._obstacle):
             return
         if self._obstacle:
@@ -194,11 +206,15 @@ class ChainWriter:
             return
         number = 0 if self.point is None else self.point.number + 1
         point = PointId(self.chain, number, self._cut.time_ms, self.node.entropy.below(1 << 32))
-        whole, self._cut = self._cut, None
-        run(self._store(point, whole), self.node.out, self._end)
+        cluster_cut, self._cut = self._cut, None
+        run(self._store(point, cluster_cut), self.node.out, self._end)
 
     def _store(self, point: PointId, whole: ClusterCut) -> Script[str]:
-        """A put that fails may land later. That point is right too, and the next one does not build on it."""
+        """Store the restore point, and return why that failed, or an empty string.
+
+        A put that fails may still take effect later. That point is valid too, and the next one does not build on
+        it.
+        """
         cuts = [
             self._segments.completed(
                 cut._replace(
@@ -209,9 +225,10 @@ class ChainWriter:
             for copied in (self.progress[cut.key],)
         ]
         state = PointState(self.cluster_id, cuts, whole.metadata)
-        segments, taken = self._segments.rows, len(self._segments.rows)
+        segments, stored_bytes = self._segments.rows, len(self._segments.rows)
         parts = encode_point(point, self.point, bytes(self._pieces), segments, state)
         try:
+            # A point is useless without its parent, so check that the parent still exists.
             if self.point is not None:
                 ensure_stored((yield GetObject(self.point.name, 0, 1)))
             ensure_stored((yield PutObject(point.name, parts)))
@@ -219,12 +236,15 @@ class ChainWriter:
             self.is_orphaned = self.point is not None and isinstance(error, DamagedBackup)
             return str(error)
         self.point, self._pieces = point, bytearray()
-        self._segments.rows, self._segments.spare = self._segments.rows[taken:], {}
+        self._segments.rows, self._segments.spare = self._segments.rows[stored_bytes:], {}
         return ""
 
 
 def _continued(copied: CopyProgress | None, cut: Cut) -> CopyProgress:
-    """Return what is copied of a partition; nothing if retention or the extents have passed it, or the log differs."""
+    """Return the progress from which to copy a partition up to a new cut.
+
+    The copy starts again if retention or tiering has passed its end, or if the log no longer continues it.
+    """
     if (
         copied is not None
         and max(cut.start_offset, copied.start_offset, cut.stored_end - 1) < copied.end_offset

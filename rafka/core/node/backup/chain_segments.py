@@ -1,7 +1,11 @@
-"""Has the leaders copy the extents of tiered partitions for one chain, also between its attempts.
+"""Asks the leaders to copy the extents of tiered partitions into one chain of the backup.
 
-A restore point waits only for those below a partition's first piece. It takes the others as far as they are copied,
-and they spare a restore the download of pieces. Of each partition only the end of its copies stays in memory.
+An extent is a range of a partition's offsets that is stored in one object, and the backup's copy of it is a
+segment. The newer records are copied from the log, as pieces (`chain.py`).
+
+Copying goes on between the chain's attempts at a restore point. A point waits only for the segments below a
+partition's first piece. It also includes the other segments that are finished, because they save a restore the
+download of pieces. Only the end of each partition's copies stays in memory.
 """
 
 from collections import deque
@@ -25,22 +29,23 @@ from rafka.core.store.extents import Extent, Extents, extents_in
 from rafka.core.types import MonoNs, Now, Token
 
 AT_ONCE: Final = 2
-"""For each leader, so that its other uploads go on."""
+"""The most partitions that one leader copies at a time, so that its other uploads can go on."""
 SPARE_MAX: Final = 1_000
-"""In one request."""
+"""The most segments of the previous chain that one request offers for reuse."""
 PAUSE_NS: Final = 10_000_000
 PAUSE_MAX_NS: Final = 1_000_000_000
-"""The pause between two questions about a copy is a quarter of the time so far, within these limits."""
+"""A running copy is polled after a quarter of the time that it has taken so far, within these two limits."""
 
 
 @mutable
 class _Tiered:
-    """A partition with extents. needed_end: a restore point needs the copies up to this offset."""
+    """The progress of copying one partition's extents."""
 
     cut: Cut
     leader: int
     copied: CopyProgress
     needed_end: int = 0
+    """The next restore point must wait until the segments reach this offset."""
 
     @property
     def is_awaited(self) -> bool:
@@ -49,37 +54,38 @@ class _Tiered:
 
 @mutable(repr=False)
 class ChainSegments:
-    """on_change: takes why an awaited partition cannot be copied; "" once none is awaited.
-
-    spare: the segments of the chain before. rows: of those that no restore point has yet.
-    """
+    """The coordinator's side of copying segments, for one chain."""
 
     brokers: BrokerClient
     chain: ChainId
     on_change: Callable[[str, Now], None]
+    """Called with the reason why an awaited partition cannot be copied, or with "" once none is awaited."""
     spare: ExtentsByLog
+    """The segments of the previous chain, which this chain may reuse instead of copying them again."""
     rows: bytearray = field(factory=bytearray)
+    """The encoded rows of the copied segments that no restore point has yet."""
     copied_bytes: int = 0
     awaited: dict[LogKey, None] = field(factory=dict)
+    """The partitions for whose segments the next restore point waits."""
     _tiered: dict[LogKey, _Tiered] = field(factory=dict)
     _queues: dict[int, deque[LogKey]] = field(factory=dict)
-    """By leader: the partitions that are behind their cut, and not active."""
+    """By leader: the partitions that have extents to copy, and are not in `_active`."""
     _active: dict[LogKey, tuple[Token, int]] = field(factory=dict)
-    """The last request of each, and the time of the first for this extent."""
+    """The partitions being copied, each with its last request and the time of its first request for this extent."""
     _asked: dict[Token, LogKey] = field(factory=dict)
 
     def resume(self, cuts: Sequence[Cut]) -> None:
-        """Go on from the cuts of a stored point."""
+        """Continue from the cuts of a stored restore point."""
         self._tiered = {
-            one.key: _Tiered(one, -1, CopyProgress(one.start_offset, one.stored_end, one.stored_epoch))
-            for one in cuts
-            if one.start_offset < one.stored_end
+            cut.key: _Tiered(cut, -1, CopyProgress(cut.start_offset, cut.stored_end, cut.stored_epoch))
+            for cut in cuts
+            if cut.start_offset < cut.stored_end
         }
 
     def has_shrunk(self, cut: Cut) -> bool:
         """Return whether records that were in extents at the last cut are only on the disks now."""
-        known = self._tiered.get(cut.key)
-        return known is not None and cut.tail.start_offset < known.cut.stored_end
+        tiered = self._tiered.get(cut.key)
+        return tiered is not None and cut.tail.start_offset < tiered.cut.stored_end
 
     def follow(
         self, cuts: Sequence[tuple[Cut, int]], pieces: Mapping[LogKey, CopyProgress], now: Now
@@ -107,42 +113,44 @@ class ChainSegments:
             self._end(key)
 
     def completed(self, cut: Cut) -> Cut:
-        """Return the cut of a partition's pieces, with the segments that lie below them."""
-        known = self._tiered.get(cut.key)
-        if known is None or known.copied.end_offset < max(cut.start_offset, known.copied.start_offset + 1):
+        """Return the cut for a restore point: that of the partition's pieces, extended by the segments below them."""
+        tiered = self._tiered.get(cut.key)
+        if tiered is None or tiered.copied.end_offset < max(cut.start_offset, tiered.copied.start_offset + 1):
             return cut._replace(stored_end=0, stored_epoch=-1)
-        start, end, epoch, _ = known.copied
+        start, end, epoch, _ = tiered.copied
         return cut._replace(
-            start_offset=max(known.cut.start_offset, start), stored_end=end, stored_epoch=epoch
+            start_offset=max(tiered.cut.start_offset, start), stored_end=end, stored_epoch=epoch
         )
 
     def answered(self, event: PeerEvent, now: Now) -> None:
-        """Take a leader's copies, and ask it for the next."""
+        """Take the segments that a leader has copied, and ask for the next. An empty response means "not yet"."""
         if (key := self._asked.pop(event.token, None)) is None:
             return
-        known, body = self._tiered[key], event.body if isinstance(event, Answered) else None
-        response, was_awaited = response_or_reason(event, known.leader), key in self.awaited
+        tiered, body = self._tiered[key], event.body if isinstance(event, Answered) else None
+        response, was_awaited = response_or_reason(event, tiered.leader), key in self.awaited
         if not isinstance(response, str) and not response.rows:
             pause_ns = min(max((now.mono - self._active[key][1]) // 4, PAUSE_NS), PAUSE_MAX_NS)
             self.brokers.out.alarms.set(bind(self._ask_again, key), MonoNs(now.mono + pause_ns))
             return
         self._end(key)
         if isinstance(body, BackUpLogsResponse) and body.error_code == DIVERGED:
-            known.copied = _continued(None, known.cut)
+            tiered.copied = _continued(None, tiered.cut)
         elif isinstance(response, str):
-            self._fill(known.leader, now)
+            self._fill(tiered.leader, now)
             if was_awaited:
                 self.on_change(response, now)
             return
         else:
-            self._take(known, extents_in(response.rows))
+            self._take(tiered, extents_in(response.rows))
         self._queue(key)
-        self._fill(known.leader, now)
+        self._fill(tiered.leader, now)
         if was_awaited and not self.awaited:
             self.on_change("", now)
 
     def _take(self, known: _Tiered, copies: list[Extent]) -> None:
-        """A copy begins where the last one ends, also if an unclean election has left a gap there."""
+        """Record new segments. Each is made to begin where the last one ends, even if an unclean election left a
+        gap.
+        """
         start, end, _, _ = known.copied
         if start == end:
             start = end = copies[0].start_offset
@@ -153,15 +161,16 @@ class ChainSegments:
         known.copied = CopyProgress(start, end, copies[-1].last_epoch)
 
     def _queue(self, key: LogKey) -> None:
-        known = self._tiered[key]
+        tiered = self._tiered[key]
         self.awaited.pop(key, None)
-        if known.is_awaited:
+        if tiered.is_awaited:
             self.awaited[key] = None
-        if known.copied.end_offset < known.cut.stored_end and key not in self._active:
-            queue = self._queues.setdefault(known.leader, deque())
-            (queue.appendleft if known.is_awaited else queue.append)(key)
+        if tiered.copied.end_offset < tiered.cut.stored_end and key not in self._active:
+            queue = self._queues.setdefault(tiered.leader, deque())
+            (queue.appendleft if tiered.is_awaited else queue.append)(key)
 
     def _fill(self, leader: int, now: Now) -> None:
+        """Start queued partitions of a leader until `AT_ONCE` are active."""
         queue = self._queues.get(leader, deque())
         while queue and sum(self._tiered[key].leader == leader for key in self._active) < AT_ONCE:
             key = queue.popleft()
@@ -173,10 +182,10 @@ class ChainSegments:
         self._ask(key, b"", self._active[key][1])
 
     def _ask(self, key: LogKey, spare: bytes, began_at: int) -> None:
-        known = self._tiered[key]
-        rows = wanted_rows([(known.cut, known.copied)]) + spare
+        tiered = self._tiered[key]
+        rows = wanted_rows([(tiered.cut, tiered.copied)]) + spare
         request = BackUpLogsRequest(step=BackupStep.SEGMENTS, chain=self.chain.text, rows=rows)
-        token = self.brokers.send(self, known.leader, request, channels.BACKUP_SEGMENTS)
+        token = self.brokers.send(self, tiered.leader, request, channels.BACKUP_SEGMENTS)
         self._asked[token], self._active[key] = key, (token, began_at)
 
     def _end(self, key: LogKey) -> None:
@@ -185,9 +194,13 @@ class ChainSegments:
 
 
 def _continued(copied: CopyProgress | None, cut: Cut) -> CopyProgress:
-    """Return what is copied of a partition; nothing if retention has passed it, or the list has lost some of it."""
+    """Return the progress from which to copy a partition's extents up to a new cut.
+
+    The copy starts again if retention has passed its end, or if the partition's extents no longer include all of
+    it.
+    """
     if copied is not None and max(cut.start_offset, copied.start_offset) < copied.end_offset:
-        is_level = (copied.end_offset, copied.last_epoch) == (cut.stored_end, cut.stored_epoch)
-        if is_level or copied.end_offset < cut.stored_end:
+        has_same_end = (copied.end_offset, copied.last_epoch) == (cut.stored_end, cut.stored_epoch)
+        if has_same_end or copied.end_offset < cut.stored_end:
             return copied
     return CopyProgress(cut.start_offset, cut.start_offset)

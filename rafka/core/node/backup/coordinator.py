@@ -1,8 +1,10 @@
-"""The broker that decides when restore points are made, when a new chain begins, and when old ones are deleted.
+"""The backup's coordinator, which decides when to make restore points, begin a new chain, and delete old chains.
 
-Its state comes from the store alone. Nothing keeps a second coordinator out, because two do no harm: each point
-names its parent, and `backup/catalogue.py` deletes safely whatever the others do. A new chain takes over once it has
-its first point. Until then the old one goes on, unless it has lost an object.
+A chain is a full copy followed by incremental restore points. A new chain takes over once it has its first point.
+Until then the old chain goes on, unless it has lost an object.
+
+The coordinator gets all its state from the object store. Nothing keeps a second coordinator out, because two do no
+harm: each point names its parent, and `backup/catalogue.py` deletes safely whatever the others do.
 """
 
 from typing import Final
@@ -28,45 +30,48 @@ MS: Final = 1_000_000
 LISTING_MS_MAX: Final = 3_600_000
 """The store is listed at least this often, and four times in the retention time."""
 FAILURES_REPORTED: Final = 6
-"""The number of failed attempts in a row that is logged."""
+"""A warning is logged when this many attempts in a row have failed."""
 
 
 @mutable(repr=False)
 class BackupCoordinator:
-    """writer: of the chain with the last point. full: of a chain that has none yet.
-
-    since_ms: when it began, or lost its last point.
-    """
+    """Schedules the work of the backup, with up to two `ChainWriter`s. It exists on one broker."""
 
     node: NodeContext
     cluster_id: str
     source: str
+    """The name of this cluster's folder in the store."""
     since_ms: int
+    """When this coordinator began, or lost its last restore point."""
     writer: ChainWriter | None = None
+    """The writer of the chain that has the last restore point."""
     full: ChainWriter | None = None
+    """The writer of a new chain that is still making its full copy, and has no point yet."""
     erasures: dict[Uuid, int] = field(factory=dict)
-    """How many erasures of each topic its last restore point has at least."""
+    """By topic id: how many of the topic's erasures the last restore point includes at least."""
     _erasures_begun: dict[ChainId, dict[Uuid, int]] = field(factory=dict)
-    """The same for each writer's last attempt."""
+    """The same counts at the start of each chain's last attempt."""
     _store_problem: str = ""
     _damage: str = ""
     """What the last chain has lost, until another point is stored."""
     _damaged: ChainId | None = None
+    """A chain that was found to lack an object, and must not be continued."""
     _beyond_ms: int = -1
-    """The time of the last point of the chain before the writer's."""
+    """The time of the previous chain's last point, which may be later than the first point of `writer`."""
     _has_listed: bool = False
     _chains: int = 0
     """The highest known number of a chain."""
     _listed_at: int | None = None
     _is_busy: bool = False
+    """Whether a script that was started by `check` is running."""
     _is_stopped: bool = False
     _store_failures: int = 0
     _attempts: dict[ChainId, tuple[int, int]] = field(factory=dict)
-    """When the last attempt of each writer began, and the failures in a row."""
+    """By chain: the monotonic time at which its last attempt began, and the number of failures in a row."""
 
     @property
     def point_ms(self) -> int:
-        """The time of the last restore point; -1: none is known."""
+        """The time of the last restore point, or -1 if none is known."""
         point = None if self.writer is None else self.writer.point
         if point is None:
             return -1
@@ -74,8 +79,8 @@ class BackupCoordinator:
 
     @property
     def problem(self) -> str:
-        """Why the last attempt at a restore point, a full copy or a deletion has failed; empty: none has."""
-        problems = [one.problem for one in (self.writer, self.full) if one is not None]
+        """Why the last attempt at a restore point, a full copy or a deletion failed; empty if none did."""
+        problems = [writer.problem for writer in (self.writer, self.full) if writer is not None]
         return next(filter(None, [*problems, self._store_problem, self._damage]), "")
 
     @property
@@ -118,6 +123,7 @@ class BackupCoordinator:
         run(until(lambda: self._is_stopped, _problem_of(script)), self.node.out, self._checked)
 
     def _checked(self, problem: str | None, now: Now) -> None:
+        """Schedule the next `check`. `problem` is empty after a success, and None if the coordinator has stopped."""
         if problem is not None:
             self._is_busy, self._store_problem = False, problem
             self._store_failures = self._store_failures + 1 if problem else 0
@@ -133,18 +139,24 @@ class BackupCoordinator:
         self.full = self._start(chain, spare)
 
     def _spare_segments(self, point: PointId) -> Script[ExtentsByLog]:
-        """Those that were made from logs are not shared, so that erased records expire with their chain."""
+        """Return the segments of a point that a new chain may reuse: those of tiered topics.
+
+        Segments that were made from local logs are not shared, so that erased records expire with their chain.
+        """
         try:
             cuts, image = (yield from read_state(point)).cuts, self.node.image
-            tiered = {one.topic_id for one in image.topics.values() if is_tiered(image.own_config(one.name))}
-            return (yield from read_extents(point, [one for one in cuts if one.topic_id in tiered]))
+            tiered = {
+                topic.topic_id for topic in image.topics.values() if is_tiered(image.own_config(topic.name))
+            }
+            return (yield from read_extents(point, [cut for cut in cuts if cut.topic_id in tiered]))
         except DamagedBackup as error:
             self.node.out.note("error", "backup damaged", reason=str(error))
             return {}
 
     def _list(self, now: Now) -> Script[None]:
+        """List the store, adopt its last chain if necessary, delete what has expired, and look for lost objects."""
         catalogue = yield from read_catalogue(self.source)
-        self._chains = max([self._chains, *(one.number for one in catalogue.chains)])
+        self._chains = max([self._chains, *(chain.number for chain in catalogue.chains)])
         if self.writer is not None and self._is_superseded(self.writer, catalogue):
             self.writer = self._drop(self.writer)
         if self.full is not None and self._is_superseded(self.full, catalogue):
@@ -169,7 +181,7 @@ class BackupCoordinator:
         self._listed_at = now.mono if self._has_listed else None
 
     def _give_up(self, writer: ChainWriter, damage: str, now: Now) -> None:
-        """Go on from what the store has now."""
+        """Drop the writer of a damaged chain, so that the next listing decides how to continue."""
         self.node.out.note("error", "backup damaged", reason=damage)
         if writer is self.writer:
             self.writer, self._damage, self.since_ms = self._drop(writer), damage, now.wall
@@ -183,7 +195,7 @@ class BackupCoordinator:
         return last > writer.chain and (self.full is None or self.full.chain != last)
 
     def _last_point(self, catalogue: Catalogue) -> Script[tuple[PointId, list[Cut]] | None]:
-        """Return the point to go on from. Without one, a new chain begins."""
+        """Return the point to continue from, with its cuts. Without one, a new chain begins."""
         point = max(catalogue.points, default=None)
         if point is None or point.chain == self._damaged:
             return None
@@ -202,6 +214,7 @@ class BackupCoordinator:
         return writer
 
     def _drop(self, writer: ChainWriter | None) -> ChainWriter | None:
+        """Stop a writer. Always returns None, which the caller assigns to the field that held the writer."""
         if writer is not None:
             writer.stop()
             self._attempts.pop(writer.chain, None)
@@ -210,9 +223,16 @@ class BackupCoordinator:
         return None
 
     def _attempt(self, chain: ChainId, now: Now) -> None:
-        """Begin a writer's next attempt if it is due. An erasure makes it due, and the interval may change."""
+        """Begin a chain's next attempt if it is due: after the interval, a failure, or a new erasure.
+
+        The alarm is set at most a second ahead, because an erasure or a changed interval may make the attempt due
+        sooner.
+        """
         (began, failures), image = self._attempts[chain], self.node.image
-        erasures = {image.topics[name].topic_id: len(one.entries) for name, one in image.erasures.items()}
+        erasures = {
+            image.topics[name].topic_id: len(topic_erasures.entries)
+            for name, topic_erasures in image.erasures.items()
+        }
         is_current = began and not failures and erasures == self._erasures_begun.get(chain)
         due = began + self._setting(BACKUP_INTERVAL) * MS if is_current else 0
         if now.mono < due:

@@ -1,7 +1,8 @@
-"""A leader's part in copying: it reads its logs from where a chain has them up to a cut, and uploads one bundle.
+"""Serves a COPY request on a leader: reads logs from the end of what the backup has up to a cut, and uploads them.
 
-It keeps nothing between two requests, and holds no record back from retention. Batches stay as they are stored, so
-those of an encrypted topic are ciphertext. Each is checked on its way.
+The batches read from one partition are a piece, and all pieces of the request go into one object, a bundle. The
+leader keeps no state between requests, and holds no record back from retention. Batches are checked as they are
+read, and stay as they are stored, so those of an encrypted topic remain ciphertext.
 """
 
 from collections.abc import Iterable
@@ -25,28 +26,29 @@ from rafka.core.script import Script
 from rafka.core.shape import field, mutable
 
 TOMBSTONES_NS: Final = 60_000_000_000
-"""How long the cleaner keeps tombstones and markers for a copy that has not come back."""
+"""How long the cleaner keeps tombstones and markers for a backup that has not asked for more."""
 _GAP_MAX: Final = 1 << 30
 
 
 @mutable(repr=False)
 class Copier:
-    """One request. session: the sender's; mono_ns: when it came.
-
-    The bundle ends with the read that takes it to `bundle_bytes`.
-    """
+    """The work for one COPY request, which makes at most one bundle."""
 
     partitions: Partitions
     chain: ChainId
     session: int
+    """The session id of the coordinator's `ChainWriter`."""
     bundle: int
+    """The random number in the name of the bundle."""
     bundle_bytes: int
+    """The bundle ends with the read that takes it to this size."""
     mono_ns: int
+    """The time at which the request came."""
     _parts: list[bytes] = field(factory=list)
     _size_bytes: int = 0
 
     def copy(self, wanted: Iterable[tuple[Cut, CopyProgress]]) -> Script[BackUpLogsResponse]:
-        """Return a piece for each of the first partitions, as many as fit."""
+        """Upload the bundle. The response has a piece for each of the first partitions, as many as fit into it."""
         pieces = []
         try:
             for cut, progress in wanted:
@@ -60,6 +62,9 @@ class Copier:
         return BackUpLogsResponse(rows=piece_rows(pieces))
 
     def _piece(self, cut: Cut, progress: CopyProgress) -> Script[CopiedPiece]:
+        """Add a partition's next batches to the bundle. The piece ends at OUTDATED if the log does not continue the
+        copy.
+        """
         partition, offset = led(self.partitions, cut), progress.end_offset
         log, is_empty = partition.log, progress.start_offset == offset
         outdated = CopiedPiece(*cut.key, offset, OUTDATED)
@@ -70,6 +75,7 @@ class Copier:
         while piece.end_offset < cut.end_offset and self._size_bytes < self.bundle_bytes:
             reached = piece.end_offset
             batches = yield from _read(log, reached, min(ON_LOOP_BYTES, self.bundle_bytes), piece.last_epoch)
+            # The leader may have changed during the read. This call then raises.
             led(self.partitions, cut)
             if batches is None:
                 return outdated
@@ -98,6 +104,7 @@ class Copier:
         if not views:  # compaction has removed all up to the cut
             least_end = max(partition.high_watermark, cut.end_offset + 1)
         elif is_thinned and not partition.log.config.is_mirrored:
+            # A removed record may have been replaced by any committed one, so a point must include them all.
             least_end = partition.high_watermark
         self._parts += [data] if data else []
         self._size_bytes += len(data)
@@ -107,7 +114,10 @@ class Copier:
         )
 
     def _may_continue(self, partition: Partition, offset: int, *, is_empty: bool) -> bool:
-        """Like a follower, a copy must not miss the tombstone or marker of a record that it has."""
+        """Whether the copy can continue without missing the tombstone or marker of a record that it has.
+
+        The log tracks the copy like a follower's fetch for this purpose.
+        """
         log = partition.log
         if not log.config.cleanup_compact and not log.removals.offset:
             return True
@@ -126,9 +136,9 @@ def led(partitions: Partitions, cut: Cut) -> Partition:
 
 def _read(log: Log, offset: int, size_bytes: int, last_epoch: int) -> Script[list[Batch] | None]:
     """Read stored batches from the first that ends after an offset; None if that offset is deleted."""
-    found = None if log.is_remote(offset) else (yield from log.read_stored(offset, size_bytes))
-    if isinstance(found, list):
-        return found
+    stored = None if log.is_remote(offset) else (yield from log.read_stored(offset, size_bytes))
+    if isinstance(stored, list):
+        return stored
     if offset < log.earliest_offset:
         return None
     if not log.is_remote(offset) or log.remote is None:
@@ -139,6 +149,8 @@ def _read(log: Log, offset: int, size_bytes: int, last_epoch: int) -> Script[lis
         patch(gap, offset, max(last_epoch, 0))
         return split(memoryview(gap))
     index = yield from read_index(extent)
-    number = next(at for at, one in enumerate(index.chunks) if one.end_offset > offset)
+    number = next(
+        index_in_extent for index_in_extent, chunk in enumerate(index.chunks) if chunk.end_offset > offset
+    )
     batches = yield from read_chunk(extent, index, number, log.identity[0])
-    return [one for one in batches if one[1].last_offset >= offset]
+    return [batch for batch in batches if batch[1].last_offset >= offset]

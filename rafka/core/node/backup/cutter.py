@@ -1,4 +1,8 @@
-"""A leader's part in cutting a restore point: every step of `steps.py` but the copies."""
+"""A leader's part in cutting a restore point, which fixes the end offset of each partition in it.
+
+This module answers all steps of `steps.py` except COPY and SEGMENTS. From HOLD to CONFIRM, a transaction
+coordinator holds new commits back, so that no transaction is committed in some cuts and open in others.
+"""
 
 from typing import Final
 
@@ -23,6 +27,7 @@ MS: Final = 1_000_000
 HOLD_NS: Final = 1_000 * MS
 """The longest that a round lets commits wait."""
 PROOF_NS: Final = 5_000 * MS
+"""The longest that a CONFIRM waits for the followers to prove that this broker still leads."""
 POLL_NS_MAX: Final = 200 * MS
 
 
@@ -33,19 +38,24 @@ class _Waiting:
     event: Requested
     response: BackUpLogsResponse
     since: int
+    """The monotonic time in nanoseconds at which the request came."""
     unproven: list[tuple[Partition, int]] | None = None
-    """Each with the leader epoch of its cut."""
+    """For a CONFIRM, the partitions whose leadership is not proven yet, each with its leader epoch. None for a
+    HOLD.
+    """
 
 
 @mutable(repr=False)
 class Cutter:
-    """first_count: random, so that the count of commits does not repeat after a restart."""
+    """Reports the cuts of the partitions that this broker leads, and holds commits back meanwhile."""
 
     node: NodeContext
     first_count: int
+    """A random number that is added to the count of commits, so that the count does not repeat after a restart."""
     _holds: dict[int, int] = field(factory=dict)
     """When each session's hold ends."""
     _held: list[tuple[Requested, ClientIdentity]] = field(factory=list)
+    """The EndTxn requests that wait for the holds to end."""
     _waiting: list[_Waiting] = field(factory=list)
     _commits: int = 0
     _boundaries: SegmentBoundaries = field(factory=SegmentBoundaries)
@@ -55,13 +65,17 @@ class Cutter:
         request = event.body
         assert isinstance(request, BackUpLogsRequest)
         step = BackupStep(request.step)
-        led = [one for one in self.node.partitions if one.following is None and one.topic != REMOTE_EXTENTS]
+        led = [
+            partition
+            for partition in self.node.partitions
+            if partition.following is None and partition.topic != REMOTE_EXTENTS
+        ]
         if step not in (BackupStep.PROBE, BackupStep.CONFIRM):
-            led = [one for one in led if step_of(one.topic) is step]
+            led = [partition for partition in led if step_of(partition.topic) is step]
         response = BackUpLogsResponse(reason=next(filter(None, map(self._obstacle, led)), ""))
         if step is BackupStep.RECORDS and not response.reason:
             segment_bytes = broker_number(BACKUP_SEGMENT, self.node.image.layers())
-            cuts = [(one, cut_of(one)) for one in led]
+            cuts = [(partition, cut_of(partition)) for partition in led]
             response.rows = cut_rows(self._boundaries.added_to(cuts, segment_bytes))
         elif step is not BackupStep.PROBE:
             response.rows = cut_rows(map(cut_of, led))
@@ -77,12 +91,14 @@ class Cutter:
             self._waiting.append(_Waiting(event, response, now.mono))
         else:
             self._waiting.append(
-                _Waiting(event, response, now.mono, [(one, one.leader_epoch) for one in led])
+                _Waiting(
+                    event, response, now.mono, [(partition, partition.leader_epoch) for partition in led]
+                )
             )
         self._poll(now)
 
     def holds(self, event: Requested, client: ClientIdentity) -> bool:
-        """Keep a commit until the holds have ended; return False if there is none."""
+        """If a hold is in force, keep a commit request until all holds have ended, and return True."""
         if self._holds:
             self._held.append((event, client))
         return bool(self._holds)
@@ -93,13 +109,14 @@ class Cutter:
         self._poll(now)
 
     def _poll(self, now: Now) -> None:
+        """End expired holds, serve held commits, answer the requests that are done, and schedule the next poll."""
         self._holds = {session: until for session, until in self._holds.items() if now.mono < until}
         if not self._holds:
             held, self._held = self._held, []
             for event, client in held:
                 self.node.router.serve(event, client, now)
-        self._waiting = [one for one in self._waiting if not self._has_ended(one, now)]
-        pauses = (min(max((now.mono - one.since) // 2, MS), POLL_NS_MAX) for one in self._waiting)
+        self._waiting = [waiting for waiting in self._waiting if not self._has_ended(waiting, now)]
+        pauses = (min(max((now.mono - waiting.since) // 2, MS), POLL_NS_MAX) for waiting in self._waiting)
         times = [*self._holds.values(), *(now.mono + pause for pause in pauses)]
         if times:
             self.node.out.alarms.set(self._poll, MonoNs(min(times)))
@@ -114,7 +131,7 @@ class Cutter:
                 response.reason = "a commit does not end: see `rafka txn list`"
             response.commits = self._count()
         else:
-            waiting.unproven = [one for one in waiting.unproven if not _has_led(*one, waiting.since)]
+            waiting.unproven = [entry for entry in waiting.unproven if not _has_led(*entry, waiting.since)]
             if waiting.unproven:
                 if waited_ns < PROOF_NS:
                     for partition, _ in waiting.unproven:
@@ -153,7 +170,7 @@ class Cutter:
         return runtime is not None and any(shard.is_committing for shard in runtime.shards.values())
 
     def _count(self) -> int:
-        """All shards of a broker share their counts."""
+        """Return a number that changes with each commit on this broker. All its shards share one counter."""
         runtime = self.node.coordinators.find(TRANSACTION_STATE)
         if runtime is not None and runtime.shards:
             self._commits = next(iter(runtime.shards.values())).counts.committed

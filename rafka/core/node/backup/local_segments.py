@@ -1,8 +1,12 @@
-"""Segments of topics that are not tiered, so that a restore can borrow their records too.
+"""Makes backup segments, which are objects in the format of tiered storage, from topics that are not tiered.
 
-The leader moves a boundary to the last stable offset whenever the log has grown by backup.segment.bytes. A cut reports
-it as the end of the partition's extents, so the coordinator treats the partition like a tiered one. When it asks for a
-copy, the leader makes the object from its log.
+A restored cluster can read segments straight from the store, and so need not download these records before it
+starts.
+
+The leader keeps a boundary for each partition, and moves it to the last stable offset whenever the log has grown by
+`backup.segment.bytes`. A cut reports the boundary as the end of the partition's tiered records, so the coordinator
+treats the partition like a tiered one. When the coordinator asks for a copy, the leader makes the object from its
+log.
 """
 
 from collections.abc import Iterable
@@ -24,11 +28,13 @@ from rafka.core.store.extents import BORROWED, Extent
 
 
 class _Boundary(NamedTuple):
-    """base_offset, size_bytes: of the log's last file when the boundary was set."""
+    """The offset up to which a partition is copied as segments, and the size of the log when that was decided."""
 
     offset: int
     base_offset: int
+    """The base offset of the log's last file at that time."""
     size_bytes: int
+    """The size of that file at that time."""
 
 
 _AT_START: Final = _Boundary(0, -1, 0)
@@ -36,12 +42,12 @@ _AT_START: Final = _Boundary(0, -1, 0)
 
 @mutable(repr=False)
 class SegmentBoundaries:
-    """Those of the partitions that a broker leads, by leader epoch. A new leader sets its own with its first cut."""
+    """The boundaries of the partitions that a broker leads, by leader epoch. A new leader starts afresh."""
 
     _known: dict[tuple[LogKey, int], _Boundary] = field(factory=dict)
 
     def added_to(self, cuts: Iterable[tuple[Partition, Cut]], segment_bytes: int) -> list[Cut]:
-        """Return the cuts with their boundaries, and forget all other partitions. segment_bytes: 0 sets none."""
+        """Return the cuts with their boundaries, and forget all other partitions. A `segment_bytes` of 0 sets none."""
         before, self._known = self._known, {}
         return [
             self._bounded(partition, cut, before.get((cut.key, cut.leader_epoch), _AT_START), segment_bytes)
@@ -78,7 +84,7 @@ def could_be_tiered(partition: Partition) -> bool:
 
 
 def continues(log: Log, copied: CopyProgress) -> bool:
-    """Return whether a log has the last record of some copies. All before it then agree too."""
+    """Return whether a log has the last record that was copied. All earlier records then agree too."""
     start, end, epoch, _ = copied
     return start == end or (end > log.log_start_offset and log.epochs.at(end - 1) == epoch)
 
@@ -86,11 +92,13 @@ def continues(log: Log, copied: CopyProgress) -> bool:
 def upload_segment(node: NodeContext, chain: ChainId, cut: Cut, offset: int) -> Script[Extent]:
     """Store the batches from an offset up to a cut's boundary, or to the end of their file. Raises BackupError."""
     log = _unchanged(node, cut, offset)
-    found = yield from log.excerpt(offset, cut.stored_end, node.settings.number(CHUNK_BYTES), node.codecs)
+    excerpt = yield from log.excerpt(offset, cut.stored_end, node.settings.number(CHUNK_BYTES), node.codecs)
     generation = _unchanged(node, cut, offset).generation
-    if isinstance(found, ErrorCode):
+    if isinstance(excerpt, ErrorCode):
         raise BackupError(f"{log.directory} cannot be read at offset {offset}")
-    extent, put = found.upload(chain.home, cut.topic_id, cut.partition, BORROWED, node.entropy.below(1 << 32))
+    extent, put = excerpt.upload(
+        chain.home, cut.topic_id, cut.partition, BORROWED, node.entropy.below(1 << 32)
+    )
     ensure_stored((yield put))
     if led(node.partitions, cut).log is not log or log.generation != generation:
         raise BackupError(f"{log.directory} was rewritten while it was copied")

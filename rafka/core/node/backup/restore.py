@@ -1,10 +1,11 @@
 """Fills the data directory of one node of a new cluster from a restore point.
 
-Each node does this by itself, and all compute the same metadata. The first voters get it as a snapshot, and the
-directory is marked as a restored copy: so the first controller skips the origin's producer ids and leader epochs
-(`quorum/restore_records.py`). The store is only read.
+Each node does this by itself, and all compute the same metadata. The first voters get the metadata as a snapshot.
+The directory is marked as a restored copy, so the first controller skips the producer ids and leader epochs of the
+original cluster (`quorum/restore_records.py`). The store is only read.
 
-The segments of tiered topics need no download: the new cluster borrows them, and copies them while it runs.
+The segments of tiered topics are not downloaded. The new cluster borrows them: it reads them from the backup, and
+copies them into its own tier while it runs.
 """
 
 from collections.abc import Callable, Mapping, Sequence
@@ -43,33 +44,32 @@ FIRST_SNAPSHOT: Final = SnapshotId(1, 1)
 
 @value
 class RestoredLogs:
-    """What a node has got. aborted: open transactions, counted once for each of its partitions.
-
-    first_segment_ms: the largest timestamp of each partition's first segment; -1: it has none.
-    """
+    """A summary of the logs that were restored on one node."""
 
     partitions: int
     size_bytes: int
     aborted: int
+    """The open transactions that were aborted. A transaction counts once for each of its partitions."""
     first_segment_ms: dict[LogKey, int]
+    """The largest timestamp in each partition's first segment, or -1 if there is none."""
 
 
 @value
 class Restoration:
-    """A restore point, and the metadata of the cluster that is made from it.
-
-    borrowing: the partitions whose segments stay in the store. made_tiered: the topics that became tiered for that.
-    """
+    """A planned restore: a restore point, and the metadata of the cluster that is made from it."""
 
     point: PointId
     state: PointState
     image: Image
     borrowing: list[Cut]
+    """The partitions whose segments stay in the store."""
     borrower: bytes
+    """The id of this node's data directory; empty if the cluster cannot borrow segments."""
     made_tiered: list[str]
+    """The topics whose tiering was switched on so that they can borrow."""
 
     def metadata_files(self, voters: VoterSet) -> dict[str, bytes]:
-        """Return the files of a first voter, by name. voters: empty for a node on its own."""
+        """Return the files of one of the first voters, by name. `voters` is empty for a cluster of a single node."""
         time_ms = self.point.time_ms
         if self.borrowing and not voters:
             self.image.apply(home_record(self.borrower))
@@ -79,13 +79,16 @@ class Restoration:
         return {snapshot_file(DIRECTORY, FIRST_SNAPSHOT): snapshot, RESTORED: b""}
 
     def write_logs(self, node_id: int, on_progress: Callable[[int, int], None]) -> Script[RestoredLogs]:
-        """Download a broker's replicas. on_progress: takes the bytes so far, and all.
+        """Download a broker's replicas. Raises BackupError and StorageError.
 
-        Raises BackupError and StorageError.
+        `on_progress` is called with the bytes written so far and the total.
         """
-        cuts = {one.key: one for one in (*self.state.cuts, *(cut.tail for cut in self.borrowing))}
+        cuts = {
+            restored_cut.key: restored_cut
+            for restored_cut in (*self.state.cuts, *(cut.tail for cut in self.borrowing))
+        }
         logs = {key: log for key, cut in cuts.items() if (log := self._files(cut, node_id)) is not None}
-        plan = yield from plan_replay(self.point, [one.cut for one in logs.values()])
+        plan = yield from plan_replay(self.point, [log_files.cut for log_files in logs.values()])
         done_bytes = 0
 
         def take(key: LogKey, batches: list[Batch]) -> Script[None]:
@@ -94,7 +97,7 @@ class Restoration:
             done_bytes += sum(len(view) for view, _ in batches)
             on_progress(done_bytes, plan.size_bytes)
 
-        used = [one for one in logs.values() if one.cut.end_offset]
+        used = [log_files for log_files in logs.values() if log_files.cut.end_offset]
         for log in used:
             yield from log.begin()
         yield from replay(plan, take)
@@ -104,22 +107,23 @@ class Restoration:
         if self.borrowing:
             lists = yield from self._write_lists(node_id)
             times.update({key: extents.at(0).max_timestamp for key, extents in lists.items()})
-        return RestoredLogs(len(logs), plan.size_bytes, sum(one.aborted for one in used), times)
+        return RestoredLogs(len(logs), plan.size_bytes, sum(log_files.aborted for log_files in used), times)
 
     def expired_topics(self, logs: RestoredLogs, static: Mapping[str, str], wall_ms: int) -> list[str]:
         """Return the topics of which a node that starts with these settings deletes records at once, for their age."""
-        image, found = self.image, set()
+        image, expired = self.image, set()
         layers = Layers({}, image.layers().all_brokers, static)
         configs = {
-            one.topic_id: log_config(image.own_config(name), layers) for name, one in image.topics.items()
+            topic.topic_id: log_config(image.own_config(name), layers) for name, topic in image.topics.items()
         }
         for (topic_id, _), time_ms in logs.first_segment_ms.items():
             config = whole_log_config(configs[topic_id])
             if config.cleanup_delete and time_ms >= 0 and 0 <= config.retention_ms < wall_ms - time_ms:
-                found.add(image.topics_by_id[topic_id].name)
-        return sorted(found)
+                expired.add(image.topics_by_id[topic_id].name)
+        return sorted(expired)
 
     def _files(self, cut: Cut, node_id: int) -> LogFiles | None:
+        """Return the writer of a partition's log, or None if the node has no replica of it."""
         topic = self.image.topics_by_id[cut.topic_id]
         if node_id not in topic.partitions[cut.partition].replicas:
             return None
@@ -127,6 +131,9 @@ class Restoration:
         return LogFiles(directory_of(topic.name, cut.partition), cut, segment_bytes)
 
     def _write_lists(self, node_id: int) -> Script[ExtentsByLog]:
+        """Write the node's replica of `__remote_extents`, if it has one, and return the borrowed extents that it
+        lists.
+        """
         log = self._files(Cut(self.image.topics[REMOTE_EXTENTS].topic_id, 0, 0, 0, 0, 0), node_id)
         if log is None:
             return {}
@@ -147,21 +154,22 @@ def plan_restoration(
     as_tiered: Callable[[str], bool] = lambda _: False,
     saved: Sequence[SavedErasures] = (),
 ) -> Script[Restoration]:
-    """Plan a cluster with these brokers. Raises BackupError.
+    """Plan the restore of a cluster with these brokers. Raises BackupError.
 
-    borrower: the id of this node's directory, if the cluster will have the backup's store. Otherwise all is downloaded.
-    as_tiered: whether a topic that has segments is to become tiered, so that it can borrow them.
+    `borrower` is the id of this node's directory if the new cluster will have access to the backup's store. If it
+    is empty, everything is downloaded. `as_tiered` says whether a topic with segments should become tiered, so that
+    it can borrow them. `saved` are lists of erasures from outside the backup.
     """
     state = yield from read_state(point)
     old = image_of(state.metadata)
     image = restored_image(old, state.cuts, brokers)
-    stored = [one for one in state.cuts if borrower and one.start_offset < one.stored_end]
-    names = {one.topic_id: image.topics_by_id[one.topic_id].name for one in stored}
+    stored = [cut for cut in state.cuts if borrower and cut.start_offset < cut.stored_end]
+    names = {cut.topic_id: image.topics_by_id[cut.topic_id].name for cut in stored}
     made_tiered = [name for name in sorted(names.values()) if as_tiered(name) and make_tiered(image, name)]
-    borrowing = [one for one in stored if is_tiered(image.own_config(names[one.topic_id]))]
+    borrowing = [cut for cut in stored if is_tiered(image.own_config(names[cut.topic_id]))]
     for record in topic_records(old, point, brokers) if borrowing else ():
         image.apply(record)
-    topics = [one.topic_id for one in image.topics.values() if one.name != REMOTE_EXTENTS]
+    topics = [topic.topic_id for topic in image.topics.values() if topic.name != REMOTE_EXTENTS]
     for topic_id, erasures in (yield from newest_erasures(catalogue, point, topics, saved)).items():
         for record in erasure_records(image, image.topics_by_id[topic_id], erasures):
             image.apply(record)

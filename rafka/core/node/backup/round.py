@@ -1,4 +1,8 @@
-"""Cuts all partitions of a cluster consistently: the steps of `steps.py`, up to CONFIRM."""
+"""Cuts all partitions of a cluster consistently, which is the first phase of making a restore point.
+
+A partition's cut is its range of committed offsets. The coordinator collects the cuts from the leaders in the steps
+of `steps.py`, from PROBE to CONFIRM.
+"""
 
 from collections.abc import Callable
 from typing import Final
@@ -42,19 +46,26 @@ def response_or_reason(event: PeerEvent, node_id: int) -> BackUpLogsResponse | s
 
 @mutable(repr=False)
 class Round:
-    """on_done: takes the result, or why there is none."""
+    """One pass through the steps. Each step goes to all leaders concerned, and the next begins when all have
+    answered.
+    """
 
     brokers: BrokerClient
     session: int
     on_done: Callable[[ClusterCut | str, Now], None]
+    """Called with the result, or with the reason why there is none."""
     _step: BackupStep = BackupStep.PROBE
     _leaders: dict[BackupStep, dict[int, None]] = field(factory=dict)
+    """The brokers to ask in each step."""
     _asked: dict[Token, int] = field(factory=dict)
     _cuts: dict[LogKey, tuple[Cut, int]] = field(factory=dict)
+    """Each partition's cut, and the broker that reported it."""
     _confirmed: dict[LogKey, tuple[int, int]] = field(factory=dict)
-    """The leader and its epoch."""
+    """Each partition's leader and leader epoch, as reported in CONFIRM."""
     _commits: dict[int, int] = field(factory=dict)
+    """Each broker's count of commits, as reported in HOLD."""
     _metadata_offset: int = -1
+    """The highest metadata offset of any response."""
     _wait_until: int = 0
 
     def begin(self, now: Now) -> None:
@@ -99,7 +110,7 @@ class Round:
         while self._step <= BackupStep.CONFIRM and not self._leaders.get(self._step):
             self._step = BackupStep(self._step + 1)
         if self._step <= BackupStep.CONFIRM:
-            self._asked = {self._send(one, self._step): one for one in self._leaders[self._step]}
+            self._asked = {self._send(node_id, self._step): node_id for node_id in self._leaders[self._step]}
         else:
             self._wait_until = now.mono + METADATA_WAIT_NS
             self._conclude(now)
@@ -109,19 +120,23 @@ class Round:
         return self.brokers.send(self, node_id, request, channels.BACKUP_CUTS)
 
     def _take(self, response: BackUpLogsResponse, node_id: int) -> str:
+        """Record a response to the current step. Return why the round has failed, or an empty string."""
         self._metadata_offset = max(self._metadata_offset, response.metadata_offset)
         cuts = cuts_in(response.rows)
         if self._step is BackupStep.HOLD:
             self._commits[node_id] = response.commits
         if self._step is not BackupStep.CONFIRM:
-            self._cuts |= {one.key: (one, node_id) for one in cuts}
+            self._cuts |= {cut.key: (cut, node_id) for cut in cuts}
             return ""
-        self._confirmed |= {one.key: (node_id, one.leader_epoch) for one in cuts}
+        self._confirmed |= {cut.key: (node_id, cut.leader_epoch) for cut in cuts}
         has_committed = self._commits.get(node_id, response.commits) != response.commits
         return "a transaction was committed while the logs were cut" if has_committed else ""
 
     def _conclude(self, now: Now) -> None:
-        """Wait for all metadata that any leader had, since a transaction may span a partition that it adds."""
+        """Finish the round, once this broker has all metadata that any leader had.
+
+        That metadata may add a partition which takes part in a committed transaction.
+        """
         image = self.brokers.image
         if image.offset >= self._metadata_offset:
             cuts = self._all_cuts(image)

@@ -1,6 +1,10 @@
-"""A leader's part in copying segments: it continues a chain's copies of one partition's extents, or of its log.
+"""Serves a SEGMENTS request on a leader: adds a partition's next segment to a chain of the backup.
 
-An object may take minutes, so no request waits for it. The response is empty until the copy is there.
+For a tiered partition, a segment is a copy of an extent, which is one of the partition's objects in the store. For
+another partition, `local_segments.py` makes it from the log.
+
+Copying an object may take minutes, so no request waits for it. The coordinator repeats its request, and the
+response is empty until the copy is finished.
 """
 
 from typing import Final
@@ -20,25 +24,29 @@ from rafka.core.shape import field, mutable
 from rafka.core.store.extents import BORROWED, Extent, Extents
 
 DIVERGED: Final = ErrorCode.INVALID_UPDATE_VERSION
-"""The partition does not continue the copies."""
+"""The error for a partition whose records no longer continue those that were copied."""
 RESULTS_MAX: Final = 64
-"""Those of requests that were given up are forgotten beyond this number."""
+"""The most results that are kept. The oldest is dropped, because its request may have been given up."""
 _Job = tuple[ChainId, Extent | tuple[LogKey, int, int]]
-"""What is copied for a chain: an extent, or a log in a leader epoch from an offset on."""
+"""Identifies a copy: the chain, and either an extent or a partition with a leader epoch and a start offset."""
 
 
 @mutable(repr=False)
 class SegmentCopier:
-    """There is one for each node."""
+    """Runs a node's copies of segments in the background, and keeps each result until it is asked for."""
 
     node: NodeContext
     _results: dict[_Job, Extent | str | None] = field(factory=dict)
-    """Each copy, or why there is none; None: it is under way."""
+    """Each job's segment, or the reason for its failure. None while the job is running."""
 
     def answer(
         self, chain: ChainId, cut: Cut, copied: CopyProgress, spare: list[Extent]
     ) -> BackUpLogsResponse:
-        """Return the next copies. spare: those of an earlier chain, which serve again if they have the same bytes."""
+        """Return the partition's next segments, if they are ready.
+
+        `spare` are segments of an earlier chain. They are reused if they have the same bytes as the extents to
+        copy.
+        """
         try:
             copies = self._next(chain, cut, copied, spare)
         except BackupError as error:
@@ -48,12 +56,12 @@ class SegmentCopier:
         if copies and copies[-1].end_offset > cut.stored_end:  # as when tiering was switched on since the cut
             reason = "a segment reaches beyond the restore point"
             return BackUpLogsResponse(error_code=ErrorCode.OFFSET_NOT_AVAILABLE, reason=reason)
-        return BackUpLogsResponse(rows=b"".join(one.row for one in copies))
+        return BackUpLogsResponse(rows=b"".join(copy.row for copy in copies))
 
     def _next(
         self, chain: ChainId, cut: Cut, copied: CopyProgress, spare: list[Extent]
     ) -> list[Extent] | None:
-        """Return None if the partition does not continue the copies."""
+        """Return the finished segments, which may be none yet, or None if the partition has diverged from them."""
         log, offset = led(self.node.partitions, cut).log, copied.end_offset
         if log.config.tiering is None:
             if not continues(log, copied):
@@ -94,7 +102,7 @@ class SegmentCopier:
             self._results[job] = result
 
     def _copy(self, chain: ChainId, extent: Extent) -> Script[Extent]:
-        """The copy keeps the uploader's topic id, by which a fork knows what it has inherited."""
+        """Copy an extent's object. The copy keeps the uploader's topic id, by which a fork knows what it inherited."""
         copy = extent._replace(home=chain.home, version=BORROWED, nonce=self.node.entropy.below(1 << 32))
         name, index = extent.object_id.name, (yield from read_index(extent))
         slices = [ObjectSlice(name, *index.range_of(number)) for number in range(len(index.chunks))]
@@ -103,16 +111,19 @@ class SegmentCopier:
 
 
 def _has_end(extents: Extents, count: int, copied: CopyProgress) -> bool:
-    """Return whether the last of some extents ends with the same record as the copies. All before it then agree too."""
+    """Return whether the first `count` extents end with the last copied record. All earlier records then agree too."""
     last = extents.at(count - 1) if count else None
     return last is not None and (last.end_offset, last.last_epoch) == (copied.end_offset, copied.last_epoch)
 
 
 def _reused(wanted: list[Extent], spare: list[Extent]) -> list[Extent]:
-    """Return the spare copies of the first extents. The index has the CRCs of all other bytes."""
-    known, copies = {_content(one): one for one in spare}, []
+    """Return the spare segments that equal the first wanted extents.
+
+    Comparing the index's CRC is enough, because the index has the CRCs of all other bytes.
+    """
+    by_content, copies = {_content(segment): segment for segment in spare}, []
     for extent in wanted:
-        if (copy := known.get(_content(extent))) is None:
+        if (copy := by_content.get(_content(extent))) is None:
             break
         copies.append(copy._replace(start_offset=extent.start_offset))
     return copies

@@ -1,4 +1,8 @@
-"""The backup on one node. Each leader cuts and copies its logs. The active broker with the lowest id coordinates."""
+"""The backup service of one node, which serves BackUpLogs and DescribeBackup.
+
+Every broker cuts and copies the logs that it leads, when the coordinator asks for that. The coordinator is the
+active broker with the lowest id.
+"""
 
 from rafka.core.api.back_up_logs_request import BackUpLogsRequest
 from rafka.core.api.back_up_logs_response import BackUpLogsResponse
@@ -27,7 +31,7 @@ from rafka.core.types import ConnId, Now
 
 
 class BackupService:
-    """It is built when the backup is switched on, or asked about. coordinator: None on the other nodes."""
+    """A node's part in the backup. It is created when the backup is switched on, or when a request asks about it."""
 
     def __init__(self, node: NodeContext) -> None:
         self._node = node
@@ -36,6 +40,7 @@ class BackupService:
         self._cluster_id = node.control.quorum.config.cluster_id
         self._is_serving = False
         self.coordinator: BackupCoordinator | None = None
+        """None unless this node is the coordinator."""
 
     @property
     def _source(self) -> str:
@@ -44,11 +49,12 @@ class BackupService:
     @property
     def _coordinator_id(self) -> int:
         image = self._node.image
-        active = (one.node_id for one in image.brokers.values() if one.is_active)
+        active = (broker.node_id for broker in image.brokers.values() if broker.is_active)
         return min(active, default=NO_BROKER) if has_backup(image) else NO_BROKER
 
     @property
     def _refusal(self) -> str:
+        """Why this node cannot take part in the backup; empty if it can."""
         if STORE_URL not in self._node.settings.given:
             return f"it was started without {STORE_URL}"
         if not self._is_serving:
@@ -71,7 +77,7 @@ class BackupService:
         self.on_metadata([], now)
 
     def on_metadata(self, _topics: list[str], now: Now) -> None:
-        """Begin or cease to coordinate."""
+        """Start or stop the coordinator on this node."""
         coordinates = not self._refusal and self._coordinator_id == self._node.image.node_id
         if self.coordinator is not None and not (coordinates and self.coordinator.source == self._source):
             self.coordinator.stop()
@@ -83,7 +89,7 @@ class BackupService:
     # ---- requests ------------------------------------------------------------------------------------
 
     def take(self, event: Requested, client: ClientIdentity, _now: Now) -> bool:
-        """Let a commit wait while the logs are cut."""
+        """Hold a transaction's commit back while the logs are being cut. Return whether the request was held."""
         assert isinstance(event.body, EndTxnRequest)
         return event.body.committed and self._cutter.holds(event, client)
 
@@ -131,9 +137,12 @@ class BackupService:
 
 
 def _fault_of(request: BackUpLogsRequest) -> str:
+    """Return why a request is malformed; empty if it is valid."""
     step, size_bytes = request.step, len(request.rows)
-    is_whole = (step == BackupStep.COPY and not size_bytes % WANTED_BYTES) or (
+    has_whole_rows = (step == BackupStep.COPY and not size_bytes % WANTED_BYTES) or (
         step == BackupStep.SEGMENTS and size_bytes % EXTENT_BYTES == WANTED_BYTES
     )
-    is_valid = BackupStep.PROBE <= step < BackupStep.COPY or (is_whole and CHAIN.fullmatch(request.chain))
+    is_valid = BackupStep.PROBE <= step < BackupStep.COPY or (
+        has_whole_rows and CHAIN.fullmatch(request.chain)
+    )
     return "" if is_valid else "the request is malformed"

@@ -1,16 +1,18 @@
-"""The steps of a round, which makes one restore point. `round.py` asks for them, and the leaders answer.
+"""The steps of making a restore point. The coordinator sends each in a BackUpLogs request, and the leaders answer.
 
-    PROBE     all leaders are there, so that no commit is held for one that is away
-    HOLD      the transaction coordinators let new commits wait, and finish those under way
-    GROUPS    the leaders cut the offsets of groups at their high watermarks,
-    RECORDS   then the records, which therefore include all that a group has passed,
-    SCHEMAS   then the schemas, which therefore include all that a record names
-    CONFIRM   commits go on. None has happened since HOLD, and each leader proves that it was not deposed
-    COPY      the leaders upload their logs up to the cuts
-    SEGMENTS  the leaders copy the objects of tiered topics, or make such objects from logs, also between the rounds
+To cut a partition is to fix its high watermark as its end in the restore point.
 
-So each transaction has its commit marker in all cuts of its partitions, or in none. That rests on what CONFIRM checks.
-The hold only makes the check likely to pass, and may end at any time.
+    PROBE     Check that all leaders answer, so that no commit is held back for a leader that is away.
+    HOLD      The transaction coordinators hold new commits back, and finish those under way.
+    GROUPS    The leaders cut the topics with the offsets of groups.
+    RECORDS   They cut the ordinary topics, which therefore include all records that a group has passed.
+    SCHEMAS   They cut the schemas, which therefore include every schema that a record refers to.
+    CONFIRM   Commits continue. Check that none has happened since HOLD, and that each leader still leads.
+    COPY      The leaders upload their logs up to the cuts.
+    SEGMENTS  The leaders copy the objects of tiered topics, or make such objects from logs, at any time.
+
+A transaction therefore has its commit marker in the cuts of all its partitions, or of none. This guarantee rests on
+the checks of CONFIRM. The hold only makes these checks likely to pass, and may end at any time.
 """
 
 from enum import IntEnum
