@@ -98,7 +98,8 @@ class LogFiles:
         yield from self._sync()
         self._segments += 1
         self._base_offset = self._end_offset if self._file else min(self.cut.start_offset, first.base_offset)
-        self._file, self._size_bytes = File(f"{self.directory}/{file_name(self._base_offset, SUFFIX)}"), 0
+        self._file = File(f"{self.directory}/{file_name(self._base_offset, SUFFIX)}")
+        self._size_bytes = 0
 
     def _write(self, views: list[memoryview]) -> Script[None]:
         if views:

@@ -127,17 +127,16 @@ def _restored_records(
     old_brokers = {
         node for topic in old.topics.values() for partition in topic.partitions for node in partition.replicas
     }
-    keeps_replicas, next_broker = old_brokers == set(brokers), 0
+    keeps_replicas = old_brokers == set(brokers)
+    next_broker = 0
     for record in records_of_image(old):
         if isinstance(record, PartitionRecord) and (cut := cuts.get((record.topic_id, record.partition_id))):
             replicas = [node_id for node_id in record.replicas if node_id not in record.removing_replicas]
             was_diskless = is_diskless(old.own_config(old.topics_by_id[record.topic_id].name))
             if was_diskless or not keeps_replicas:
                 count = min(DISKLESS_REPLICAS if was_diskless else len(replicas), len(brokers))
-                replicas, next_broker = (
-                    [brokers[(next_broker + at) % len(brokers)] for at in range(count)],
-                    next_broker + 1,
-                )
+                replicas = [brokers[(next_broker + step) % len(brokers)] for step in range(count)]
+                next_broker += 1
             yield first_state(cut.key, replicas, max(record.leader_epoch, cut.last_epoch))
         elif isinstance(record, ConfigRecord) and (record.name, record.value) == (DISKLESS, "true"):
             yield replaced(record, name=IS_TIERED)

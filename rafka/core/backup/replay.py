@@ -52,7 +52,9 @@ def plan_replay(point: PointId, cuts: Sequence[Cut]) -> Script[ReplayPlan]:
     lacking = {
         cut.key: (cut.start_offset, cut.end_offset) for cut in tails if cut.start_offset < cut.end_offset
     }
-    points, firsts, size_bytes = [], {}, sum(segments.size_bytes for segments in extents.values())
+    points = []
+    firsts = {}
+    size_bytes = sum(segments.size_bytes for segments in extents.values())
     ancestor: PointId | None = point
     while lacking and ancestor is not None:
         pieces, parent = yield from read_pieces(ancestor)

@@ -51,7 +51,7 @@ class Cut(NamedTuple):
 
     @property
     def tail(self) -> "Cut":
-        """This cut without the records below `stored_end`."""
+        """The same cut without the records below `stored_end`."""
         return self._replace(
             start_offset=max(self.start_offset, self.stored_end), stored_end=0, stored_epoch=-1
         )

@@ -85,7 +85,9 @@ def _needed(rows: bytes, lacking: dict[LogKey, tuple[int, int]]) -> Iterator[tup
     """Yield, from last to first, each extent that ends where a range in `lacking` ends, and shorten that range."""
     for key, end_offset, row in segments_from_last(rows):
         if key in lacking and lacking[key][1] == end_offset:
-            start, end = lacking[key] = lacking[key][0], int.from_bytes(row[:8])
+            start = lacking[key][0]
+            end = int.from_bytes(row[:8])  # the extent's start offset
+            lacking[key] = start, end
             if end <= start:
                 del lacking[key]
             yield key, row

@@ -102,12 +102,14 @@ class ChainWriter:
     def attempt(self, now: Now) -> None:
         """Try to add a point. The last attempt must have ended."""
         self._session = self._session or 1 + self.node.entropy.below(1 << 62)
-        self._obstacle, self._round = "", Round(self.node.brokers, self._session, self._was_cut)
+        self._obstacle = ""
+        self._round = Round(self.node.brokers, self._session, self._was_cut)
         self._round.begin(now)
 
     def stop(self) -> None:
         """Begin nothing more, and report nothing."""
-        self._is_stopped, self._asked = True, {}
+        self._is_stopped = True
+        self._asked = {}
         self._segments.stop()
         if self._round is not None:
             self._round.cancel()
@@ -125,7 +127,8 @@ class ChainWriter:
         if isinstance(result, str):
             self._end(result, now)
             return
-        self._cut, self._queues = result, {}
+        self._cut = result
+        self._queues = {}
         self.progress = {
             cut.key: _continued(None if self._segments.has_shrunk(cut) else self.progress.get(cut.key), cut)
             for cut, _ in result.cuts
@@ -141,28 +144,30 @@ class ChainWriter:
     def _ask(self, leader: int, at_once: int) -> None:
         """Divide a leader's queued partitions evenly among new requests, until `at_once` requests are in flight."""
         queue = self._queues[leader]
-        for room in range(at_once - sum(one[0] == leader for one in self._asked.values()), 0, -1):
-            cuts = [queue.popleft() for _ in range(min(-(-len(queue) // room), PARTITIONS_MAX))]
+        in_flight = sum(asked_leader == leader for asked_leader, _ in self._asked.values())
+        for free_slots in range(at_once - in_flight, 0, -1):
+            even_share = -(-len(queue) // free_slots)  # rounded up
+            cuts = [queue.popleft() for _ in range(min(even_share, PARTITIONS_MAX))]
             if cuts:
-                rows = wanted_rows((one, self.progress[one.key]) for one in cuts)
+                rows = wanted_rows((cut, self.progress[cut.key]) for cut in cuts)
                 request = BackUpLogsRequest(
                     step=BackupStep.COPY, session=self._session, chain=self.chain.text, rows=rows
                 )
-                self._asked[self.node.brokers.send(self, leader, request, channels.BACKUP_COPIES)] = (
-                    leader,
-                    cuts,
-                )
+                token = self.node.brokers.send(self, leader, request, channels.BACKUP_COPIES)
+                self._asked[token] = leader, cuts
 
     def answered(self, event: PeerEvent, now: Now) -> None:
         """Take a leader's pieces, and ask it for the next."""
         if event.token not in self._asked:
             return
         leader, cuts = self._asked.pop(event.token)
-        response, queue = response_or_reason(event, leader), self._queues[leader]
+        response = response_or_reason(event, leader)
+        queue = self._queues[leader]
         if isinstance(response, str):
             self._obstacle = response
             queue.clear()
-            if isinstance(event, Unanswered):  # it may yet be served, and must not vouch for a later one
+            if isinstance(event, Unanswered):
+                # The leader may still serve the request, which must not count as progress of a later one.
                 self._session = 1 + self.node.entropy.below(1 << 62)
         else:
             pieces = pieces_in(response.rows)
@@ -209,7 +214,7 @@ class ChainWriter:
         cluster_cut, self._cut = self._cut, None
         run(self._store(point, cluster_cut), self.node.out, self._end)
 
-    def _store(self, point: PointId, whole: ClusterCut) -> Script[str]:
+    def _store(self, point: PointId, cluster_cut: ClusterCut) -> Script[str]:
         """Store the restore point, and return why that failed, or an empty string.
 
         A put that fails may still take effect later. That point is valid too, and the next one does not build on
@@ -221,10 +226,10 @@ class ChainWriter:
                     start_offset=max(cut.start_offset, copied.start_offset), last_epoch=copied.last_epoch
                 )
             )
-            for cut, _ in whole.cuts
+            for cut, _ in cluster_cut.cuts
             for copied in (self.progress[cut.key],)
         ]
-        state = PointState(self.cluster_id, cuts, whole.metadata)
+        state = PointState(self.cluster_id, cuts, cluster_cut.metadata)
         segments, stored_bytes = self._segments.rows, len(self._segments.rows)
         parts = encode_point(point, self.point, bytes(self._pieces), segments, state)
         try:
@@ -235,8 +240,11 @@ class ChainWriter:
         except BackupError as error:
             self.is_orphaned = self.point is not None and isinstance(error, DamagedBackup)
             return str(error)
-        self.point, self._pieces = point, bytearray()
-        self._segments.rows, self._segments.spare = self._segments.rows[stored_bytes:], {}
+        self.point = point
+        self._pieces = bytearray()
+        # Segments that were copied during the put belong to the next point.
+        self._segments.rows = self._segments.rows[stored_bytes:]
+        self._segments.spare = {}
         return ""
 
 

@@ -91,7 +91,8 @@ class ChainSegments:
         self, cuts: Sequence[tuple[Cut, int]], pieces: Mapping[LogKey, CopyProgress], now: Now
     ) -> None:
         """Copy up to new cuts, each of which comes with its leader."""
-        before, self._tiered, self._queues = self._tiered, {}, {}
+        before, self._tiered = self._tiered, {}
+        self._queues = {}
         for cut, leader in cuts:
             if cut.start_offset < cut.stored_end:
                 copied = _continued(before[cut.key].copied if cut.key in before else None, cut)
@@ -126,8 +127,10 @@ class ChainSegments:
         """Take the segments that a leader has copied, and ask for the next. An empty response means "not yet"."""
         if (key := self._asked.pop(event.token, None)) is None:
             return
-        tiered, body = self._tiered[key], event.body if isinstance(event, Answered) else None
-        response, was_awaited = response_or_reason(event, tiered.leader), key in self.awaited
+        tiered = self._tiered[key]
+        body = event.body if isinstance(event, Answered) else None
+        response = response_or_reason(event, tiered.leader)
+        was_awaited = key in self.awaited
         if not isinstance(response, str) and not response.rows:
             pause_ns = min(max((now.mono - self._active[key][1]) // 4, PAUSE_NS), PAUSE_MAX_NS)
             self.brokers.out.alarms.set(bind(self._ask_again, key), MonoNs(now.mono + pause_ns))
@@ -147,18 +150,19 @@ class ChainSegments:
         if was_awaited and not self.awaited:
             self.on_change("", now)
 
-    def _take(self, known: _Tiered, copies: list[Extent]) -> None:
+    def _take(self, tiered: _Tiered, copies: list[Extent]) -> None:
         """Record new segments. Each is made to begin where the last one ends, even if an unclean election left a
         gap.
         """
-        start, end, _, _ = known.copied
+        start, end, _, _ = tiered.copied
         if start == end:
             start = end = copies[0].start_offset
         for copy in copies:
-            self.rows += segment_row(known.cut.key, copy._replace(start_offset=end))
-            self.copied_bytes += copy.size_bytes * (copy.home == self.chain.home)
+            self.rows += segment_row(tiered.cut.key, copy._replace(start_offset=end))
+            if copy.home == self.chain.home:  # otherwise it is reused from an earlier chain
+                self.copied_bytes += copy.size_bytes
             end = copy.end_offset
-        known.copied = CopyProgress(start, end, copies[-1].last_epoch)
+        tiered.copied = CopyProgress(start, end, copies[-1].last_epoch)
 
     def _queue(self, key: LogKey) -> None:
         tiered = self._tiered[key]
@@ -167,7 +171,10 @@ class ChainSegments:
             self.awaited[key] = None
         if tiered.copied.end_offset < tiered.cut.stored_end and key not in self._active:
             queue = self._queues.setdefault(tiered.leader, deque())
-            (queue.appendleft if tiered.is_awaited else queue.append)(key)
+            if tiered.is_awaited:
+                queue.appendleft(key)
+            else:
+                queue.append(key)
 
     def _fill(self, leader: int, now: Now) -> None:
         """Start queued partitions of a leader until `AT_ONCE` are active."""

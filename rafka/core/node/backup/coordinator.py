@@ -109,10 +109,10 @@ class BackupCoordinator:
         if self._is_busy or self._is_stopped:
             return
         writer = self.writer
-        is_old = writer is None or abs(now.wall - writer.chain.begun_ms) >= self._setting(
-            BACKUP_FULL_INTERVAL
+        is_due = writer is None or (
+            abs(now.wall - writer.chain.begun_ms) >= self._setting(BACKUP_FULL_INTERVAL)
         )
-        if self._has_listed and is_old and self.full is None:
+        if self._has_listed and is_due and self.full is None:
             script = self._begin_chain(now)
         elif now.mono >= self._list_at:
             script = self._list(now)
@@ -125,7 +125,8 @@ class BackupCoordinator:
     def _checked(self, problem: str | None, now: Now) -> None:
         """Schedule the next `check`. `problem` is empty after a success, and None if the coordinator has stopped."""
         if problem is not None:
-            self._is_busy, self._store_problem = False, problem
+            self._is_busy = False
+            self._store_problem = problem
             self._store_failures = self._store_failures + 1 if problem else 0
             self._report(self._store_failures, problem)
             self.node.out.alarms.set(self.check, MonoNs(now.mono + backoff_ns(self._store_failures)))
@@ -169,7 +170,8 @@ class BackupCoordinator:
         ):
             self.writer = self._start(last[0].chain, {})
             self.writer.resume(*last)
-        self._has_listed, retention_ms = True, self._setting(BACKUP_RETENTION)
+        self._has_listed = True
+        retention_ms = self._setting(BACKUP_RETENTION)
         yield from expire(catalogue, now.wall - retention_ms)
         yield from collect_segments(self.source)
         if (writer := self.writer) is not None and writer.point is not None:
@@ -184,8 +186,11 @@ class BackupCoordinator:
         """Drop the writer of a damaged chain, so that the next listing decides how to continue."""
         self.node.out.note("error", "backup damaged", reason=damage)
         if writer is self.writer:
-            self.writer, self._damage, self.since_ms = self._drop(writer), damage, now.wall
-            self._has_listed, self._listed_at = False, None
+            self.writer = self._drop(writer)
+            self._damage = damage
+            self.since_ms = now.wall
+            self._has_listed = False
+            self._listed_at = None
 
     def _is_superseded(self, writer: ChainWriter, catalogue: Catalogue) -> bool:
         """Return whether another coordinator has deleted a writer's chain, or has completed a later one."""
@@ -228,7 +233,8 @@ class BackupCoordinator:
         The alarm is set at most a second ahead, because an erasure or a changed interval may make the attempt due
         sooner.
         """
-        (began, failures), image = self._attempts[chain], self.node.image
+        began, failures = self._attempts[chain]
+        image = self.node.image
         erasures = {
             image.topics[name].topic_id: len(topic_erasures.entries)
             for name, topic_erasures in image.erasures.items()
@@ -238,8 +244,10 @@ class BackupCoordinator:
         if now.mono < due:
             self.node.out.alarms.set(bind(self._attempt, chain), MonoNs(min(due, now.mono + 1_000 * MS)))
             return
-        self._attempts[chain], self._erasures_begun[chain] = (now.mono, failures), erasures
-        next(one for one in (self.writer, self.full) if one is not None and one.chain == chain).attempt(now)
+        self._attempts[chain] = now.mono, failures
+        self._erasures_begun[chain] = erasures
+        writers = (writer for writer in (self.writer, self.full) if writer is not None)
+        next(writer for writer in writers if writer.chain == chain).attempt(now)
 
     def _attempted(self, writer: ChainWriter, now: Now) -> None:
         if writer.is_orphaned:
@@ -251,7 +259,8 @@ class BackupCoordinator:
         self._attempts[writer.chain] = began, failures
         self._report(failures, writer.problem)
         if not writer.problem:
-            self.erasures, self._damage = self._erasures_begun[writer.chain], ""
+            self.erasures = self._erasures_begun[writer.chain]
+            self._damage = ""
         if writer is self.full and writer.point is not None:
             self._beyond_ms = self.point_ms
             self._drop(self.writer)

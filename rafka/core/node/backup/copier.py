@@ -65,8 +65,10 @@ class Copier:
         """Add a partition's next batches to the bundle. The piece ends at OUTDATED if the log does not continue the
         copy.
         """
-        partition, offset = led(self.partitions, cut), progress.end_offset
-        log, is_empty = partition.log, progress.start_offset == offset
+        partition = led(self.partitions, cut)
+        log = partition.log
+        offset = progress.end_offset
+        is_empty = progress.start_offset == offset
         outdated = CopiedPiece(*cut.key, offset, OUTDATED)
         has_diverged = offset > log.log_start_offset and log.epochs.at(offset - 1) != progress.last_epoch
         if (has_diverged and not is_empty) or not self._may_continue(partition, offset, is_empty=is_empty):
@@ -79,7 +81,8 @@ class Copier:
             led(self.partitions, cut)
             if batches is None:
                 return outdated
-            first, is_first = batches[0][1], is_empty and reached == offset
+            first = batches[0][1]
+            is_first = is_empty and reached == offset
             if not is_first and (first.base_offset < reached or first.leader_epoch < piece.last_epoch):
                 return outdated
             piece = self._extended(piece, batches, cut, partition)
@@ -91,7 +94,9 @@ class Copier:
         self, piece: CopiedPiece, batches: list[Batch], cut: Cut, partition: Partition
     ) -> CopiedPiece:
         """Add the batches below the cut to a piece and to the bundle."""
-        end, epoch, is_thinned, views = piece.end_offset, piece.last_epoch, False, []
+        end, epoch = piece.end_offset, piece.last_epoch
+        is_thinned = False  # whether offsets are missing, as after compaction
+        views = []
         for view, header in batches:
             if header.last_offset >= cut.end_offset:
                 break
@@ -100,13 +105,15 @@ class Copier:
             is_thinned = is_thinned or header.base_offset > end or header.count <= header.last_offset_delta
             end, epoch = header.last_offset + 1, header.leader_epoch
             views.append(view)
-        least_end, data = piece.least_end, b"".join(views)
+        least_end = piece.least_end
+        data = b"".join(views)
         if not views:  # compaction has removed all up to the cut
             least_end = max(partition.high_watermark, cut.end_offset + 1)
         elif is_thinned and not partition.log.config.is_mirrored:
             # A removed record may have been replaced by any committed one, so a point must include them all.
             least_end = partition.high_watermark
-        self._parts += [data] if data else []
+        if data:
+            self._parts.append(data)
         self._size_bytes += len(data)
         size_bytes, crc = piece.size_bytes + len(data), crc32c_from(piece.crc, data)
         return piece._replace(

@@ -111,7 +111,8 @@ class Restoration:
 
     def expired_topics(self, logs: RestoredLogs, static: Mapping[str, str], wall_ms: int) -> list[str]:
         """Return the topics of which a node that starts with these settings deletes records at once, for their age."""
-        image, expired = self.image, set()
+        image = self.image
+        expired = set()
         layers = Layers({}, image.layers().all_brokers, static)
         configs = {
             topic.topic_id: log_config(image.own_config(name), layers) for name, topic in image.topics.items()

@@ -72,11 +72,14 @@ class Round:
         """Ask for the first step."""
         everyone: dict[int, None] = {}
         for topic in self.brokers.image.topics.values():
-            for one in topic.partitions if topic.name != REMOTE_EXTENTS else ():
-                if one.leader == NO_LEADER:
-                    self.on_done(f"{topic.name}-{one.index} has no leader", now)
+            if topic.name == REMOTE_EXTENTS:
+                continue
+            for partition in topic.partitions:
+                if partition.leader == NO_LEADER:
+                    self.on_done(f"{topic.name}-{partition.index} has no leader", now)
                     return
-                self._leaders.setdefault(step_of(topic.name), {})[one.leader] = everyone[one.leader] = None
+                self._leaders.setdefault(step_of(topic.name), {})[partition.leader] = None
+                everyone[partition.leader] = None
         self._leaders[BackupStep.PROBE] = self._leaders[BackupStep.CONFIRM] = everyone
         self._ask(now)
 
@@ -84,12 +87,9 @@ class Round:
         """Give no result, and end the hold."""
         self._asked = {}
         self.brokers.out.alarms.clear(self._conclude)
-        for node_id in (
-            self._leaders.get(BackupStep.HOLD, ())
-            if BackupStep.HOLD <= self._step < BackupStep.CONFIRM
-            else ()
-        ):
-            self._send(node_id, BackupStep.RELEASE)
+        if BackupStep.HOLD <= self._step < BackupStep.CONFIRM:
+            for node_id in self._leaders.get(BackupStep.HOLD, ()):
+                self._send(node_id, BackupStep.RELEASE)
         self._step = BackupStep.RELEASE
 
     def answered(self, event: PeerEvent, now: Now) -> None:
@@ -150,11 +150,16 @@ class Round:
         """Return the cuts, if each partition has one from the leader that it had all the time."""
         cuts = []
         for topic in image.topics.values():
-            for one in topic.partitions if topic.name != REMOTE_EXTENTS else ():
-                key, led = (topic.topic_id, one.index), (one.leader, one.leader_epoch)
-                found = self._cuts.get(key)
-                if found is None or not (found[1], found[0].leader_epoch) == self._confirmed.get(key) == led:
+            if topic.name == REMOTE_EXTENTS:
+                continue
+            for partition in topic.partitions:
+                key = topic.topic_id, partition.index
+                if key not in self._cuts:
+                    return None
+                cut, leader = self._cuts[key]
+                leadership = partition.leader, partition.leader_epoch
+                if (leader, cut.leader_epoch) != leadership or self._confirmed.get(key) != leadership:
                     return None
                 if topic.name not in NOT_COPIED:
-                    cuts.append(found)
+                    cuts.append((cut, leader))
         return cuts

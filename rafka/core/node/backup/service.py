@@ -95,19 +95,22 @@ class BackupService:
 
     def handle(self, event: Requested, _client: ClientIdentity, now: Now) -> None:
         """Serve a BackUpLogs or a DescribeBackup."""
-        request, asker = event.body, (event.conn, event.correlation)
+        request = event.body
+        asker = event.conn, event.correlation
         if not isinstance(request, BackUpLogsRequest):
             self._reply(asker, self.describe(now), now)
         elif reason := self._refusal or _fault_of(request):
             self._reply(asker, BackUpLogsResponse(error_code=ErrorCode.INVALID_REQUEST, reason=reason), now)
         elif request.step == BackupStep.COPY:
             node, chain = self._node, ChainId(self._source, request.chain)
-            bundle = node.entropy.below(1 << 63), broker_number(BACKUP_BUNDLE, node.image.layers())
-            copier = Copier(node.partitions, chain, request.session, *bundle, now.mono)
+            bundle_nonce = node.entropy.below(1 << 63)
+            bundle_bytes = broker_number(BACKUP_BUNDLE, node.image.layers())
+            copier = Copier(node.partitions, chain, request.session, bundle_nonce, bundle_bytes, now.mono)
             script = until(lambda: not self._is_serving, copier.copy(wanted_in(request.rows)))
             run(script, node.out, bind(self._reply, asker))
         elif request.step == BackupStep.SEGMENTS:
-            (wanted,), spare = wanted_in(request.rows[:WANTED_BYTES]), extents_in(request.rows[WANTED_BYTES:])
+            (wanted,) = wanted_in(request.rows[:WANTED_BYTES])
+            spare = extents_in(request.rows[WANTED_BYTES:])
             self._reply(
                 asker, self._segments.answer(ChainId(self._source, request.chain), *wanted, spare), now
             )
