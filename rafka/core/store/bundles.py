@@ -1,9 +1,11 @@
-"""Bundles: the newest batches of all diskless partitions that one broker leads, in one object named
+"""Bundles: objects with the newest batches of all diskless partitions that one broker leads. A bundle is named
 
     segments/<home>/bundles/<generation>-<nonce>
 
-The object has nothing but the stored batches. A piece says which of them belong to one partition; it is a row of fixed
-size, the same in memory, in requests and in `__remote_extents`. A bundle lives until extents cover all its pieces.
+where the home identifies the cluster. The object has nothing but the batches. A piece says which of them belong to
+one partition. It is a row of fixed size, the same in memory, in requests and in `__remote_extents`.
+
+A bundle is deleted once the records of all its pieces have been uploaded again as extents (`extents.py`).
 """
 
 import re
@@ -16,7 +18,7 @@ from rafka.core.types import Buffer
 _ROW: Final = Struct(">IQ16siiqqIII")
 PIECE_BYTES: Final = _ROW.size
 PIECES_MAX: Final = 5_000
-"""In one bundle, and in one page of a partition's tail."""
+"""The most pieces in one bundle, and in one page of a partition's pieces."""
 _NAME: Final = re.compile(r"segments/([0-9a-f]{32})/bundles/(\d{10})-([0-9a-f]{16})")
 
 BundleKey = tuple[int, int]
@@ -24,10 +26,11 @@ BundleKey = tuple[int, int]
 
 
 class BundleId(NamedTuple):
-    """The parts of a bundle's name. generation: the shard's, as the uploader last heard it."""
+    """The parts of a bundle's name."""
 
     home: bytes
     generation: int
+    """The generation that the coordinator of `__remote_extents` last reported to the uploader."""
     nonce: int
 
     @property
@@ -37,7 +40,10 @@ class BundleId(NamedTuple):
 
 
 class BundlePiece(NamedTuple):
-    """A partition's batches from `start_offset` to before `end_offset`. One without any only proves who leads."""
+    """One partition's batches in a bundle, from `start_offset` to before `end_offset`.
+
+    A piece without batches only proves that its sender still leads the partition.
+    """
 
     generation: int
     nonce: int

@@ -1,13 +1,13 @@
-"""Extents: the parts of a partition that lie in the object store, one object each.
+"""Extents: the ranges of a tiered partition's offsets that are in the object store, in one object each.
 
 An extent is a row of fixed size, the same in memory, in requests and in `__remote_extents`. Its object is named
 
     segments/<home>/<topic id>/<partition>/<end offset>-<version>-<nonce>
 
-The home is the cluster's own (`metadata/topics/extents_home.py`). A cluster writes and deletes only there, so clusters
-may share a store. Objects never change, and no name is used twice.
+The home identifies the cluster (`metadata/topics/extents_home.py`). A cluster writes and deletes only in its own
+home, so clusters may share a store. Objects never change, and no name is used twice.
 
-The first extents of a restored partition are *borrowed*: their objects are a backup's (`backup/names.py`).
+The first extents of a restored partition are *borrowed*: their objects belong to a backup (`backup/names.py`).
 """
 
 import re
@@ -28,37 +28,40 @@ _NAME: Final = re.compile(r"segments/([0-9a-f]{32})/([0-9a-f]{32})/(\d+)/(\d{20}
 
 
 class ObjectId(NamedTuple):
-    """The parts of an object's name. version: that of the partition's list when the upload began."""
+    """The parts of an object's name."""
 
     home: bytes
     topic_id: bytes
     partition: int
     end_offset: int
     version: int
+    """The version of the partition's list of extents when the upload began, or BORROWED."""
     nonce: int
 
     @property
     def name(self) -> str:
         """The name in the store."""
-        place = f"{self.topic_id.hex()}/{self.partition}/{self.end_offset:020d}"
+        path = f"{self.topic_id.hex()}/{self.partition}/{self.end_offset:020d}"
         if self.version == BORROWED:
-            return f"backups/{self.home[:8].hex()}/segments/{self.home[8:].hex()}/{place}-{self.nonce:08x}"
-        return f"{folder_of(self.home)}/{place}-{self.version}-{self.nonce:08x}"
+            return f"backups/{self.home[:8].hex()}/segments/{self.home[8:].hex()}/{path}-{self.nonce:08x}"
+        return f"{folder_of(self.home)}/{path}-{self.version}-{self.nonce:08x}"
 
 
 class Extent(NamedTuple):
-    """The batches from `start_offset` to before `end_offset`. `layout.py` describes their object.
+    """A partition's batches from `start_offset` to before `end_offset`. `layout.py` describes their object.
 
-    first_timestamp: the largest of the first batch. last_epoch: the leader epoch of the last batch.
-    The last five fields are those of the uploader, which in a fork is another topic.
+    The last five fields name the object. They are those of the uploader, which in a fork is another topic.
     """
 
     start_offset: int
     end_offset: int
     size_bytes: int
+    """The size of the batches. The index follows them in the object."""
     first_timestamp: int
+    """The largest timestamp of the first batch."""
     max_timestamp: int
     last_epoch: int
+    """The leader epoch of the last batch."""
     index_bytes: int
     index_crc: int
     home: bytes
@@ -98,10 +101,7 @@ def extents_in(rows: Buffer) -> list[Extent]:
 
 
 class Extents:
-    """A partition's extents in offset order, packed. size_bytes: of their batches; bytes_by_uploader: by topic id.
-
-    borrowed: how many are a backup's.
-    """
+    """A partition's extents in offset order, packed as rows into one buffer."""
 
     __slots__ = ("_rows", "borrowed", "bytes_by_uploader", "size_bytes")
 
@@ -130,21 +130,21 @@ class Extents:
         return self.at(index) if index < len(self) else None
 
     def has(self, wanted: ObjectId) -> bool:
-        """Return whether an extent names an object."""
-        found = self.after(wanted.end_offset - 1)
-        return found is not None and found.object_id == wanted
+        """Return whether one of the extents is stored in this object."""
+        extent = self.after(wanted.end_offset - 1)
+        return extent is not None and extent.object_id == wanted
 
     def spans(self, other: Extent) -> bool:
-        """Return whether an extent has exactly the offsets of another."""
-        found = self.after(other.end_offset - 1)
-        return found is not None and found[:2] == other[:2]
+        """Return whether one of the extents has exactly the offsets of `other`."""
+        extent = self.after(other.end_offset - 1)
+        return extent is not None and extent[:2] == other[:2]
 
     def rows(self, start: int, stop: int) -> bytes:
         """Encode the extents between two positions."""
         return bytes(self._rows[start * EXTENT_BYTES : stop * EXTENT_BYTES])
 
     def put(self, extent: Extent) -> None:
-        """Add an extent in its place. No other may end where it ends."""
+        """Insert an extent in offset order. No other extent may have the same end offset."""
         position = self.index_of(extent.end_offset) * EXTENT_BYTES
         self._rows[position:position] = extent.row
         self._count(extent.row, 1)
@@ -157,11 +157,11 @@ class Extents:
     def pop(self, end_offset: int) -> Extent | None:
         """Remove and return the extent that ends at an offset."""
         index = self.index_of(end_offset - 1)
-        if index == len(self) or (found := self.at(index)).end_offset != end_offset:
+        if index == len(self) or (extent := self.at(index)).end_offset != end_offset:
             return None
         del self._rows[index * EXTENT_BYTES : (index + 1) * EXTENT_BYTES]
-        self._count(found.row, -1)
-        return found
+        self._count(extent.row, -1)
+        return extent
 
     def drop_below(self, offset: int) -> None:
         """Remove the extents that end at or before an offset."""
@@ -170,6 +170,7 @@ class Extents:
         del self._rows[: count * EXTENT_BYTES]
 
     def _count(self, rows: Buffer, sign: int) -> None:
+        """Update the totals for rows that are added (`sign` 1) or removed (-1)."""
         sizes = self.bytes_by_uploader
         for size_bytes, topic_id, version in _SIZE.iter_unpack(rows):
             self.borrowed += sign * (version == BORROWED)

@@ -24,7 +24,7 @@ _CHUNK: Final = Struct(">qqqI")
 
 
 class ChunkEnd(NamedTuple):
-    """One entry of the index."""
+    """The index entry of one chunk."""
 
     end_offset: int
     end_position: int
@@ -34,7 +34,7 @@ class ChunkEnd(NamedTuple):
 
 @value
 class ExtentIndex:
-    """The fields are those above."""
+    """The decoded index of an extent's object. The module's docstring describes the fields."""
 
     has_wrong_headers: bool
     chunks: list[ChunkEnd]
@@ -48,7 +48,7 @@ class ExtentIndex:
     def encode(self) -> bytes:
         """Return the bytes that follow the batches."""
         head = _HEAD.pack(_VERSION, self.has_wrong_headers, len(self.chunks))
-        return b"".join([head, *(_CHUNK.pack(*one) for one in self.chunks), self.aborted])
+        return b"".join([head, *(_CHUNK.pack(*chunk) for chunk in self.chunks), self.aborted])
 
 
 def index_in(data: bytes) -> ExtentIndex:

@@ -1,7 +1,10 @@
-"""Erasure on one broker: it runs a pass over each replica that lacks one, and tells how far every copy is.
+"""Runs erasures on one broker, and answers DescribeErasures with the progress of each copy of the records.
 
-One step runs at a time, and the replicas take turns. The journal may have any small write of the last minutes, also of
-records that their log no longer has. So it is purged with each new erasure, finished pass and removed replica.
+An erasure removes the records with certain keys from a topic. Each replica does this in a pass over its log, which
+consists of steps. One step runs at a time, and the replicas take turns.
+
+The journal, which the broker's logs share, may have any small write of the last minutes, even of records that their
+log no longer has. It is therefore purged after each new erasure, each finished pass and each removed replica.
 """
 
 import re
@@ -38,7 +41,7 @@ if TYPE_CHECKING:
 MS: Final = 1_000_000
 BUSY_NS: Final = 50 * MS
 IDLE_NS: Final = 1_000 * MS
-"""The time between two looks at the replicas, while one has work and otherwise."""
+"""The time between two checks of the replicas. BUSY_NS applies instead while a replica has work."""
 RETRY_NS: Final = 200 * MS
 DOUBLINGS_MAX: Final = 8
 VISIT_NS: Final = 10_000
@@ -47,22 +50,25 @@ _DIRECTORY: Final = re.compile(r"(.*)-([0-9]+)(?:\.([0-9a-f]{32})-(?:delete|stra
 
 @mutable(repr=False)
 class ReplicaErasure:
-    """The work on one replica. problem: what it waits for, or its last failure."""
+    """The state of the erasure work on one replica."""
 
     eraser: Eraser | None = None
+    """The current pass, if one has begun."""
     problem: str = ""
+    """What the work waits for, or its last failure."""
     failures: int = 0
     retry_at: int = 0
     is_queued: bool = False
+    """Whether a step is queued or running."""
 
 
 class ErasureService:
-    """It is built with the first erasure, or the first request."""
+    """A broker's part in erasures. It is created with the first erasure, or the first DescribeErasures."""
 
     def __init__(self, node: NodeContext) -> None:
         self._node = node
         self._counts: dict[Uuid, int] = {}
-        """How many erasures of each topic it has seen."""
+        """By topic id, the number of erasures that this service has seen."""
         self._work: dict[Partition, ReplicaErasure] = {}
         self._steps = ScriptPool(node.out, 1)
         self._sweep: Sweep[Partition] = Sweep(node.out.alarms, self._visit, self._schedule)
@@ -104,7 +110,9 @@ class ErasureService:
             self._node.partitions.journal.purge()
 
     def _drop_chunks(self, topic: str) -> None:
-        """Make positions in chunks of the object store stale: a chunk is filtered when it is loaded."""
+        """Invalidate readers' positions in chunks from the object store, because a chunk is filtered when it is
+        loaded.
+        """
         for partition in (self._node.partitions.by_name(topic) or {}).values():
             if partition.log.config.tiering is not None and not self._node.is_opening(partition):
                 partition.log.invalidate_lookups()
@@ -114,16 +122,19 @@ class ErasureService:
     def _check(self, now: Now) -> None:
         node = self._node
         if self._is_serving:
-            found = (
-                one for name in node.image.erasures for one in (node.partitions.by_name(name) or {}).values()
+            replicas = (
+                partition
+                for name in node.image.erasures
+                for partition in (node.partitions.by_name(name) or {}).values()
             )
-            self._sweep.begin(dict.fromkeys([*self._work, *found]), now)
+            self._sweep.begin(dict.fromkeys([*self._work, *replicas]), now)
 
     def _schedule(self, now: Now) -> None:
         if self._work or self._node.image.erasures:
             self._node.out.alarms.set(self._check, MonoNs(now.mono + (BUSY_NS if self._work else IDLE_NS)))
 
     def _visit(self, partition: Partition, now: Now) -> int:
+        """Queue a replica's next step if it has erased records. Return the estimated CPU time in nanoseconds."""
         node, log = self._node, partition.log
         is_open = node.partitions.of_log(log) is partition and not node.is_opening(partition)
         if not is_open or log.is_offline or not log.has_erased_records():
@@ -185,70 +196,78 @@ class ErasureService:
         if topic is None:
             response = DescribeErasuresResponse(error_code=ErrorCode.UNKNOWN_TOPIC_OR_PARTITION)
         elif not isinstance(listed, Listed):
-            why = "The data directory cannot be listed."
-            response = DescribeErasuresResponse(error_code=ErrorCode.KAFKA_STORAGE_ERROR, error_message=why)
+            message = "The data directory cannot be listed."
+            response = DescribeErasuresResponse(
+                error_code=ErrorCode.KAFKA_STORAGE_ERROR, error_message=message
+            )
         else:
             response = self._describe(topic, request.list_from)
             if has_backup(self._node.image):
                 response.backup_count, response.backup_problem = self._backed_up(topic)
             if request.matched_from >= 0:
                 response.matched = self._matched(topic, request.matched_from)
-            names = (one.name for one in listed.entries if one.is_dir)
+            names = (entry.name for entry in listed.entries if entry.is_dir)
             response.leftovers = sorted(name for name in names if self._is_leftover(topic, name))
         self._node.out.effects.append(Reply(event.conn, event.correlation, response))
 
     def _describe(self, topic: TopicImage, list_from: int) -> DescribeErasuresResponse:
         image, journal = self._node.image, self._node.partitions.journal
-        erasures, own = erasures_of(image, topic.name), image.own_config(topic.name)
+        erasures, topic_config = erasures_of(image, topic.name), image.own_config(topic.name)
         listed = erasures[list_from : list_from + ERASURES_AT_ONCE] if list_from >= 0 else ()
         is_seen = len(erasures) == self._counts.get(topic.topic_id, 0)
         return DescribeErasuresResponse(
             topic_id=topic.topic_id,
-            source_topic_id=source_id(image, topic.name) if MIRROR_SOURCE in own else ZERO_UUID,
+            source_topic_id=source_id(image, topic.name) if MIRROR_SOURCE in topic_config else ZERO_UUID,
             metadata_offset=image.offset,
             count=len(erasures),
-            erasures=[one.text for one in listed],
+            erasures=[erasure.text for erasure in listed],
             brokers=sorted(image.brokers),
-            is_tiered=is_tiered(own),
+            is_tiered=is_tiered(topic_config),
             is_journal_pending=journal is not None and (journal.is_purging or not is_seen),
-            partitions=[self._partition(topic, one) for one in topic.partitions],
+            partitions=[self._partition(topic, state) for state in topic.partitions],
         )
 
     def _backed_up(self, topic: TopicImage) -> tuple[int, str]:
+        """Return how many of a topic's erasures the last restore point has, and the backup's problem."""
         backup = cast("BackupService | None", self._node.services["backup"])
         if backup is None or backup.coordinator is None:
             return 0, ""
         return backup.coordinator.erasures.get(topic.topic_id, 0), backup.coordinator.problem
 
     def _matched(self, topic: TopicImage, first: int) -> list[int]:
+        """Return the indexes, from `first` on, of the erasures that have matched a record in a replica on this
+        broker.
+        """
         replicas = (self._node.partitions.by_id(topic.topic_id) or {}).values()
-        matched = {one for replica in replicas for one in replica.log.erasure.matched or ()}
+        matched = {erasure for replica in replicas for erasure in replica.log.erasure.matched or ()}
         erasures = erasures_of(self._node.image, topic.name)
-        return [at for at in range(first, len(erasures)) if erasures[at] in matched]
+        return [index for index in range(first, len(erasures)) if erasures[index] in matched]
 
     def _partition(self, topic: TopicImage, state: PartitionImage) -> PartitionErasure:
-        found = PartitionErasure(
+        described = PartitionErasure(
             replicas=list(state.replicas), leader_id=state.leader, leader_epoch=state.leader_epoch
         )
         if (erasures := self._node.image.erasures.get(topic.name)) is not None:
             is_stored = erasures.is_stored(state.index)
-            found.store_count = len(erasures.entries) if is_stored else erasures.stored.get(state.index, 0)
+            described.store_count = (
+                len(erasures.entries) if is_stored else erasures.stored.get(state.index, 0)
+            )
         partition = (self._node.partitions.by_id(topic.topic_id) or {}).get(state.index)
         if partition is None or self._node.is_opening(partition) or partition.log.is_offline:
-            return found
+            return described
         log, work = partition.log, self._work.get(partition)
-        found.store_problem = "" if log.remote is None else log.remote.erasure_problem
+        described.store_problem = "" if log.remote is None else log.remote.erasure_problem
         progress = log.erasure.checked(log.config.erasures)
-        found.end_offset, found.problem = log.covered_offset(), "" if work is None else work.problem
+        described.end_offset, described.problem = log.covered_offset(), "" if work is None else work.problem
         # A pass counts once the journal has been told of its end.
         is_ending = work is not None and work.eraser is not None and work.eraser.goal == progress
         if log.config.erasures is not None and log.config.erasures.epoch_of(state.index) < 0:
-            found.erased_count, found.erased_offset = len(log.config.erasures.entries), INT64_MAX
+            described.erased_count, described.erased_offset = len(log.config.erasures.entries), INT64_MAX
         elif progress is not None and not is_ending and not log.is_truncating:
-            found.erased_count = progress.erasures
-            is_final = progress.is_final or found.end_offset <= progress.offset < partition.high_watermark
-            found.erased_offset = INT64_MAX if is_final else progress.offset
-        return found
+            described.erased_count = progress.erasures
+            is_final = progress.is_final or described.end_offset <= progress.offset < partition.high_watermark
+            described.erased_offset = INT64_MAX if is_final else progress.offset
+        return described
 
     def _is_leftover(self, topic: TopicImage, name: str) -> bool:
         """Return whether a directory may have records of a topic, and is none of this broker's replicas."""
@@ -256,7 +275,9 @@ class ErasureService:
         if parts is None or parts[3] is not None:
             return parts is not None and (parts[1] == topic.name or parts[3] == topic.topic_id.hex())
         states = topic.partitions[int(parts[2]) : int(parts[2]) + 1]
-        return parts[1] == topic.name and not any(self._node.image.node_id in one.replicas for one in states)
+        return parts[1] == topic.name and not any(
+            self._node.image.node_id in state.replicas for state in states
+        )
 
 
 def _list_root(*, is_needed: bool) -> Script[DiskEvent]:

@@ -1,12 +1,19 @@
-"""The leader of one tiered partition, for one leader epoch: it uploads, applies retention, and is the `RemoteLog`.
+"""The work of a tiered partition's leader: it uploads records to the object store, and applies retention there.
+
+Each uploaded object holds an extent, a range of offsets. The partition's list of extents is kept by the shard, the
+coordinator of `__remote_extents`. The archiver has one request to the shard in flight at a time:
 
     open the list ──> compare it with the log ──> upload and append, or trim
           ▲               │ cut                        │ a stale version
           └───────────────┴────────────────────────────┘
 
-The list decides first, and the local files follow. The hold TIER_HOLD keeps them until an append or a trim is
-committed, and followers delete only what their leader has deleted. One request to the shard is in flight at a time.
-The first open of a fork is refused: its leader waits for the parent's tail, and has the parent's list copied.
+A trim drops extents from the start of the list. A cut drops extents from its end, if the leader's log lacks them.
+
+The list always changes first, and the local files follow. The hold TIER_HOLD keeps the files until an append or a
+trim is committed, and followers delete only what their leader has deleted.
+
+A fork is a topic that begins with the extents of another topic, its parent. The shard refuses the first open of a
+fork's list. The leader then waits until the parent's newest records are uploaded, and has the parent's list copied.
 """
 
 from collections.abc import Callable
@@ -38,15 +45,15 @@ from rafka.core.types import MonoNs, Now
 
 _OnTrimmed = Callable[[ErrorCode | None, Now], None]
 _FAILURES_REPORTED: Final = 4
-"""The number of failed uploads in a row that is logged."""
+"""A warning is logged when this many uploads in a row have failed."""
 _TAIL_REPORTED_NS: Final = 10_000_000_000
 PRODUCERS_MAX: Final = 20_000
-"""The most that a diskless partition passes on to its next leader, besides those in its tail."""
+"""The most producers whose state a diskless partition stores with an extent, for its next leader."""
 
 
 @value
 class ArchiveTools:
-    """What the archivers of a node share. wake: retries a partition's fetches at a time."""
+    """What all archivers of a node share."""
 
     out: Outbox
     client: ExtentClient
@@ -54,46 +61,59 @@ class ArchiveTools:
     entropy: Entropy
     codecs: Codecs
     wake: Callable[[Partition, MonoNs], None]
+    """Retries a partition's waiting fetches at the given time; 0 means now."""
 
 
 @value
 class UploadLag:
-    """The closed segments that wait while an upload is due, or the active one if that is due; and since when."""
+    """How far a partition's uploads are behind. Both fields are 0 unless an upload is due."""
 
     size_bytes: int = 0
+    """The size of the closed segments that wait, and of the active segment if that is due too."""
     age_ms: int = 0
+    """For how long the next upload has been due."""
 
 
 @mutable(repr=False)
 class Archiver:
-    """began_at: the monotonic time of its creation; failures: of uploads, in a row."""
+    """Uploads and trims one tiered partition during one leader epoch, and is the `RemoteLog` of its log."""
 
     partition: Partition
     leader_epoch: int
     tools: ArchiveTools
     reader: RemoteReader
     began_at: int
+    """The monotonic time in nanoseconds at which this archiver was created."""
     failures: int = 0
+    """The number of uploads in a row that have failed."""
     _last_failure: str = ""
     _list: UpdateExtentsResponse | None = None
-    """The head of the list, as last committed; None: the list must be opened."""
+    """The head of the list (version and offsets) as last committed. None if the list must be opened."""
     end_offset: int = 0
+    """The end offset of the list. The next upload begins here or at the local log start, whichever is higher."""
     _call: ExtentCall | None = None
+    """The request to the shard that is in flight."""
     eraser: StoreEraser | None = None
     """Set with the first list, if the store may have erased records or the list borrows objects."""
     _tail: TailWait | None = None
+    """Set while a fork waits for its parent's newest records to be uploaded."""
     _has_tail: bool = False
+    """Whether that wait has ended."""
     _wanted_end: int = 0
-    """A fork waits for the records below it."""
+    """The records below this offset are uploaded without waiting for their segments to close. See `upload`."""
     _uploaded: Extent | None = None
-    """An object that waits for its append."""
+    """An uploaded extent that has yet to be appended to the list."""
     _has_strays: bool = False
-    """Whether a failed put of this version may yet land. The next version makes it garbage."""
+    """Whether a failed put under this version of the list may still take effect.
+
+    Its object can be deleted as garbage only under a later version, so an empty append then raises the version.
+    """
     _purges: list[tuple[int, int, _OnTrimmed]] = field(factory=list)
     """The offset, deadline and callback of each DeleteRecords."""
     _due_ms: int | None = None
     """Since when the next upload is known to be due."""
     _retry_at: int = 0
+    """The monotonic time in nanoseconds before which a failed upload is not repeated."""
     _is_uploading: bool = False
     _is_moving_start: bool = False
     _is_closed: bool = False
@@ -138,7 +158,10 @@ class Archiver:
         return "" if self.eraser is None else self.eraser.problem
 
     def upload(self, offset: int, now: Now) -> int:
-        """Upload the stable records below an offset without waiting for their segments; return where they end."""
+        """Upload the stable records below an offset without waiting for their segments to close.
+
+        Returns the offset up to which records will be uploaded. Forks and diskless partitions use this.
+        """
         offset = min(offset, self.partition.last_stable_offset)
         if len(self.extents) and offset <= self.partition.log.log_start_offset:
             # After an unclean election the local files can begin behind the list. No upload fills that gap.
@@ -148,7 +171,7 @@ class Archiver:
         return offset
 
     def bytes_after(self, offset: int) -> int:
-        """Return about the size of the log behind the extent of an offset, with its local part."""
+        """Estimate the size of the records after the extent that has `offset`, including those not uploaded yet."""
         extents = self.extents
         later = max(0, len(extents) - extents.index_of(offset) - 1)
         return extents.size_bytes * later // max(len(extents), 1) + self.local_only_bytes
@@ -181,7 +204,7 @@ class Archiver:
     # ---- the next step -------------------------------------------------------------------------------
 
     def advance(self, now: Now) -> None:
-        """Begin what is due."""
+        """Begin the most urgent step: open the list, adopt it, append, trim, move the local start, or upload."""
         self._end_purges(now)
         log = self.partition.log
         if not self.is_current or log.is_offline or self._call is not None or self._is_moving_start:
@@ -205,18 +228,26 @@ class Archiver:
             self._upload_next(now)
 
     def _wanted_start(self, now: Now) -> int:
+        """Return the log start offset that retention and the DeleteRecords requests ask for."""
         log, committed = self.partition.log, self.partition.high_watermark
         expired = policy.expired_offset(log, self.extents, self.end_offset, committed, now.wall)
         return max([expired, log.remote_start, *(offset for offset, _, _ in self._purges)])
 
     def _end_purges(self, now: Now) -> None:
+        """Answer the DeleteRecords requests that are done or have timed out, and set the alarm for the next
+        deadline.
+        """
         start = self.partition.log.remote_start
-        ended = [one for one in self._purges if one[0] <= start or one[1] <= now.mono]
-        self._purges = [one for one in self._purges if one not in ended]
+        ended = [purge for purge in self._purges if purge[0] <= start or purge[1] <= now.mono]
+        self._purges = [purge for purge in self._purges if purge not in ended]
         for offset, _, on_done in ended:
             on_done(None if offset <= start else ErrorCode.REQUEST_TIMED_OUT, now)
         erases_at = 0 if self.eraser is None else self.eraser.retry_at
-        times = [at for at in (self._retry_at, erases_at, *(one[1] for one in self._purges)) if at > now.mono]
+        times = [
+            time_ns
+            for time_ns in (self._retry_at, erases_at, *(purge[1] for purge in self._purges))
+            if time_ns > now.mono
+        ]
         if times and not self._is_closed:
             self.tools.out.alarms.set(self.advance, MonoNs(min(times)))
 
@@ -265,6 +296,7 @@ class Archiver:
             self.advance(now)
 
     def _inherit(self, now: Now) -> None:
+        """Have the parent's list copied into this fork's, once the parent's newest records are uploaded."""
         if not self.is_current:
             return
         if self._has_tail:
@@ -284,7 +316,7 @@ class Archiver:
     def _listed(
         self, so_far: tuple[UpdateExtentsResponse | None, Extents], page: UpdateExtentsResponse, _now: Now
     ) -> None:
-        """Take a page of the list. Readers keep the list that they have until the last."""
+        """Take one page of the list. Readers keep the previous list until the last page has come."""
         head, extents = so_far[0] or page, so_far[1]
         if page.list_version != head.list_version:
             return
@@ -300,8 +332,10 @@ class Archiver:
         self._take_head(replaced(page, extents=b""))
 
     def _changed(self, added: Extent | None, head: UpdateExtentsResponse, _now: Now) -> None:
+        """Apply a committed append or trim to the local copy of the list."""
         if added is not None:
             self._uploaded = self._due_ms = None
+            # The extent is either new, or a rewritten one that replaces the extent with the same offsets.
             if added.end_offset > self.end_offset or (
                 self.extents.spans(added) and self.extents.pop(added.end_offset)
             ):
@@ -323,7 +357,11 @@ class Archiver:
             self.tools.wake(self.partition, MonoNs(0))
 
     def _adopt(self, head: UpdateExtentsResponse, now: Now) -> bool:
-        """Serve the list if this log continues it. Otherwise begin to move the log's start or the list's end."""
+        """Serve the list if the local log continues it, and return True.
+
+        Otherwise begin to make them agree: move an empty log to the list's end, or cut the extents that the log
+        lacks.
+        """
         log = self.partition.log
         if head.end_offset and not log.log_end_offset:
             self._is_moving_start = True
@@ -336,7 +374,7 @@ class Archiver:
             return False
         if not self._has(head.end_offset, head.last_epoch):
             kept = (self.extents.at(index) for index in reversed(range(len(self.extents))))
-            ends = (one.end_offset for one in kept if self._has(one.end_offset, one.last_epoch))
+            ends = (extent.end_offset for extent in kept if self._has(extent.end_offset, extent.last_epoch))
             end = next(ends, min(head.start_offset, log.log_start_offset))
             fields = {"log": log.directory, "from_offset": end, "to_offset": head.end_offset}
             self.tools.out.note(
@@ -349,7 +387,9 @@ class Archiver:
         return True
 
     def _has(self, end_offset: int, epoch: int) -> bool:
-        """Return whether this log has, or has deleted, the record before an offset in an epoch."""
+        """Return whether the local log has the record before `end_offset` in this epoch, or has deleted that
+        offset.
+        """
         log = self.partition.log
         if end_offset <= log.log_start_offset:
             return True
@@ -368,7 +408,7 @@ class Archiver:
     # ---- uploads -------------------------------------------------------------------------------------
 
     def _due_range(self, wall_ms: int) -> range:
-        """Return the offsets of the next upload; none if no upload is due."""
+        """Return the offsets of the next upload; an empty range if no upload is due."""
         log, stable = self.partition.log, self.partition.last_stable_offset
         start = max(self.end_offset, log.log_start_offset)
         tiering = None if log.has_erased_records() else log.config.tiering
@@ -392,6 +432,7 @@ class Archiver:
 
     @property
     def _must_rewrite(self) -> bool:
+        """Whether objects must be copied: to remove erased records, or because they are still a backup's."""
         erasures = self.partition.log.config.erasures
         has_erased = erasures is not None and not erasures.is_stored(self.partition.index)
         return has_erased or self.extents.borrowed > 0
@@ -407,19 +448,20 @@ class Archiver:
         self._put(result, now)
 
     def _upload(self, due: range) -> Script[Extent | str | None]:
-        """Return the uploaded extent, or why there is none. None: the range is no longer wanted."""
+        """Upload some offsets. Return the extent, the reason for a failure, or None if they are no longer wanted."""
         log, tools, head = self.partition.log, self.tools, self._list
-        found = yield from log.excerpt(due.start, due.stop, self.reader.cache.chunk_bytes, tools.codecs)
+        excerpt = yield from log.excerpt(due.start, due.stop, self.reader.cache.chunk_bytes, tools.codecs)
         if head is None or due.start < max(self.end_offset, log.log_start_offset):
             return None
-        if isinstance(found, ErrorCode):
-            return f"the log cannot be read: {found.name}"
+        if isinstance(excerpt, ErrorCode):
+            return f"the log cannot be read: {excerpt.name}"
         partition, nonce = self.partition, tools.entropy.below(1 << 32)
-        extent, put = found.upload(head.home, partition.topic_id, partition.index, head.list_version, nonce)
+        extent, put = excerpt.upload(head.home, partition.topic_id, partition.index, head.list_version, nonce)
         answer = yield put
         return answer.text if isinstance(answer, Failed) else extent
 
     def _put(self, result: Extent | str | None, now: Now) -> None:
+        """Handle the end of an upload or of an eraser's step."""
         self._is_uploading = False
         if isinstance(result, str):
             self.failures, self._last_failure, self._has_strays = self.failures + 1, result, True
@@ -436,4 +478,4 @@ class Archiver:
 def _newest_producers(partition: Partition, offset: int) -> bytes:
     """Return a snapshot of the producers at an offset."""
     states = partition.log.producers.durable(offset)
-    return snapshot_of(dict(sorted(states.items(), key=lambda one: one[1][2])[-PRODUCERS_MAX:]))
+    return snapshot_of(dict(sorted(states.items(), key=lambda entry: entry[1][2])[-PRODUCERS_MAX:]))

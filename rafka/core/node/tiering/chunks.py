@@ -1,7 +1,8 @@
-"""Reads and checks the chunks of extents, and keeps the most recently used in memory.
+"""Reads tiered records from the object store in chunks, checks them, and caches the most recently used.
 
-A chunk costs one request, and so does an extent's index. Bytes that fail their CRC are asked for again, since they may
-have been damaged on the way; an object that keeps failing is an error for the offsets of that chunk only.
+An extent is a range of a partition's offsets in one object. The object's index divides it into chunks. Reading a
+chunk costs one request, and so does reading the index. Bytes that fail their CRC are read again, because they may
+have been damaged on the way. If they keep failing, only the offsets of that chunk give an error.
 """
 
 from collections.abc import Callable
@@ -34,7 +35,7 @@ OVERHEAD_BYTES: Final = 1 << 10
 INDEX: Final = -1
 
 ChunkKey = tuple[bytes, Extent, int, int]
-"""The id of the reading topic, an extent, the number of its chunk or INDEX, and the erasures that filter it."""
+"""The reading topic's id, the extent, the chunk's number or INDEX, and the number of erasures applied to it."""
 
 
 @value
@@ -47,7 +48,7 @@ class LoadedIndex:
 
 @mutable(repr=False)
 class ChunkCache:
-    """The chunks and indexes of one node, least recently used first. The newest chunk stays, however large."""
+    """A node's LRU cache of chunks and indexes. The newest chunk stays in it, however large it is."""
 
     out: Outbox
     bytes_max: int
@@ -62,20 +63,23 @@ class ChunkCache:
 
     def index(self, log: Log, extent: Extent) -> LoadedIndex | None:
         """Return an index if it is in memory."""
-        found = self._use(_key(log, extent, INDEX))
-        return found if isinstance(found, LoadedIndex) else None
+        cached = self._use(_key(log, extent, INDEX))
+        return cached if isinstance(cached, LoadedIndex) else None
 
     def chunk(self, log: Log, extent: Extent, number: int) -> RemoteChunk | None:
         """Return a chunk if it is in memory."""
-        found = self._use(_key(log, extent, number))
-        return found if isinstance(found, RemoteChunk) else None
+        cached = self._use(_key(log, extent, number))
+        return cached if isinstance(cached, RemoteChunk) else None
 
     def load_index(
         self, log: Log, extent: Extent, is_live: Callable[[], bool]
     ) -> Script[LoadedIndex | ErrorCode]:
-        """Return an index. is_live: whether the extent's records are still part of the log."""
-        if (known := self.index(log, extent)) is not None:
-            return known
+        """Return an extent's index, from the cache or the store.
+
+        `is_live` says whether the extent is still part of the log. If it is not, a missing object is not reported.
+        """
+        if (cached := self.index(log, extent)) is not None:
+            return cached
         log.traffic.store_reads += 1
         data = yield from self.read(
             extent, (extent.size_bytes, extent.index_bytes, extent.index_crc), is_live
@@ -90,9 +94,9 @@ class ChunkCache:
     def load_chunk(
         self, log: Log, extent: Extent, loaded: LoadedIndex, number: int, is_live: Callable[[], bool]
     ) -> Script[RemoteChunk | ErrorCode]:
-        """Return a chunk."""
-        if (known := self.chunk(log, extent, number)) is not None:
-            return known
+        """Return a chunk of an extent, from the cache or the store. `is_live` is as in `load_index`."""
+        if (cached := self.chunk(log, extent, number)) is not None:
+            return cached
         log.traffic.store_reads += 1
         data = yield from self.read(extent, loaded.index.range_of(number), is_live)
         if isinstance(data, ErrorCode):
@@ -114,7 +118,7 @@ class ChunkCache:
     def read(
         self, extent: Extent, part: tuple[int, int, int], is_live: Callable[[], bool]
     ) -> Script[bytes | ErrorCode]:
-        """Read the bytes at a position, with a length and a CRC."""
+        """Read and check a part of an extent's object, which is given as position, length and CRC."""
         position, length, crc = part
         for _ in range(READS_MAX):
             answer = yield GetObject(extent.object_id.name, position, length)
@@ -139,6 +143,7 @@ class ChunkCache:
             self.out.note("error", what, object=name, **offsets, reason=reason)
 
     def _use(self, key: ChunkKey) -> RemoteChunk | LoadedIndex | None:
+        """Return a cached entry, and mark it as the most recently used."""
         entry = self._entries.pop(key, None)
         if entry is None:
             return None
@@ -162,9 +167,10 @@ def _key(log: Log, extent: Extent, number: int) -> ChunkKey:
 
 
 def _divided(log: Log, stored: bytes, aborted: AbortIndex, *, is_foreign: bool) -> CpuSteps[RemoteChunk]:
-    """Find the batches of a chunk whose CRC is right, decrypt them, and leave out erased records.
+    """Split a checked chunk into its batches, decrypt them, and leave out erased records.
 
-    Those of another topic get epoch 0. A consumer that saw a higher one would take this topic's leaders for deposed.
+    With `is_foreign`, another topic has uploaded the chunk, as the parent of a fork does. Its batches get leader
+    epoch 0, because a consumer that saw a higher epoch would take this topic's leaders for deposed.
     """
     chunk, view, plain, position = RemoteChunk(aborted), memoryview(stored), bytearray(), 0
     is_changed, erasures = False, log.config.erasures

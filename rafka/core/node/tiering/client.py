@@ -1,7 +1,10 @@
-"""Sends a broker's requests to the shard of `__remote_extents`, a few at a time, and has that topic created.
+"""Sends a broker's UpdateExtents requests to the shard, which keeps the lists of tiered partitions' objects.
 
-A request is repeated until the shard decides it or its sender gives it up. So it may take effect twice, or although
-its answer is a refusal: the versions of `coordinator/extents/shard.py` make that harmless.
+The shard runs on the leader of `__remote_extents`. The client has that topic created if it is missing.
+
+A request is repeated until the shard decides it or its sender gives it up. It may therefore take effect twice, or
+take effect although the final answer is a refusal. The list versions of `coordinator/extents/shard.py` make that
+harmless.
 """
 
 from collections import deque
@@ -25,7 +28,7 @@ from rafka.core.types import MonoNs, Now, Token
 IN_FLIGHT_MAX: Final = 64
 _DOUBLINGS_MAX: Final = 6
 _WARNING_NS: Final = 30_000_000_000
-"""The first warning comes after failures of this length, and the others ten times as far apart."""
+"""The first warning comes after requests have failed for this long. Later ones are ten times as far apart."""
 _DECIDED: Final = (
     ErrorCode.NONE,
     ErrorCode.FENCED_LEADER_EPOCH,
@@ -33,26 +36,29 @@ _DECIDED: Final = (
     STALE,
     NOT_INHERITED,
 )
+"""The error codes after which a request is not repeated."""
 
 
 @mutable(repr=False)
 class ExtentCall:
-    """A request, and the method that takes its response. None: the sender has given it up."""
+    """A request to the shard, with the callback for its response."""
 
     request: UpdateExtentsRequest
     on_done: Callable[[UpdateExtentsResponse, Now], None] | None
+    """The sender sets this to None to give the request up."""
 
 
 @mutable(repr=False)
 class ExtentClient:
-    """The calls of one broker."""
+    """A queue of requests to the shard, with a limit on those in flight and a pause after failures."""
 
     brokers: BrokerClient
     _waiting: deque[ExtentCall] = field(factory=deque)
     _failed: list[ExtentCall] = field(factory=list)
-    """They wait for the end of the pause, and count as in flight."""
+    """The failed calls, which wait for the end of the pause and count as in flight."""
     _sent: dict[Token, ExtentCall] = field(factory=dict)
     _creation: Token | None = None
+    """The CreateTopics request for `__remote_extents`, while it is in flight."""
     _failures: int = 0
     _warn_at: int = 0
 
@@ -68,7 +74,7 @@ class ExtentClient:
         return call
 
     def send(self) -> None:
-        """Send the requests that wait, or else ask for the topic."""
+        """Send the waiting requests, or first have the topic created."""
         image = self.brokers.image
         topic = image.topic(REMOTE_EXTENTS)
         while self._waiting and len(self._sent) + len(self._failed) < IN_FLIGHT_MAX:
@@ -121,7 +127,7 @@ def _reason(event: PeerEvent) -> str:
     if not isinstance(event, Answered):
         return event.reason
     if isinstance(event.body, CreateTopicsResponse):
-        reason = "".join(one.error_message or code_of(one.error_code).name for one in event.body.topics)
+        reason = "".join(topic.error_message or code_of(topic.error_code).name for topic in event.body.topics)
         return f"the topic's creation is answered with: {reason}"
     assert isinstance(event.body, UpdateExtentsResponse)
     return f"the topic's leader answers {code_of(event.body.error_code).name}"

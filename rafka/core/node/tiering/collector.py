@@ -1,7 +1,9 @@
-"""Deletes the objects that no list names, on the broker that leads `__remote_extents`.
+"""Deletes the objects in the store that no tiered partition refers to any more.
 
-The shard reports each object whose extent it removes. Those that are forgotten in a crash, and those of uploads that
-were never committed, are found by listing the cluster's folder: when the shard has loaded, and then at intervals.
+The collector works on the broker that leads `__remote_extents`, where the shard keeps each partition's list of
+objects. The shard reports every object that it removes from a list. Such reports can be lost in a crash, and an
+upload that was never committed is in no list at all. To find these objects, the collector lists the cluster's
+folder when the shard has loaded, and then at intervals.
 """
 
 from typing import Final
@@ -20,22 +22,24 @@ from rafka.core.store.failures import backoff_ns
 from rafka.core.types import MonoNs, Now
 
 GARBAGE_MAX: Final = 50_000
-"""More names than these are left to a listing."""
+"""The most names that are queued. Further objects are left for the next listing to find."""
 FAILURES_REPORTED: Final = 4
 
 
 @mutable(repr=False)
 class Collector:
-    """One request to the store at a time. interval_ns: between two listings."""
+    """A node's garbage collector for the object store. It has one request to the store in flight at a time."""
 
     out: Outbox
     coordinators: Coordinators
     interval_ns: int
+    """The time between two listings."""
     garbage: dict[str, None] = field(factory=dict)
+    """The names of the objects to delete."""
     _listed: ExtentShard | None = None
     """The shard of the last listing."""
     _after: str | None = None
-    """Where the listing goes on; None: it has ended."""
+    """The name after which the listing continues; None if it has ended."""
     _list_at: int = 0
     _failures: int = 0
     _last_failure: str = ""
@@ -49,10 +53,10 @@ class Collector:
 
     @property
     def shard(self) -> ExtentShard | None:
-        """The lists, if this broker has them."""
+        """The shard, if it is loaded on this broker."""
         runtime = self.coordinators.find(REMOTE_EXTENTS)
-        found: ExtentShard | None = None if runtime is None else runtime.shards.get(0)
-        return found
+        shard: ExtentShard | None = None if runtime is None else runtime.shards.get(0)
+        return shard
 
     def add(self, found: ObjectId | BundleId) -> None:
         """Delete an object soon."""
@@ -97,9 +101,9 @@ class Collector:
         names = [self.garbage.popitem()[0] for _ in range(min(len(self.garbage), OBJECTS_MAX))]
         answer = yield DeleteObjects(names)
         self._last_failure = answer.text if isinstance(answer, Failed) else "the store keeps them"
-        left = [one.name for one in answer.entries] if isinstance(answer, Listed) else names
-        self.garbage = dict.fromkeys(left) | self.garbage  # they come last, so that they block no others
-        return len(left) < len(names)
+        undeleted = [entry.name for entry in answer.entries] if isinstance(answer, Listed) else names
+        self.garbage = dict.fromkeys(undeleted) | self.garbage  # they come last, so that they block no others
+        return len(undeleted) < len(names)
 
     def _list(self, shard: ExtentShard, after: str) -> Script[bool]:
         answer = yield ListObjects(folder_of(shard.home), after)
@@ -108,8 +112,8 @@ class Collector:
             self._last_failure = answer.text
             return False
         for entry in answer.entries:
-            found, bundle = object_id_of(entry.name), bundle_id_of(entry.name)
-            if (found is not None and shard.is_garbage(found)) or (bundle and shard.is_spent(bundle)):
+            object_id, bundle = object_id_of(entry.name), bundle_id_of(entry.name)
+            if (object_id is not None and shard.is_garbage(object_id)) or (bundle and shard.is_spent(bundle)):
                 self.garbage[entry.name] = None
         self._after = answer.entries[-1].name if len(answer.entries) == OBJECTS_MAX else None
         return True

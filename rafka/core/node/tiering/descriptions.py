@@ -1,4 +1,6 @@
-"""DescribeStorage: what each topic holds on this broker and in the object store, and what keeps the store from it."""
+"""Answers DescribeStorage: each topic's size on this broker and in the object store, and any problem with the
+store.
+"""
 
 from typing import TYPE_CHECKING, Final, cast
 
@@ -21,12 +23,13 @@ if TYPE_CHECKING:
     from rafka.core.node.tiering.service import TieringService
 
 PARTITION_NS: Final = 3_000
+"""With the next two, the estimated CPU time of a visit, by which the pass is spread over several turns."""
 SEGMENT_NS: Final = 100
 ARCHIVER_NS: Final = 25_000
 
 
 class StorageDescriber:
-    """One pass over the partitions answers all requests that came before it began."""
+    """The handler of DescribeStorage. One pass over the partitions answers all requests that came before it began."""
 
     def __init__(self, node: NodeContext) -> None:
         self._node = node
@@ -79,7 +82,9 @@ class StorageDescriber:
         return PARTITION_NS + SEGMENT_NS * log.segment_count + ARCHIVER_NS * (archiver is not None)
 
     def _problem(self) -> str:
-        if STORE_URL not in self._node.settings.given and any(one.is_tiered for one in self._topics.values()):
+        if STORE_URL not in self._node.settings.given and any(
+            topic.is_tiered for topic in self._topics.values()
+        ):
             return f"it can neither read nor upload the objects of tiered topics: restart it with {STORE_URL}"
         return "" if self._tiering is None else self._tiering.collector.problem
 
@@ -94,7 +99,9 @@ class StorageDescriber:
                 commit_interval_ms=self._node.settings.number(COMMIT_INTERVAL),
                 upload_interval_ms=self._node.settings.number(TAIL_INTERVAL),
                 topics=[
-                    one for one in self._topics.values() if one.is_tiered or not _wants_only_tiered(event)
+                    topic
+                    for topic in self._topics.values()
+                    if topic.is_tiered or not _wants_only_tiered(event)
                 ],
             )
             out.effects.append(Reply(event.conn, event.correlation, response))

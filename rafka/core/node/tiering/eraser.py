@@ -1,10 +1,16 @@
-"""Erasure in the object store, for one partition and one leader epoch. Each erasure begins a new epoch.
+"""Removes erased records from a tiered partition's objects in the store.
+
+An erasure deletes the records with certain keys. Objects never change, so an extent (the offsets in one object)
+with such a record is replaced by a filtered copy:
 
     for each older extent: scan ──▶ on a hit, upload a filtered copy, which takes the extent's place in the list
     then: wait until the store has no older object that the list lacks ──▶ tell the controller
 
-Uploads wait until the local log is erased. So objects from this epoch's first version on need no scan.
-Borrowed extents come first, from the newest back, and are copied with or without a hit.
+Each erasure begins a new leader epoch, and uploads wait until the local log is erased. Objects that were uploaded
+in this epoch therefore need no scan.
+
+The same code copies the extents that a restored cluster has borrowed from a backup. These come first, from the
+newest back, and are copied whether or not they have a hit.
 """
 
 from collections.abc import Iterator
@@ -40,17 +46,20 @@ DOUBLINGS_MAX: Final = 7
 
 @mutable(repr=False)
 class StoreEraser:
-    """first_version: of the list, when this leader opened it. problem: what it waits for, or its last failure."""
+    """Rewrites one partition's objects during one leader epoch. The `Archiver` calls `step` repeatedly."""
 
     partition: Partition
     leader_epoch: int
     cache: ChunkCache
     client: ExtentClient
     first_version: int
+    """The version of the list of extents when this leader opened it. Objects with a lower version must be scanned."""
     problem: str = ""
+    """What the eraser waits for, or its last failure."""
     retry_at: int = 0
+    """The monotonic time in nanoseconds before which no step should run."""
     _offset: int = 0
-    """The extents below it have no erased record."""
+    """The extents below this offset have no erased record."""
     _pauses: int = 0
     _must_pause: bool = False
     _budget: CpuBudget = field(factory=CpuBudget)
@@ -61,7 +70,10 @@ class StoreEraser:
         return File(f"{self.partition.log.directory}/{OBJECT_SCRATCH}{self.leader_epoch}{TEMPORARY}")
 
     def step(self, extents: Extents, head: UpdateExtentsResponse, nonce: int) -> Script[Extent | str | None]:
-        """Do the next piece of work. Return an extent to replace the one of its range, or why its put failed."""
+        """Scan or copy the next extent, or report the end of the work.
+
+        Returns a new extent that replaces the one with the same offsets, or the reason why its put failed, or None.
+        """
         extent, self._must_pause = extents.after(self._offset), False
         while extent is not None and extent.version >= self.first_version:
             self._offset = extent.end_offset
@@ -76,6 +88,7 @@ class StoreEraser:
                 (yield from self._read(extent, extent.size_bytes, extent.index_bytes, extent.index_crc))
             )
             if is_borrowed or (yield from self._has_hit(extent, index)):
+                # The copy has the same offsets. Its last five fields, which name the object, are this leader's.
                 identity = (head.home, *self.partition.log.identity, head.list_version, nonce)
                 return (yield from self._copy(extent, index, Extent._make((*extent[:-5], *identity))))
         except (CorruptRecord, DecryptionError, ErasureFailure, StorageError) as error:
@@ -103,7 +116,7 @@ class StoreEraser:
         return self._read(extent, *index.range_of(number))
 
     def _batches(self, extent: Extent, chunk: bytes) -> Iterator[Batch]:
-        """Those of another topic get epoch 0, as readers see them."""
+        """Yield a chunk's batches. Those that another topic has uploaded get leader epoch 0, as readers see them."""
         view = memoryview(bytearray(chunk))
         while view:
             header = Header(view)
@@ -128,11 +141,11 @@ class StoreEraser:
         return False
 
     def _filtered(self, extent: Extent, chunk: bytes) -> CpuSteps[bytearray]:
-        left = bytearray()
+        remainder = bytearray()
         for batch in self._batches(extent, chunk):
             yield BATCH_NS
-            left += yield from stored_remainder(self.partition.log, batch)
-        return left
+            remainder += yield from stored_remainder(self.partition.log, batch)
+        return remainder
 
     def _copy(self, extent: Extent, index: ExtentIndex, renamed: Extent) -> Script[Extent | str]:
         """Upload an object without the erased records. Its chunks have the same offsets."""
@@ -140,10 +153,10 @@ class StoreEraser:
         ensure((yield Unlink(file)))
         for number, end in enumerate(index.chunks):
             chunk = yield from self._chunk(extent, index, number)
-            left = yield from self._budget.run(self._filtered(extent, chunk), self.partition.log.pause)
-            ensure((yield Write(file, size_bytes, [left])))
-            size_bytes += len(left)
-            chunks.append(end._replace(end_position=size_bytes, crc=crc32c(left)))
+            remainder = yield from self._budget.run(self._filtered(extent, chunk), self.partition.log.pause)
+            ensure((yield Write(file, size_bytes, [remainder])))
+            size_bytes += len(remainder)
+            chunks.append(end._replace(end_position=size_bytes, crc=crc32c(remainder)))
         # The largest time of a chunk may be that of an erased record, so searches must not rely on finding it.
         encoded = evolve(index, chunks=chunks, has_wrong_headers=True).encode()
         answer = yield PutObject(renamed.object_id.name, [FileSlice(file, 0, size_bytes), encoded])
@@ -157,6 +170,9 @@ class StoreEraser:
     # ---- the end -------------------------------------------------------------------------------------
 
     def _finish(self, extents: Extents, head: UpdateExtentsResponse) -> Script[None]:
+        """Have the remaining older objects deleted, or tell the controller that the store is free of erased
+        records.
+        """
         partition, brokers = self.partition, self.client.brokers
         erasures = partition.log.config.erasures
         assert erasures is not None
@@ -164,8 +180,20 @@ class StoreEraser:
         if unlisted := (yield from self._unlisted(extents, head.home)):
             self.problem = f"older objects are not deleted yet, such as {unlisted[0].name}"
             rows = (
-                Extent(0, one.end_offset, 0, 0, 0, 0, 0, 0, *one[:3], one.version, one.nonce).row
-                for one in unlisted
+                Extent(
+                    0,
+                    object_id.end_offset,
+                    0,
+                    0,
+                    0,
+                    0,
+                    0,
+                    0,
+                    *object_id[:3],
+                    object_id.version,
+                    object_id.nonce,
+                ).row
+                for object_id in unlisted
             )
             request = UpdateExtentsRequest(operation=ExtentOperation.COLLECT, extents=b"".join(rows))
             if not self.client.is_busy:
@@ -183,19 +211,23 @@ class StoreEraser:
     def _unlisted(self, extents: Extents, home: bytes) -> Script[list[ObjectId]]:
         """Return some of the partition's objects that may have erased records: replaced, expired or never listed."""
         folder = f"{folder_of(home)}/{self.partition.topic_id.hex()}/{self.partition.index}"
-        found: list[ObjectId] = []
+        unlisted: list[ObjectId] = []
         after = ""
-        while len(found) < REMOVALS_MAX:
+        while len(unlisted) < REMOVALS_MAX:
             answer = yield ListObjects(folder, after)
             if not isinstance(answer, Listed):
                 assert isinstance(answer, Failed)
                 raise ErasureFailure(f"the store cannot be listed: {answer.text}")
             ids = (object_id_of(entry.name) for entry in answer.entries)
-            found += (one for one in ids if one and one.version < self.first_version and not extents.has(one))
+            unlisted += (
+                object_id
+                for object_id in ids
+                if object_id and object_id.version < self.first_version and not extents.has(object_id)
+            )
             if len(answer.entries) < OBJECTS_MAX:
                 break
             after = answer.entries[-1].name
-        return found[:REMOVALS_MAX]
+        return unlisted[:REMOVALS_MAX]
 
     def answered(self, event: PeerEvent, now: Now) -> None:
         """Ignore the controller's response: the report is repeated until the metadata shows it."""

@@ -1,7 +1,10 @@
-"""The pin: an empty object that keeps a backup from deleting segments while this cluster's lists borrow any.
+"""Keeps a backup from deleting objects that this cluster, which was restored from it, still reads.
 
-The broker that leads `__remote_extents` stores it, and deletes it once all are copied. No list borrows again after
-that. A request that has failed may take effect later, so the last one is repeated at intervals.
+A restored cluster borrows the backup's segments until it has copied them. The pin is an empty object in the
+backup's folder, and the backup deletes no segment while a pin exists. The broker that leads `__remote_extents`
+stores the pin, and deletes it once all segments are copied. No partition borrows again after that.
+
+A request that has failed may still take effect later, so the last request is repeated at intervals.
 """
 
 from rafka.core.backup.names import pin_of
@@ -16,19 +19,22 @@ from rafka.core.types import Now
 
 @mutable(repr=False)
 class Pin:
-    """source: of the backup. interval_ns: between two equal requests."""
+    """Stores this cluster's pin while it is needed, and deletes it afterwards."""
 
     out: Outbox
     source: str
+    """The name of the backup's folder."""
     interval_ns: int
+    """The time after which the same request is repeated."""
     _is_set: bool | None = None
+    """Whether the pin exists; None if that is unknown."""
     _repeat_at: int = 0
     _is_busy: bool = False
     _has_reported: bool = False
 
     def check(self, shard: ExtentShard, now: Now) -> None:
-        """Store or delete it, if that is due."""
-        is_needed = any(one.extents.borrowed for one in shard.lists.values())
+        """Store or delete the pin, if that is due."""
+        is_needed = any(extent_list.extents.borrowed for extent_list in shard.lists.values())
         if not self._is_busy and (is_needed != self._is_set or now.mono >= self._repeat_at):
             self._is_busy, self._repeat_at = True, now.mono + self.interval_ns
             run(self._make(pin_of(self.source, shard.home), is_needed=is_needed), self.out)

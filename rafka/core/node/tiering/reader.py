@@ -1,4 +1,9 @@
-"""Reads of one partition's records in the object store: by offset, ahead of a consumer, and by time."""
+"""Reads a tiered partition's records from the object store: by offset, ahead of a consumer, and by timestamp.
+
+The records are stored as extents, which are ranges of offsets in one object each, and are loaded in chunks through
+the node's `ChunkCache`. A fetch never waits here: it takes what is cached, starts loads for the rest, and is woken
+when they end. A `ReadWindow` limits how many bytes one fetch may keep in the cache.
+"""
 
 from bisect import bisect_right
 from collections.abc import Callable, Iterator
@@ -28,9 +33,9 @@ PROBLEM_NS: Final = 300_000_000_000
 """How long a failed load is reported, unless it succeeds later."""
 CHUNKS_AHEAD: Final = 2
 CONSUMERS: Final = 8
-"""The windows of so many fetches fill the cache."""
+"""A fetch's window may use the cache's size divided by this number."""
 LOADS_MAX: Final = 64
-"""For one partition, so that clients cannot queue loads without limit."""
+"""The most loads for one partition, so that clients cannot queue loads without limit."""
 _GAP_MAX: Final = 1 << 30
 _END_OFFSET: Final = attrgetter("end_offset")
 _LATEST: Final = 1 << 63
@@ -38,34 +43,39 @@ _LATEST: Final = 1 << 63
 
 @mutable(repr=False)
 class RemoteReader:
-    """The reads of a `RemoteLog`. loads: the node's pool for fetches; wake: retries a partition's fetches at a time."""
+    """The reader of one partition's tiered records, on its leader."""
 
     partition: Partition
     cache: ChunkCache
     loads: ScriptPool
+    """The node's pool of loads for fetches."""
     wake: Callable[[Partition, MonoNs], None]
+    """Retries a partition's waiting fetches at the given time; 0 means now."""
     extents: Extents = field(factory=Extents)
     _loading: dict[int, None] = field(factory=dict)
-    """By the end offset of the chunk, or of the extent while its index is unknown."""
+    """The keys of the loads in progress: the end offset of the chunk, or of the extent while its index is unknown."""
     _failed: dict[int, tuple[int, ErrorCode | None]] = field(factory=dict)
-    """Likewise: when to try again, and the error that a fetch is yet to get."""
+    """By the key of a failed load: when to try again, and the error that a fetch has yet to get."""
     _problem: tuple[int, int, str] = (-1, 0, "")
     """The key, time and reason of the last load that failed."""
 
     def problem(self, now: Now) -> str:
-        """Return why a fetch has lately been without its records; "" if none has."""
-        _, at, reason = self._problem
-        return f"old records cannot be read: {reason}" if reason and now.mono < at + PROBLEM_NS else ""
+        """Return why a recent load has failed; "" if none has."""
+        _, failed_at, reason = self._problem
+        return f"old records cannot be read: {reason}" if reason and now.mono < failed_at + PROBLEM_NS else ""
 
     # ---- by offset -----------------------------------------------------------------------------------
 
     def peek(self, offset: int, window: ReadWindow, now: Now) -> RemoteChunk | ErrorCode | None:
-        """Return the chunk of an offset if it is in memory, and enter it into a window."""
-        found, end = self._cached(offset)
-        if found is not None:
-            window.used_bytes += len(found.data)
+        """Return the chunk of an offset if it is cached, and note in the fetch's window what is used or missing.
+
+        Returns an error if the chunk's load has recently failed, and None if the fetch must wait.
+        """
+        chunk, end = self._cached(offset)
+        if chunk is not None:
+            window.used_bytes += len(chunk.data)
             window.ahead.append((self, end))
-            return found
+            return chunk
         retry_at, error = self._failed.get(end, (0, None))
         if end in self._loading:
             window.used_bytes += self._size_at(offset)
@@ -89,8 +99,8 @@ class RemoteReader:
         for _ in range(CHUNKS_AHEAD):
             if not (self.loads.has_room and self._has_room(window) and self.partition.log.is_remote(offset)):
                 return
-            found, end = self._cached(offset)
-            if found is None and now.mono >= self._failed.get(end, (0, None))[0]:
+            chunk, end = self._cached(offset)
+            if chunk is None and now.mono >= self._failed.get(end, (0, None))[0]:
                 self._load(offset, end)
             window.used_bytes += self._size_at(offset)
             offset = end
@@ -105,11 +115,11 @@ class RemoteReader:
         extent = self.extents.after(offset)
         if extent is None or not log.is_remote(offset):
             return self._cached(offset)[0] if log.is_remote(offset) else None
-        found: RemoteChunk | LoadedIndex | ErrorCode = yield from self._index(extent)
-        if isinstance(found, LoadedIndex):
-            found = yield from self._chunk(extent, found, _number(found, offset))
-        assert not isinstance(found, LoadedIndex)
-        return found if log.is_remote(offset) else None
+        loaded: RemoteChunk | LoadedIndex | ErrorCode = yield from self._index(extent)
+        if isinstance(loaded, LoadedIndex):
+            loaded = yield from self._chunk(extent, loaded, _number(loaded, offset))
+        assert not isinstance(loaded, LoadedIndex)
+        return loaded if log.is_remote(offset) else None
 
     def _cached(self, offset: int) -> tuple[RemoteChunk | None, int]:
         """Return the chunk of an offset if it is in memory, and the key of its load."""
@@ -124,7 +134,7 @@ class RemoteReader:
         return self.cache.chunk(log, extent, number), loaded.index.chunks[number].end_offset
 
     def _size_at(self, offset: int) -> int:
-        """Return about the size of an offset's chunk."""
+        """Estimate the size of an offset's chunk."""
         extent = self.extents.after(offset)
         return 0 if extent is None else min(extent.size_bytes, self.cache.chunk_bytes)
 
@@ -148,7 +158,7 @@ class RemoteReader:
     ) -> None:
         offset, end = load
         del self._loading[end]
-        self._failed = {key: one for key, one in self._failed.items() if now.mono < one[0]}
+        self._failed = {key: failure for key, failure in self._failed.items() if now.mono < failure[0]}
         if end == self._problem[0]:
             self._problem = -1, 0, ""
         if isinstance(found, ErrorCode):
@@ -175,9 +185,9 @@ class RemoteReader:
         """Find the first record at or after a time, in the extents that begin below `end`."""
         offset = 0
         while (extent := (yield from self._next(offset, end, timestamp))) is not None:
-            found = yield from self._search(extent, timestamp, codecs)
-            if isinstance(found, ErrorCode) or found[0] is not None:
-                return found if isinstance(found, ErrorCode) else found[0]
+            result = yield from self._search(extent, timestamp, codecs)
+            if isinstance(result, ErrorCode) or result[0] is not None:
+                return result if isinstance(result, ErrorCode) else result[0]
             offset = extent.end_offset
         return None
 
@@ -185,12 +195,12 @@ class RemoteReader:
         """Find the first of the records with the largest timestamp, if that is `at_least` or more."""
         end, largest, tried = self.partition.log.log_start_offset, at_least - 1, list[Extent]()
         while (extent := (yield from self._paced(self._newest(end, largest, tried)))) is not None:
-            found = yield from self._search(extent, extent.max_timestamp, codecs)
-            if not isinstance(found, ErrorCode) and found[0] is None:  # that record is deleted
-                found = yield from self._search(extent, _LATEST, codecs, above=largest)
-            if isinstance(found, ErrorCode):
-                return found
-            largest = max(largest, found[1])
+            result = yield from self._search(extent, extent.max_timestamp, codecs)
+            if not isinstance(result, ErrorCode) and result[0] is None:  # that record is deleted
+                result = yield from self._search(extent, _LATEST, codecs, above=largest)
+            if isinstance(result, ErrorCode):
+                return result
+            largest = max(largest, result[1])
             tried.append(extent)
         return None if largest < at_least else (yield from self.first_since(largest, end, codecs))
 
@@ -207,6 +217,7 @@ class RemoteReader:
         return self._paced(steps())
 
     def _newest(self, end: int, above: int, tried: list[Extent]) -> CpuSteps[Extent | None]:
+        """Return the untried extent with the largest timestamp, if that is greater than `above`."""
         best = None
         for extent in self._between(0, end):
             if extent.max_timestamp > above and extent not in tried:
@@ -226,30 +237,32 @@ class RemoteReader:
     def _search(
         self, extent: Extent, timestamp: int, codecs: Codecs, above: int | None = None
     ) -> Script[tuple[TimeResult, int] | ErrorCode]:
-        """Return an extent's first record since a time, and the largest timestamp seen.
+        """Return an extent's first record at or after a timestamp, and the largest timestamp seen.
 
-        above: look at all records that are later than this, not only at those since the time.
+        If `above` is given, all chunks with records later than it are searched, not only those that reach
+        `timestamp`.
         """
         log, least, largest = self.partition.log, timestamp if above is None else above + 1, -1
         loaded = yield from self._index(extent)
         if isinstance(loaded, ErrorCode):
             return loaded
-        for number, end in enumerate(loaded.index.chunks):
-            if end.max_timestamp < least or end.end_offset <= log.earliest_offset:
+        for number, chunk_end in enumerate(loaded.index.chunks):
+            if chunk_end.max_timestamp < least or chunk_end.end_offset <= log.earliest_offset:
                 continue
             chunk = yield from self._chunk(extent, loaded, number)
             if isinstance(chunk, ErrorCode):
                 return chunk
             floor = -1 if loaded.index.has_wrong_headers else least
             steps = chunk.search(codecs, max(log.earliest_offset, extent.start_offset), timestamp, floor)
-            found, seen = yield from CpuBudget().run(steps, log.pause)
-            largest = max(largest, seen)
-            if found is not None:
-                return found, largest
+            record, chunk_largest = yield from CpuBudget().run(steps, log.pause)
+            largest = max(largest, chunk_largest)
+            if record is not None:
+                return record, largest
         return None, largest
 
 
 def _number(loaded: LoadedIndex, offset: int) -> int:
+    """Return the number of the chunk that has an offset."""
     return bisect_right(loaded.index.chunks, offset, key=_END_OFFSET)
 
 

@@ -1,4 +1,8 @@
-"""A node's entry to the shard of extents, which is imported for its first request or partition."""
+"""Routes UpdateExtents requests to the shard of `__remote_extents`, which keeps the lists of tiered objects.
+
+The shard's code is imported only for its first request or partition, so a node without tiered topics does not load
+it.
+"""
 
 from collections.abc import Callable
 from typing import TYPE_CHECKING, Any
@@ -17,15 +21,17 @@ if TYPE_CHECKING:
 
 
 class ExtentRoutes:
-    """Declares the coordinator, and has the handler of its requests."""
+    """Declares the coordinator of `__remote_extents`, and handles UpdateExtents."""
 
     def __init__(self, node: NodeContext) -> None:
         self.coordinators = node.coordinators
         self._generation_ns = node.settings.number(ORPHAN_INTERVAL) * 1_000_000
         self.on_garbage: Callable[[ObjectId | BundleId], None] | None = None
-        """Set by the service that deletes objects."""
+        """Takes an object that is no longer needed. `TieringService` sets this."""
         self.take: Callable[[Requested, Now], bool] | None = None
-        """Set likewise: answers a request if that is for the leader of a tiered partition."""
+        """Answers a request that is meant for a tiered partition's leader, and returns True. `TieringService` sets
+        this.
+        """
         node.coordinators.declare(REMOTE_EXTENTS, self._coordinator)
 
     def handle(self, event: Requested, client: ClientIdentity, now: Now) -> None:

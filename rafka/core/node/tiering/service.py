@@ -1,6 +1,8 @@
-"""Tiered storage on one node: an archiver for each tiered partition that it leads, and the shard of extents.
+"""The tiered storage service of one node.
 
-Sources: KIP-405 and KIP-950 for the behaviour. Objects and metadata are Rafka's own; see `store/extents.py`.
+It keeps an `Archiver` for each tiered partition that the node leads, the cache for reads from the object store, and
+the `Collector` that deletes unused objects. The behaviour follows KIP-405 and KIP-950. The objects and their
+metadata are Rafka's own; see `store/extents.py`.
 """
 
 from typing import Final
@@ -38,7 +40,7 @@ LOADS_MAX: Final = 16
 
 
 class TieringService:
-    """It is built with the first tiered topic, or with `__remote_extents`."""
+    """A node's part in tiered storage. It is created with the first tiered topic, or with `__remote_extents`."""
 
     def __init__(self, node: NodeContext, routes: ExtentRoutes) -> None:
         settings, out = node.settings, node.out
@@ -59,7 +61,7 @@ class TieringService:
         self._changes = Sweep(out.alarms, self._visit, self._changes_visited)
         self._changed: dict[Partition, None] = {}
         self._asked: dict[Partition, None] = {}
-        """The followers that have asked for the start of their list."""
+        """The followed partitions whose request for the start offset of their tiered records is in flight."""
         self._is_serving = False
 
     # ---- hooks ---------------------------------------------------------------------------------------
@@ -94,7 +96,9 @@ class TieringService:
             node.out.alarms.set(self._check, MonoNs(now.mono + min(100 * MS, self._interval_ns)))
 
     def on_leadership(self, partition: Partition) -> None:
-        """Begin or end a partition's archiver. Its old list is not served for another moment."""
+        """Close an outdated archiver at once, so that its list of extents is no longer served, and schedule a
+        visit.
+        """
         archiver = self.archivers.get(partition)
         if archiver is not None and not self._is_current(archiver):
             self.archivers.pop(partition).close(self._node.router.stages.now)
@@ -116,7 +120,9 @@ class TieringService:
         if (shard := self.collector.shard) is not None and (source := lender_of(self._node.image)):
             self._pin = self._pin or Pin(self._node.out, source, self.collector.interval_ns)
             self._pin.check(shard, now)
-        tiered = (one for one in self._node.partitions if one.log.config.tiering is not None)
+        tiered = (
+            partition for partition in self._node.partitions if partition.log.config.tiering is not None
+        )
         self._checks.begin(dict.fromkeys([*self.archivers, *tiered]), now)
 
     def _schedule_check(self, now: Now) -> None:
@@ -124,6 +130,7 @@ class TieringService:
         self._node.out.alarms.set(self._check, MonoNs(now.mono + pause_ns))
 
     def _visit(self, partition: Partition, now: Now) -> int:
+        """Create, advance or close a partition's archiver. Return the estimated CPU time in nanoseconds."""
         archiver = self.archivers.get(partition)
         if archiver is not None and not self._is_current(archiver):
             self.archivers.pop(partition).close(now)
@@ -151,7 +158,7 @@ class TieringService:
         )
 
     def _ask_for_start(self, partition: Partition) -> None:
-        """Let a follower's hash tree drop the leaves of the records that are deleted from the store."""
+        """Ask where the tiered records start, so that a follower's hash tree for receipts can drop older leaves."""
         self._asked[partition] = None
         request = UpdateExtentsRequest(
             operation=ExtentOperation.LIST,
@@ -169,7 +176,11 @@ class TieringService:
     # ---- for the parts -------------------------------------------------------------------------------
 
     def _take_upload(self, event: Requested, now: Now) -> bool:
-        """Answer a fork's leader. A new leader must first have committed all that the last one may have."""
+        """Answer a fork's leader that asks for this partition's newest records to be uploaded.
+
+        Returns False for any other request. A new leader answers only once it has committed everything that the
+        previous leader may have committed.
+        """
         request = event.body
         assert isinstance(request, UpdateExtentsRequest)
         if request.operation != ExtentOperation.UPLOAD:

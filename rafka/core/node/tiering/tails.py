@@ -1,4 +1,8 @@
-"""Before a fork's list is copied, its leader has the parent's leader upload the records that only the disks have."""
+"""Lets a new fork wait until its parent's newest records are in the object store.
+
+A fork is a topic that begins with the tiered records of another topic, its parent. The parent's tail, the records
+that are only on its disks, must be uploaded before the fork copies the parent's list of objects.
+"""
 
 from collections.abc import Callable
 from typing import Final
@@ -18,22 +22,24 @@ from rafka.core.types import MonoNs, Now
 
 PAUSE_NS: Final = 10_000_000
 PAUSE_MAX_NS: Final = 2_000_000_000
-"""The pause between two questions is a quarter of the time so far, within these limits."""
+"""A request is repeated after a quarter of the time waited so far, within these two limits."""
 
 
 @mutable(repr=False)
 class TailWait:
-    """Asks the parent's leader until it has uploaded what was stable at its first answer. on_done None: given up."""
+    """Polls the parent's leader until it has uploaded all records that were stable at its first answer."""
 
     brokers: BrokerClient
     fork: Partition
     began_at: int
     on_done: Callable[[Now], None] | None
+    """Called when the wait is over. Setting it to None gives the wait up."""
     parent_name: str = ""
     _offset: int = INT64_MAX
+    """The offset up to which the parent must upload. The first answer sets it."""
 
     def ask(self, now: Now) -> None:
-        """Send the next request. The epoch keeps a leader that was deposed before the fork from answering it."""
+        """Send the next request. Its leader epoch keeps a leader that was deposed before the fork from answering."""
         image, index = self.brokers.image, self.fork.index
         if self.on_done is None or image.topic_by_id(self.fork.topic_id) is None:
             return

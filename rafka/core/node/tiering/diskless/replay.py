@@ -1,11 +1,16 @@
-"""Rebuilds the logs of the diskless partitions that a broker is to lead, from the bundles in their tails.
+"""Rebuilds the local log of a diskless partition from the object store, before this broker becomes its leader.
+
+A diskless partition's older records are in extents, as in any tiered partition. Its newest records, the tail, are
+in bundles: objects that have one piece of each of many partitions. The shard of `__remote_extents` lists both.
 
     open the list ──> ask for the tail ──> empty the log ──> append the pieces ──> raise the start ──> lead
 
-The open fences the former leader, so the tail that is read afterwards has all that was acknowledged. Whatever the local
-files had is dropped, since it may never have been committed. The partition follows no leader meanwhile.
+Opening the list fences the former leader, so the tail that is read afterwards has every acknowledged record.
+Whatever the local files had is dropped, because it may never have been committed. The partition follows no leader
+meanwhile.
 
-Pieces are read in rounds for all partitions together, so that a bundle costs one request however many of them it has.
+Pieces are read in rounds for all partitions together, so that a bundle costs one request however many of these
+partitions it has.
 """
 
 from collections import deque
@@ -45,12 +50,12 @@ SETTLE_NS: Final = 20_000_000
 """How often a log that is about to be emptied is asked whether its writes have ended."""
 BATCH_NS: Final = 10_000
 FAILURES_REPORTED: Final = 4
-"""The pause after a failure grows no further."""
+"""After this many failures in a row a warning is logged, and the pause grows no further."""
 
 
 @mutable(repr=False)
 class TailReplay:
-    """The rebuilding of one log, for one leader epoch. on_changed: has `advance` called soon."""
+    """The rebuilding of one log, for one leader epoch. `advance` runs the steps, and a `BundleReader` feeds it."""
 
     node: NodeContext
     client: ExtentClient
@@ -58,12 +63,15 @@ class TailReplay:
     leader_epoch: int
     began_at: int
     on_changed: Callable[[Partition], None]
+    """Asks the service to call `advance` soon."""
     tail: UpdateExtentsResponse | None = None
-    """The last page, without its pieces."""
+    """The shard's last page of the tail, without its pieces. None until the first page has come."""
     pieces: deque[BundlePiece] = field(factory=deque)
+    """The pieces of that page that have yet to be appended."""
     is_busy: bool = False
     problem: str = ""
     _version: int = -1
+    """The version of the list; -1 until the list has been opened."""
     _is_emptied: bool = False
     _call: ExtentCall | None = None
     _failures: int = 0
@@ -98,13 +106,13 @@ class TailReplay:
 
     @property
     def is_writing(self) -> bool:
-        """Whether it waits only for the disk. A round without it would have to be read again."""
+        """Whether the replay waits only for the disk. A round that began without it would have to be read again."""
         log = self.partition.log
         is_behind = self._is_emptied and log.durable_offset < log.log_end_offset and log.failed is None
         return bool(self.pieces) and is_behind and self.is_current
 
     def advance(self, now: Now) -> bool:
-        """Begin the next step, unless that is a round. Return whether the log is complete."""
+        """Begin the next step, unless the log waits for pieces. Return whether the log is complete."""
         log, tail = self.partition.log, self.tail
         if self.is_busy:
             return False
@@ -189,16 +197,20 @@ class TailReplay:
     # ---- the log -------------------------------------------------------------------------------------
 
     def _empty(self, tail: UpdateExtentsResponse, now: Now) -> None:
-        """The first piece may begin below the end of the extents, which is where the snapshot was taken."""
+        """Drop the local log, and restart it at the first piece with the stored state of the producers.
+
+        That state was saved at the end of the extents. The first piece may begin earlier, so it is rolled back to
+        there.
+        """
         log, start = self.partition.log, self.pieces[0].start_offset if self.pieces else tail.end_offset
         if log.queue or log.in_flight or log.is_truncating or not log.leave_journal():
             self._wake_at(now.mono + SETTLE_NS)
             return
         self.is_busy = True
         if start or log.log_end_offset:
-            known = Producers()
-            known.load(states_in(tail.producers) or {})
-            script = log.restart_at(start, producers=snapshot_of(known.durable(start)))
+            producers = Producers()
+            producers.load(states_in(tail.producers) or {})
+            script = log.restart_at(start, producers=snapshot_of(producers.durable(start)))
             run_inline(script, self.node.out, self._emptied, now)
         else:
             self._emptied(None, now)
@@ -210,7 +222,7 @@ class TailReplay:
         self.node.out.alarms.set(self._resume, now.mono)
 
     def _resume(self, now: Now) -> None:
-        """A change of role waits for a truncation."""
+        """Apply a change of role that may have waited for the truncation, and continue."""
         self.node.apply_role(self.partition, now)
         self.on_changed(self.partition)
 
@@ -250,15 +262,16 @@ class _Span:
 
 @mutable(repr=False)
 class BundleReader:
-    """Runs one round at a time. on_idle: is called after each."""
+    """Reads bundles for all of a node's replays, and appends their pieces. It runs one round at a time."""
 
     node: NodeContext
     on_idle: Callable[[Now], None]
+    """Called after each round."""
     _spans: dict[BundleKey, _Span] = field(factory=dict)
     _wanted: dict[TailReplay, int] = field(factory=dict)
-    """How many of each replay's first pieces the round has."""
+    """For each replay, how many of its next pieces the round has."""
     _done_bytes: int = 0
-    """Of the piece that is being appended."""
+    """How many bytes of the current piece have been appended."""
     _unanswered: int = 0
     _appends: Sweep[int] = field(init=False)
 
@@ -271,12 +284,13 @@ class BundleReader:
         return not self._spans
 
     def begin(self, replays: list[TailReplay], *, are_all: bool) -> None:
-        """Read the oldest bundles that any replay needs, each for all that have come to it. Late ones catch up.
+        """Begin a round with the oldest bundles that any replay needs. A replay that is late catches up with the
+        others.
 
-        A long round saves writes to the logs. It is short unless these `are_all` and none has failed, or much of it
-        would be read again.
+        A long round saves writes to the logs. But it is used only if these replays are all that need pieces
+        (`are_all`) and none has failed, because much of it would otherwise be read again.
         """
-        bundles_max = ROUND_BUNDLES if are_all and not any(one.problem for one in replays) else GETS_MAX
+        bundles_max = ROUND_BUNDLES if are_all and not any(replay.problem for replay in replays) else GETS_MAX
         waiting: dict[BundleKey, list[tuple[TailReplay, int]]] = {}
         for replay in replays:
             waiting.setdefault(replay.pieces[0].bundle, []).append((replay, 0))
@@ -321,10 +335,11 @@ class BundleReader:
             self.on_idle(now)
 
     def _continue(self, now: Now) -> None:
-        """A step for each piece. Large pieces need further sweeps."""
+        """Begin a sweep with one step for each piece. A large piece takes several steps, and so further sweeps."""
         self._appends.begin(range(sum(self._wanted.values())), now)
 
     def _append(self, _step: int, now: Now) -> int:
+        """Append the next part of a piece, and return the estimated CPU time in nanoseconds."""
         replay = next(iter(self._wanted), None)
         if replay is None:
             return 0

@@ -1,9 +1,12 @@
-"""Diskless topics on one node. Each is a tiered topic with one replica, whose local log is only a cache.
+"""The service for diskless topics on one node.
 
-A broker that the metadata names rebuilds the log (`replay.py`), and then leads. Its high watermark waits for bundles
-(`writer.py`). From time to time the partition's archiver uploads the same records as an extent, which frees them.
+A diskless topic is a tiered topic with one replica, whose local log is only a cache. The broker that the metadata
+names as leader first rebuilds the log from the object store (`replay.py`), and then leads. Records are committed
+once they are in a bundle, an object that many partitions share (`writer.py`). From time to time the partition's
+archiver uploads the same records again as an extent, an object of the partition's own, so that the bundles can be
+deleted.
 
-Source: KIP-1150 for the idea and the names of the settings.
+The idea and the names of the settings come from KIP-1150.
 """
 
 from rafka.core.config.remote.store import STORE_URL
@@ -23,7 +26,7 @@ from rafka.core.types import MonoNs, Now, Uuid
 
 
 class DisklessService:
-    """It is built with the first diskless topic."""
+    """Takes over the diskless partitions that this node is to lead. It is created with the first diskless topic."""
 
     def __init__(self, node: NodeContext, tiering: TieringService) -> None:
         settings, out = node.settings, node.out
@@ -45,7 +48,7 @@ class DisklessService:
         backlog, wait_ns = node.produces.backlog, settings.broker_session_timeout_ms * MS // 2
         self._takeovers = backlog.validator.takeovers = Takeovers(out.alarms, wait_ns, backlog.wake)
         self._tail_bytes: dict[Partition, int] = {}
-        """For each partition that this broker leads: the size of its pieces since it last asked for an extent."""
+        """For each partition that this broker leads: the bytes put into bundles since it last asked for an extent."""
         self._changed: dict[Partition, None] = {}
         self._changes = Sweep(out.alarms, self._visit, self._changes_visited)
         self._uploads = Sweep(out.alarms, self._upload, self._schedule_uploads)
@@ -53,12 +56,14 @@ class DisklessService:
 
     def wait_ns(self, now: Now) -> int:
         """Return the longest time that a partition has been waiting for its log, or for a bundle."""
-        replays = (one.began_at for one in self.replays.values())
-        bundles = (one.stored.waiting_ns for one in self._tail_bytes if one.stored is not None)
+        replays = (replay.began_at for replay in self.replays.values())
+        bundles = (
+            partition.stored.waiting_ns for partition in self._tail_bytes if partition.stored is not None
+        )
         return now.mono - min([now.mono, *replays, *bundles])
 
     def problem(self, partition: Partition, now: Now) -> str:
-        """Return why a partition has been taking no records for some time; "" if it does."""
+        """Return why a partition has taken no records for some time; "" if it is healthy."""
         replay, stored = self.replays.get(partition), partition.stored
         if replay is not None and (replay.is_failing or now.mono > replay.began_at + STALLED_NS):
             return f"it is offline until its log is rebuilt: {replay.problem or 'that is still under way'}"
@@ -113,6 +118,7 @@ class DisklessService:
             self._read_next(now)
 
     def _visit(self, partition: Partition, now: Now) -> int:
+        """Start, advance or end the rebuilding of a partition's log. Return the estimated CPU time in nanoseconds."""
         node, log, replay = self._node, partition.log, self.replays.get(partition)
         is_here = node.partitions.of_log(log) is partition
         if not is_here or log.is_offline or log.is_damaged:
@@ -149,10 +155,13 @@ class DisklessService:
         return (state.leader, state.leader_epoch) == (image.node_id, partition.leader_epoch)
 
     def _read_next(self, now: Now) -> None:
-        """Begin a round if no log is being written. Those of the newest replays are the last to finish."""
-        if self._reader.is_idle and not any(one.is_writing for one in reversed(self.replays.values())):
-            ready = [one for one in self.replays.values() if one.wants_pieces(now)]
-            unread = sum(one.tail is None or bool(one.pieces) for one in self.replays.values())
+        """Begin the next round of reading bundles, unless a log is still being written.
+
+        The newest replays are checked first, because they are the last to finish writing.
+        """
+        if self._reader.is_idle and not any(replay.is_writing for replay in reversed(self.replays.values())):
+            ready = [replay for replay in self.replays.values() if replay.wants_pieces(now)]
+            unread = sum(replay.tail is None or bool(replay.pieces) for replay in self.replays.values())
             self._reader.begin(ready, are_all=len(ready) == unread)
 
     def _lead(self, replay: TailReplay, now: Now) -> None:
@@ -166,7 +175,10 @@ class DisklessService:
         self._takeovers.wake()
 
     def _refused(self, piece: BundlePiece) -> None:
-        """Another leader has opened the list, or a bundle of an earlier replay has been committed after all."""
+        """Have a log rebuilt because it does not match the store.
+
+        Either another leader has opened the list, or a bundle from before the last rebuild was committed after all.
+        """
         partition = (self._node.partitions.by_id(Uuid(piece.topic_id)) or {}).get(piece.partition)
         if partition is not None and partition.leader_epoch == piece.leader_epoch:
             partition.stored = None

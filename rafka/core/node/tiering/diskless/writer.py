@@ -1,8 +1,11 @@
-"""Puts the new batches of all diskless partitions that a broker leads into bundles, one bundle at a time.
+"""Commits the records of diskless partitions by writing them to the object store.
+
+The new batches of all diskless partitions that a broker leads go into one object, a bundle, in which each partition
+has one piece. The shard of `__remote_extents` then commits the pieces. One bundle is in progress at a time:
 
     read the logs ──> put the object ──> commit its pieces ──> raise the high watermarks
 
-Nothing is kept of a bundle that fails: the next one reads the same batches again, and has another name.
+Nothing is kept of a bundle that fails. The next bundle reads the same batches again, and has another name.
 """
 
 from collections.abc import Callable
@@ -35,20 +38,24 @@ FAILURES_REPORTED: Final = 4
 
 @mutable(repr=False)
 class _Bundle:
-    """unread: the partitions whose reads have not ended. read_bytes includes what those have read so far."""
+    """The bundle in progress."""
 
     identity: BundleId
     unread: int
+    """The number of partitions whose reads have not ended."""
     read_bytes: int = 0
+    """The bytes read so far, including those of unfinished pieces."""
     size_bytes: int = 0
+    """The size of the finished pieces, which is the position of the next."""
     parts: list[bytes] = field(factory=list)
     pieces: list[tuple[Partition, StoreCommits, BundlePiece]] = field(factory=list)
     sent_ns: int = 0
+    """The monotonic time at which the commit was requested."""
 
 
 @mutable(repr=False)
 class BundleWriter:
-    """on_stored: takes a partition and the size of its committed piece. on_refused: a piece whose log cannot go on."""
+    """Writes one broker's bundles."""
 
     out: Outbox
     client: ExtentClient
@@ -56,14 +63,21 @@ class BundleWriter:
     interval_ns: int
     bytes_max: int
     on_stored: Callable[[Partition, int, Now], None]
+    """Called with a partition and the size of its committed piece."""
     on_refused: Callable[[BundlePiece], None]
+    """Called with a piece after which the partition's local log no longer matches the store."""
     puts: int = 0
+    """The number of objects that it has tried to put."""
     _home: bytes = b""
     _generation: int = 0
     _nonce: int = 0
-    """It counts up from a random number, so that a replay can read the bundles in their order."""
+    """Counts up from a random number, so that the names of the bundles sort in the order in which a replay needs
+    them.
+    """
     _due: dict[Partition, None] = field(factory=dict)
+    """The partitions that need a piece in the next bundle."""
     _next_at: int = 0
+    """The earliest monotonic time in nanoseconds for the next bundle."""
     _failures: int = 0
     _last_failure: str = ""
     _is_busy: bool = False
@@ -106,11 +120,11 @@ class BundleWriter:
         identity = BundleId(self._home, self._generation, self._nonce)
         bundle = _Bundle(identity, len(taken))
         ScriptPool(self.out, READS_MAX).add_each(
-            (self._read(bundle, one) for one in taken), bind(self._was_read, bundle)
+            (self._read(bundle, due_partition) for due_partition in taken), bind(self._was_read, bundle)
         )
 
     def _read(self, bundle: _Bundle, partition: Partition) -> Script[None]:
-        """Add a partition's piece to a bundle. One that the bundle has no room for stays due."""
+        """Add a partition's piece to a bundle. A partition whose batches do not all fit stays due."""
         stored, log = partition.stored, partition.log
         if stored is None or partition.leading is None:
             return
@@ -123,7 +137,7 @@ class BundleWriter:
             if isinstance(batches, ErrorCode):
                 break
             views = []
-            for view, header in (one for one in batches if one[1].last_offset < wanted):
+            for view, header in (batch for batch in batches if batch[1].last_offset < wanted):
                 if (header.base_offset, header.leader_epoch) != (end, stored.leader_epoch):
                     log.mark_damaged()  # no CRC covers these
                     return
@@ -140,8 +154,8 @@ class BundleWriter:
         if parts or end == wanted:
             size_bytes, identity = sum(map(len, parts)), bundle.identity
             offsets = stored.leader_epoch, stored.end_offset, end
-            place = bundle.size_bytes, size_bytes, crc
-            piece = BundlePiece(identity.generation, identity.nonce, *log.identity, *offsets, *place)
+            location = bundle.size_bytes, size_bytes, crc
+            piece = BundlePiece(identity.generation, identity.nonce, *log.identity, *offsets, *location)
             bundle.pieces.append((partition, stored, piece))
             bundle.parts += parts
             bundle.size_bytes += size_bytes
