@@ -107,8 +107,12 @@ class Extents:
 
     def __init__(self) -> None:
         self._rows = bytearray()
-        self.size_bytes = self.borrowed = 0
+        self.size_bytes = 0
+        """The size of the batches of all extents."""
+        self.borrowed = 0
+        """How many of the extents belong to a backup."""
         self.bytes_by_uploader: dict[bytes, int] = {}
+        """`size_bytes`, divided by the id of the topic that has uploaded them."""
 
     def __len__(self) -> int:
         return len(self._rows) // EXTENT_BYTES
@@ -120,7 +124,8 @@ class Extents:
     def index_of(self, offset: int) -> int:
         """Return the position of the first extent that ends after `offset`; the length if there is none."""
         count = len(self)
-        if not count or self._end_at(count - 1) <= offset:  # as for each row while a list is loaded
+        # This shortcut applies to every row while a list is being loaded.
+        if not count or self._end_at(count - 1) <= offset:
             return count
         return bisect_right(range(count), offset, key=self._end_at)
 
@@ -173,7 +178,8 @@ class Extents:
         """Update the totals for rows that are added (`sign` 1) or removed (-1)."""
         sizes = self.bytes_by_uploader
         for size_bytes, topic_id, version in _SIZE.iter_unpack(rows):
-            self.borrowed += sign * (version == BORROWED)
+            if version == BORROWED:
+                self.borrowed += sign
             sizes[topic_id] = sizes.get(topic_id, 0) + sign * size_bytes
         self.size_bytes = sum(sizes.values())
 

@@ -42,7 +42,8 @@ class ExtentIndex:
 
     def range_of(self, number: int) -> tuple[int, int, int]:
         """Return a chunk's position in the object, its size and its CRC."""
-        start, chunk = self.chunks[number - 1].end_position if number else 0, self.chunks[number]
+        start = self.chunks[number - 1].end_position if number else 0
+        chunk = self.chunks[number]
         return start, chunk.end_position - start, chunk.crc
 
     def encode(self) -> bytes:

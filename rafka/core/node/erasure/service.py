@@ -166,7 +166,8 @@ class ErasureService:
         self, stepped: tuple[Partition, ReplicaErasure], result: RafkaError | str | None, now: Now
     ) -> None:
         partition, work = stepped
-        log, work.is_queued = partition.log, False
+        log = partition.log
+        work.is_queued = False
         if isinstance(result, RafkaError) and not log.is_offline:
             if str(result) != work.problem:
                 self._node.out.note("error", "erasure failed", log=log.directory, reason=str(result))
@@ -177,7 +178,8 @@ class ErasureService:
         work.problem = "" if result is None else str(result)
         if work.eraser is not None and log.erasure.progress == work.eraser.goal:
             self._node.out.note("info", "log erased", log=log.directory, erasures=work.eraser.goal.erasures)
-            work.eraser, work.failures = None, 0
+            work.eraser = None
+            work.failures = 0
             self._purge_journal()
         if result is None and self._is_serving:
             self._visit(partition, now)
@@ -258,7 +260,8 @@ class ErasureService:
         log, work = partition.log, self._work.get(partition)
         described.store_problem = "" if log.remote is None else log.remote.erasure_problem
         progress = log.erasure.checked(log.config.erasures)
-        described.end_offset, described.problem = log.covered_offset(), "" if work is None else work.problem
+        described.end_offset = log.covered_offset()
+        described.problem = "" if work is None else work.problem
         # A pass counts once the journal has been told of its end.
         is_ending = work is not None and work.eraser is not None and work.eraser.goal == progress
         if log.config.erasures is not None and log.config.erasures.epoch_of(state.index) < 0:

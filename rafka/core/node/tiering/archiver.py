@@ -132,7 +132,8 @@ class Archiver:
 
     def close(self, now: Now) -> None:
         """Stop all work. An upload in flight becomes garbage."""
-        self._is_closed, log = True, self.partition.log
+        self._is_closed = True
+        log = self.partition.log
         if self._call is not None:
             self._call.on_done = None
         if self.eraser is not None:
@@ -164,7 +165,7 @@ class Archiver:
         """
         offset = min(offset, self.partition.last_stable_offset)
         if len(self.extents) and offset <= self.partition.log.log_start_offset:
-            # After an unclean election the local files can begin behind the list. No upload fills that gap.
+            # After an unclean election the local log can begin after the list's end. No upload fills that gap.
             offset = min(offset, self.end_offset)
         self._wanted_end = max(self._wanted_end, offset)
         self.advance(now)
@@ -277,7 +278,12 @@ class Archiver:
             last_epoch=partition.log.epochs.at(offset - 1),
             extents=extents,
         )
-        end = extents_in(extents)[0].end_offset if extents else offset * (operation is ExtentOperation.TRIM)
+        if extents:
+            end = extents_in(extents)[0].end_offset
+        elif operation is ExtentOperation.TRIM:
+            end = offset
+        else:
+            end = 0
         if partition.log.config.is_diskless and end > self.end_offset:
             request.producers = _newest_producers(partition, end)
         self._call = self.tools.client.ask(ExtentCall(request, bind(self._answered, on_done)))
@@ -306,7 +312,8 @@ class Archiver:
             self._tail.ask(now)
 
     def _tail_stored(self, now: Now) -> None:
-        self._tail, self._has_tail = None, True
+        self._tail = None
+        self._has_tail = True
         self._inherit(now)
 
     def _inherited(self, response: UpdateExtentsResponse, now: Now) -> None:
@@ -325,7 +332,8 @@ class Archiver:
             last = extents.at(len(extents) - 1).end_offset
             self._ask(ExtentOperation.LIST, bind(self._listed, (head, extents)), last)
             return
-        self.reader.extents, self._has_strays = extents, False
+        self.reader.extents = extents
+        self._has_strays = False
         if self.eraser is None and self._must_rewrite:
             tools = self.reader.cache, self.tools.client
             self.eraser = StoreEraser(self.partition, self.leader_epoch, *tools, page.list_version)
@@ -346,7 +354,8 @@ class Archiver:
         self._take_head(head)
 
     def _take_head(self, head: UpdateExtentsResponse) -> None:
-        self._list, self.end_offset = head, head.end_offset
+        self._list = head
+        self.end_offset = head.end_offset
         self.extents.drop_below(head.start_offset)
         log = self.partition.log
         if log.remote is not None:
@@ -464,14 +473,17 @@ class Archiver:
         """Handle the end of an upload or of an eraser's step."""
         self._is_uploading = False
         if isinstance(result, str):
-            self.failures, self._last_failure, self._has_strays = self.failures + 1, result, True
+            self.failures += 1
+            self._last_failure = result
+            self._has_strays = True
             self._retry_at = now.mono + backoff_ns(self.failures)
             if self.failures == _FAILURES_REPORTED:
                 self.tools.out.note(
                     "warning", "upload failed", log=self.partition.log.directory, reason=result
                 )
         elif result is not None and self._list is not None and result.version == self._list.list_version:
-            self.failures, self._uploaded = 0, result
+            self.failures = 0
+            self._uploaded = result
         self.advance(now)
 
 

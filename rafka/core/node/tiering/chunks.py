@@ -101,7 +101,8 @@ class ChunkCache:
         data = yield from self.read(extent, loaded.index.range_of(number), is_live)
         if isinstance(data, ErrorCode):
             return data
-        is_foreign, key = extent.topic_id != log.identity[0], _key(log, extent, number)
+        is_foreign = extent.topic_id != log.identity[0]
+        key = _key(log, extent, number)
         try:
             chunk = yield from CpuBudget().run(
                 _divided(log, data, loaded.aborted, is_foreign=is_foreign), log.pause
@@ -133,14 +134,14 @@ class ChunkCache:
         self._report(extent, "object damaged", f"the {length} bytes at position {position} fail their CRC")
         return ErrorCode.CORRUPT_MESSAGE
 
-    def _report(self, extent: Extent, what: str, reason: str) -> None:
+    def _report(self, extent: Extent, message: str, reason: str) -> None:
         name = extent.object_id.name
         self.damaged_reads += 1
-        self.last_failure = f"{what}: {name}: {reason}"
+        self.last_failure = f"{message}: {name}: {reason}"
         if name != self._reported:
             self._reported = name
             offsets = {"from_offset": extent.start_offset, "to_offset": extent.end_offset}
-            self.out.note("error", what, object=name, **offsets, reason=reason)
+            self.out.note("error", message, object=name, **offsets, reason=reason)
 
     def _use(self, key: ChunkKey) -> RemoteChunk | LoadedIndex | None:
         """Return a cached entry, and mark it as the most recently used."""
@@ -157,7 +158,8 @@ class ChunkCache:
             size_bytes = OVERHEAD_BYTES + 2 * len(content.index.aborted) + 200 * len(content.index.chunks)
         self.size_bytes += size_bytes - self._entries.pop(key, (content, 0))[1]
         self._entries[key] = content, size_bytes
-        while self.size_bytes > self.bytes_max and len(self._entries) > 2:  # a chunk is found by its index
+        # The last two entries stay, because a chunk can only be found through its index.
+        while self.size_bytes > self.bytes_max and len(self._entries) > 2:
             self.size_bytes -= self._entries.pop(next(iter(self._entries)))[1]
 
 
@@ -172,8 +174,13 @@ def _divided(log: Log, stored: bytes, aborted: AbortIndex, *, is_foreign: bool) 
     With `is_foreign`, another topic has uploaded the chunk, as the parent of a fork does. Its batches get leader
     epoch 0, because a consumer that saw a higher epoch would take this topic's leaders for deposed.
     """
-    chunk, view, plain, position = RemoteChunk(aborted), memoryview(stored), bytearray(), 0
-    is_changed, erasures = False, log.config.erasures
+    chunk = RemoteChunk(aborted)
+    view = memoryview(stored)
+    position = 0
+    # The stored bytes are served as they are unless a batch must change. Only then is `plain` filled.
+    plain = bytearray()
+    is_changed = False
+    erasures = log.config.erasures
     is_filtered = erasures is not None and not erasures.is_stored(log.identity[1])
     while position < len(view):
         header = Header(view, position)
@@ -185,7 +192,9 @@ def _divided(log: Log, stored: bytes, aborted: AbortIndex, *, is_foreign: bool) 
             plain += view[:position]
         if is_changed:
             batch: Buffer = log.keyring.decrypt((view[position:end], header))[0]
-            cost_ns += header.size_bytes + DECRYPTION_NS * (header.codec == ENCRYPTED)
+            cost_ns += header.size_bytes
+            if header.codec == ENCRYPTED:
+                cost_ns += DECRYPTION_NS
             if is_foreign:
                 batch = bytearray(batch)
                 patch(batch, header.base_offset, 0)

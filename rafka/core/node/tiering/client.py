@@ -91,7 +91,8 @@ class ExtentClient:
 
     def answered(self, event: PeerEvent, now: Now) -> None:
         """Handle the shard's response, or that to the topic's creation."""
-        call, body = self._sent.pop(event.token, None), event.body if isinstance(event, Answered) else None
+        call = self._sent.pop(event.token, None)
+        body = event.body if isinstance(event, Answered) else None
         if call is not None and isinstance(body, UpdateExtentsResponse) and body.error_code in _DECIDED:
             self._failures = 0
             if call.on_done is not None:

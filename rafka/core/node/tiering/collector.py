@@ -81,7 +81,9 @@ class Collector:
             return
         shard = self.shard
         if shard is not self._listed or (self._after is None and now.mono >= self._list_at):
-            self._listed, self._after, self._list_at = shard, "", now.mono + self.interval_ns
+            self._listed = shard
+            self._after = ""
+            self._list_at = now.mono + self.interval_ns
         if self.garbage:
             script = self._delete()
         elif shard is not None and self._after is not None:
@@ -102,7 +104,8 @@ class Collector:
         answer = yield DeleteObjects(names)
         self._last_failure = answer.text if isinstance(answer, Failed) else "the store keeps them"
         undeleted = [entry.name for entry in answer.entries] if isinstance(answer, Listed) else names
-        self.garbage = dict.fromkeys(undeleted) | self.garbage  # they come last, so that they block no others
+        # Names are popped from the end, so these are retried last and block no others.
+        self.garbage = dict.fromkeys(undeleted) | self.garbage
         return len(undeleted) < len(names)
 
     def _list(self, shard: ExtentShard, after: str) -> Script[bool]:

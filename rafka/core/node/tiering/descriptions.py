@@ -78,8 +78,10 @@ class StorageDescriber:
         if archiver is not None:
             _add_remote(row, archiver, now)
         if self._diskless is not None and (problem := self._diskless.problem(partition, now)):
-            row.problem, row.is_stalled = f"partition {partition.index}: {problem}", True
-        return PARTITION_NS + SEGMENT_NS * log.segment_count + ARCHIVER_NS * (archiver is not None)
+            row.problem = f"partition {partition.index}: {problem}"
+            row.is_stalled = True
+        cost_ns = PARTITION_NS + SEGMENT_NS * log.segment_count
+        return cost_ns if archiver is None else cost_ns + ARCHIVER_NS
 
     def _problem(self) -> str:
         if STORE_URL not in self._node.settings.given and any(

@@ -74,7 +74,8 @@ class StoreEraser:
 
         Returns a new extent that replaces the one with the same offsets, or the reason why its put failed, or None.
         """
-        extent, self._must_pause = extents.after(self._offset), False
+        self._must_pause = False
+        extent = extents.after(self._offset)
         while extent is not None and extent.version >= self.first_version:
             self._offset = extent.end_offset
             extent = extents.after(self._offset)
@@ -92,17 +93,21 @@ class StoreEraser:
                 identity = (head.home, *self.partition.log.identity, head.list_version, nonce)
                 return (yield from self._copy(extent, index, Extent._make((*extent[:-5], *identity))))
         except (CorruptRecord, DecryptionError, ErasureFailure, StorageError) as error:
-            self.problem, self._must_pause = str(error), True
+            self.problem = str(error)
+            self._must_pause = True
             yield Unlink(self.scratch)
             return None
-        self._offset, self.problem, self._pauses = extent.end_offset, "", 0
+        self._offset = extent.end_offset
+        self.problem = ""
+        self._pauses = 0
         return None
 
     def stepped(self, now: Now) -> None:
         """Pause after a step that has failed, or that waits for others."""
         if self._must_pause:
             self.retry_at = now.mono + (PAUSE_NS << min(self._pauses, DOUBLINGS_MAX))
-            self._pauses, self._must_pause = self._pauses + 1, False
+            self._pauses += 1
+            self._must_pause = False
 
     # ---- one extent ----------------------------------------------------------------------------------
 
@@ -164,7 +169,8 @@ class StoreEraser:
         if isinstance(answer, Failed):
             self.problem = f"a rewritten object cannot be stored: {answer.text}"
             return answer.text
-        self.problem, self._pauses = "", 0
+        self.problem = ""
+        self._pauses = 0
         return renamed._replace(size_bytes=size_bytes, index_bytes=len(encoded), index_crc=crc32c(encoded))
 
     # ---- the end -------------------------------------------------------------------------------------
@@ -176,7 +182,8 @@ class StoreEraser:
         partition, brokers = self.partition, self.client.brokers
         erasures = partition.log.config.erasures
         assert erasures is not None
-        count, self._must_pause = len(erasures.entries), True
+        count = len(erasures.entries)
+        self._must_pause = True
         if unlisted := (yield from self._unlisted(extents, head.home)):
             self.problem = f"older objects are not deleted yet, such as {unlisted[0].name}"
             rows = (

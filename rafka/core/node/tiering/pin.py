@@ -36,7 +36,8 @@ class Pin:
         """Store or delete the pin, if that is due."""
         is_needed = any(extent_list.extents.borrowed for extent_list in shard.lists.values())
         if not self._is_busy and (is_needed != self._is_set or now.mono >= self._repeat_at):
-            self._is_busy, self._repeat_at = True, now.mono + self.interval_ns
+            self._is_busy = True
+            self._repeat_at = now.mono + self.interval_ns
             run(self._make(pin_of(self.source, shard.home), is_needed=is_needed), self.out)
 
     def _make(self, name: str, *, is_needed: bool) -> Script[None]:
@@ -45,4 +46,5 @@ class Pin:
         if is_done and not is_needed and not self._has_reported:  # the copies may precede the pin
             self._has_reported = True
             self.out.note("info", "restored records copied", source=self.source)
-        self._is_set, self._is_busy = is_needed if is_done else None, False
+        self._is_set = is_needed if is_done else None
+        self._is_busy = False

@@ -83,7 +83,8 @@ class RemoteReader:
         if now.mono >= retry_at:
             window.missing.append((self, offset))
             return None
-        if error is ErrorCode.KAFKA_STORAGE_ERROR:  # clients ask again at once, and should wait then
+        if error is ErrorCode.KAFKA_STORAGE_ERROR:
+            # Clients retry this error at once, so it is returned only once, and the retry waits.
             self._failed[end] = retry_at, None
         self.wake(self.partition, MonoNs(retry_at))
         return error
@@ -115,11 +116,11 @@ class RemoteReader:
         extent = self.extents.after(offset)
         if extent is None or not log.is_remote(offset):
             return self._cached(offset)[0] if log.is_remote(offset) else None
-        loaded: RemoteChunk | LoadedIndex | ErrorCode = yield from self._index(extent)
-        if isinstance(loaded, LoadedIndex):
-            loaded = yield from self._chunk(extent, loaded, _number(loaded, offset))
-        assert not isinstance(loaded, LoadedIndex)
-        return loaded if log.is_remote(offset) else None
+        result: RemoteChunk | LoadedIndex | ErrorCode = yield from self._index(extent)
+        if isinstance(result, LoadedIndex):
+            result = yield from self._chunk(extent, result, _number(result, offset))
+        assert not isinstance(result, LoadedIndex)
+        return result if log.is_remote(offset) else None
 
     def _cached(self, offset: int) -> tuple[RemoteChunk | None, int]:
         """Return the chunk of an offset if it is in memory, and the key of its load."""
@@ -154,19 +155,19 @@ class RemoteReader:
         return (yield from self.chunk_at(offset))
 
     def _loaded(
-        self, load: tuple[int, int], found: RemoteChunk | LoadedIndex | ErrorCode | None, now: Now
+        self, load: tuple[int, int], result: RemoteChunk | LoadedIndex | ErrorCode | None, now: Now
     ) -> None:
         offset, end = load
         del self._loading[end]
         self._failed = {key: failure for key, failure in self._failed.items() if now.mono < failure[0]}
         if end == self._problem[0]:
             self._problem = -1, 0, ""
-        if isinstance(found, ErrorCode):
-            self._failed[end] = now.mono + RETRY_NS, found
+        if isinstance(result, ErrorCode):
+            self._failed[end] = now.mono + RETRY_NS, result
             if self.partition.log.is_remote(offset):
                 self._problem = end, now.mono, self.cache.last_failure
-        elif isinstance(found, LoadedIndex):
-            self._load(offset, found.index.chunks[_number(found, offset)].end_offset)
+        elif isinstance(result, LoadedIndex):
+            self._load(offset, result.index.chunks[_number(result, offset)].end_offset)
         self.wake(self.partition, MonoNs(0))
 
     def _index(self, extent: Extent) -> Script[LoadedIndex | ErrorCode]:
@@ -193,7 +194,9 @@ class RemoteReader:
 
     def latest(self, at_least: int, codecs: Codecs) -> Script[TimeResult]:
         """Find the first of the records with the largest timestamp, if that is `at_least` or more."""
-        end, largest, tried = self.partition.log.log_start_offset, at_least - 1, list[Extent]()
+        end = self.partition.log.log_start_offset
+        largest = at_least - 1
+        tried: list[Extent] = []
         while (extent := (yield from self._paced(self._newest(end, largest, tried)))) is not None:
             result = yield from self._search(extent, extent.max_timestamp, codecs)
             if not isinstance(result, ErrorCode) and result[0] is None:  # that record is deleted
@@ -242,7 +245,9 @@ class RemoteReader:
         If `above` is given, all chunks with records later than it are searched, not only those that reach
         `timestamp`.
         """
-        log, least, largest = self.partition.log, timestamp if above is None else above + 1, -1
+        log = self.partition.log
+        least = timestamp if above is None else above + 1
+        largest = -1
         loaded = yield from self._index(extent)
         if isinstance(loaded, ErrorCode):
             return loaded

@@ -44,6 +44,6 @@ class ExtentRoutes:
 
         return ExtentCoordinator(self.coordinators.image, self._collect, self._generation_ns)
 
-    def _collect(self, found: "ObjectId | BundleId") -> None:
+    def _collect(self, garbage: "ObjectId | BundleId") -> None:
         if self.on_garbage is not None:
-            self.on_garbage(found)
+            self.on_garbage(garbage)

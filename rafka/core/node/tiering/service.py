@@ -51,8 +51,10 @@ class TieringService:
         self.cache = ChunkCache(out, settings.number(CACHE_BYTES), settings.number(CHUNK_BYTES))
         self.collector = Collector(out, node.coordinators, settings.number(ORPHAN_INTERVAL) * MS)
         self._pin: Pin | None = None
-        routes.on_garbage, routes.take = self._collect, self._take_upload
-        chunk_bytes, uploads = self.cache.chunk_bytes, ScriptPool(out, settings.number(UPLOADS))
+        routes.on_garbage = self._collect
+        routes.take = self._take_upload
+        chunk_bytes = self.cache.chunk_bytes
+        uploads = ScriptPool(out, settings.number(UPLOADS))
         client = ExtentClient(node.brokers)
         self._tools = ArchiveTools(out, client, uploads, node.entropy, node.codecs, self._wake_at)
         # Loads in flight must not push each other's chunks out of the cache before their fetches have come.
@@ -196,13 +198,13 @@ class TieringService:
         self._node.out.effects.append(Reply(event.conn, event.correlation, response))
         return True
 
-    def _collect(self, found: ObjectId | BundleId) -> None:
+    def _collect(self, garbage: ObjectId | BundleId) -> None:
         if self._is_serving:
-            self.collector.add(found)
+            self.collector.add(garbage)
 
-    def _wake_at(self, partition: Partition, at: MonoNs) -> None:
-        if at:
-            self._node.out.alarms.set(bind(self._wake, partition), at)
+    def _wake_at(self, partition: Partition, time_ns: MonoNs) -> None:
+        if time_ns:
+            self._node.out.alarms.set(bind(self._wake, partition), time_ns)
         else:
             self._wake(partition)
 

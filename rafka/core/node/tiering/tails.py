@@ -52,7 +52,8 @@ class TailWait:
             )
             self.on_done(now)
             return
-        state, self.parent_name = parent.partitions[index], parent.name
+        state = parent.partitions[index]
+        self.parent_name = parent.name
         request = UpdateExtentsRequest(
             operation=ExtentOperation.UPLOAD,
             topic_id=parent.topic_id,

@@ -151,12 +151,14 @@ class TailReplay:
 
     def begin_anew(self, reason: str, now: Now) -> None:
         """Pause, and then repeat all steps."""
-        self._version, self.tail, self._is_emptied = -1, None, False
+        self._version = -1
+        self.tail = None
+        self._is_emptied = False
         self.pieces.clear()
         self.failed(reason, now)
 
-    def _wake_at(self, at: int) -> None:
-        self.node.out.alarms.set(self._wake, MonoNs(at))
+    def _wake_at(self, time_ns: int) -> None:
+        self.node.out.alarms.set(self._wake, MonoNs(time_ns))
 
     def _wake(self, _now: Now) -> None:
         self.on_changed(self.partition)
@@ -180,7 +182,8 @@ class TailReplay:
     def _answered(
         self, take: Callable[[UpdateExtentsResponse], None], response: UpdateExtentsResponse, now: Now
     ) -> None:
-        self.is_busy, self._call = False, None
+        self.is_busy = False
+        self._call = None
         if response.error_code:
             self.begin_anew("another broker has taken the partition over", now)
         else:
@@ -191,7 +194,8 @@ class TailReplay:
         self._version = response.list_version
 
     def _listed(self, response: UpdateExtentsResponse) -> None:
-        self.tail, self.pieces = response, deque(pieces_in(response.extents))
+        self.tail = response
+        self.pieces = deque(pieces_in(response.extents))
         response.extents = b""
 
     # ---- the log -------------------------------------------------------------------------------------
@@ -202,7 +206,8 @@ class TailReplay:
         That state was saved at the end of the extents. The first piece may begin earlier, so it is rolled back to
         there.
         """
-        log, start = self.partition.log, self.pieces[0].start_offset if self.pieces else tail.end_offset
+        log = self.partition.log
+        start = self.pieces[0].start_offset if self.pieces else tail.end_offset
         if log.queue or log.in_flight or log.is_truncating or not log.leave_journal():
             self._wake_at(now.mono + SETTLE_NS)
             return
@@ -216,7 +221,8 @@ class TailReplay:
             self._emptied(None, now)
 
     def _emptied(self, refusal: ErrorCode | None, now: Now) -> None:
-        self.is_busy, self._is_emptied = False, refusal is None
+        self.is_busy = False
+        self._is_emptied = refusal is None
         if self.partition.following is not None:
             self.partition.following.restarted()
         self.node.out.alarms.set(self._resume, now.mono)
@@ -228,7 +234,9 @@ class TailReplay:
 
     def append(self, data: memoryview, now: Now) -> tuple[int, int]:
         """Append the first batches of a checked piece; return their size and number, or zeros after a failure."""
-        log, batches, size_bytes = self.partition.log, list[Batch](), 0
+        log = self.partition.log
+        batches: list[Batch] = []
+        size_bytes = 0
         while size_bytes < min(len(data), ON_LOOP_BYTES):
             header = Header(data, size_bytes)
             batches.append((data[size_bytes : size_bytes + header.size_bytes], header))
@@ -238,7 +246,8 @@ class TailReplay:
             return 0, 0
         log.append_as_follower(batches, now)
         self.node.partitions.copied(self.partition)
-        self._failures, self.problem = 0, ""
+        self._failures = 0
+        self.problem = ""
         return size_bytes, len(batches)
 
     def _start_raised(self, refusal: ErrorCode | None, now: Now) -> None:
@@ -314,10 +323,8 @@ class BundleReader:
             name = BundleId(replay.tail.home, *piece.bundle).name
             span = self._spans[piece.bundle] = _Span(name, piece.position, piece.position)
         before = span.end - span.start
-        span.start, span.end = (
-            min(span.start, piece.position),
-            max(span.end, piece.position + piece.size_bytes),
-        )
+        span.start = min(span.start, piece.position)
+        span.end = max(span.end, piece.position + piece.size_bytes)
         self._wanted[replay] = self._wanted.get(replay, 0) + 1
         replay.is_busy = True
         return span.end - span.start - before
@@ -352,7 +359,8 @@ class BundleReader:
             self._done_bytes = 0
         if not size_bytes or not self._wanted[replay]:
             del self._wanted[replay]
-            self._done_bytes, replay.is_busy = 0, False
+            self._done_bytes = 0
+            replay.is_busy = False
             replay.on_changed(replay.partition)
         return size_bytes + BATCH_NS * count
 

@@ -45,7 +45,8 @@ class DisklessService:
         )
         self._reader = BundleReader(node, self._read_next)
         self.replays: dict[Partition, TailReplay] = {}
-        backlog, wait_ns = node.produces.backlog, settings.broker_session_timeout_ms * MS // 2
+        backlog = node.produces.backlog
+        wait_ns = settings.broker_session_timeout_ms * MS // 2
         self._takeovers = backlog.validator.takeovers = Takeovers(out.alarms, wait_ns, backlog.wake)
         self._tail_bytes: dict[Partition, int] = {}
         """For each partition that this broker leads: the bytes put into bundles since it last asked for an extent."""

@@ -115,7 +115,8 @@ class BundleWriter:
         taken = list(islice(self._due, PIECES_MAX))
         for partition in taken:
             del self._due[partition]
-        self._is_busy, self._next_at = True, now.mono + (0 if self._due else self.interval_ns)
+        self._is_busy = True
+        self._next_at = now.mono + (0 if self._due else self.interval_ns)
         self._nonce = (self._nonce or int.from_bytes(self.entropy.bytes(8)) >> 1) + 1
         identity = BundleId(self._home, self._generation, self._nonce)
         bundle = _Bundle(identity, len(taken))
@@ -128,7 +129,10 @@ class BundleWriter:
         stored, log = partition.stored, partition.log
         if stored is None or partition.leading is None:
             return
-        end, wanted, parts, crc = stored.end_offset, log.durable_offset, list[bytes](), 0
+        end = stored.end_offset
+        wanted = log.durable_offset
+        parts: list[bytes] = []
+        crc = 0
         while end < wanted and bundle.read_bytes < self.bytes_max:
             read = log.read_stored(end, min(ON_LOOP_BYTES, self.bytes_max))
             batches = yield from until(lambda: partition.stored is not stored, read)
@@ -169,7 +173,7 @@ class BundleWriter:
         if bundle.pieces:
             run(self._put(bundle), self.out, bind(self._was_put, bundle))
         else:
-            self._next_at = max(self._next_at, now.mono + backoff_ns(bool(self._due)))
+            self._next_at = max(self._next_at, now.mono + backoff_ns(1 if self._due else 0))
             self._end()
 
     def _put(self, bundle: _Bundle) -> Script[str]:
@@ -180,7 +184,8 @@ class BundleWriter:
         return answer.text if isinstance(answer, Failed) else ""
 
     def _was_put(self, bundle: _Bundle, failure: str, now: Now) -> None:
-        bundle.parts, bundle.sent_ns = [], now.mono
+        bundle.parts = []
+        bundle.sent_ns = now.mono
         if failure:
             self._failed(bundle, failure, now)
         elif not self._has_stopped:
@@ -203,7 +208,9 @@ class BundleWriter:
             if not is_accepted:
                 self.on_refused(piece)
                 continue
-            stored.end_offset, stored.proven_ns, stored.is_failing = piece.end_offset, bundle.sent_ns, False
+            stored.end_offset = piece.end_offset
+            stored.proven_ns = bundle.sent_ns
+            stored.is_failing = False
             if partition.log.durable_offset == stored.end_offset and not stored.is_doubted:
                 self._due.pop(partition, None)
             else:
@@ -214,7 +221,8 @@ class BundleWriter:
         self._end()
 
     def _failed(self, bundle: _Bundle, reason: str, now: Now) -> None:
-        self._failures, self._last_failure = self._failures + 1, reason
+        self._failures += 1
+        self._last_failure = reason
         if self._failures == FAILURES_REPORTED:
             self.out.note("warning", "bundle not stored", reason=reason)
         for _, stored, _ in bundle.pieces:
