@@ -5,7 +5,10 @@ from typing import Final
 
 
 class HistoryKind(IntEnum):
-    """WRITTEN replaces SYNCED with flush=os. The kinds from DELIVERED on belong to a share group."""
+    """Something that has happened to a record on a broker.
+
+    With `flush=os`, WRITTEN takes the place of SYNCED. The kinds from DELIVERED on belong to a share group.
+    """
 
     APPENDED = 0
     WRITTEN = 1

@@ -1,11 +1,15 @@
-"""`receipts.checkpoint`, the file that says which part of a tree's other files is valid.
+"""Saves and loads a partition's hash tree through `receipts.checkpoint`.
+
+The tree is stored in files of tiles (`tree.py`), beside a file of record hashes (`kept_hashes.py`). The checkpoint
+says which part of these files is valid, and has the tree's right edge:
 
     version int16, start int64, file_tiles int32, size int64, first int64, first_offset int64,
     the four numbers of `KeptHashes` as int64, the number of incidents int16,
     each incident (kind int8, from_offset int64, to_offset int64), the tiles of the edge, crc uint32
 
-It is replaced atomically once all that it names is durable. Whatever lies beyond it is computed from the log again
-after a crash, and written over. Retention and compaction never pass a checkpoint, so the log still has those batches.
+It is replaced atomically once everything that it refers to is durable. After a crash, whatever lies beyond it is
+computed from the log again and overwritten. Retention and compaction never pass a checkpoint, so the log still has
+those batches.
 """
 
 from collections.abc import Sequence
@@ -40,7 +44,9 @@ def empty_tree(log: Log, start: int) -> HashTree:
 
 def load(log: Log, start: int) -> Script[tuple[HashTree, KeptHashes, list[TreeIncident]] | None]:
     """Read the stored tree, if it begins at `start`. Raises StorageError, CorruptRecord."""
-    sizes = {f"{log.directory}/{one.name}": one.size for one in (yield from entries_of(log.directory)) or ()}
+    sizes = {
+        f"{log.directory}/{entry.name}": entry.size for entry in (yield from entries_of(log.directory)) or ()
+    }
     file = File(f"{log.directory}/{CHECKPOINT}")
     if file not in sizes:
         return None
@@ -74,10 +80,18 @@ def save(log: Log, tree: HashTree, kept: KeptHashes, incidents: Sequence[TreeInc
     size, end, tiles = tree.size, tree.end, dict(tree.unsaved)
     numbers = (kept.number, kept.count, kept.end, kept.complete_to, len(incidents))
     data = _HEAD.pack(_VERSION, layout.start, layout.file_tiles, size, first, first_offset, *numbers)
-    data += b"".join([*(_INCIDENT.pack(*one) for one in incidents), *tree.edge])
-    for file_number, some in grouped((number // layout.file_tiles, number) for number in tiles).items():
-        file, position = layout.file(file_number), some[0] % layout.file_tiles * STORED_TILE_BYTES
-        ensure((yield Write(file, position, [b"".join(tiles[n] + layout.crc(n, tiles[n]) for n in some)])))
+    data += b"".join([*(_INCIDENT.pack(*incident) for incident in incidents), *tree.edge])
+    for file_number, tile_numbers in grouped(
+        (number // layout.file_tiles, number) for number in tiles
+    ).items():
+        file, position = layout.file(file_number), tile_numbers[0] % layout.file_tiles * STORED_TILE_BYTES
+        ensure(
+            (
+                yield Write(
+                    file, position, [b"".join(tiles[n] + layout.crc(n, tiles[n]) for n in tile_numbers)]
+                )
+            )
+        )
         ensure((yield Sync(file, NO_ANSWER)))
     if tiles or kept.count:
         ensure((yield SyncDir(log.directory)))
@@ -89,7 +103,9 @@ def save(log: Log, tree: HashTree, kept: KeptHashes, incidents: Sequence[TreeInc
 
 
 def needed_from(log: Log, tree: HashTree) -> Script[tuple[int, int]]:
-    """Return the `first` and `first_offset` for the records that remain. They rise only to free a file."""
+    """Return the tree's `first` and `first_offset` for the records that remain. They rise only if that frees a
+    file.
+    """
     if log.earliest_offset <= max(tree.first_offset, tree.layout.start):
         return tree.first, tree.first_offset
     try:
@@ -115,7 +131,7 @@ def sweep(log: Log, tree: HashTree, kept: KeptHashes) -> Script[None]:
 
 def remove(log: Log) -> Script[None]:
     """Delete all files of a log's tree, the checkpoint first. Raises StorageError."""
-    names = [one.name for one in (yield from entries_of(log.directory)) or ()]
+    names = [entry.name for entry in (yield from entries_of(log.directory)) or ()]
     if CHECKPOINT in names:
         ensure((yield Unlink(File(f"{log.directory}/{CHECKPOINT}"))))
         ensure((yield SyncDir(log.directory)))
@@ -123,7 +139,7 @@ def remove(log: Log) -> Script[None]:
 
 
 def _files(tree: HashTree, kept: KeptHashes) -> dict[File, int]:
-    """Return the files of a tree, each with its least size."""
+    """Return the files that a tree needs, each with its minimum size."""
     layout, start, end = tree.layout, full_tiles(tree.first), full_tiles(tree.size)
     files = {file_of(layout, kept): kept.count * KEPT.size} if kept.count else {}
     for number in range(start // layout.file_tiles, -(-end // layout.file_tiles)) if start < end else ():

@@ -1,4 +1,7 @@
-"""The kinds of document that a broker gives, and the texts that it signs. docs/receipts.md has the formats."""
+"""The kinds of document that a broker issues for receipts, and the exact texts that it signs.
+
+docs/receipts.md has the formats.
+"""
 
 from collections.abc import Mapping
 from enum import IntEnum
@@ -7,7 +10,7 @@ from typing import Any, Final
 VERSION: Final = 1
 
 ProofDocument = dict[str, Any]
-"""A head, a receipt, a consistency proof or a list of keys, as JSON has it."""
+"""A signed tree head, a receipt, a consistency proof or a list of keys, as a JSON object."""
 
 
 class ProofKind(IntEnum):

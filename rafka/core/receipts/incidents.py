@@ -1,4 +1,7 @@
-"""What has gone wrong with a replica's tree. It is saved with the tree, and `rafka health` asks each broker for it."""
+"""Incidents: what has gone wrong with a replica's hash tree for receipts.
+
+They are saved with the tree, and `rafka health` asks each broker for them.
+"""
 
 from enum import IntEnum
 from typing import Final, NamedTuple
@@ -7,7 +10,7 @@ _OF_A_KIND_MAX: Final = 8
 
 
 class IncidentKind(IntEnum):
-    """The worst comes first. The numbers are stored, and the names are sent in lower case."""
+    """The kinds of incident, worst first. The numbers are stored, and the names are sent in lower case."""
 
     DIFFERS = 1
     """The replica's batch is not the leader's."""
@@ -22,17 +25,20 @@ class IncidentKind(IntEnum):
 
 
 class TreeIncident(NamedTuple):
-    """from_offset: the first that it concerns. to_offset: after the last; -1 if that is not known."""
+    """An incident, and the offsets that it concerns."""
 
     kind: IncidentKind
     from_offset: int
     to_offset: int = -1
+    """The offset after the last one concerned; -1 if that is not known."""
 
 
 def lasting(incidents: list[TreeIncident], log_start_offset: int) -> list[TreeIncident]:
     """Return the latest few of each kind, once each, without those whose offsets are all deleted."""
-    known = [
-        one for one in dict.fromkeys(incidents) if max(one.from_offset + 1, one.to_offset) > log_start_offset
+    relevant = [
+        incident
+        for incident in dict.fromkeys(incidents)
+        if max(incident.from_offset + 1, incident.to_offset) > log_start_offset
     ]
-    by_kind = ([one for one in known if one.kind is kind] for kind in IncidentKind)
-    return [one for some in by_kind for one in some[-_OF_A_KIND_MAX:]]
+    by_kind = ([incident for incident in relevant if incident.kind is kind] for kind in IncidentKind)
+    return [incident for of_kind in by_kind for incident in of_kind[-_OF_A_KIND_MAX:]]

@@ -1,13 +1,14 @@
-"""The record hashes of the batches that compaction may change. A remaining record's path needs its neighbours' hashes.
+"""Keeps the hashes of records that compaction may remove, so that the remaining records can still get receipts.
 
-One file has them, in the order of their offsets:
+A receipt proves a record's place in its batch with the hashes of the batch's other records. One file has an entry
+for each such record, in offset order:
 
     offset   int64
     hash     32 bytes
     crc      uint32
 
-Before a cleaning, the file is written anew for the batches that the log still has, so it shrinks with the log.
-A batch of one record needs no entry: it stays whole or not at all.
+Before the cleaner runs, the file is rewritten for the batches that the log still has, so it shrinks with the log. A
+batch of one record needs no entry, because it either stays whole or is removed.
 """
 
 from bisect import bisect_left
@@ -35,25 +36,28 @@ _PAGE_ENTRIES: Final = 512
 
 @value
 class KeptHashes:
-    """The valid part of a file of hashes. number: in the file's name. end: no entry has this offset or a later one.
-
-    complete_to: every batch before this offset has its entries, so compaction may go that far.
-    """
+    """Describes the valid part of a file of record hashes."""
 
     number: int = 0
+    """The number in the file's name, which rises with each rewrite."""
     count: int = 0
+    """The number of entries."""
     end: int = 0
+    """No entry has this offset or a later one."""
     complete_to: int = 0
+    """Every batch before this offset has its entries, so compaction may go that far."""
 
 
 @mutable
 class KeptHashReader:
-    """Reads the entries of batches in ascending order. Each script raises StorageError or CorruptRecord."""
+    """Reads the entries of batches, in ascending offset order. Each script raises StorageError or CorruptRecord."""
 
     layout: TreeLayout
     kept: KeptHashes
     _page: bytes = b""
+    """The entries that were read last."""
     _page_at: int = 0
+    """The index of the first entry of `_page`."""
     _floor: int = 0
     """The last index that was found."""
 
@@ -62,30 +66,33 @@ class KeptHashReader:
         if offset >= self.kept.end:
             return self.kept.count
         low, high = self._floor, self.kept.count
-        at = min(self._page_at, low)  # the last page is the best guess, and then the one after it
+        page_at = min(self._page_at, low)  # the last page is the best guess, and then the one after it
         while low < high:
-            if at != self._page_at or not self._page:
-                self._page, self._page_at = (yield from self._read(at, min(at + _PAGE_ENTRIES, high))), at
+            if page_at != self._page_at or not self._page:
+                self._page, self._page_at = (
+                    (yield from self._read(page_at, min(page_at + _PAGE_ENTRIES, high))),
+                    page_at,
+                )
             count = len(self._page) // KEPT.size
-            slot = bisect_left(range(count), offset, key=lambda one: self._entry(self._page, one)[0])
+            slot = bisect_left(range(count), offset, key=lambda index: self._entry(self._page, index)[0])
             if 0 < slot < count:
-                low = high = at + slot
+                low = high = page_at + slot
             elif slot:
-                low = max(low, at + count)
+                low = max(low, page_at + count)
             else:
-                high = at
-            is_next = at <= self._floor
-            at = low if is_next else max(low, (low + high - _PAGE_ENTRIES) // 2)
+                high = page_at
+            is_next = page_at <= self._floor
+            page_at = low if is_next else max(low, (low + high - _PAGE_ENTRIES) // 2)
         self._floor = low
         return low
 
     def entries(self, header: Header) -> Script[bytes]:
-        """Return the entries of all records that a batch had; none if they were not kept."""
+        """Return the entries of all records that a batch originally had; empty if they were not kept."""
         start, count = (yield from self.index_of(header.base_offset)), header.last_offset_delta + 1
         if start + count > self.kept.count:
             return b""
-        at = (start - self._page_at) * KEPT.size
-        data = self._page[at : at + count * KEPT.size] if at >= 0 else b""
+        position = (start - self._page_at) * KEPT.size
+        data = self._page[position : position + count * KEPT.size] if position >= 0 else b""
         if len(data) < count * KEPT.size:
             data = yield from self._read(start, start + count)
         offsets = self._entry(data, 0)[0], self._entry(data, count - 1)[0]
@@ -123,23 +130,23 @@ def collect(
     log: Log, reader: KeptHashReader, codecs: Codecs, start: int, end: int
 ) -> Script[tuple[bytes, int]]:
     """Return about STEP_BYTES of entries for the log's batches from offset `start` on, and the offset reached."""
-    found, budget = bytearray(), CpuBudget()
-    while (start := max(start, log.log_start_offset)) < end and len(found) < STEP_BYTES:
+    collected, budget = bytearray(), CpuBudget()
+    while (start := max(start, log.log_start_offset)) < end and len(collected) < STEP_BYTES:
         for batch in (yield from read_batches(log, start)):
             header = batch[1]
             if header.base_offset >= end:
-                return bytes(found), end
+                return bytes(collected), end
             if header.last_offset < start:
                 raise CorruptRecord(0, f"the batch at offset {header.base_offset} is out of order")
             if header.count and header.last_offset_delta and not header.is_control:
                 entries = yield from reader.entries(header)
-                found += entries or (
+                collected += entries or (
                     yield from budget.run(_computed(reader.layout, batch, codecs), log.pause)
                 )
             start = header.last_offset + 1
-            if len(found) >= STEP_BYTES:
+            if len(collected) >= STEP_BYTES:
                 break
-    return bytes(found), min(start, end)
+    return bytes(collected), min(start, end)
 
 
 def rewrite(log: Log, layout: TreeLayout, kept: KeptHashes, codecs: Codecs, end: int) -> Script[KeptHashes]:
@@ -176,8 +183,10 @@ def _computed(layout: TreeLayout, batch: Batch, codecs: Codecs) -> CpuSteps[byte
     except ProofRefusal:
         return b""
     entries = bytearray()
-    for at in range(0, len(hashes), RUN_ITEMS):
-        some = hashes[at : at + RUN_ITEMS]
-        entries += b"".join([KEPT.pack(offset, one, layout.crc(offset, one)) for offset, one in some])
-        yield len(some) * ITEM_NS
+    for start in range(0, len(hashes), RUN_ITEMS):
+        run_hashes = hashes[start : start + RUN_ITEMS]
+        entries += b"".join(
+            [KEPT.pack(offset, hashed, layout.crc(offset, hashed)) for offset, hashed in run_hashes]
+        )
+        yield len(run_hashes) * ITEM_NS
     return bytes(entries)

@@ -1,4 +1,4 @@
-"""The request for a document: a DescribeProducers with tags of Rafka's own."""
+"""Builds the request for a receipt or a related document: a DescribeProducers with Rafka's own tagged fields."""
 
 from typing import Final
 
@@ -19,7 +19,11 @@ def proof_request(
     with_record: bool = False,
     wait_ms: int = WAIT_MS,
 ) -> DescribeProducersRequest:
-    """Return the request for a document. place: topic and partition. size: of the head; -1 for the current one."""
+    """Return the request for a document.
+
+    `place` is the topic and partition. `size` is the size of the tree whose head is wanted, or -1 for the current
+    one.
+    """
     return DescribeProducersRequest(
         topics=[] if place is None else [TopicRequest(name=place[0], partition_indexes=[place[1]])],
         proof_kind=kind,

@@ -1,4 +1,4 @@
-"""A broker's Ed25519 key. Its file in the data directory has the 32 secret bytes in hex."""
+"""The Ed25519 key with which a broker signs receipts. Its file in the data directory has the 32 bytes in hex."""
 
 from errno import ENOENT
 from typing import Final
@@ -17,18 +17,19 @@ _SECRET_BYTES: Final = 32
 
 
 class SigningKey:
-    """A private key. public: its public key in hex."""
+    """A broker's private key."""
 
     def __init__(self, secret: bytes) -> None:
         self._key = Ed25519PrivateKey.from_private_bytes(secret)
         self.public = self._key.public_key().public_bytes_raw().hex()
+        """The public key in hex."""
 
     def __reduce__(self) -> tuple[type["SigningKey"], tuple[bytes]]:
-        """Let a node with a key be frozen. Its recording is encrypted."""
+        """Allow a node with a key to be pickled for a recording. Such a recording is encrypted."""
         return SigningKey, (self._key.private_bytes_raw(),)
 
     def sign(self, statement: bytes) -> str:
-        """Return a signature in hex. Ed25519 draws nothing, so a replay gives the same."""
+        """Return a signature in hex. Ed25519 uses no randomness, so a replay gives the same signature."""
         return self._key.sign(statement).hex()
 
 
@@ -42,5 +43,5 @@ def load_signing_key(entropy: Entropy) -> Script[SigningKey]:
     try:
         return SigningKey(bytes.fromhex(data_of(loaded).decode("ascii")))
     except ValueError:
-        why = f"{SECRET_FILE} is not {2 * _SECRET_BYTES} hexadecimal digits: restore it, or remove it for a new key"
-        raise CorruptRecord(0, why) from None
+        message = f"{SECRET_FILE} is not {2 * _SECRET_BYTES} hexadecimal digits: restore it, or remove it for a new key"
+        raise CorruptRecord(0, message) from None

@@ -1,7 +1,8 @@
-"""Chains entries and appends them, on the leader of the audit topic.
+"""Appends audit entries to the audit topic, on its leader, as a hash chain.
 
-The only state is the last record, which a new leader reads from its log. A log that is truncated after a change of
-leader therefore stays one unbroken chain.
+Each record has the hash of the record before it, so a later change to the log can be detected. The only state is
+the last record, which a new leader reads from its log. A log that is truncated after a change of leader therefore
+remains one unbroken chain.
 """
 
 from collections.abc import Callable, Sequence
@@ -31,15 +32,16 @@ class _LogEnd(NamedTuple):
 
 @mutable(repr=False)
 class AuditAppender:
-    """The appender of one node."""
+    """Chains and appends the entries of all nodes, while this node leads the audit topic."""
 
     out: Outbox
     partitions: Partitions
     _last: Record | None = None
     _end: _LogEnd | None = None
-    """The state of the log in which `_last` is its last record."""
+    """The last record of the log; None if the next record begins a new chain."""
     _is_loading: bool = False
     _unlogged_head: str = ""
+    """The newest committed end of the chain that has yet to be written to the node's log output."""
 
     def append(self, entries: Sequence[bytes], writer: str, on_done: AppendCallback, now: Now) -> None:
         """Append entries, and report their commit or an error. After any error the sender retries."""
@@ -63,7 +65,7 @@ class AuditAppender:
         partition.acks.wait(log.log_end_offset, _AuditAppend(self, head_of(records[-1]), on_done))
 
     def committed(self, head: str, now: Now) -> None:
-        """Log the chain's head soon: a copy outside the cluster shows a cut of the log's end."""
+        """Schedule logging the chain's head. A copy outside the cluster reveals if the log's end is cut off later."""
         if not self._unlogged_head:
             self.out.alarms.set(self.log_head, MonoNs(now.mono + HEAD_INTERVAL_NS))
         self._unlogged_head = head
@@ -75,7 +77,7 @@ class AuditAppender:
         self._unlogged_head = ""
 
     def _load(self, partition: Partition) -> ErrorCode | None:
-        """Return None if the last record is known; otherwise start to read it."""
+        """Return None if the last record is known. Otherwise start to read it, and return an error for the sender."""
         log, end = partition.log, _end_of(partition)
         if end == self._end:
             return None
@@ -103,6 +105,8 @@ class AuditAppender:
 
 @mutable(repr=False)
 class _AuditAppend:
+    """An append that waits for its commit."""
+
     appender: AuditAppender
     head: str
     on_done: AppendCallback

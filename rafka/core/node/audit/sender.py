@@ -1,6 +1,7 @@
-"""Numbers a node's audit entries, and sends them to the topic's leader until they are committed.
+"""Numbers a node's audit entries, and sends them to the audit topic's leader until they are committed.
 
-Requests never wait for the audit log. Events that find the queue full are counted in an entry of their own.
+Client requests never wait for the audit log. Events that find the queue full are dropped, and their number is
+recorded in an entry of its own.
 """
 
 from collections import Counter, deque
@@ -18,9 +19,14 @@ from rafka.core.shape import field, mutable
 from rafka.core.types import MonoNs, Now
 
 CHAINED_ACKS: Final = -2
-"""Marks a Produce as entries to chain. A broker without an audit log refuses it, and so stores nothing unchained."""
+"""The `acks` of a Produce that carries entries for the leader to add to the audit log's hash chain.
+
+A broker without an audit log refuses this value, and so never stores the entries outside the chain.
+"""
 QUEUE_BYTES_MAX: Final = 8 << 20
-"""Entries of administration may use twice as much, so that no flood of denials displaces them."""
+"""The limit of the queue. Important entries may fill twice as much, so that a flood of denials cannot push them
+out.
+"""
 BATCH_BYTES: Final = 64 << 10
 _LOGGED_MAX: Final = 1_000
 _NO_LISTENER: Final = (
@@ -30,7 +36,7 @@ _NO_LISTENER: Final = (
 
 @mutable(repr=False)
 class AuditSender(TopicWriter):
-    """The queue of one node. incarnation: names this process. counts: events by kind; LOST for dropped ones."""
+    """The queue of one node's audit entries, and the writer that empties it."""
 
     WARNING = "audit log unavailable"
     ACKS = CHAINED_ACKS
@@ -39,15 +45,19 @@ class AuditSender(TopicWriter):
 
     appender: AuditAppender
     incarnation: str
+    """A random name of this process, which tells its sequence numbers from those before a restart."""
     queue: deque[bytes] = field(factory=deque)
     counts: Counter[str] = field(factory=Counter)
+    """The number of events of each kind. Dropped events are counted under LOST."""
     is_open: bool = False
     _queue_bytes: int = 0
     _sequence: int = 0
     _lost: int = 0
+    """The number of dropped events that no entry reports yet."""
     _is_busy: bool = False
     """Whether a request is in flight, or an alarm is set for the next."""
     _in_flight: int = 0
+    """How many of the first entries of the queue the current request has."""
 
     def add(self, entry: AuditEntry, now: Now, *, is_important: bool = False) -> None:
         """Queue an entry, or count it as lost."""
@@ -64,7 +74,7 @@ class AuditSender(TopicWriter):
         self._schedule()
 
     def close(self) -> None:
-        """Stop sending, and leave the entries that remain in the log output."""
+        """Stop sending, and write the remaining entries to the node's log output instead."""
         self.is_open = False
         self.stop()
         out = self.brokers.out

@@ -1,7 +1,8 @@
-"""Turns access decisions, logins and administrative requests into audit entries, and takes those of other nodes.
+"""Turns access decisions, logins and administrative requests into entries of the audit log.
 
-The node that a client asks records the request and its outcome. The node that authorizes it, which for a forwarded
-request is the controller, records the rule.
+The node that a client asks records the request and its outcome. The node that authorizes the request records the
+rule that decided it; for a forwarded request, that node is the controller. On the audit topic's leader, this stage
+also takes the entries that other nodes send.
 """
 
 from hashlib import blake2b
@@ -70,11 +71,11 @@ _CHANGES: Final = (
     AclOperation.ALTER_CONFIGS,
     AclOperation.CREATE_TOKENS,
 )
-"""The operations that are recorded each time, not once an hour."""
+"""The operations that are recorded each time they are allowed. Others are recorded once an hour."""
 
 
 class AuditStage:
-    """The audit log of one node."""
+    """The request stage that feeds one node's audit log."""
 
     def __init__(self, node: NodeContext) -> None:
         self.stages = stages = node.router.stages
@@ -82,8 +83,8 @@ class AuditStage:
         self.sender = AuditSender(node.brokers, appender, node.entropy.bytes(6).hex())
         self.peers = PeerRequests(node.settings, node.authorization)
         self._limiters = {
-            **{one: AuditLimiter(10) for one in (ALLOWED, LOGIN)},
-            **{one: AuditLimiter(1) for one in (DENIED, LOGIN_FAILED, REQUEST)},
+            **{event: AuditLimiter(10) for event in (ALLOWED, LOGIN)},
+            **{event: AuditLimiter(1) for event in (DENIED, LOGIN_FAILED, REQUEST)},
         }
         self._hour = 0
         self._seen: dict[bytes, None] = {}
@@ -107,19 +108,19 @@ class AuditStage:
 
     def decided(self, decision: AccessDecision, now: Now) -> None:
         """Record an access decision."""
-        client, kind, name = decision.client, decision.resource_type, decision.name
-        if decision.is_allowed and name == AUDIT_TOPIC and kind is ResourceType.TOPIC:
+        client, resource_type, name = decision.client, decision.resource_type, decision.name
+        if decision.is_allowed and name == AUDIT_TOPIC and resource_type is ResourceType.TOPIC:
             return
         digest = None
         if decision.is_allowed and decision.operation not in _CHANGES:
             if now.wall // HOUR_MS != self._hour:
                 self._hour, self._seen = now.wall // HOUR_MS, {}
-            access = f"{decision.operation:d} {kind:d} {client.principal!a} {name!a}"
+            access = f"{decision.operation:d} {resource_type:d} {client.principal!a} {name!a}"
             if (digest := blake2b(access.encode(), digest_size=16).digest()) in self._seen:
                 return
         entry = _entry(ALLOWED if decision.is_allowed else DENIED, client, decision.api)._replace(
             operation=decision.operation.label,
-            resource_type=kind.label,
+            resource_type=resource_type.label,
             resource=shortened(name),
             rule=shortened(str(decision.rule)),
         )
@@ -163,7 +164,7 @@ class AuditStage:
         return request
 
     def answered(self, request: "_Administration", response: Message, now: Now) -> None:
-        """Record an administrative request. Only one that has certainly changed nothing is subject to the limiter."""
+        """Record an administrative request. It is rate-limited only if it has certainly changed nothing."""
         entry, counts = self._open.pop(request.conn, None), outcomes(response)
         if entry is None:
             return
@@ -190,7 +191,7 @@ class AuditStage:
             )
 
     def on_drain(self, now: Now) -> bool:
-        """Write the last entries of a node that stops. It calls this until the result is True."""
+        """Write the last entries of a node that stops. The node calls this until the result is True."""
         if self._stop_at is None:
             self._stop_at = now.mono + STOP_NS
             for conn in list(self._open):
@@ -227,6 +228,8 @@ class AuditStage:
 
 @mutable(repr=False)
 class _Administration:
+    """An administrative request in progress. It shows the response to the stage, and passes it on unchanged."""
+
     stage: AuditStage
     conn: ConnId
     is_dry_run: bool

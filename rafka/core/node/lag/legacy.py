@@ -1,6 +1,6 @@
-"""The functions of `messages.py` for brokers without DescribeLag.
+"""The older form of the lag request, for brokers without DescribeLag. It has the functions of `messages.py`.
 
-They ask by a DescribeConfigs of a resource type of Rafka's own: the resource is the topic, each key is
+The request is a DescribeConfigs with a resource type of Rafka's own. The resource is the topic, each key is
 `partition:offset`, and each value lists the fields of an `OffsetLag`. A broker that knows neither form refuses it.
 """
 
@@ -29,8 +29,10 @@ def lag_request(offsets: Iterable[ReadOffset]) -> DescribeConfigsRequest:
         keys.setdefault(topic, []).append(f"{index}:{offset}")
     return DescribeConfigsRequest(
         resources=[
-            DescribeConfigsResource(resource_type=PARTITION_LAG, resource_name=topic, configuration_keys=some)
-            for topic, some in keys.items()
+            DescribeConfigsResource(
+                resource_type=PARTITION_LAG, resource_name=topic, configuration_keys=topic_keys
+            )
+            for topic, topic_keys in keys.items()
         ]
     )
 
@@ -40,9 +42,9 @@ def offsets_in(request: DescribeConfigsRequest) -> list[ReadOffset] | None:
     offsets: list[ReadOffset] = []
     for resource in request.resources:
         for key in resource.configuration_keys or ("",):
-            if len(offsets) == OFFSETS_MAX or (found := _KEY.fullmatch(key)) is None:
+            if len(offsets) == OFFSETS_MAX or (parts := _KEY.fullmatch(key)) is None:
                 return None
-            offsets.append((resource.resource_name, int(found[1]), int(found[2])))
+            offsets.append((resource.resource_name, int(parts[1]), int(parts[2])))
     return offsets
 
 
@@ -51,10 +53,13 @@ def lag_response(
 ) -> DescribeConfigsResponse:
     """Build the response. It omits the offsets whose lag is unknown."""
     results = {
-        one.resource_name: DescribeConfigsResult(
-            error_code=code, error_message=None, resource_type=PARTITION_LAG, resource_name=one.resource_name
+        resource.resource_name: DescribeConfigsResult(
+            error_code=code,
+            error_message=None,
+            resource_type=PARTITION_LAG,
+            resource_name=resource.resource_name,
         )
-        for one in request.resources
+        for resource in request.resources
     }
     for (topic, index, offset), lag in lags.items():
         entry = DescribeConfigsResourceResult(name=f"{index}:{offset}", value=",".join(map(str, lag)))

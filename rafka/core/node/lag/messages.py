@@ -1,4 +1,4 @@
-"""The lag at an offset, and DescribeLag, in which a group's coordinator asks a partition's leader for it."""
+"""Builds and reads DescribeLag, in which a group's coordinator asks a partition's leader for the lag at offsets."""
 
 from collections.abc import Iterable, Mapping
 from typing import Final, NamedTuple
@@ -15,47 +15,49 @@ ReadOffset = tuple[str, int, int]
 
 
 class OffsetLag(NamedTuple):
-    """The lag at one offset of a partition.
-
-    deleted: unread offsets below the log start. age_ms: of the oldest unread record; 0 without one, and -1 if it
-    has no timestamp. retention_ms: the time until retention may delete that record; -1: never.
-    """
+    """The lag of a consumer whose next record is at a given offset of a partition."""
 
     records: int
+    """The number of offsets that are left to read, up to the high watermark."""
     deleted: int
+    """The number of unread offsets below the log start offset."""
     age_ms: int
+    """The age of the oldest unread record; 0 if there is none, and -1 if it has no timestamp."""
     retention_ms: int
+    """The time until retention may delete that record; -1 for never."""
 
 
 def lag_request(offsets: Iterable[ReadOffset]) -> DescribeLagRequest:
     """Build the request for the lag at these offsets."""
     return DescribeLagRequest(
-        offsets=[LagOffset(topic=topic, partition_index=index, offset=at) for topic, index, at in offsets]
+        offsets=[
+            LagOffset(topic=topic, partition_index=index, offset=offset) for topic, index, offset in offsets
+        ]
     )
 
 
 def offsets_in(request: DescribeLagRequest) -> list[ReadOffset] | None:
     """Return the offsets of a request; None if it is malformed or too large."""
-    asked = request.offsets
-    if len(asked) > OFFSETS_MAX or any(one.partition_index < 0 or one.offset < 0 for one in asked):
+    entries = request.offsets
+    if len(entries) > OFFSETS_MAX or any(entry.partition_index < 0 or entry.offset < 0 for entry in entries):
         return None
-    return [(one.topic, one.partition_index, one.offset) for one in asked]
+    return [(entry.topic, entry.partition_index, entry.offset) for entry in entries]
 
 
 def lag_response(lags: Mapping[ReadOffset, OffsetLag], code: ErrorCode) -> DescribeLagResponse:
     """Build the response. It omits the offsets whose lag is unknown."""
-    known = [
+    results = [
         LagResult(topic=topic, partition_index=index, offset=offset, **lag._asdict())
         for (topic, index, offset), lag in lags.items()
     ]
-    return DescribeLagResponse(error_code=code, lags=known)
+    return DescribeLagResponse(error_code=code, lags=results)
 
 
 def lags_in(response: DescribeLagResponse) -> dict[ReadOffset, OffsetLag]:
     """Read a response."""
     return {
-        (one.topic, one.partition_index, one.offset): OffsetLag(
-            one.records, one.deleted, one.age_ms, one.retention_ms
+        (lag.topic, lag.partition_index, lag.offset): OffsetLag(
+            lag.records, lag.deleted, lag.age_ms, lag.retention_ms
         )
-        for one in response.lags
+        for lag in response.lags
     }

@@ -1,7 +1,8 @@
-"""The coordinator's side of lag: at an interval, asks the leader of each partition about its committed offsets.
+"""Measures the lag of the groups that this broker coordinates, for its metrics.
 
-Each leader has one request at a time, so a slow one delays only its own partitions. A failed measurement removes the
-earlier one: the lag is then unknown instead of stale. Only a broker that serves metrics has a monitor.
+At an interval, the monitor asks the leader of each partition about the committed offsets. Each leader has one
+request at a time, so a slow leader delays only its own partitions. A failed measurement removes the earlier one, so
+that the lag is unknown instead of stale. Only a broker that serves metrics has a monitor.
 """
 
 from typing import Final
@@ -48,7 +49,7 @@ def committed_offsets(coordinators: Coordinators) -> list[GroupOffset]:
 
 
 def partition_at(image: Image, at: ReadOffset) -> PartitionImage | None:
-    """Return the partition of an offset; None if it does not exist, or the offset is no position."""
+    """Return the partition of an offset; None if the partition does not exist, or the offset is negative."""
     name, index, offset = at
     topic = image.topic(name)
     if topic is None or not 0 <= index < len(topic.partitions) or offset < 0:
@@ -94,6 +95,7 @@ class LagMonitor:
         self._listing.begin(committed_offsets(self.coordinators), now)
 
     def _list(self, committed: GroupOffset, _now: Now) -> int:
+        """Queue one committed offset for its partition's leader. Return the estimated CPU time."""
         group, offset = committed
         partition = partition_at(self.coordinators.image, offset)
         if partition is not None and partition.leader != NO_LEADER:
@@ -102,6 +104,7 @@ class LagMonitor:
         return _OFFSET_NS
 
     def _ask_leaders(self, now: Now) -> None:
+        """Drop the measurements of offsets that are gone, and ask each leader that has finished the last round."""
         self._schedule(now)
         for key in self._outdated:
             self.lags.pop(key, None)

@@ -1,8 +1,8 @@
-"""The leader's side of lag: the count and age of the records after an offset, and the time that retention leaves them.
+"""Computes consumer lag on a partition's leader: the number and age of unread records, and their time to live.
 
-The age comes from the header of the first unread batch. Markers, aborted batches and emptied ones are skipped, because
-a consumer that has read everything may never commit past them. Headers are read one at a time and cached, so a group
-that stands still costs no reads.
+The age comes from the header of the first unread batch. Markers, aborted batches and batches that compaction has
+emptied are skipped, because a consumer that has read everything may never commit past them. Headers are read one at
+a time and cached, so a group that stands still costs no reads.
 """
 
 from collections.abc import Callable, Sequence
@@ -39,7 +39,7 @@ _Respond = Callable[[OffsetLags, ErrorCode], Message]
 
 
 class _LogEnd(NamedTuple):
-    """The newest segment of a log at one time."""
+    """The position of a log's end at one time: the base offset and the size of its newest segment."""
 
     at_ns: int
     base_offset: int
@@ -60,7 +60,7 @@ class LagReader:
     def take(self, request: Requested, _client: ClientIdentity, now: Now) -> bool:
         """Answer an older broker's DescribeConfigs for lag. It is a `RequestCheck`."""
         assert isinstance(request.body, DescribeConfigsRequest)
-        is_for_lag = {one.resource_type for one in request.body.resources} == {PARTITION_LAG}
+        is_for_lag = {resource.resource_type for resource in request.body.resources} == {PARTITION_LAG}
         if is_for_lag:
             self._serve(
                 request, legacy.offsets_in(request.body), partial(legacy.lag_response, request.body), now
@@ -96,8 +96,12 @@ class LagReader:
         run(self._lags(offsets, now), self._out, on_done)
 
     def _led(self, topic: str, index: int) -> Partition | None:
-        found = self._partitions.find(topic, index)
-        return None if found is None or found.following is not None or found.log.is_offline else found
+        partition = self._partitions.find(topic, index)
+        return (
+            None
+            if partition is None or partition.following is not None or partition.log.is_offline
+            else partition
+        )
 
     def _lags(self, offsets: Sequence[ReadOffset], now: Now) -> Script[OffsetLags]:
         lags: OffsetLags = {}
@@ -135,6 +139,9 @@ class LagReader:
         return OffsetLag(max(0, partition.high_watermark - start), start - offset, age_ms, retention_ms)
 
     def _first_unread(self, partition: Partition, offset: int, end: int) -> Script[Header | ErrorCode | None]:
+        """Return the header of the first batch that a consumer would get between two offsets; None if there is
+        none.
+        """
         log, skipped = partition.log, 0
         while offset < end:
             key = partition.topic_id, partition.index, partition.leader_epoch, log.generation, offset
@@ -150,15 +157,15 @@ class LagReader:
         return None
 
     def _retention_ms(self, partition: Partition, offset: int, now: Now) -> int:
-        """Return the time until either limit of retention reaches an offset; -1: never."""
+        """Return the time until retention by age or by size reaches an offset; -1 for never."""
         log = partition.log
         times = [log.time_left_ms(offset, now.wall)]
-        room = log.bytes_left(offset)
-        if room == 0:
+        bytes_left = log.bytes_left(offset)
+        if bytes_left == 0:
             return 0
-        if room is not None and (rate := self._bytes_per_ms(partition, now)) > 0:
-            times.append(int(room / rate))
-        return min((min(one, INT64_MAX) for one in times if one is not None), default=-1)
+        if bytes_left is not None and (rate := self._bytes_per_ms(partition, now)) > 0:
+            times.append(int(bytes_left / rate))
+        return min((min(time_ms, INT64_MAX) for time_ms in times if time_ms is not None), default=-1)
 
     def _bytes_per_ms(self, partition: Partition, now: Now) -> float:
         """Return a log's growth over the last one or two windows; 0 at the first call."""

@@ -1,12 +1,16 @@
-"""The exchange between the replicas of a tree: comparing roots, and copying the leaves that a log cannot give.
+"""Compares a partition's hash tree between replicas, and copies the leaves that a replica cannot compute itself.
 
-A replica names a size, and another answers with its root at that size, or at its own if that is smaller. A follower
-asks its leader so every few seconds. If the roots differ, it bisects the sizes to the first differing batch, reports
-it, and takes the leader's leaf, because the leader has signed it.
+For receipts, each replica keeps a Merkle tree whose leaves are the partition's batches (`keeper.py`). Both tasks
+use one request: a replica names a tree size, and the other answers with its root at that size, or at its own size
+if that is smaller.
 
-A blocked replica also asks for the leaves after its own, with the record hashes of their batches. It asks the others
-in turn, so a leader can catch up from its followers. If the other has deleted the tiles that would
-continue this tree, the answer begins with the edge of the oldest tree that it has.
+A follower asks its leader every few seconds. If the roots differ, a binary search over the sizes finds the first
+batch that differs. The follower reports that batch and takes the leader's leaf, because the leader has signed it.
+
+A replica is blocked if it lacks a batch or has it only compacted, and so cannot compute the next leaf. It then also
+asks for the leaves after its own, with the record hashes of their batches. It asks the other replicas in turn, so a
+leader can catch up from its followers. If the other replica has deleted the part of its tree that would continue
+this one, the answer begins with the right edge of the oldest tree that it has.
 """
 
 from struct import Struct, error
@@ -35,69 +39,83 @@ LEAVES_MAX: Final = 4096
 _ADVICE: Final = "start the other replicas, or turn the topic's receipts off and on to begin a new tree"
 DIFFER: Final = "replicas differ"
 _QUESTION: Final = Struct(">16siqqqq")
-"""Topic id, leader epoch, start, size; the offset up to which leaves are wanted, and from which record hashes are."""
+"""The request: topic id, leader epoch, the tree's start offset, the size to compare, and two offsets.
+
+Leaves are wanted up to the first offset, and record hashes from the second on.
+"""
 _ANSWER: Final = Struct(">qqqqi32sii")
-"""`first`, `end`; a size, with its end offset, epoch and root; the lengths of the edge and the leaves after it."""
+"""The fixed part of an `_Answer`, ending with the lengths in bytes of its edge and its leaves."""
 
 
 @value
 class _Answer:
+    """Another replica's decoded answer."""
+
     first: int
+    """The smallest size for which the other replica still has its tree."""
     tree_end: int
+    """The end offset of its whole tree."""
     size: int
+    """The size to which `end` and `root` refer."""
     end: tuple[int, int]
+    """The end offset and the leader epoch of the last batch at that size."""
     root: bytes
     edge: bytes
+    """The tree's right edge at that size. Empty unless the requested size was below `first`."""
     leaves: bytes
+    """The packed leaves after that size."""
     hashes: bytes
+    """The packed record hashes of those leaves' batches (`kept_hashes.py`)."""
 
 
 def answer_replica(keeper: TreeKeeper, question: bytes) -> Script[bytes]:
-    """Answer another replica. Raises ProofRefusal, StorageError, CorruptRecord."""
+    """Return the encoded answer to another replica's request. Raises ProofRefusal, StorageError, CorruptRecord."""
     if len(question) != _QUESTION.size:
         raise ProofRefusal(ErrorCode.INVALID_REQUEST, "This kind of request is for brokers.")
-    topic_id, epoch, start, asked, up_to, hashes_from = _QUESTION.unpack(question)
+    topic_id, epoch, start, asked_size, up_to, hashes_from = _QUESTION.unpack(question)
     tree, partition, kept = keeper.ready_tree, keeper.partition, keeper.kept
     is_same = (topic_id, epoch, start) == (partition.topic_id, partition.leader_epoch, keeper.start)
-    if tree is None or not is_same or not _has_leaders_history(keeper) or asked < 0:
+    if tree is None or not is_same or not _has_leaders_history(keeper) or asked_size < 0:
         raise ProofRefusal(ErrorCode.REPLICA_NOT_AVAILABLE, "This replica does not have that tree now.")
-    first, tree_end, size = tree.first, tree.end, max(min(asked, tree.size), tree.first)
+    first, tree_end, size = tree.first, tree.end, max(min(asked_size, tree.size), tree.first)
     end, root = (yield from tree.end_at(size)), (yield from tree.root(size))
-    edge = b"".join((yield from tree.edge_at(size))) if asked < first else b""
+    edge = b"".join((yield from tree.edge_at(size))) if asked_size < first else b""
     leaves = (yield from tree.leaves(size, min(tree.size, size + LEAVES_MAX))) if up_to > end[0] else []
     leaves, hashes = [one for one in leaves if one[0] <= up_to], b""
     if leaves:
         reader, offset = KeptHashReader(tree.layout, kept), max(end[0], hashes_from)
         hashes, reached = yield from collect(keeper.log, reader, keeper.codecs, offset, leaves[-1][0])
-        leaves = [one for one in leaves if one[0] <= reached]
+        leaves = [leaf for leaf in leaves if leaf[0] <= reached]
     if keeper.ready_tree is not tree:
         raise ProofRefusal(ErrorCode.REPLICA_NOT_AVAILABLE, "This replica's tree has just changed.")
-    entries = b"".join([ENTRY.pack(*one) for one in leaves])
+    entries = b"".join([ENTRY.pack(*leaf) for leaf in leaves])
     return _ANSWER.pack(first, tree_end, size, *end, root, len(edge), len(entries)) + edge + entries + hashes
 
 
 @mutable(repr=False)
 class TreeCopier:
-    """The questions of one replica, one at a time."""
+    """Sends one replica's requests about its tree to the other replicas, one at a time, and acts on the answers."""
 
     keeper: TreeKeeper
     brokers: BrokerClient
     is_stalled: bool = False
     """Whether the tree has been stuck for a long time."""
     _asked: tuple[HashTree, int, int] | None = None
-    """The tree, the size and the broker of the open question."""
+    """The tree, the size and the receiving broker of the request in flight."""
     _ask_at: int = 0
     _compare_at: int = 0
     _agreed: tuple[int, int, int] = (-1, -1, -1)
     """The leader epoch, start and size at which the roots were last equal."""
     _search: tuple[int, _Answer] | None = None
-    """A size with equal roots, and the answer for a larger one with different roots."""
+    """The bounds of the binary search: a size with equal roots, and the answer for a larger size with different
+    ones.
+    """
     _failures: int = 0
     _progress: tuple[int, int] = (-2, 0)
-    """The tree's end, and when it last had no reason to go beyond."""
+    """The tree's end offset, and the last time at which the tree grew or had no reason to grow."""
 
     def work(self, now: Now) -> None:
-        """Ask the question that is due."""
+        """Send the request that is due: for the binary search, for missing leaves, or to compare roots."""
         keeper, following = self.keeper, self.keeper.partition.following
         tree = keeper.ready_tree
         self._watch_progress(now)
@@ -115,7 +133,7 @@ class TreeCopier:
 
     @property
     def incidents(self) -> list[TreeIncident]:
-        """Those of the keeper, and the stall."""
+        """The keeper's incidents, and one more if the tree is stalled."""
         stall = TreeIncident(IncidentKind.STALLED, max(self._progress[0], 0))
         return self.keeper.incidents + [stall] * self.is_stalled
 
@@ -139,11 +157,13 @@ class TreeCopier:
         return self.keeper.partition.leader_epoch, tree.layout.start, tree.size
 
     def _ask_for_leaves(self, tree: HashTree, now: Now) -> None:
+        """Ask another replica for the next leaves: the leader first, and the next replica after each failure."""
         keeper, image, self._search = self.keeper, self.brokers.image, None
         topic = image.topic_by_id(keeper.partition.topic_id)
         replicas = () if topic is None else topic.partitions[keeper.partition.index].replicas
         others = sorted(
-            (one for one in replicas if one != image.node_id), key=keeper.partition.leader_id.__ne__
+            (node_id for node_id in replicas if node_id != image.node_id),
+            key=keeper.partition.leader_id.__ne__,
         )
         if others:
             self._ask(tree, tree.size, others[self._failures % len(others)], up_to=keeper.limit)
@@ -197,6 +217,7 @@ class TreeCopier:
             return self._adopt(tree, asked, answer) if keeper.is_blocked else True
         if node_id != keeper.partition.leader_id or not _has_leaders_history(keeper):
             return False
+        # The roots differ at some size. Narrow the search, until the two bounds are neighbours.
         floor = max(tree.first, answer.first)
         equal, differing = self._search or (floor - 1, answer)
         equal, differing = self._search = (answer.size, differing) if is_equal else (equal, answer)
@@ -206,6 +227,9 @@ class TreeCopier:
         return True
 
     def _adopt(self, tree: HashTree, asked: int, answer: _Answer) -> bool:
+        """Give the keeper the copied leaves, or the edge to continue from. Return whether there was anything to
+        give.
+        """
         keeper, base = self.keeper, None
         if answer.size > asked:
             base = HashTree(
@@ -226,7 +250,11 @@ class TreeCopier:
         return True
 
     def _report(self, tree: HashTree, theirs: _Answer, leader: int, *, is_known: bool) -> Script[None]:
-        """Name the first batch that differs, and drop its leaf. is_known: otherwise it may be an earlier one."""
+        """Report the first batch that differs from the leader's, and cut the tree back to before its leaf.
+
+        Without `is_known`, the search found no size with equal roots, so the difference may be in any earlier
+        batch.
+        """
         keeper, index = self.keeper, theirs.size - 1 if is_known else 0
         offset = (yield from tree.end_at(index))[0]
         end = yield from tree.end_at(theirs.size)
@@ -246,7 +274,7 @@ class TreeCopier:
 
 
 def _has_leaders_history(keeper: TreeKeeper) -> bool:
-    """Return whether a replica leads, or has fetched from its leader, and so has cut any batches that it lacks."""
+    """Return whether a replica leads, or has fetched from its leader and so has truncated any divergent batches."""
     following = keeper.partition.following
     return following is None or following.leaders_watermark >= 0
 

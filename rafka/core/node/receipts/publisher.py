@@ -1,4 +1,8 @@
-"""Loads the broker's key, and proposes it and the starts of new trees to the controller until the image has them."""
+"""Publishes what verifiers of receipts need in the metadata: the broker's public key, and where each tree starts.
+
+The broker loads or creates its signing key. It then proposes the key, and the start offset of each new hash tree,
+to the controller, until the metadata image has them.
+"""
 
 from collections.abc import Iterable
 from typing import Final
@@ -19,18 +23,19 @@ from rafka.core.shape import mutable
 from rafka.core.types import Now
 
 STARTS_MAX: Final = 1000
-"""The starts in one request."""
+"""The most start offsets in one request."""
 
 
 @mutable(repr=False)
 class FactPublisher:
-    """The facts that one broker adds to the metadata log. trouble: the last failure."""
+    """Proposes one broker's key and tree starts to the controller, with one request in flight."""
 
     out: Outbox
     image: Image
     brokers: BrokerClient
     entropy: Entropy
     trouble: str = ""
+    """The last failure; empty after a success."""
     _key: SigningKey | None = None
     _is_busy: bool = False
     _retry_at: int = 0
@@ -49,9 +54,9 @@ class FactPublisher:
             run(self._load(), self.out, self._loaded)
             return
         starts = [
-            (one.partition.topic_id, (one.partition.index, one.proposal))
-            for one in keepers
-            if one.proposal is not None and one.partition.following is None
+            (keeper.partition.topic_id, (keeper.partition.index, keeper.proposal))
+            for keeper in keepers
+            if keeper.proposal is not None and keeper.partition.following is None
         ]
         resources = [starts_proposal(*topic) for topic in grouped(starts[:STARTS_MAX]).items()]
         if self.key is None:
@@ -64,7 +69,9 @@ class FactPublisher:
         """Take the controller's answer. Only the image shows what has been decided."""
         body = event.body if isinstance(event, Answered) else None
         results = body.responses if isinstance(body, IncrementalAlterConfigsResponse) else []
-        errors = (one.error_message or f"error {one.error_code}" for one in results if one.error_code)
+        errors = (
+            result.error_message or f"error {result.error_code}" for result in results if result.error_code
+        )
         self._ended(next(errors, ""), now)
 
     def _load(self) -> Script[str]:

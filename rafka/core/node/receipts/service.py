@@ -1,7 +1,10 @@
-"""The receipts of one broker: a tree for each replica of a topic with receipts=on, and the requests for documents.
+"""The receipts service of one broker. A receipt is a signed proof that a partition has a record at an offset.
 
-An append does nothing for its tree. An alarm finds the trees that have fallen behind their logs, which then catch up in
-large steps, and a request for a document makes its tree catch up at once.
+The service keeps a hash tree for each replica of a topic with `receipts=on`, and answers requests for documents:
+signed tree heads, receipts, consistency proofs and the brokers' keys.
+
+An append does no work for its tree. Instead, a periodic round finds the trees that have fallen behind their logs,
+which then catch up in large steps. A request for a document makes its tree catch up at once.
 """
 
 import json
@@ -42,21 +45,21 @@ from rafka.core.types import MonoNs, Now, TopicIdPartition
 
 IDLE_NS: Final = SECOND
 BUSY_NS: Final = SECOND // 10
-"""The interval of the rounds over all trees, while logs grow."""
+"""The interval between two rounds over all trees while logs grow. IDLE_NS applies otherwise."""
 WAITING_NS: Final = SECOND // 100
-"""The interval at which waiting requests are looked at, for the events that call nobody."""
+"""The interval at which waiting requests are polled, because not all that they wait for has a callback."""
 TREE_NS: Final = 9_000
 """The estimated CPU time of looking at one tree."""
 MAY_BE_BROKEN: Final = "receipts may be broken by an unclean election"
 INCIDENTS_MAX: Final = 1000
-"""The incidents in one answer."""
+"""The most incidents in one answer."""
 _KINDS: Final = frozenset(ProofKind)
 _JSON: Final = json.JSONEncoder(separators=(",", ":"), check_circular=False)
 
 
 @value
 class ReplicaTree:
-    """The parts that serve one replica's tree."""
+    """The parts that serve one replica's tree: they build it, compare it with other replicas, and make proofs."""
 
     keeper: TreeKeeper
     copier: TreeCopier
@@ -74,12 +77,13 @@ class _HeldDeletion:
 
 
 class ReceiptService:
-    """The service. has_secret: whether the node may have read its private key."""
+    """Drives all hash trees of one broker, and routes requests to them."""
 
     def __init__(self, node: NodeContext) -> None:
         self.counts = ReceiptCounts()
         self.trees: dict[Partition, ReplicaTree] = {}
         self.has_secret = False
+        """Whether the node may have read its private key."""
         self._node = node
         self._publisher = FactPublisher(node.out, node.image, node.brokers, node.entropy)
         self._topics: dict[str, None] = {}
@@ -89,7 +93,7 @@ class ReceiptService:
         self._unclean: dict[TopicIdPartition, int] = {}
         """The leader epoch of each partition's last report of an unclean election."""
         self._elected: dict[Partition, TreeIncident] = {}
-        """The unclean elections that their trees have yet to hear of."""
+        """The incidents of unclean elections that have yet to be handed to their trees."""
         self._rest_at = 0
         self._sweep: Sweep[Partition] = Sweep(node.out.alarms, self._visit, self._end_round)
         self._is_resting = False
@@ -97,7 +101,7 @@ class ReceiptService:
         """Whether the current round has met a tree that is behind its log."""
 
     def on_metadata(self, topics: list[str], now: Now) -> None:
-        """Follow a change of the metadata. topics: those with new settings."""
+        """Follow a change of the metadata. `topics` are those whose settings have changed."""
         self._report_unclean_elections()
         self._topics |= dict.fromkeys(name for name in topics if has_receipts(self._node.image, name))
         if any(name in self._topics for name in topics):
@@ -106,7 +110,10 @@ class ReceiptService:
             self._sweep.finish(now)  # no tree may go on from a start that the image no longer has
 
     def _report_unclean_elections(self) -> None:
-        """Say that this broker leads without all committed records. It cannot know which of them had receipts."""
+        """Report each partition that this broker leads after an unclean election.
+
+        The broker may lack committed records, and cannot know which of them had receipts.
+        """
         image = self._node.image
         for topic, index in image.changes.led:
             state, partition = topic.partitions[index], self._node.partitions.find(topic.name, index)
@@ -123,7 +130,7 @@ class ReceiptService:
     # ---- requests ------------------------------------------------------------------------------------
 
     def take(self, event: Requested, client: ClientIdentity, now: Now) -> bool:
-        """Serve a request for a document, or hold a DeleteRecords. It is a `RequestCheck`."""
+        """Serve a request for a document, or hold a DeleteRecords back. This is a `RequestCheck`."""
         body = event.body
         if isinstance(body, DescribeProducersRequest) and body.proof_kind:
             self._serve(event, body, client, now)
@@ -160,19 +167,24 @@ class ReceiptService:
             self._watch(tree, now)
 
     def _incidents(self) -> list[dict[str, object]]:
-        found = ((partition, one) for partition, tree in self.trees.items() for one in tree.copier.incidents)
+        incidents = (
+            (partition, incident)
+            for partition, tree in self.trees.items()
+            for incident in tree.copier.incidents
+        )
         return [
             {
-                "kind": one.kind.name.lower(),
+                "kind": incident.kind.name.lower(),
                 "topic": partition.topic,
                 "partition": partition.index,
-                "from_offset": one.from_offset,
-                "to_offset": None if one.to_offset < 0 else one.to_offset,
+                "from_offset": incident.from_offset,
+                "to_offset": None if incident.to_offset < 0 else incident.to_offset,
             }
-            for partition, one in nsmallest(INCIDENTS_MAX, found, key=lambda pair: pair[1].kind)
+            for partition, incident in nsmallest(INCIDENTS_MAX, incidents, key=lambda pair: pair[1].kind)
         ]
 
     def _tree_for(self, body: DescribeProducersRequest, client: ClientIdentity) -> ReplicaTree:
+        """Return the tree that a request for a document names. Raises ProofRefusal."""
         is_of_replica = body.proof_kind == ProofKind.REPLICA
         if body.proof_kind not in _KINDS or (is_of_replica and client.tenant):
             raise ProofRefusal(ErrorCode.INVALID_REQUEST, f"There is no document of kind {body.proof_kind}.")
@@ -223,16 +235,20 @@ class ReceiptService:
     def _hold_deletion(
         self, event: Requested, body: DeleteRecordsRequest, client: ClientIdentity, now: Now
     ) -> bool:
-        """Keep a DeleteRecords until the trees have saved the leaves of its records. False: they have."""
+        """Hold a DeleteRecords back until the trees have saved the leaves of its records; False if they already
+        have.
+        """
         offsets, topics = [], []
         for topic in body.topics:
             topics.append(replaced(topic, partitions=list(topic.partitions)))
-            for at, asked in enumerate(topic.partitions):
-                partition = self._node.partitions.find(topic.name, asked.partition_index)
+            for index, deletion in enumerate(topic.partitions):
+                partition = self._node.partitions.find(topic.name, deletion.partition_index)
                 if partition is None or not partition.log.config.receipts or partition.following is not None:
                     continue
-                offset = partition.high_watermark if asked.offset == LATEST else asked.offset
-                topics[-1].partitions[at] = replaced(asked, offset=offset)
+                offset = partition.high_watermark if deletion.offset == LATEST else deletion.offset
+                # The high watermark may rise during the wait, so LATEST is replaced by the offset that it means
+                # now.
+                topics[-1].partitions[index] = replaced(deletion, offset=offset)
                 if partition.log.hold(RECEIPTS_HOLD).keep_from < offset <= partition.high_watermark:
                     offsets.append((partition, offset))
         if not offsets:
@@ -265,13 +281,19 @@ class ReceiptService:
         """Let every tree catch up, and forget those that have ended."""
         node = self._node
         self._topics = {name: None for name in self._topics if has_receipts(node.image, name)}
-        self._elected = {one: it for one, it in self._elected.items() if node.partitions.of_log(one.log)}
+        self._elected = {
+            partition: incident
+            for partition, incident in self._elected.items()
+            if node.partitions.of_log(partition.log)
+        }
         if node.is_stopping or node.image.node_id not in node.image.brokers:
             return
-        new = (one for name in self._topics for one in (node.partitions.by_name(name) or {}).values())
+        replicas = (
+            partition for name in self._topics for partition in (node.partitions.by_name(name) or {}).values()
+        )
         self._is_busy, self._is_resting = False, now.mono >= self._rest_at
         self._rest_at = now.mono + IDLE_NS if self._is_resting else self._rest_at
-        self._sweep.begin(dict.fromkeys((*self.trees, *new)), now)
+        self._sweep.begin(dict.fromkeys((*self.trees, *replicas)), now)
 
     def _visit(self, partition: Partition, now: Now) -> int:
         if self._node.partitions.of_log(partition.log) is None:
@@ -292,13 +314,13 @@ class ReceiptService:
         if self._node.is_stopping:
             return
         if self._topics:
-            self._publisher.work((one.keeper for one in self.trees.values()), now)
+            self._publisher.work((tree.keeper for tree in self.trees.values()), now)
         if self._topics or self.trees:
             pause_ns = BUSY_NS if self._is_busy else IDLE_NS
             self._node.out.alarms.set(self._round, MonoNs(now.mono + pause_ns))
 
     def _changed(self, partition: Partition, now: Now) -> None:
-        """Go on after a step of a tree. It grows further only for a request: otherwise larger steps are cheaper."""
+        """Continue after a step of a tree. It grows further only for a request, because larger steps are cheaper."""
         tree = self.trees.get(partition)
         if tree is not None and not self._node.is_stopping:
             self._work(tree, now, may_grow=False)
@@ -316,18 +338,23 @@ class ReceiptService:
             self._node.out.alarms.set(self._poll, MonoNs(now.mono + WAITING_NS))
 
     def _poll(self, now: Now) -> None:
-        """Look at the waiting requests."""
+        """Advance the trees that requests wait for, and release the held deletions that are ready or have timed
+        out.
+        """
         node = self._node
         if node.is_stopping:
             return
         waiting, self._waiting = self._waiting, {}
         for tree in waiting.values():
             self._work(tree, now, may_grow=False)
-        if any(one.keeper.proposal is not None for one in waiting.values()) or self._publisher.key is None:
-            self._publisher.work((one.keeper for one in self.trees.values()), now)
+        if (
+            any(replica_tree.keeper.proposal is not None for replica_tree in waiting.values())
+            or self._publisher.key is None
+        ):
+            self._publisher.work((replica_tree.keeper for replica_tree in self.trees.values()), now)
         deletions, self._deletions = self._deletions, []
         for deletion in deletions:
-            unsaved = [one for one in deletion.offsets if one[0].log.removable_offset < one[1]]
+            unsaved = [target for target in deletion.offsets if target[0].log.removable_offset < target[1]]
             if not unsaved or now.mono >= deletion.deadline:
                 node.router.handle(deletion.event, deletion.client, now)
                 continue
