@@ -142,7 +142,9 @@ def _files(tree: HashTree, kept: KeptHashes) -> dict[File, int]:
     """Return the files that a tree needs, each with its minimum size."""
     layout, start, end = tree.layout, full_tiles(tree.first), full_tiles(tree.size)
     files = {file_of(layout, kept): kept.count * KEPT.size} if kept.count else {}
-    for number in range(start // layout.file_tiles, -(-end // layout.file_tiles)) if start < end else ():
-        count = min(layout.file_tiles, end - number * layout.file_tiles)
-        files[layout.file(number)] = count * STORED_TILE_BYTES
+    if start < end:
+        file_count = -(-end // layout.file_tiles)  # rounded up
+        for number in range(start // layout.file_tiles, file_count):
+            count = min(layout.file_tiles, end - number * layout.file_tiles)
+            files[layout.file(number)] = count * STORED_TILE_BYTES
     return files

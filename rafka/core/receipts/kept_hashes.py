@@ -66,13 +66,12 @@ class KeptHashReader:
         if offset >= self.kept.end:
             return self.kept.count
         low, high = self._floor, self.kept.count
-        page_at = min(self._page_at, low)  # the last page is the best guess, and then the one after it
+        # This is a binary search by pages. The last page is the best guess, and then the one after it.
+        page_at = min(self._page_at, low)
         while low < high:
             if page_at != self._page_at or not self._page:
-                self._page, self._page_at = (
-                    (yield from self._read(page_at, min(page_at + _PAGE_ENTRIES, high))),
-                    page_at,
-                )
+                self._page = yield from self._read(page_at, min(page_at + _PAGE_ENTRIES, high))
+                self._page_at = page_at
             count = len(self._page) // KEPT.size
             slot = bisect_left(range(count), offset, key=lambda index: self._entry(self._page, index)[0])
             if 0 < slot < count:

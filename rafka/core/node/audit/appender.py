@@ -85,7 +85,8 @@ class AuditAppender:
             if log.log_start_offset == end.offset:
                 self._last = None
                 return None
-            self._is_loading, self._end = True, None
+            self._is_loading = True
+            self._end = None
             run(log.read_batch_at(end.offset - 1), self.out, bind(self._loaded, end))
         return ErrorCode.COORDINATOR_LOAD_IN_PROGRESS
 

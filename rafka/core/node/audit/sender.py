@@ -61,7 +61,8 @@ class AuditSender(TopicWriter):
 
     def add(self, entry: AuditEntry, now: Now, *, is_important: bool = False) -> None:
         """Queue an entry, or count it as lost."""
-        if self._queue_bytes >= QUEUE_BYTES_MAX * (1 + is_important):
+        bytes_max = 2 * QUEUE_BYTES_MAX if is_important else QUEUE_BYTES_MAX
+        if self._queue_bytes >= bytes_max:
             self._lost += entry.times
             self.counts[LOST] += entry.times
         else:
@@ -102,7 +103,8 @@ class AuditSender(TopicWriter):
         if not self.is_open or (topic := self.find_topic(creation().topics[0])) is None:
             return
         image = self.brokers.image
-        entries, leader = self._next_batch(), topic.partitions[0].leader
+        entries = self._next_batch()
+        leader = topic.partitions[0].leader
         self._in_flight = len(entries)
         if leader == image.node_id:
             self.appender.append(entries, f"node {leader}", self._appended, now)

@@ -114,7 +114,8 @@ class AuditStage:
         digest = None
         if decision.is_allowed and decision.operation not in _CHANGES:
             if now.wall // HOUR_MS != self._hour:
-                self._hour, self._seen = now.wall // HOUR_MS, {}
+                self._hour = now.wall // HOUR_MS
+                self._seen = {}
             access = f"{decision.operation:d} {resource_type:d} {client.principal!a} {name!a}"
             if (digest := blake2b(access.encode(), digest_size=16).digest()) in self._seen:
                 return
@@ -165,7 +166,8 @@ class AuditStage:
 
     def answered(self, request: "_Administration", response: Message, now: Now) -> None:
         """Record an administrative request. It is rate-limited only if it has certainly changed nothing."""
-        entry, counts = self._open.pop(request.conn, None), outcomes(response)
+        entry = self._open.pop(request.conn, None)
+        counts = outcomes(response)
         if entry is None:
             return
         entry = entry._replace(

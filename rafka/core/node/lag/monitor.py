@@ -108,7 +108,8 @@ class LagMonitor:
         self._schedule(now)
         for key in self._outdated:
             self.lags.pop(key, None)
-        queues, self._listed, self._outdated = self._listed, {}, {}
+        queues, self._listed = self._listed, {}
+        self._outdated = {}
         for leader, queue in queues.items():
             if leader not in self._queues:
                 self._queues[leader] = queue
@@ -140,7 +141,8 @@ class LagMonitor:
         queue = self._queues[leader]
         self._store(queue[-OFFSETS_MAX:], lags)
         del queue[-OFFSETS_MAX:]
-        if queue:  # in another turn, so that many offsets do not make one long
+        if queue:
+            # Continue in a later turn of the node, so that many offsets do not delay other work.
             self.coordinators.out.alarms.set(bind(self._ask, leader), MonoNs(now.mono + _MS))
         else:
             del self._queues[leader]

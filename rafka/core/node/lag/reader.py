@@ -153,7 +153,8 @@ class LagReader:
             self._headers[key] = header
             if skipped == SKIPPED_MAX or _is_delivered(log, header):
                 return header
-            offset, skipped = header.last_offset + 1, skipped + 1
+            offset = header.last_offset + 1
+            skipped += 1
         return None
 
     def _retention_ms(self, partition: Partition, offset: int, now: Now) -> int:

@@ -77,11 +77,14 @@ def answer_replica(keeper: TreeKeeper, question: bytes) -> Script[bytes]:
     is_same = (topic_id, epoch, start) == (partition.topic_id, partition.leader_epoch, keeper.start)
     if tree is None or not is_same or not _has_leaders_history(keeper) or asked_size < 0:
         raise ProofRefusal(ErrorCode.REPLICA_NOT_AVAILABLE, "This replica does not have that tree now.")
-    first, tree_end, size = tree.first, tree.end, max(min(asked_size, tree.size), tree.first)
-    end, root = (yield from tree.end_at(size)), (yield from tree.root(size))
+    first, tree_end = tree.first, tree.end
+    size = max(min(asked_size, tree.size), tree.first)
+    end = yield from tree.end_at(size)
+    root = yield from tree.root(size)
     edge = b"".join((yield from tree.edge_at(size))) if asked_size < first else b""
     leaves = (yield from tree.leaves(size, min(tree.size, size + LEAVES_MAX))) if up_to > end[0] else []
-    leaves, hashes = [one for one in leaves if one[0] <= up_to], b""
+    leaves = [leaf for leaf in leaves if leaf[0] <= up_to]
+    hashes = b""
     if leaves:
         reader, offset = KeptHashReader(tree.layout, kept), max(end[0], hashes_from)
         hashes, reached = yield from collect(keeper.log, reader, keeper.codecs, offset, leaves[-1][0])
@@ -122,7 +125,8 @@ class TreeCopier:
         if tree is None or self._asked is not None or keeper.is_adopting or now.mono < self._ask_at:
             return
         if not _has_leaders_history(keeper):
-            self._search, following = None, None
+            self._search = None
+            following = None
         if self._search is not None and following is not None:
             self._ask(tree, (self._search[0] + self._search[1].size) // 2, following.leader_id)
         elif keeper.is_blocked:
@@ -135,16 +139,18 @@ class TreeCopier:
     def incidents(self) -> list[TreeIncident]:
         """The keeper's incidents, and one more if the tree is stalled."""
         stall = TreeIncident(IncidentKind.STALLED, max(self._progress[0], 0))
-        return self.keeper.incidents + [stall] * self.is_stalled
+        return self.keeper.incidents + ([stall] if self.is_stalled else [])
 
     def _watch_progress(self, now: Now) -> None:
         """Report a tree that is stuck although its partition has a leader. Replication then goes on without it."""
         keeper, partition = self.keeper, self.keeper.partition
-        tree, has_leader = keeper.tree, partition.following is None or partition.leader_id != NO_NODE
+        tree = keeper.tree
+        has_leader = partition.following is None or partition.leader_id != NO_NODE
         end = -1 if tree is None else tree.end
         is_behind = keeper.log.lacks_originals or (keeper.start is not None and end < keeper.limit)
         if self._progress[0] != end or not is_behind or not has_leader:
-            self._progress, self.is_stalled = (end, now.mono), False
+            self._progress = end, now.mono
+            self.is_stalled = False
         elif now.mono - self._progress[1] > STALLED_NS:
             keeper.need_no_leaves()
             if not self.is_stalled:
@@ -158,7 +164,8 @@ class TreeCopier:
 
     def _ask_for_leaves(self, tree: HashTree, now: Now) -> None:
         """Ask another replica for the next leaves: the leader first, and the next replica after each failure."""
-        keeper, image, self._search = self.keeper, self.brokers.image, None
+        keeper, image = self.keeper, self.brokers.image
+        self._search = None
         topic = image.topic_by_id(keeper.partition.topic_id)
         replicas = () if topic is None else topic.partitions[keeper.partition.index].replicas
         others = sorted(
@@ -199,22 +206,23 @@ class TreeCopier:
     def _give_way(self, now: Now) -> None:
         """Pause, and let the keeper try its own log again."""
         self._failures += 1
-        self._ask_at, self.keeper.is_blocked = now.mono + RETRY_NS, False
+        self._ask_at = now.mono + RETRY_NS
+        self.keeper.is_blocked = False
 
-    def _take(self, tree: HashTree, asked: int, node_id: int, data: bytes) -> Script[bool]:
+    def _take(self, tree: HashTree, asked_size: int, node_id: int, data: bytes) -> Script[bool]:
         """Act on an answer, and return whether it was of use."""
         keeper, answer = self.keeper, _answer_in(data)
         if keeper.ready_tree is not tree or answer.size < tree.first:
             return False
-        if answer.size > asked:  # the other's tiles begin later
-            return self._search is None and self._adopt(tree, asked, answer)
+        if answer.size > asked_size:  # the other's tiles begin later
+            return self._search is None and self._adopt(tree, asked_size, answer)
         is_equal = (yield from tree.root(answer.size)) == answer.root
         if keeper.ready_tree is not tree:
             return False
         if is_equal and self._search is None:
             if answer.size == tree.size and node_id == keeper.partition.leader_id:
                 self._agreed = self._state(tree)
-            return self._adopt(tree, asked, answer) if keeper.is_blocked else True
+            return self._adopt(tree, asked_size, answer) if keeper.is_blocked else True
         if node_id != keeper.partition.leader_id or not _has_leaders_history(keeper):
             return False
         # The roots differ at some size. Narrow the search, until the two bounds are neighbours.
@@ -226,12 +234,12 @@ class TreeCopier:
             yield from self._report(tree, differing, node_id, is_known=equal >= floor)
         return True
 
-    def _adopt(self, tree: HashTree, asked: int, answer: _Answer) -> bool:
+    def _adopt(self, tree: HashTree, asked_size: int, answer: _Answer) -> bool:
         """Give the keeper the copied leaves, or the edge to continue from. Return whether there was anything to
         give.
         """
         keeper, base = self.keeper, None
-        if answer.size > asked:
+        if answer.size > asked_size:
             base = HashTree(
                 tree.layout, answer.size, edge_in(answer.edge, answer.size), answer.size, answer.end[0]
             )
@@ -246,30 +254,31 @@ class TreeCopier:
         if not (keeper.is_blocked and has_news):
             return False
         leaves = list(ENTRY.iter_unpack(answer.leaves))
-        keeper.adopt(CopiedLeaves(tree, asked, base, leaves, answer.hashes))
+        keeper.adopt(CopiedLeaves(tree, asked_size, base, leaves, answer.hashes))
         return True
 
-    def _report(self, tree: HashTree, theirs: _Answer, leader: int, *, is_known: bool) -> Script[None]:
+    def _report(self, tree: HashTree, answer: _Answer, leader: int, *, is_known: bool) -> Script[None]:
         """Report the first batch that differs from the leader's, and cut the tree back to before its leaf.
 
         Without `is_known`, the search found no size with equal roots, so the difference may be in any earlier
         batch.
         """
-        keeper, index = self.keeper, theirs.size - 1 if is_known else 0
+        keeper = self.keeper
+        index = answer.size - 1 if is_known else 0
         offset = (yield from tree.end_at(index))[0]
-        end = yield from tree.end_at(theirs.size)
+        end = yield from tree.end_at(answer.size)
         if keeper.ready_tree is not tree:
             return
         fields = {"log": keeper.log.directory, "leader": leader, "from_offset": offset, "to_offset": end[0]}
-        if end == theirs.end:  # the same leader appended it, so one of the copies has changed
+        if end == answer.end:  # the same leader appended it, so one of the copies has changed
             keeper.counts.differences += 1
             keeper.out.note("error", DIFFER, **fields)
         else:
             keeper.counts.broken += 1
             keeper.out.note("error", BROKEN, **fields)
-        kind = IncidentKind.DIFFERS if end == theirs.end else IncidentKind.BROKEN
+        kind = IncidentKind.DIFFERS if end == answer.end else IncidentKind.BROKEN
         keeper.remember(TreeIncident(kind, offset, end[0]))
-        keeper.copy_until = theirs.end[0]
+        keeper.copy_until = answer.end[0]
         keeper.cut(index, offset)
 
 

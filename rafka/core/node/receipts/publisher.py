@@ -89,5 +89,6 @@ class FactPublisher:
     def _ended(self, trouble: str, now: Now) -> None:
         if trouble and trouble != self.trouble:
             self.out.note("warning", "receipts are delayed", reason=trouble)
-        self._is_busy, self.trouble = False, trouble
+        self._is_busy = False
+        self.trouble = trouble
         self._retry_at = now.mono + RETRY_NS if trouble else 0

@@ -291,8 +291,10 @@ class ReceiptService:
         replicas = (
             partition for name in self._topics for partition in (node.partitions.by_name(name) or {}).values()
         )
-        self._is_busy, self._is_resting = False, now.mono >= self._rest_at
-        self._rest_at = now.mono + IDLE_NS if self._is_resting else self._rest_at
+        self._is_busy = False
+        self._is_resting = now.mono >= self._rest_at
+        if self._is_resting:
+            self._rest_at = now.mono + IDLE_NS
         self._sweep.begin(dict.fromkeys((*self.trees, *replicas)), now)
 
     def _visit(self, partition: Partition, now: Now) -> int:
