@@ -121,8 +121,9 @@ def _folded(records: Iterable[Message]) -> Image:
 def _restored_records(
     old: Image, cuts: dict[tuple[bytes, int], Cut], brokers: list[int]
 ) -> Iterator[Message]:
-    """Yield the metadata records of the new cluster. The image ignores those that belong to a topic which is left
-    out.
+    """Yield the metadata records of the new cluster.
+
+    The image ignores those that belong to a topic which is left out.
     """
     old_brokers = {
         node for topic in old.topics.values() for partition in topic.partitions for node in partition.replicas

@@ -94,8 +94,9 @@ def _needed(rows: bytes, lacking: dict[LogKey, tuple[int, int]]) -> Iterator[tup
 
 
 def _paced(name: str, pages: Iterable[tuple[K, bytes]], take: Callable[[K, bytes], object]) -> Script[None]:
-    """Give `take` each page. After every TURN_BYTES, wait for a tiny read of `name`, so the broker can serve
-    others.
+    """Give `take` each page.
+
+    After every TURN_BYTES, wait for a tiny read of `name`, so the broker can serve others.
     """
     size_bytes = 0
     for key, page in pages:

@@ -103,8 +103,9 @@ def save(log: Log, tree: HashTree, kept: KeptHashes, incidents: Sequence[TreeInc
 
 
 def needed_from(log: Log, tree: HashTree) -> Script[tuple[int, int]]:
-    """Return the tree's `first` and `first_offset` for the records that remain. They rise only if that frees a
-    file.
+    """Return the tree's `first` and `first_offset` for the records that remain.
+
+    They rise only if that frees a file.
     """
     if log.earliest_offset <= max(tree.first_offset, tree.layout.start):
         return tree.first, tree.first_offset

@@ -24,8 +24,9 @@ CHAINED_ACKS: Final = -2
 A broker without an audit log refuses this value, and so never stores the entries outside the chain.
 """
 QUEUE_BYTES_MAX: Final = 8 << 20
-"""The limit of the queue. Important entries may fill twice as much, so that a flood of denials cannot push them
-out.
+"""The limit of the queue.
+
+Important entries may fill twice as much, so that a flood of denials cannot push them out.
 """
 BATCH_BYTES: Final = 64 << 10
 _LOGGED_MAX: Final = 1_000

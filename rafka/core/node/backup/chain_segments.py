@@ -151,8 +151,9 @@ class ChainSegments:
             self.on_change("", now)
 
     def _take(self, tiered: _Tiered, copies: list[Extent]) -> None:
-        """Record new segments. Each is made to begin where the last one ends, even if an unclean election left a
-        gap.
+        """Record new segments.
+
+        Each is made to begin where the last one ends, even if an unclean election left a gap.
         """
         start, end, _, _ = tiered.copied
         if start == end:

@@ -62,8 +62,9 @@ class Copier:
         return BackUpLogsResponse(rows=piece_rows(pieces))
 
     def _piece(self, cut: Cut, progress: CopyProgress) -> Script[CopiedPiece]:
-        """Add a partition's next batches to the bundle. The piece ends at OUTDATED if the log does not continue the
-        copy.
+        """Add a partition's next batches to the bundle.
+
+        The piece ends at OUTDATED if the log does not continue the copy.
         """
         partition = led(self.partitions, cut)
         log = partition.log

@@ -40,8 +40,9 @@ class _Waiting:
     since: int
     """The monotonic time in nanoseconds at which the request came."""
     unproven: list[tuple[Partition, int]] | None = None
-    """For a CONFIRM, the partitions whose leadership is not proven yet, each with its leader epoch. None for a
-    HOLD.
+    """For a CONFIRM, the partitions whose leadership is not proven yet, each with its leader epoch.
+
+    None for a HOLD.
     """
 
 

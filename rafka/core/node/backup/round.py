@@ -46,8 +46,9 @@ def response_or_reason(event: PeerEvent, node_id: int) -> BackUpLogsResponse | s
 
 @mutable(repr=False)
 class Round:
-    """One pass through the steps. Each step goes to all leaders concerned, and the next begins when all have
-    answered.
+    """One pass through the steps.
+
+    Each step goes to all leaders concerned, and the next begins when all have answered.
     """
 
     brokers: BrokerClient

@@ -287,8 +287,9 @@ class PartitionCopier:
         self._checked_epoch = self._begun_epoch = None
 
     def _checked(self, records: Buffer, now: Now) -> Buffer | None:
-        """Begin or advance the history check. Return the fetched records that continue this log, or None if
-        unknown.
+        """Begin or advance the history check.
+
+        Return the fetched records that continue this log, or None if unknown.
         """
         pending = self._check
         has_batch = len(records) >= HEADER_BYTES
@@ -489,8 +490,9 @@ class PartitionCopier:
         self.is_new = self.is_new and self._end < self._skip_to
 
     def _is_loss_recorded(self, start: int, end: int) -> bool:
-        """Report that the offsets from `start` to `end` were never copied. Return whether the recorded fact has
-        `start`.
+        """Report that the offsets from `start` to `end` were never copied.
+
+        Return whether the recorded fact has `start`.
         """
         partition = self.partition
         recorded = fact(self.node.image, partition.topic, partition.index, MirrorFact.SKIPPED)

@@ -63,8 +63,9 @@ class Handover:
 
     @property
     def _failover_epoch(self) -> int:
-        """The first leader epoch after the failover. While that is unknown, an epoch that this leader has not
-        reached.
+        """The first leader epoch after the failover.
+
+        While that is unknown, an epoch that this leader has not reached.
         """
         recorded = fact(self.node.image, self.partition.topic, 0, MirrorFact.EPOCH)
         return recorded[0] if recorded else self.leader_epoch + 1

@@ -99,8 +99,9 @@ class SourceCluster:
             self.send(self, self.address, "metadata", all_topics())
 
     def take_turns(self, now: Now) -> None:
-        """Ask the next broker of the rotation for metadata, if that is due. It becomes `address` only if it
-        answers.
+        """Ask the next broker of the rotation for metadata, if that is due.
+
+        It becomes `address` only if it answers.
         """
         if self._successor is not None or now.mono < self._turn_at:
             return

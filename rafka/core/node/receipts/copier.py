@@ -235,8 +235,9 @@ class TreeCopier:
         return True
 
     def _adopt(self, tree: HashTree, asked_size: int, answer: _Answer) -> bool:
-        """Give the keeper the copied leaves, or the edge to continue from. Return whether there was anything to
-        give.
+        """Give the keeper the copied leaves, or the edge to continue from.
+
+        Return whether there was anything to give.
         """
         keeper, base = self.keeper, None
         if answer.size > asked_size:

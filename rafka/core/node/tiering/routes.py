@@ -29,8 +29,9 @@ class ExtentRoutes:
         self.on_garbage: Callable[[ObjectId | BundleId], None] | None = None
         """Takes an object that is no longer needed. `TieringService` sets this."""
         self.take: Callable[[Requested, Now], bool] | None = None
-        """Answers a request that is meant for a tiered partition's leader, and returns True. `TieringService` sets
-        this.
+        """Answers a request that is meant for a tiered partition's leader, and returns True.
+
+        `TieringService` sets this.
         """
         node.coordinators.declare(REMOTE_EXTENTS, self._coordinator)
 
