@@ -25,81 +25,87 @@ SIGNALLED = 128
 INTERRUPTED = 130
 NO_READER = 141
 
-GROUPS = (
-    {
+GROUPS = {
+    "Get started": {
         "run": "rafka.cli.node.run:run",
         "produce": "rafka.cli.records.produce:produce",
         "consume": "rafka.cli.records.consume:consume",
         "sql": "rafka.cli.sql.command:sql",
         "console": "rafka.cli.web.console:console",
+        "init": "rafka.cli.init.command:init",
     },
-    {
+    "Topics and groups": {
         "topic": "rafka.cli.topic.commands:topic",
-        "erase": "rafka.cli.topic.erase:erase",
         "group": "rafka.cli.group.commands:group",
         "txn": "rafka.cli.txn.commands:txn",
-        "broker": "rafka.cli.broker.commands:broker",
-        "tenant": "rafka.cli.tenant.commands:tenant",
-        "quota": "rafka.cli.quota.commands:quota",
-        "user": "rafka.cli.user.commands:user",
-        "audit": "rafka.cli.audit.commands:audit",
-        "acl": "rafka.cli.acl.commands:acl",
-        "profile": "rafka.cli.profile.commands:profile",
+        "erase": "rafka.cli.topic.erase:erase",
+        "why": "rafka.cli.records.why:why",
+        "receipt": "rafka.cli.receipts.receipt:receipt",
+        "verify": "rafka.cli.receipts.verify:verify",
     },
-    {
+    "Security and tenants": {
+        "user": "rafka.cli.user.commands:user",
+        "acl": "rafka.cli.acl.commands:acl",
+        "quota": "rafka.cli.quota.commands:quota",
+        "tenant": "rafka.cli.tenant.commands:tenant",
+        "audit": "rafka.cli.audit.commands:audit",
+        "tls": "rafka.cli.node.tls:tls",
+        "key": "rafka.cli.node.key:key",
+    },
+    "Configuration as code": {
         "plan": "rafka.cli.contents.commands:plan",
         "apply": "rafka.cli.contents.commands:apply",
         "export": "rafka.cli.contents.commands:export",
     },
-    {
+    "Integration and stream processing": {
         "registry": "rafka.cli.web.apis:registry",
         "http": "rafka.cli.web.apis:http",
         "connect": "rafka.cli.connect.commands:connect",
         "transform": "rafka.cli.transform.commands:transform",
-        "init": "rafka.cli.init.command:init",
         "streams": "rafka.cli.streams.commands:streams",
     },
-    {
+    "Monitoring and diagnostics": {
         "health": "rafka.cli.health:health",
+        "metrics": "rafka.cli.broker.metrics:metrics",
         "slo": "rafka.cli.slo.commands:slo",
         "cost": "rafka.cli.cost.command:cost",
-        "why": "rafka.cli.records.why:why",
-        "receipt": "rafka.cli.receipts.receipt:receipt",
-        "verify": "rafka.cli.receipts.verify:verify",
-        "bundle": "rafka.cli.bundle.command:bundle",
-        "metrics": "rafka.cli.broker.metrics:metrics",
         "bench": "rafka.cli.bench.command:bench",
-        "balance": "rafka.cli.balance.command:balance",
+        "bundle": "rafka.cli.bundle.command:bundle",
+    },
+    "Backup and disaster recovery": {
         "backup": "rafka.cli.backup.commands:backup",
         "restore": "rafka.cli.backup.restore:restore",
         "mirror": "rafka.cli.mirror.commands:mirror",
+    },
+    "Cluster administration": {
+        "broker": "rafka.cli.broker.commands:broker",
+        "balance": "rafka.cli.balance.command:balance",
         "quorum": "rafka.cli.quorum:quorum",
         "upgrade": "rafka.cli.cluster.upgrade:upgrade",
         "feature": "rafka.cli.feature:feature",
         "unregister": "rafka.cli.unregister:unregister",
     },
-    {
+    "Deployment and local storage": {
         "cluster": "rafka.cli.cluster.commands:cluster",
         "operator": "rafka.cli.operator.command:operator",
         "doctor": "rafka.cli.node.doctor:doctor",
         "format": "rafka.cli.node.storage:format_",
-        "tls": "rafka.cli.node.tls:tls",
-        "key": "rafka.cli.node.key:key",
         "random-uuid": "rafka.cli.node.storage:random_uuid",
         "log": "rafka.cli.node.log:log",
     },
-    {
+    "Simulation and debugging": {
         "sim": "rafka.cli.sim.commands:sim",
         "replay": "rafka.cli.sim.replay:replay",
         "check": "rafka.cli.sim.check:check",
     },
-    {
+    "Command-line setup": {
+        "profile": "rafka.cli.profile.commands:profile",
         "plugin": "rafka.cli.plugin.commands:plugin",
         "completion": "rafka.cli.completion:completion",
     },
-)
-"""The commands as help groups them: records, daily administration, cluster operations, nodes, simulation."""
-COMMANDS = {name: place for group in GROUPS for name, place in group.items()}
+}
+"""The commands under the headings that `rafka --help` shows."""
+COMMANDS = {name: place for group in GROUPS.values() for name, place in group.items()}
 """The module and attribute of each command."""
 
 
@@ -122,13 +128,11 @@ class Root(LazyGroup):
     """The top-level group. It turns expected errors into one sentence, and a closed pipe into an exit code."""
 
     def format_commands(self, ctx: click.Context, formatter: click.HelpFormatter) -> None:
-        """Write the commands in their groups, a blank line between two."""
+        """Write the commands in groups, each with a heading."""
         width = max(map(len, COMMANDS)) + 2
-        with formatter.section("Commands"):
-            for group in GROUPS:
-                if group is not GROUPS[0]:
-                    formatter.write_paragraph()
-                for name in group:
+        for heading, names in GROUPS.items():
+            with formatter.section(heading):
+                for name in names:
                     command = self.get_command(ctx, name)
                     assert command is not None, "it is in the table"
                     text = command.get_short_help_str(formatter.width - width)
@@ -206,7 +210,7 @@ def show_version(ctx: click.Context, _param: click.Parameter, is_given: bool) ->
     help="Show the version and the build, and exit.",
 )
 def rafka() -> None:
-    """Rafka, a Kafka-compatible streaming platform."""
+    """Rafka is a Kafka-compatible streaming platform in Python, from a broker inside a test to a replicated cluster."""
 
 
 def forget_output() -> None:

@@ -10,7 +10,7 @@ import click
 import pytest
 from click.testing import CliRunner
 
-from rafka.cli.main import COMMANDS, VERSION, rafka
+from rafka.cli.main import COMMANDS, GROUPS, VERSION, rafka
 from tests.cli.process import ENVIRONMENT, Background
 
 ROOT = Path(__file__).parents[2]
@@ -42,14 +42,15 @@ def test_the_version_is_the_packages():
     assert (run.returncode, run.stdout) == (0, f"rafka {VERSION}\n")
 
 
-def test_help_lists_every_command():
+def test_help_lists_every_command_under_a_heading():
     answer = CliRunner().invoke(rafka, ["--help"])
     assert answer.exit_code == 0
-    listed = [
-        line.split()[0]
-        for line in answer.output.partition("Commands:")[2].partition("Examples:")[0].splitlines()
-        if line.strip()
-    ]
+    _usage, summary, _options, *groups, _examples = answer.output.split("\n\n")
+    assert " ".join(summary.split()) == (
+        "Rafka is a Kafka-compatible streaming platform in Python, from a broker inside a test to a replicated cluster."
+    )
+    assert [group.splitlines()[0] for group in groups] == [f"{heading}:" for heading in GROUPS]
+    listed = [line.split()[0] for group in groups for line in group.splitlines()[1:]]
     assert listed == list(COMMANDS)
 
 
