@@ -49,15 +49,15 @@ class BadInput(click.ClickException):
 
 
 def read_headers(_ctx: click.Context, _param: click.Parameter, pairs: tuple[str, ...]) -> Headers:
-    """Read each NAME=VALUE; the value may be any bytes."""
-    headers = []
+    """Read each NAME=VALUE, whose value may be any bytes, and each NAME, whose value is null."""
+    headers: list[tuple[str, bytes | None]] = []
     for pair in pairs:
         name, equals, text = pair.partition("=")
-        if not (name and equals):
+        if not name or (":" in name and not equals):  # rpk's NAME:VALUE must not become a null header
             raise click.BadParameter(f"{pair!r} is not NAME=VALUE")
         if os.fsencode(name).decode("utf-8", "replace") != name:
             raise click.BadParameter(f"the name {name!r} is not UTF-8")
-        headers.append((name, os.fsencode(text)))
+        headers.append((name, os.fsencode(text) if equals else None))
     return tuple(headers)
 
 
@@ -130,8 +130,8 @@ def read_encoding(_ctx: click.Context, _param: click.Parameter, name: str | None
     "headers",
     multiple=True,
     callback=read_headers,
-    metavar="NAME=VALUE",
-    help="Add a header to every record. Repeatable.",
+    metavar="NAME[=VALUE]",
+    help="Add a header to every record. Without =VALUE, its value is null. Repeatable.",
 )
 @click.option(
     "--timestamp",

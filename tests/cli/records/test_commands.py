@@ -41,6 +41,16 @@ def test_a_copy_equals_its_original(run, letters, options):
     assert sorted(copy.splitlines()) == sorted(original.splitlines())
 
 
+def test_a_header_without_an_equals_sign_is_null(run, topic):
+    run("produce", topic, "x", "-H", "null", "-H", "empty=", "-H", "a:b=c")
+    assert run("consume", topic, "-e", "-f", "%h{%k %V,}").stdout == "null -1,empty 0,a:b 1,"
+
+
+@pytest.mark.parametrize("header", ["", "=value", "name:value"])
+def test_a_malformed_header_is_refused(run, header):
+    assert "is not NAME=VALUE" in run("produce", "unused", "x", "-H", header, code=2).stderr
+
+
 def test_a_missing_partition_needs_repartition(run, topic):
     line = '{"value": "x", "partition": 3}'
     assert "--repartition" in run("produce", topic, "--json-lines", stdin=line, code=2).stderr
