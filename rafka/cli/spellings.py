@@ -75,6 +75,9 @@ COMMANDS = {
     "profile create": "profile add NAME -b HOST:PORT",
     "container": "cluster",
     "container start": "cluster up -n N",
+    # other servers
+    "start": "run",
+    "serve": "run",
 }
 """Rafka's command by the first word of another tool's, and words that follow it somewhere."""
 PROGRAMS = ("kcat", "kafkacat", "rpk")

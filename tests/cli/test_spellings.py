@@ -115,3 +115,10 @@ def test_a_bad_address_names_the_variable_only_if_that_is_set(is_set):
     how = {"env": {"RAFKA_BOOTSTRAP": "host:port"}} if is_set else {}
     result = in_process("topic", "list", *["-b", "host:port"] * (not is_set), **how)
     assert ("is not host:port" in result.stderr, "RAFKA_BOOTSTRAP" in result.stderr) == (True, is_set)
+
+
+@pytest.mark.parametrize("typed", ["start", "serve"])
+def test_the_usual_words_for_starting_a_server_lead_to_run(typed):
+    result = in_process(typed)
+    assert result.returncode == 2
+    assert f"No such command '{typed}'. Use `rafka run`." in result.stderr

@@ -216,7 +216,7 @@ def run(  # noqa: PLR0913 – one parameter for each option
     if given["native"] is not None or given["websocket"] is not None:
         settings = load("rafka.cli.node.native").native_settings(settings, given)
         given |= {"listen": DEFAULT_BOOTSTRAP, "advertise": None}
-    with _format_advised(settings, given):
+    with _format_advised(settings, given), _make_advised():
         code = launcher.run(
             settings=settings,
             data_dir=data_dir,
@@ -329,6 +329,17 @@ def _format_advised(settings: Mapping[str, str], given: Mapping[str, Any]) -> It
         words = [word for source in given["sources"] for word in ("--config", source)]
         words += [word for pair in pairs for word in ("--set", _without_secret(pair))]
         raise RafkaError(f"{error}\n{format_advice(settings_of(settings, *options), words)}") from error
+
+
+@contextmanager
+def _make_advised() -> Iterator[None]:
+    """Under make, add to the advice to use --listen how `make run` takes that option."""
+    try:
+        yield
+    except RafkaError as error:
+        if "MAKELEVEL" not in os.environ or not str(error).endswith("with --listen"):
+            raise
+        raise RafkaError(f"{error}, as in `make run ARGS='--listen 127.0.0.1:19092'`") from error
 
 
 def _without_secret(pair: str) -> str:

@@ -149,11 +149,17 @@ def test_a_second_process_on_the_same_data_is_refused(tmp_path):
     assert sentence.startswith(f"data directory {data} is in use by another process")
 
 
-def test_a_port_in_use_is_named_and_the_directory_not_made(tmp_path):
+@pytest.mark.parametrize(
+    ("make_variables", "advice"),
+    [({}, "--listen"), ({"MAKELEVEL": "1"}, "--listen, as in `make run ARGS='--listen 127.0.0.1:19092'`")],
+    ids=["directly", "under make"],
+)
+def test_a_port_in_use_is_named_and_the_directory_not_made(tmp_path, make_variables, advice):
+    environment = {name: value for name, value in ENVIRONMENT.items() if name != "MAKELEVEL"} | make_variables
     with socket.create_server(("127.0.0.1", 0)) as taken:
         address = f"127.0.0.1:{taken.getsockname()[1]}"
-        sentence = refused(tmp_path / "data", "--listen", address)
-    assert sentence == f"cannot listen at {address}: Address already in use; choose another with --listen"
+        sentence = refused(tmp_path / "data", "--listen", address, env=environment)
+    assert sentence == f"cannot listen at {address}: Address already in use; choose another with {advice}"
     assert tree(tmp_path) == {}
 
 
