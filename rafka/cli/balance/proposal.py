@@ -10,6 +10,7 @@ from rafka.balance.planner import Move, busiest_bytes, plan
 from rafka.balance.reassignments import ClusterPlacement, Place, copied_bytes, standing
 from rafka.balance.replica_removal import check_in_sync, check_least, trim
 from rafka.balance.throttle import rate_of
+from rafka.cli.network.missing_topics import no_such_topic
 from rafka.cli.terminal.output import show_table
 from rafka.client.blocking import Admin
 from rafka.client.reports.durability import min_in_sync
@@ -183,7 +184,7 @@ def _movable(found: ClusterPlacement, options: BalanceOptions) -> list[PlanParti
     there = {one.topic for one in found.partitions}
     for topic in options.topics:
         if topic not in there:
-            raise RafkaError(f"there is no topic {topic}: `rafka topic list` shows the topics")
+            raise no_such_topic(topic, there)
     movable = []
     for one in found.partitions:
         if found.leaders.get((one.topic, one.index), -1) >= 0:

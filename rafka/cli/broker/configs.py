@@ -6,7 +6,7 @@ from typing import NamedTuple
 import click
 
 from rafka.cli.network.connection import BrokerConnection
-from rafka.cli.network.errors import check
+from rafka.cli.network.missing_topics import check_topic_result
 from rafka.cli.options import F, read_pairs, suggested, with_settings
 from rafka.cli.terminal.output import show_json, show_table
 from rafka.core.api.describe_configs_request import DescribeConfigsRequest, DescribeConfigsResource
@@ -77,7 +77,7 @@ def describe(
         resource_type=resource.kind, resource_name=resource.name, configuration_keys=keys
     )
     (found,) = wire.call(DescribeConfigsRequest(resources=[asked]), DescribeConfigsResponse).results
-    check(found.error_code, str(resource), found.error_message)
+    check_topic_result(wire, found.error_code, str(resource), found.error_message)
     return found.configs
 
 
@@ -99,7 +99,7 @@ def check_names(wire: BrokerConnection, resource: ConfigTarget, keys: Collection
 def alter(wire: BrokerConnection, resource: ConfigTarget, changes: ConfigChanges) -> None:
     """Apply all changes or none. Raises RafkaError."""
     code, message = apply_steps(wire, resource, steps_of(changes))
-    check(code, str(resource), message)
+    check_topic_result(wire, code, str(resource), message)
 
 
 def steps_of(changes: ConfigChanges) -> list[AlterableConfig]:

@@ -13,6 +13,7 @@ from rafka.cli.command import Command
 from rafka.cli.group.offsets_file import offsets_text, read_offsets_file
 from rafka.cli.network.coordinator import CoordinatorConnection
 from rafka.cli.network.errors import check
+from rafka.cli.network.missing_topics import no_such_topic
 from rafka.cli.network.offsets import PartitionKey
 from rafka.cli.network.pool import ConnectionPool
 from rafka.cli.network.scripts import perform
@@ -221,7 +222,7 @@ def chosen(cluster: ConnectionPool, wanted: Iterable[TopicChoice]) -> list[Parti
     places: list[PartitionKey] = []
     for topic, partitions in wanted:
         if topic not in cluster.topics:
-            raise RafkaError(f"there is no topic {topic}")
+            raise no_such_topic(topic, cluster.topics)
         places += [(topic, p) for p in partitions or sorted(cluster.topics[topic].leaders)]
     return places
 

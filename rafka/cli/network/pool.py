@@ -7,6 +7,7 @@ from typing import TYPE_CHECKING, Self, TypeVar
 
 from rafka.cli.network.connection import BrokerConnection
 from rafka.cli.network.errors import Unavailable, check
+from rafka.cli.network.missing_topics import no_such_topic, topic_names
 from rafka.cli.network.retry import CREATION_S, START_S, RetryTimer, at_most, persist, until_ready
 from rafka.client.network.topology import Topology, metadata_request
 from rafka.core.api.metadata_response import MetadataResponse
@@ -135,7 +136,9 @@ class ConnectionPool:
     def _learn(self, *, may_create: bool) -> None:
         answer = self._ask(may_create=may_create)
         for found in answer.topics if self._names is not None else ():
-            check_topic(found.error_code, found.name or "")
+            if found.error_code == ErrorCode.UNKNOWN_TOPIC_OR_PARTITION:
+                raise no_such_topic(found.name or "", topic_names(self.any))
+            check(found.error_code, found.name or "", None)
         self.described = answer
         self.topology = Topology()  # a new one, without the topics that were deleted
         self.topology.learn(answer)
@@ -152,13 +155,6 @@ class ConnectionPool:
         if may_create:  # Kafka reports a topic as unknown while it creates it
             until_ready(ask, first_topic_error, {ErrorCode.UNKNOWN_TOPIC_OR_PARTITION}, CREATION_S)
         return until_ready(ask, first_topic_error)
-
-
-def check_topic(error_code: int, name: str) -> None:
-    """Raise RafkaError for a topic's error code, with a hint if the topic does not exist."""
-    if error_code == ErrorCode.UNKNOWN_TOPIC_OR_PARTITION:
-        raise RafkaError(f"there is no topic {name}: `rafka topic list` shows the topics")
-    check(error_code, name, None)
 
 
 def first_topic_error(answer: MetadataResponse) -> int:

@@ -2,10 +2,11 @@
 
 from collections.abc import Sequence
 
+from rafka.cli.network.missing_topics import no_such_topic
 from rafka.cli.network.offsets import PartitionKey
-from rafka.cli.network.pool import ConnectionPool, check_topic
+from rafka.cli.network.pool import ConnectionPool
 from rafka.cli.topic.patterns import TopicPatterns
-from rafka.core.errors import ErrorCode, RafkaError
+from rafka.core.errors import RafkaError
 
 
 class Subscription(TopicPatterns):
@@ -35,7 +36,7 @@ class Subscription(TopicPatterns):
         """Return the topics; patterns leave out internal ones. Raises RafkaError if a named topic is missing."""
         for name in self.names:
             if name not in cluster.topics:
-                check_topic(ErrorCode.UNKNOWN_TOPIC_OR_PARTITION, name)
+                raise no_such_topic(name, cluster.topics)
         return self.choose(one.name for one in cluster.described.topics if one.name and not one.is_internal)
 
     def places(self, cluster: ConnectionPool) -> list[PartitionKey]:

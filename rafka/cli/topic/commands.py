@@ -7,6 +7,7 @@ import click
 from rafka.cli.lazy import LazyGroup
 from rafka.cli.network.connection import BrokerConnection
 from rafka.cli.network.errors import Unavailable, check
+from rafka.cli.network.missing_topics import check_topic_result
 from rafka.cli.network.pool import ConnectionPool
 from rafka.cli.network.retry import answer_ms, until_ready
 from rafka.cli.options import read_pairs, suggested, with_broker, with_new_topic
@@ -140,7 +141,7 @@ def alter(*, name: str, partitions: int, bootstrap: str, as_json: bool) -> None:
     with BrokerConnection(bootstrap) as wire:
         request = CreatePartitionsRequest(topics=[wanted], timeout_ms=answer_ms())
         (altered,) = wire.call(request, CreatePartitionsResponse).results
-    check(altered.error_code, name, altered.error_message)
+        check_topic_result(wire, altered.error_code, name, altered.error_message)
     if as_json:
         show_json({"name": name, "partitions": partitions})
     else:
@@ -263,11 +264,11 @@ def delete(
                 click.echo("nothing was changed: add --execute to delete these topics", err=True)
             return
         results = delete_topics(wire, topics) if topics else []
-    gone = [result.name for result in results if result.error_code == ErrorCode.NONE]
-    if as_json:
-        show_json({"deleted": gone})
-    elif gone:
-        click.echo(f"deleted {', '.join(name or '' for name in gone)}")
-    for result in results:
-        if not (if_exists and result.error_code == ErrorCode.UNKNOWN_TOPIC_OR_PARTITION):
-            check(result.error_code, result.name or "", result.error_message)
+        gone = [result.name for result in results if result.error_code == ErrorCode.NONE]
+        if as_json:
+            show_json({"deleted": gone})
+        elif gone:
+            click.echo(f"deleted {', '.join(name or '' for name in gone)}")
+        for result in results:
+            if not (if_exists and result.error_code == ErrorCode.UNKNOWN_TOPIC_OR_PARTITION):
+                check_topic_result(wire, result.error_code, result.name or "", result.error_message)

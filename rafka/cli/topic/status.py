@@ -5,12 +5,14 @@ from collections.abc import Mapping
 import click
 
 from rafka.cli.network.connection import BrokerConnection
+from rafka.cli.network.missing_topics import check_topic_result
 from rafka.cli.network.pool import ConnectionPool
 from rafka.cli.network.scripts import explain, run
 from rafka.cli.terminal.output import Size, show_json, show_listing, show_rows, uuid_text
-from rafka.client.errors import ClientError
+from rafka.client.errors import ClientError, NotThere
 from rafka.client.reports.usage import PartitionUsage, TopicUsage, topic_usage
 from rafka.core.api.metadata_response import MetadataResponseTopic
+from rafka.core.errors import RafkaError
 
 MEANINGS = {
     "fsync": "flush: fsync, acknowledged once on disk: records survive a power loss",
@@ -38,7 +40,12 @@ def show_topic(wire: BrokerConnection, name: str, *, as_json: bool) -> None:
     """Print a row for each partition. Scripts read the columns by position, so new ones go last."""
     from rafka.client.reports.topic import topic_status
 
-    status = run(wire, lambda topology: topic_status(topology, name))
+    try:
+        status = run(wire, lambda topology: topic_status(topology, name))
+    except RafkaError as error:
+        if isinstance(cause := error.__cause__, NotThere):
+            check_topic_result(wire, cause.raw_code, name, cause.message)
+        raise
     _warn(status.errors)
     rows = []
     for one in status.topic.partitions:
