@@ -115,7 +115,7 @@ def _with_fresh_quorum(cluster: ClusterFacts) -> Steps[ClusterFacts]:
 def observe_upgrade(topology: Topology) -> Steps[UpgradeFacts]:
     """Return the facts of an upgrade. Raises ClientError.
 
-    Until one broker is upgraded, only the releases of the running brokers are known.
+    While all brokers run 0.1.0, only the releases of the running brokers are known.
     """
     cluster = yield from _with_fresh_quorum((yield from observe_cluster(topology)))
     prober = BrokerProber(topology)
@@ -128,9 +128,14 @@ def observe_upgrade(topology: Topology) -> Steps[UpgradeFacts]:
         raise Unanswered("no broker has told the state of the upgrade")
     if not answers:
         return UpgradeFacts(cluster, running, min(filter(None, running.values()), default=0))
-    newest = max(answers.values(), key=lambda one: one.metadata_offset)
+    # Only the newest release knows what the older ones lack.
+    informant = max(answers, key=lambda node: (running[node], answers[node].metadata_offset))
+    newest = answers[informant]
     check(newest.error_code, "the upgrade", newest.error_message)
     releases = {one.node_id: one.release for one in newest.nodes}
     # A broker that has just gone back may still be registered as upgraded.
     releases |= {node: own for node, own in running.items() if own <= releases.get(node, own)}
-    return UpgradeFacts(cluster, releases, newest.previous_release, newest.obstacles, newest.withheld)
+    previous = newest.previous_release
+    if not previous and running[informant] < RELEASE:
+        previous = running[informant]  # it takes its own release for the last, but the upgrade begins there
+    return UpgradeFacts(cluster, releases, previous, newest.obstacles, newest.withheld)
