@@ -49,7 +49,7 @@ from rafka.net.assembly import limits_of, peers_of, protocol_of
 from rafka.net.compression import Compression
 from rafka.net.kafka.session import KafkaProtocol
 from rafka.net.server import Server
-from rafka.sim.snapshots.migration import RELEASED_SOURCE, SECOND_SOURCE, migrate
+from rafka.sim.snapshots.migration import MIGRATED_SOURCES, RELEASED_SOURCE, migrate
 from rafka.sim.world.broker import CheckedBroker
 
 HEADER_BYTES_MAX = 4 << 20
@@ -342,7 +342,7 @@ class Replay:
         FINDER.require_pure("loading a snapshot")
         # A snapshot hides the secrets of its settings.
         recorded = None if self.chain.cipher is None else Settings.from_pairs(self.chain.header.settings)
-        if source in (RELEASED_SOURCE, SECOND_SOURCE):
+        if source in MIGRATED_SOURCES:
             server = migrate(snapshot, self.chance, source, recorded)
         else:
             server = thaw(snapshot, self.chance)

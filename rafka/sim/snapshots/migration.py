@@ -1,4 +1,4 @@
-"""Migrates a broker snapshot of release d79be88 or cd8a2fb to today's classes, for `rafka replay --any-code`.
+"""Migrates a broker snapshot of release d79be88, cd8a2fb or 56d6f019 to today's classes, for `rafka replay --any-code`.
 
     1  read the snapshot as stand-ins
     2  construct a node with the recorded settings, which has today's parts, routes and callbacks
@@ -50,6 +50,7 @@ from rafka.core.node.requests.delayed_fetch import DelayedFetch
 from rafka.core.node.requests.partition_queries import DelayedDeleteRecords
 from rafka.core.node.requests.produce import DelayedProduce, PartitionAppend
 from rafka.core.node.requests.produce_fast_path import Cohort
+from rafka.core.node.services import SERVICES
 from rafka.core.node.share.dead_letters import DeadLetterWriter
 from rafka.core.node.startup import Stage
 from rafka.core.plain_produce import PlainHead, PlainProduce
@@ -81,6 +82,9 @@ RELEASED_SOURCE = "00630aa9a074c476b4e1f18a5e69093c"
 """The source hash in the recordings of release d79be88."""
 SECOND_SOURCE = "f02781eae3d8c40f0a4a6db1bae6705b"
 """The same for cd8a2fb."""
+THIRD_SOURCE = "a98f3aa340191489d58a0dcf543b790f"
+"""The same for 56d6f019, which is version 0.2.0."""
+MIGRATED_SOURCES = (RELEASED_SOURCE, SECOND_SOURCE, THIRD_SOURCE)
 
 ADDED: AddedFields = {
     ApiVersionsRequest: lambda: {"transport": ""},
@@ -145,13 +149,17 @@ def migrate(
     """
     try:
         server = read_stand_ins(data, entropy)
-        return _migrate_first(server) if source == RELEASED_SOURCE else _migrate_second(server, recorded)
+        if source == RELEASED_SOURCE:
+            return _migrate_first(server)
+        if source == SECOND_SOURCE:
+            return _migrate_second(server, recorded)
+        return _migrate_third(server, recorded)
     except (*BROKEN, AssertionError, RecursionError) as error:
         raise RecordingError(f"incompatible state: {error}") from error
 
 
-def _converted(server: StandIn, converter: Converter, quorum_config: str) -> tuple[Machine, Node]:
-    """Copy a snapshot into a new node. quorum_config: the release's name for that field of the quorum."""
+def _new_node(server: StandIn, converter: Converter, quorum_config: str) -> Node:
+    """Construct the node that will receive a snapshot. quorum_config: the release's name for that field."""
     old = server.fields["node"].fields
     node = Node(
         converter.convert(old["settings"]),
@@ -161,6 +169,12 @@ def _converted(server: StandIn, converter: Converter, quorum_config: str) -> tup
         converter.convert(old["quorum"].fields[quorum_config]),
     )
     converter.adopt(server.fields["node"], node)
+    return node
+
+
+def _converted(server: StandIn, converter: Converter, quorum_config: str) -> tuple[Machine, Node]:
+    """Copy a snapshot of one of the 0.1.0 releases into a new node."""
+    node = _new_node(server, converter, quorum_config)
     _adopt_services(server, converter, node)
     machine = converter.convert(server)
     for new in converter.objects.values():
@@ -245,11 +259,27 @@ def _carry_options(new: object, produces: dict[str, Any]) -> None:
             pass
 
 
-def _migrate_second(server: StandIn, recorded: Settings | None) -> Machine:
-    converter = Converter(ADDED, RENAMES["cd8a2fb"])
+def _restore_secrets(server: StandIn, converter: Converter, recorded: Settings | None) -> None:
+    """Give the snapshot's settings their secrets, which the constructor of a node needs."""
     if recorded is not None:
         settings = converter.convert(server.fields["node"].fields["settings"])
         object.__setattr__(settings, "secrets", recorded.secrets)
+
+
+def _migrate_third(server: StandIn, recorded: Settings | None) -> Machine:
+    converter = Converter(ADDED, RENAMES["56d6f019"])
+    _restore_secrets(server, converter, recorded)
+    node = _new_node(server, converter, "config")
+    machine: Machine = converter.convert(server)
+    for name in SERVICES:
+        node.context.services.setdefault(name, None)
+    converter.check(NativeCommand, PlainProduce)
+    return machine
+
+
+def _migrate_second(server: StandIn, recorded: Settings | None) -> Machine:
+    converter = Converter(ADDED, RENAMES["cd8a2fb"])
+    _restore_secrets(server, converter, recorded)
     machine, node = _converted(server, converter, "config")
     for stand_in, new in converter.objects.items():
         _give_context(new, node)

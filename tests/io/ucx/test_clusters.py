@@ -19,8 +19,8 @@ from tests.jvm.support import MISSING
 from tests.process import test_cluster as kills
 from tests.process import test_cluster_faults as faults
 from tests.process.cluster import NODES, Cluster
-from tests.process.test_released_version import SECOND, source_of
 from tests.process.trial import LONG_SESSIONS, QUIET
+from tests.releases import SECOND, source_of
 
 pytestmark = [QUIET, NEEDS_UCX]
 ON_UCX = {"inter.node.transport": "ucx"}

@@ -12,10 +12,17 @@ from pathlib import Path
 from tempfile import TemporaryDirectory
 
 from rafka.sim.replay.replayer import ReplayEntropy, life_in
-from rafka.sim.snapshots.migration import RELEASED_SOURCE, SECOND_SOURCE
+from rafka.sim.snapshots.migration import RELEASED_SOURCE, SECOND_SOURCE, THIRD_SOURCE
 from rafka.sim.snapshots.stand_ins import read_stand_ins
-from tests.process.test_released_version import FIRST, SECOND, source_of
-from tests.sim.snapshots.test_migration import HERE, SCENARIOS, SECOND_SCENARIOS, run_released, snapshot_of
+from tests.releases import FIRST, SECOND, THIRD, source_of
+from tests.sim.snapshots.test_migration import (
+    HERE,
+    SCENARIOS,
+    SECOND_SCENARIOS,
+    THIRD_SCENARIOS,
+    run_released,
+    snapshot_of,
+)
 from tests.sim.snapshots.test_samples import SAMPLES
 
 
@@ -29,10 +36,10 @@ def snapshots_of_first_release(base):
     return [(bytes(snapshot_of(segment)), {}) for segment in segments]
 
 
-def snapshots_of_second_release(base):
-    directory = base / "second"
+def snapshots_of_later_release(base, release, scenarios):
+    directory = base / release
     directory.mkdir()
-    run_released(source_of(SECOND, base), HERE / "second_freezer.py", directory, *SECOND_SCENARIOS)
+    run_released(source_of(release, base), HERE / "second_freezer.py", directory, *scenarios)
     return [pickle.loads(path.read_bytes()) for path in sorted(directory.iterdir())]
 
 
@@ -55,7 +62,8 @@ def main():
     with TemporaryDirectory() as base:
         samples = {
             RELEASED_SOURCE: covering(snapshots_of_first_release(Path(base))),
-            SECOND_SOURCE: covering(snapshots_of_second_release(Path(base))),
+            SECOND_SOURCE: covering(snapshots_of_later_release(Path(base), SECOND, SECOND_SCENARIOS)),
+            THIRD_SOURCE: covering(snapshots_of_later_release(Path(base), THIRD, THIRD_SCENARIOS)),
         }
     SAMPLES.write_bytes(lzma.compress(pickle.dumps(samples, protocol=5)))
 

@@ -1,4 +1,4 @@
-"""Runs under the second release: writes snapshots of simulated nodes, each with the secrets of its settings.
+"""Runs under the second or third release: writes snapshots of simulated nodes, each with the secrets of its settings.
 
 second_freezer.py DIRECTORY NODES:PROFILE:SEED...
 """

@@ -26,7 +26,7 @@ from rafka.sim.snapshots.converter import RENAMES, Converter, declared_fields, r
 from rafka.sim.snapshots.migration import ADDED, SECOND_SOURCE, migrate
 from rafka.sim.snapshots.stand_ins import read_stand_ins
 from tests.cli.process import ENVIRONMENT, ROOT
-from tests.process.test_released_version import FIRST, SECOND, source_of
+from tests.releases import FIRST, SECOND, source_of
 from tests.sim.snapshots import stable_read, waiting_appends
 
 ALTER_REASSIGNMENTS = 45
@@ -38,6 +38,12 @@ SECOND_SCENARIOS = (
     *(f"3:{profile}:1" for profile in SECOND_PROFILES.split()),
     *(f"1:quotas:{seed}" for seed in range(1, 6)),
 )
+THIRD_SCENARIOS = (
+    *SECOND_SCENARIOS,
+    *(f"3:{profile}:1001" for profile in ("default", "tiering", "diskless", "erasure", "backup", "mirrors")),
+    *(f"1:default:{seed}" for seed in range(1002, 1006)),
+)
+"""Release 0.2.0 draws a journal only for seeds from 1,000 on."""
 
 CHANGED_RESPONSES = {
     "CreateTopicsResponse": lambda body: any(topic.configs for topic in body.topics),  # one more setting

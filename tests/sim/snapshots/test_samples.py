@@ -16,7 +16,7 @@ from rafka.core.recording.format import RecordingError
 from rafka.core.recording.frozen import SnapshotUnpickler, freeze
 from rafka.sim.replay.replayer import ReplayEntropy
 from rafka.sim.snapshots.converter import resolve
-from rafka.sim.snapshots.migration import ADDED, RELEASED_SOURCE, SECOND_SOURCE, migrate
+from rafka.sim.snapshots.migration import ADDED, MIGRATED_SOURCES, RELEASED_SOURCE, migrate
 
 SAMPLES = Path(__file__).with_name("samples.pickle.xz")
 """By the source hash of a release: its snapshots, each with the secrets of its settings."""
@@ -34,7 +34,7 @@ def migrated_classes(source):
     return names
 
 
-@pytest.mark.parametrize("source", [RELEASED_SOURCE, SECOND_SOURCE], ids=["d79be88", "cd8a2fb"])
+@pytest.mark.parametrize("source", MIGRATED_SOURCES, ids=["d79be88", "cd8a2fb", "56d6f019"])
 def test_stored_snapshots_get_all_of_todays_fields(source):
     assert migrated_classes(source) >= {"Log", "Traffic", "DelayedFetch", "LeaderState", "ReplicaFetcher"}
 

@@ -9,6 +9,8 @@ from rafka.streams import TestDriver, table
 
 TOPICS = ("t", "u")
 KEYS = "abc"
+GRAPHS = 200
+"""How many one test case compares."""
 VALUES = 6
 """All values are numbers below this, so that any step can follow any other."""
 
@@ -132,11 +134,10 @@ def without_deleted(rows):
 
 
 @pytest.mark.parametrize(
-    "seeds",
-    [range(200), pytest.param(range(200, 4000), marks=pytest.mark.long)],
-    ids=["hundreds", "thousands"],
+    "first_seed", [0, *(pytest.param(seed, marks=pytest.mark.long) for seed in range(GRAPHS, 4000, GRAPHS))]
 )
-def test_each_table_of_a_random_graph_has_the_rows_of_its_definition(seeds):
+def test_each_table_of_a_random_graph_has_the_rows_of_its_definition(first_seed):
+    seeds = range(first_seed, first_seed + GRAPHS)
     assert list(filter(None, map(first_difference, seeds))) == []
 
 

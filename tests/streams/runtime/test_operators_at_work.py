@@ -11,7 +11,7 @@ from rafka.client import Admin
 from rafka.streams import TestDriver, global_table, tumbling
 from rafka.streams.runtime.loading import load_topology
 from tests.cli.process import ENVIRONMENT, until
-from tests.process.test_released_version import SECOND, source_of
+from tests.releases import SECOND, source_of
 from tests.streams.runtime.test_application import QUICK, Site
 
 

@@ -13,7 +13,7 @@ from rafka.streams import table, tumbling, upgrade
 from rafka.streams.runtime.engine.errors import StateUnusable
 from tests.cli.command import in_process
 from tests.cli.process import ENVIRONMENT, until
-from tests.process.test_released_version import SECOND, source_of
+from tests.releases import SECOND, source_of
 from tests.streams.runtime import test_application
 
 broker, admin = test_application.broker, test_application.admin
