@@ -10,7 +10,7 @@ import griffe
 import pytest
 
 from tests.cli.process import ROOT
-from tests.process.test_released_version import FIRST, SECOND, source_of
+from tests.releases import FIRST, RELEASES, require_commit, source_of
 
 PUBLIC = [
     "rafka.client",
@@ -32,14 +32,19 @@ CHANGED_BY_SECOND = [
     "rafka.sim.run.Run:scene: Public object was removed",  # the first release did not document `Run`
     "rafka.testing.Broker:records: Parameter default was changed",  # from partition 0 to all partitions
 ]
-"""Where the two releases differ from each other. The checkout agrees with the second."""
+"""Where the first two releases differ from each other. The checkout agrees with the second."""
 IMPORT = re.compile(r"^ *from (rafka[\w.]*) import (\([^)]*\)|[\w, ]+)", re.MULTILINE)
 
 
-def imports_in_manual(*commit):
+def imports_in_manual(commit=None):
     """Each module and name that the manual imports, at a commit or in the checkout."""
-    command = ["git", "grep", "-h", "", *commit, "--", "README.md", "docs", "examples"]
-    text = subprocess.check_output(command, cwd=ROOT, text=True, errors="replace")
+    if commit:
+        require_commit(commit)
+        command = ["git", "grep", "-h", "", commit, "--", "README.md", "docs", "examples"]
+        text = subprocess.check_output(command, cwd=ROOT, text=True, errors="replace")
+    else:  # without git, which a source archive lacks
+        paths = [ROOT / "README.md", *(ROOT / "docs").rglob("*"), *(ROOT / "examples").rglob("*")]
+        text = "\n".join(path.read_text("utf-8") for path in paths if path.suffix in (".md", ".py"))
     return {
         (module, alias.name)
         for module, names in IMPORT.findall(text)
@@ -106,7 +111,7 @@ def test_the_manual_imports_only_declared_names():
     }
 
 
-@pytest.mark.parametrize("release", [FIRST, SECOND])
+@pytest.mark.parametrize("release", RELEASES)
 def test_the_imports_of_a_released_manual_work(release):
     # The first manual's planted bug replaced a private method of this class, which the second release removed.
     shown = imports_in_manual(release) - {("rafka.core.log.append", "Appender")}
@@ -115,7 +120,7 @@ def test_the_imports_of_a_released_manual_work(release):
         assert hasattr(__import__(module, fromlist=[name]), name), (module, name)
 
 
-@pytest.mark.parametrize("release", [FIRST, SECOND])
+@pytest.mark.parametrize("release", RELEASES)
 def test_the_api_of_a_release_is_kept(release, tmp_path_factory):
     released, current = package_in(source_of(release, tmp_path_factory.getbasetemp())), package_in(ROOT)
     found, compared = [], 0

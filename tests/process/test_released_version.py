@@ -7,9 +7,8 @@ import shutil
 import socket
 import subprocess
 import sys
-from contextlib import suppress
+from contextlib import contextmanager, suppress
 from pathlib import Path
-from tempfile import mkdtemp
 
 import pytest
 
@@ -29,9 +28,9 @@ from tests.cli.process import ENVIRONMENT, ROOT, rafka, running
 from tests.clients.support import until
 from tests.process.cluster import Cluster
 from tests.process.trial import QUIET, SETTINGS, Trial
+from tests.releases import FIRST, RELEASES, SECOND, THIRD, source_of
 
 pytestmark = [QUIET, pytest.mark.timeout(400)]
-FIRST, SECOND = "d79be88", "cd8a2fb"
 SECURITY_CHANGES = (
     "tenant create a",
     "user create a --generate",
@@ -39,22 +38,7 @@ SECURITY_CHANGES = (
 )
 
 
-def source_of(release, base):
-    """Return the directory of a released source. The workers of a run share it."""
-    place = (base.parent if "PYTEST_XDIST_WORKER" in os.environ else base) / f"released-{release}"
-    if not place.exists():
-        words = ["git", "archive", release, "rafka"]
-        archive = subprocess.run(words, cwd=ROOT, capture_output=True, check=False)
-        assert archive.returncode == 0, f"this test needs commit {release}: git fetch --unshallow"
-        unpacked = Path(mkdtemp(dir=base))
-        subprocess.run(["tar", "-x"], input=archive.stdout, cwd=unpacked, check=True)
-        subprocess.run([sys.executable, "-m", "compileall", "-q", unpacked], check=True)
-        with suppress(OSError):  # another worker was faster
-            unpacked.rename(place)
-    return place
-
-
-@pytest.fixture(params=[FIRST, SECOND])
+@pytest.fixture(params=RELEASES)
 def released(request, tmp_path_factory):
     return source_of(request.param, tmp_path_factory.getbasetemp())
 
@@ -118,6 +102,11 @@ def cluster_of(source, directory):
     return Cluster(directory, {})
 
 
+def version_of(source):
+    """The version that a broker reports. Those of 0.1.0 report none."""
+    return {ROOT.name: VERSION, f"released-{THIRD}": "0.2.0"}.get(source.name)
+
+
 def roll(cluster, directory, *sources):
     """Restart the nodes one by one with each source in turn, as the manual says. Yield the round and the node."""
     expected = sources_of(cluster)
@@ -132,7 +121,7 @@ def roll(cluster, directory, *sources):
                 command_of(ROOT, "broker", "list", "--json", "--bootstrap", cluster.bootstrap)
             )
             assert {one["broker"]: one["version"] for one in brokers} == {
-                node: VERSION if source == ROOT else None for node, source in expected.items()
+                node: version_of(source) for node, source in expected.items()
             }
             yield step, node
 
@@ -180,6 +169,27 @@ def test_a_cluster_with_transactions_and_security_is_upgraded_and_rolled_back_un
             trial.go_on()
         consume = ["consume", "ledger", "--from-beginning", "--to-end", *at]
         until(lambda: command_of(released, *consume).split() == written, "the last commit is visible")
+
+
+@pytest.mark.parametrize("released", [THIRD], indirect=True)
+def test_a_cluster_keeps_its_journals_while_it_is_upgraded_and_rolled_back_under_load(released, tmp_path):
+    directory = tmp_path / "cluster"
+    with cluster_of(released, directory) as cluster, Trial(cluster, tmp_path) as trial:
+        at = ["--bootstrap", cluster.bootstrap]
+        assert upgrade("check", cluster.bootstrap)["previous_release"] == 200
+        for step, node in roll(cluster, directory, ROOT, released):
+            if (step, node) == (0, 1):
+                assert "nodes 2, 3 must be upgraded" in refusal_of("upgrade", "finalize", "--yes", *at)
+            if (step, node) == (0, 3):
+                until(
+                    lambda: upgrade("check", cluster.bootstrap)["next"] == "finalize", "all have registered"
+                )
+                report = command_of(ROOT, "upgrade", "check", "--wait", 60, *at)
+                assert "way back to 0.2.0: open" in report
+                assert "journal" not in report
+                assert upgrade("rollback", cluster.bootstrap)["node"] in (1, 2, 3)
+            trial.go_on()
+            assert len([*directory.rglob(".finalized")]) == len([*directory.rglob("journal")]) == 3
 
 
 @pytest.mark.long
@@ -276,6 +286,124 @@ def test_a_finalized_broker_has_a_journal_which_the_released_version_refuses(rel
     with running(data, cwd=released) as broker:
         consume = ["consume", "t", "--from-beginning", "--to-end", "--bootstrap", broker.bootstrap]
         assert command_of(ROOT, *consume).split() == ["first", "second", "third"]
+
+
+def values_of(source, topic, broker):
+    return command_of(
+        source, "consume", topic, "--from-beginning", "--to-end", "-b", broker.bootstrap
+    ).split()
+
+
+def store_settings(store):
+    """The options of a broker that uploads to a directory, and deletes its local copies soon."""
+    store.mkdir(exist_ok=True)
+    intervals = (
+        "remote.log.manager.task.interval.ms",
+        "log.retention.check.interval.ms",
+        "log.segment.delete.delay.ms",
+    )
+    return [f"--set=remote.storage.url={store}", *(f"--set={name}=100" for name in intervals)]
+
+
+@pytest.mark.parametrize("released", [THIRD], indirect=True)
+def test_the_journal_objects_backup_and_erasures_of_a_release_are_taken_over(released, tmp_path):
+    data, store = tmp_path / "data", tmp_path / "store"
+    settings = store_settings(store)
+    expected = {"tiered": ["old"], "diskless": ["bundled"], "visits": ["Bob"]}
+    with running(data, *settings, cwd=released) as broker:
+        for command in (
+            "topic create tiered -c remote.storage.enable=true -c segment.ms=1 -c local.retention.ms=1",
+            "topic create diskless -c diskless.enable=true",
+            "produce tiered old",
+            "produce diskless bundled",
+            "produce visits -K = p-17=Ada p-18=Bob",
+            "erase visits --key p-17",
+            "backup enable --every 200ms",
+            "backup status --wait 60",
+            "produce journalled first",
+        ):
+            command_of(released, *command.replace(" -c ", " --config ").split(), "-b", broker.bootstrap)
+        until(lambda: not [*data.glob("tiered-0/*.log")], "only the store has the tiered record")
+        for value in ("second", "last"):
+            command_of(ROOT, "produce", "journalled", value, "-b", broker.bootstrap)
+    (segment,) = data.glob("journalled-0/*.log")
+    os.truncate(segment, segment.stat().st_size - 5)  # as a power loss may, since only the journal was synced
+
+    for server in (ROOT, released):  # what this version has added must not close the way back
+        with running(data, *settings, cwd=server) as broker:
+            assert {topic: values_of(ROOT, topic, broker) for topic in expected} == expected
+            assert values_of(ROOT, "journalled", broker) == ["first", "second", "last"]
+            assert json.loads(
+                command_of(ROOT, "erase", "visits", "--status", "--json", "-b", broker.bootstrap)
+            )
+            for topic, values in expected.items():
+                values.append("new")
+                command_of(ROOT, "produce", topic, "--key", "k", "new", "-b", broker.bootstrap)
+            command_of(ROOT, "backup", "status", "--wait", 60, "-b", broker.bootstrap)
+
+    command_of(ROOT, "backup", "verify", "--store", store)
+    command_of(ROOT, "restore", "--store", store, "--data-dir", tmp_path / "restored")
+    with running(tmp_path / "restored", *settings) as broker:
+        assert {topic: values_of(ROOT, topic, broker) for topic in expected} == expected
+
+
+@pytest.mark.parametrize("released", [THIRD], indirect=True)
+def test_a_mirror_of_a_release_goes_on_after_the_upgrade(released, tmp_path):
+    with running(tmp_path / "east", cwd=released) as east:
+        written = []
+        for server in (released, ROOT):
+            written.append(f"record-{len(written)}")
+            command_of(ROOT, "produce", "orders", written[-1], "-b", east.bootstrap)
+            with running(tmp_path / "west", cwd=server) as west:
+                at = ["-b", west.bootstrap]
+                if server == released:
+                    command_of(released, "mirror", "create", "east", "--from", east.bootstrap, *at)
+                consume = ["consume", "orders", "--from-beginning", "--to-end", *at]
+                until(
+                    lambda consume=consume: in_process(*consume).stdout.split() == written, "it is mirrored"
+                )
+
+
+@contextmanager
+def views_running(source, broker, state_directory):
+    words = [
+        sys.executable,
+        "-m",
+        "rafka",
+        "sql",
+        "--run",
+        "--state-dir",
+        state_directory,
+        "-b",
+        broker.bootstrap,
+    ]
+    with subprocess.Popen(words, cwd=source, env=ENVIRONMENT | {"PYTHONPATH": str(source)}) as process:
+        try:
+            yield
+        finally:
+            process.terminate()
+
+
+@pytest.mark.parametrize("released", [THIRD], indirect=True)
+def test_a_view_of_a_release_keeps_its_state(released, tmp_path):
+    view = "CREATE MATERIALIZED VIEW totals AS SELECT who, sum(amount) AS total FROM orders GROUP BY ALL"
+    with running(tmp_path / "data") as broker:
+        at = ["-b", broker.bootstrap]
+        for source, total in ((released, 7), (ROOT, 14)):
+            command_of(ROOT, "produce", "orders", '{"who": "ann", "amount": 7}', *at)
+            if source == released:
+                command_of(released, "sql", view, *at)
+            with views_running(source, broker, tmp_path / "state"):
+                row = {"who": "ann", "total": total}
+                until(lambda row=row: rows_of("totals", broker) == [row], "the view has each order once")
+
+
+def rows_of(view, broker):
+    return [
+        *map(
+            json.loads, command_of(ROOT, "sql", f"FROM {view}", "--json", "-b", broker.bootstrap).splitlines()
+        )
+    ]
 
 
 def record_produces(source, directory, count, size_bytes):
