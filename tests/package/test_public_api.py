@@ -11,23 +11,8 @@ import pytest
 
 from tests.cli.process import ROOT
 from tests.releases import FIRST, RELEASES, require_commit, source_of
+from tools.public_api import PUBLIC
 
-PUBLIC = [
-    "rafka.client",
-    *(f"rafka.client.{name}" for name in ("aio", "blocking", "on_trio", "errors", "outputs", "receipts")),
-    "rafka.connect",
-    "rafka.connect.hl7",
-    "rafka.connect.testing",
-    "rafka.native",
-    "rafka.native.aio",
-    "rafka.native.on_trio",
-    "rafka.objects",
-    "rafka.serdes",
-    *(f"rafka.sim.{name}" for name in ("check.history", "check.reader", "profile", "run", "shrink")),
-    "rafka.streams",
-    "rafka.testing",
-    "rafka.testing.issuer",
-]
 CHANGED_BY_SECOND = [
     "rafka.sim.run.Run:scene: Public object was removed",  # the first release did not document `Run`
     "rafka.testing.Broker:records: Parameter default was changed",  # from partition 0 to all partitions

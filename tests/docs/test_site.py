@@ -1,0 +1,96 @@
+"""The site that `make docs` builds, opened from its folder in Chromium. It needs the extra `docs`."""
+
+import re
+import subprocess
+import sys
+from importlib import import_module
+from urllib.parse import urlsplit
+
+import pytest
+
+from tests.chromium import chromium
+from tools.public_api import PUBLIC
+from tools.source_tree import ROOT
+
+pytestmark = pytest.mark.browser
+
+SEARCHES = {
+    "disaster recovery": ["disaster-recovery"],
+    "GDPR": ["erasure"],
+    "permissions": ["authorization"],
+    "consumer lag": ["groups", "metrics"],
+    "exactly once": ["transactions"],
+    "CI": ["testing"],
+}
+PHONE = {"width": 390, "height": 760}
+
+
+@pytest.fixture(scope="module")
+def site(tmp_path_factory):
+    build = tmp_path_factory.mktemp("build")
+    subprocess.run([sys.executable, "-m", "tools.site", build], cwd=ROOT, check=True)
+    return build / "site"
+
+
+@pytest.fixture(scope="module")
+def browser():
+    with chromium() as browser:
+        yield browser
+
+
+@pytest.fixture
+def tab(browser):
+    """A tab without a network. A request to any host, or an error in a script, fails the test."""
+    problems = []
+    with browser.new_context(offline=True, reduced_motion="reduce") as context:
+        context.on("request", lambda request: request.url.startswith("http") and problems.append(request.url))
+        tab = context.new_page()
+        tab.set_default_timeout(90_000)
+        tab.on("console", lambda message: message.type == "error" and problems.append(message.text))
+        tab.on("pageerror", lambda error: problems.append(str(error)))
+        yield tab
+    assert problems == []
+
+
+def test_every_page_loads_and_links_only_files_that_the_site_has(site):
+    pages = [page for page in site.rglob("*.html") if page.name != "404.html"]
+    assert len(pages) > 100
+    missing = []
+    for page in pages:
+        references = re.findall(r'<(\w+)\s[^>]*?\b(?:href|src)="([^"#]+)', page.read_text("utf-8"))
+        for tag, address in set(references):
+            is_web_link = tag == "a" and urlsplit(address).scheme
+            if not is_web_link and not (page.parent / address).is_file():
+                missing.append(f"{page.relative_to(site)}: {address}")
+    assert missing == []
+
+
+def test_the_reference_has_every_public_name(site):
+    missing = []
+    for module in PUBLIC:
+        anchors = re.findall(r'\bid="([\w.]+)"', (site / f"api/{module}.html").read_text("utf-8"))
+        names = [f"{module}.{name}" for name in import_module(module).__all__]
+        missing += [name for name in names if name not in anchors]
+    assert missing == []
+
+
+def test_a_search_gives_the_right_page_first(site, tab):
+    tab.goto((site / "index.html").as_uri())
+    tab.locator(".md-search__button").click()
+    field, first_result = tab.get_by_role("combobox"), tab.locator("ol > li > a:has(h2)").first
+    wrong = {}
+    for query, pages in SEARCHES.items():
+        field.fill(query)
+        address = urlsplit(first_result.get_attribute("href")).path
+        if address not in [f"{site}/docs/{page}.html" for page in pages]:
+            wrong[query] = address
+        field.clear()
+        first_result.wait_for(state="detached")
+    assert wrong == {}
+
+
+def test_pages_with_pictures_tables_and_signatures_fit_a_phone(site, tab):
+    tab.set_viewport_size(PHONE)
+    for name in ("index", "docs/comparison", "api/rafka.testing"):
+        tab.goto((site / f"{name}.html").as_uri())
+        assert tab.evaluate("document.documentElement.scrollWidth") <= PHONE["width"], name
