@@ -43,6 +43,8 @@ SETTLE_EVENTS = 1_500_000
 """The limits of phase 3 in virtual time and in events, which detect livelocks."""
 READ_TIMEOUT_MS = 5_000
 RESTART_NS = 50 * MS
+INDEX_DAMAGE_FACTOR = 50.0
+"""Indexes are seldom read or written, so a run that damages nothing else does so at a higher rate."""
 SITE = "proc.boundary"
 FATAL_FAULTS = ("disk.full", "disk.eio-write", "disk.eio-sync", "disk.eio-read", "disk.lies", *DAMAGING)
 
@@ -87,6 +89,7 @@ class Run:
         if self.knobs.damages_only_indexes:
             for host in self.world.hosts:
                 host.disk_faults.may_damage = is_index_file
+                host.disk_faults.damage_factor = INDEX_DAMAGE_FACTOR
         self.ledger = self._build_ledger()
         self.world.on_crash = self._crashed
         self.shared = SharedState(

@@ -165,6 +165,8 @@ class DiskFaults:
         self._any = any(book.is_on(f"disk.{kind}") for kind in _STORED)
         self.may_damage: Callable[[str], bool] = lambda _: True
         """Selects the files that faults can corrupt."""
+        self.damage_factor = 1.0
+        """The factor on the rates of the faults that corrupt those files."""
         self.may_lie: Callable[[str], bool] = lambda _: True
         """Selects the files whose syncs can report success without effect."""
         self.lied: dict[str, None] = {}
@@ -222,7 +224,7 @@ class DiskFaults:
         if not self._writing:
             return self._disk.perform(effect)
         is_there = effect.file in self._disk.files  # only an existing file can be corrupted
-        share = 1.0 if is_there and self.may_damage(effect.file) else 0.0
+        share = self.damage_factor if is_there and self.may_damage(effect.file) else 0.0
         for source, act in self._writing:
             strength = source.strikes(share)
             if strength:
@@ -235,7 +237,7 @@ class DiskFaults:
             return self._disk.perform(effect)
         inode = self._disk.files.get(effect.file)
         is_there = inode is not None and len(inode.data) > effect.position
-        share = 1.0 if is_there and self.may_damage(effect.file) else 0.0
+        share = self.damage_factor if is_there and self.may_damage(effect.file) else 0.0
         for source, act in self._reading:
             strength = source.strikes(share)
             if strength:
