@@ -155,7 +155,17 @@ def _epochs_of_file(plant: Plant) -> None:
     "LV",
     "crash",
     profile="storage",
+    faults=("disk.rot", "proc.kill"),
     damages_only_indexes=True,
+    # Fetches of one batch each use every index entry, and no deletion hides a record that they cannot reach.
+    fetch_bytes=1,
+    partition_fetch_bytes=1,
+    value_bytes=10,
+    readers=2,
+    flush_os=False,
+    deletes_records=False,
+    retention_ms=-1,
+    retention_bytes=-1,
     index_interval_bytes=0,
     segment_bytes=1000,
 )
