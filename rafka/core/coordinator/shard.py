@@ -35,9 +35,10 @@ ShardParts = Mapping[int, object] | list[tuple[int, object]]
 
 
 def check_interval_ns(interval_ms: int, index: int) -> int:
-    """Return the interval of a periodic check in one shard.
+    """Return the interval of a periodic check in the shard of partition `index`.
 
-    It is up to a tenth shorter, by the partition's index, so that shards that began together check in different turns.
+    The interval is shortened by up to a tenth, depending on the index, so that shards that started together do not
+    all run their checks in the same turn of the event loop.
     """
     return interval_ms * 1_000 * (1_000 - index % 100)
 
@@ -46,17 +47,22 @@ class ShardCaller(Protocol):
     """The part of a shard that waits for another broker."""
 
     def answered(self, call: "ShardCall", response: Message | None, now: Now) -> "ShardDecision":
-        """Decide on the result of a call, unless the shard has ended. None: it may or may not have been executed."""
+        """Decide on the result of a call. The runtime does not call this after the shard has ended.
+
+        A response of None means that the call failed, and may or may not have been executed.
+        """
 
 
 @value
 class ShardCall:
-    """A request to a broker, which may be this one. context: for the owner's use."""
+    """A request that a shard sends to a broker, which may be the local broker."""
 
     node_id: int
     request: Message
     owner: ShardCaller
+    """Receives the response."""
     context: object = None
+    """Any value that helps the owner to match the response with its own state."""
 
 
 class ShardPartition(Protocol):
@@ -96,16 +102,19 @@ class Shard(Protocol):
     def apply(
         self, record: ShardRecord, offset: Offset, producer: ProducerIdAndEpoch | None, now: Now
     ) -> None:
-        """Fold a committed record, and never raise. producer: set if the record is part of a transaction."""
+        """Apply a committed record to the state. This method must never raise.
+
+        `producer` is set if the record is part of that producer's transaction.
+        """
 
     def apply_marker(self, marker: TransactionMarker, now: Now) -> None:
-        """Fold a committed transaction marker."""
+        """Apply a committed transaction marker to the state."""
 
     def started(self, now: Now) -> None:
         """Start or restart the timers. Metadata changes from before the first call are not reported."""
 
     def handle(self, event: Requested, client: ClientIdentity, now: Now) -> ShardDecision:
-        """Decide a request. The shard may park it and reply in a later decision."""
+        """Decide a request. The shard may also park the request, that is, keep it and reply in a later decision."""
 
     def deadline(self) -> MonoNs | None:
         """Return when `tick` is next due."""

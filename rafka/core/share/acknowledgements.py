@@ -18,6 +18,7 @@ class AcknowledgedRange(NamedTuple):
     first_offset: int
     last_offset: int
     kind: int
+    """GAP, ACCEPT, RELEASE, REJECT or RENEW."""
 
 
 class AnyAcknowledgementBatch(Protocol):

@@ -1,12 +1,16 @@
-"""A share partition: which member of a share group holds which record of one partition, and what became of the others.
+"""A share partition: which member of a share group holds which record of one partition, and what became of the
+others.
 
     available ──acquire──> acquired ──accept──> acknowledged
         ^                   │    └──reject──> (archiving ──>) archived
         └──release, expiry──┴──at the delivery count limit──^
 
-A change takes effect at once, raises `version`, and is never rolled back: the owner stores `pending_write` until
-that succeeds, or discards the share partition. A record is neither delivered again nor dead-lettered before its last
-change is stored, so the next leader continues from the same delivery count. Acquisitions are not stored.
+A change takes effect at once, raises `version`, and is never rolled back. The caller sends `pending_write` to the
+share coordinator until that succeeds, or discards the share partition. A record is neither delivered again nor sent
+to the dead-letter queue before its last change is stored, so the next leader continues from the same delivery
+count. Acquisitions are not stored.
+
+In this module, `span` is an `InFlightRange`: consecutive offsets that are in the same state.
 
 Sources: KIP-932, KIP-1191, KIP-1206, KIP-1222; Kafka's `SharePartition`.
 """
@@ -45,11 +49,12 @@ class ShareError(NamedTuple):
 
 @value
 class DeliveryRules:
-    """The group's settings. max_record_locks: how far past the start offset a first delivery may begin."""
+    """The settings of a share group that govern the delivery of records."""
 
     lock_duration_ms: int
     delivery_count_limit: int
     max_record_locks: int
+    """How far past the start offset a first delivery may begin."""
     may_renew: bool
     has_dead_letter_queue: bool
 
@@ -99,10 +104,10 @@ class SharePartition:
         self.next_expiry: int | None = None
         """No acquisition lock expires before this time."""
         for first, last, state, count in combine(stored, start_offset):
-            (one,) = self.in_flight.isolate(first, last)
-            one.state = state if ACKNOWLEDGED <= state <= ARCHIVED else AVAILABLE
-            one.delivery_count, one.first_size = count, one.size
-            one.is_rejected = state == ARCHIVING and count < rules.delivery_count_limit
+            (span,) = self.in_flight.isolate(first, last)
+            span.state = state if ACKNOWLEDGED <= state <= ARCHIVED else AVAILABLE
+            span.delivery_count, span.first_size = count, span.size
+            span.is_rejected = state == ARCHIVING and count < rules.delivery_count_limit
         self.in_flight.drop_complete()
 
     @property
@@ -117,34 +122,34 @@ class SharePartition:
 
     def count(self, state: int) -> int:
         """Return the number of in-flight offsets in a state."""
-        return sum(one.size for one in self.in_flight.ranges[:-1] if one.state == state)
+        return sum(span.size for span in self.in_flight.ranges[:-1] if span.state == state)
 
     # ---- acquisition -------------------------------------------------------------------------------
 
     def next_offset(self) -> int | None:
         """Return the first offset that can be acquired if the log has it; None at the in-flight limit."""
-        return next((one.first_offset for one in self.in_flight.ranges if self._is_acquirable(one)), None)
+        return next((span.first_offset for span in self.in_flight.ranges if self._is_acquirable(span)), None)
 
     def acquire(
         self, budget: FetchBudget, batches: Sequence[ScannedBatch], end: int, now: int
     ) -> Acquisition:
         """Lock available records below `end` for a member, lowest first, and charge them to its budget.
 
-        batches: all deliverable batches from the start offset to `end`. Available offsets outside them are archived:
-        they were deleted, compacted away or aborted, or are transaction markers.
+        `batches` must be all deliverable batches from the start offset to `end`. Available offsets outside them are
+        archived: they were deleted, compacted away or aborted, or are transaction markers.
         """
         taken = Acquisition([], [])
         offset = self.next_offset()
         while offset is not None and offset < end and budget.records > 0:
-            one = self.in_flight.at(offset)
-            if one.first_offset < end and self._is_acquirable(one):
-                index = bisect_left(batches, one.first_offset, key=LAST_OFFSET)
+            span = self.in_flight.at(offset)
+            if span.first_offset < end and self._is_acquirable(span):
+                index = bisect_left(batches, span.first_offset, key=LAST_OFFSET)
                 next_record = batches[index].first_offset if index < len(batches) else end
-                if one.first_offset < next_record:
-                    self._skip(one, next_record)
-                elif not self._take(one, batches, index, budget, taken, now):
+                if span.first_offset < next_record:
+                    self._skip(span, next_record)
+                elif not self._take(span, batches, index, budget, taken, now):
                     break
-            offset = one.last_offset + 1
+            offset = span.last_offset + 1
         return taken
 
     def _is_acquirable(self, one: InFlightRange) -> bool:
@@ -153,6 +158,7 @@ class SharePartition:
         return one.delivery_count > 0 or one.first_offset < self.start_offset + self.rules.max_record_locks
 
     def _skip(self, one: InFlightRange, end: int) -> None:
+        """Archive the offsets of a range that are below `end`, because they have no record to deliver."""
         self.in_flight.isolate(one.first_offset, min(one.last_offset, end - 1))
         self._change(one, ARCHIVED)
         self.in_flight.drop_complete()
@@ -182,6 +188,7 @@ class SharePartition:
         last = min(limit, _take_batches(batches, index, min(limit, first + wanted - 1), budget, taken))
         if last < first:
             return False
+        # The split shortens `span` in place, so that it ends at `last`.
         self.in_flight.isolate(first, last)
         one.state, one.member_id = ACQUIRED, budget.member_id
         one.delivery_count += 1
@@ -193,7 +200,11 @@ class SharePartition:
         return throttled is None
 
     def _throttled_size(self, one: InFlightRange) -> int | None:
-        """Return how many records that failed often are delivered together, so that a bad one ends up alone."""
+        """Return how many records of a range may be delivered together, or None for no limit.
+
+        The number is halved with each delivery once the records have failed often, so that a bad record ends up
+        alone.
+        """
         limit = self.rules.delivery_count_limit
         halvings = one.delivery_count - max(2, (limit + 1) // 2) + 1
         if halvings <= 0:
@@ -213,60 +224,60 @@ class SharePartition:
             if (error := self._refusal(member_id, acknowledged)) is not None:
                 return error
         for first, last, kind in ranges:
-            for one in self.in_flight.isolate(first, last):
+            for span in self.in_flight.isolate(first, last):
                 if kind == RENEW:
-                    self._lock(one, now)
+                    self._lock(span, now)
                 elif kind == RELEASE:
-                    self._release(one, HistoryKind.RELEASED)
+                    self._release(span, HistoryKind.RELEASED)
                 elif kind == REJECT:
-                    one.is_rejected = True
-                    self._note(one, HistoryKind.REJECTED)
-                    self._give_up(one)
+                    span.is_rejected = True
+                    self._note(span, HistoryKind.REJECTED)
+                    self._give_up(span)
                 else:
-                    self._change(one, ACKNOWLEDGED if kind == ACCEPT else ARCHIVED)
+                    self._change(span, ACKNOWLEDGED if kind == ACCEPT else ARCHIVED)
         self.in_flight.drop_complete()
         return None
 
     def release_member(self, member_id: str) -> None:
         """Release the records of a member whose share session has ended."""
-        for one in self.in_flight.ranges:
-            if one.state == ACQUIRED and one.member_id == member_id:
-                self._release(one, HistoryKind.ABANDONED)
+        for span in self.in_flight.ranges:
+            if span.state == ACQUIRED and span.member_id == member_id:
+                self._release(span, HistoryKind.ABANDONED)
         self.in_flight.drop_complete()
 
     def expire_locks(self, now: int) -> int:
         """Release the records whose locks have expired; return their number."""
-        held = [one for one in self.in_flight.ranges if one.state == ACQUIRED]
-        expired = [one for one in held if one.locked_until <= now]
-        self.next_expiry = min((one.locked_until for one in held if one.locked_until > now), default=None)
-        for one in expired:
-            self._release(one, HistoryKind.EXPIRED)
+        held = [span for span in self.in_flight.ranges if span.state == ACQUIRED]
+        expired = [span for span in held if span.locked_until <= now]
+        self.next_expiry = min((span.locked_until for span in held if span.locked_until > now), default=None)
+        for span in expired:
+            self._release(span, HistoryKind.EXPIRED)
         self.in_flight.drop_complete()
-        return sum(one.size for one in expired)
+        return sum(span.size for span in expired)
 
     def dead_letters(self) -> list[InFlightRange]:
         """Return the ranges to write to the dead-letter queue."""
         stored = self.stored_version
-        return [one for one in self.in_flight.ranges if one.state == ARCHIVING and one.version <= stored]
+        return [span for span in self.in_flight.ranges if span.state == ARCHIVING and span.version <= stored]
 
     def archive(self, first: int, last: int) -> None:
         """Complete offsets of `dead_letters`."""
-        for one in self.in_flight.isolate(first, last):
-            assert one.state == ARCHIVING
-            self._change(one, ARCHIVED)
+        for span in self.in_flight.isolate(first, last):
+            assert span.state == ARCHIVING
+            self._change(span, ARCHIVED)
         self.in_flight.drop_complete()
 
     def _refusal(self, member_id: str, acknowledged: AcknowledgedRange) -> ShareError | None:
         first, last, kind = acknowledged
         if self.start_offset < self.end_offset <= last:
             return ShareError(ErrorCode.INVALID_REQUEST, f"Offset {last} has not been delivered.")
-        for one in self.in_flight.overlapping(first, last):
-            if one.state != ACQUIRED or one.member_id != member_id:
-                text = f"The member does not hold offset {max(first, one.first_offset)}; its lock may have expired."
-                return ShareError(ErrorCode.INVALID_RECORD_STATE, text)
+        for span in self.in_flight.overlapping(first, last):
+            if span.state != ACQUIRED or span.member_id != member_id:
+                message = f"The member does not hold offset {max(first, span.first_offset)}; its lock may have expired."
+                return ShareError(ErrorCode.INVALID_RECORD_STATE, message)
             if kind == RENEW and not self.rules.may_renew:
-                text = "The group has share.renew.acknowledge.enable=false."
-                return ShareError(ErrorCode.INVALID_RECORD_STATE, text)
+                message = "The group has share.renew.acknowledge.enable=false."
+                return ShareError(ErrorCode.INVALID_RECORD_STATE, message)
         return None
 
     def _release(self, one: InFlightRange, cause: HistoryKind) -> None:
@@ -302,16 +313,16 @@ class SharePartition:
         self.version += 1
 
     def pending_write(self) -> StateWrite | None:
-        """Return what the share coordinator may lack."""
+        """Return the changes that the share coordinator may not have stored yet, or None if there are none."""
         if self.version == self.stored_version:
             return None
         ranges = self.in_flight.ranges
         changed = [
-            StateRange(one.first_offset, one.last_offset, one.state, one.delivery_count)
-            for one in ranges
-            if one.version > self.stored_version
+            StateRange(span.first_offset, span.last_offset, span.state, span.delivery_count)
+            for span in ranges
+            if span.version > self.stored_version
         ]
-        complete = sum(one.size for one in ranges if one.is_complete)
+        complete = sum(span.size for span in ranges if span.is_complete)
         return StateWrite(self.version, self.start_offset, complete, changed)
 
     def stored(self, version: int) -> None:

@@ -19,12 +19,13 @@ _EPOCH_MAX: Final = (1 << 31) - 1
 
 @mutable
 class ShareSession:
-    """One member's session. epoch: of its next request."""
+    """The share session of one member on this broker."""
 
     group_id: str
     member_id: str
     conn: ConnId
     epoch: int = 1
+    """The epoch that the member's next request must have."""
     first_partition: int = -1
     """The position in `partitions` at which the last fetch began. It rotates, so that no partition starves."""
     partitions: dict[TopicIdPartition, bool] = field(factory=dict)
@@ -53,7 +54,11 @@ class ShareSessions:
         return list(self._by_conn.get(conn, ()))
 
     def open(self, group_id: str, member_id: str, conn: ConnId, limit: int) -> ShareSession | ErrorCode:
-        """Open a session, in place of the member's previous one. limit: for each tenant, and for all other clients."""
+        """Open a session, in place of the member's previous one.
+
+        `limit` is the maximum number of sessions for each tenant. All clients without a tenant count as one more
+        tenant.
+        """
         previous = self.find(group_id, member_id)
         if previous is not None:
             self.close(previous)

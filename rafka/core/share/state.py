@@ -51,14 +51,16 @@ class AnyStateBatch(Protocol):
 def state_ranges(batches: Iterable[AnyStateBatch]) -> list[StateRange]:
     """Convert the state batches of a message."""
     return [
-        StateRange(one.first_offset, one.last_offset, one.delivery_state, one.delivery_count)
-        for one in batches
+        StateRange(batch.first_offset, batch.last_offset, batch.delivery_state, batch.delivery_count)
+        for batch in batches
     ]
 
 
 def combine(ranges: Iterable[StateRange], start_offset: int) -> list[StateRange]:
     """Return the winning state of each offset from `start_offset` on, in the fewest ascending ranges."""
     waiting = sorted(ranges, reverse=True)
+    # A heap of the ranges that begin at or before `offset`. The count and state are negated to put the winner
+    # first.
     begun: list[tuple[int, int, int]] = []
     combined: list[StateRange] = []
     offset = max(start_offset, 0)
@@ -66,8 +68,10 @@ def combine(ranges: Iterable[StateRange], start_offset: int) -> list[StateRange]
         if not begun:
             offset = max(offset, waiting[-1].first_offset)
         while waiting and waiting[-1].first_offset <= offset:
-            one = waiting.pop()
-            heappush(begun, (-one.delivery_count, -one.delivery_state, one.last_offset))
+            state_range = waiting.pop()
+            heappush(
+                begun, (-state_range.delivery_count, -state_range.delivery_state, state_range.last_offset)
+            )
         count, state, last = -begun[0][0], -begun[0][1], begun[0][2]
         if last < offset:
             heappop(begun)

@@ -1,7 +1,9 @@
-"""Copies a parent's list to a fork, a page with each commit.
+"""Copies the extent list of a parent partition to its fork, one page with each commit.
 
-The parent goes on meanwhile, so each step only makes the copy more like the parent's committed list, and the fork is
-that list as of the last step. No step depends on memory, so any shard can take the next.
+A fork is a topic that starts with the records of another topic, its parent, by sharing the parent's objects in the
+object store. The parent keeps changing during the copy. Each step therefore only brings the copy closer to the
+parent's committed list, and the fork gets that list as of the last step. A step depends only on stored state, so a
+new shard can continue the copy after a change of leader.
 """
 
 from typing import NamedTuple
@@ -11,18 +13,22 @@ from rafka.core.store.extents import Extent, Extents
 
 
 class CopyStep(NamedTuple):
-    """head: the copy's next one."""
+    """One page of changes to a fork's extent list."""
 
     head: ListHead
+    """The head of the fork's list after this step."""
     removed: list[Extent]
     added: list[Extent]
     is_last: bool
 
 
 def next_step(head: ListHead, copied: Extents, source: ListHead, extents: Extents, rows_max: int) -> CopyStep:
-    """Remove the last rows if the parent has lost them, as in an unclean election. Otherwise add its next rows.
+    """Return the next step that brings a fork's list (`head`, `copied`) closer to its parent's (`source`,
+    `extents`).
 
-    Rows below the parent's start are never added: their removal may be decided already.
+    If the parent has lost the last copied extents, as in an unclean election, the step removes them. Otherwise it
+    adds up to `rows_max` of the parent's next extents. Extents below the parent's start offset are never added,
+    because their removal may be decided already.
     """
     start, count = source.start_offset, len(copied)
     head = head._replace(start_offset=start, end_offset=max(start, source.end_offset))
@@ -37,5 +43,8 @@ def next_step(head: ListHead, copied: Extents, source: ListHead, extents: Extent
 
 
 def _is_lost(extent: Extent, source: ListHead, extents: Extents) -> bool:
-    """One below the parent's start is expired in the copy too, and so are all before it."""
+    """Whether the parent no longer has a copied extent, other than by expiry.
+
+    An extent below the parent's start offset is expired in the copy too, and so are all extents before it.
+    """
     return extent.end_offset > source.start_offset and not extents.has(extent.object_id)

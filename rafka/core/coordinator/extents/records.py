@@ -32,23 +32,25 @@ ListKey = tuple[bytes, int]
 
 
 class ListHead(NamedTuple):
-    """The state of a partition's list, besides its extents.
+    """The state of a partition's extent list, apart from the extents themselves.
 
-    version: rises with each open, append and cut, and is never given twice, not even to two lists.
-    leader_epoch: that of the last open; -1: the list is a fork's, and is still being copied.
-    start_offset: records below it are deleted. end_offset: those below it are in the store or deleted.
-    last_epoch: the leader epoch of the record before the end; -1: unknown.
-    metadata_offset: an image that has reached it knows the topic as tiered, unless that has ended since.
-    is_closed: the topic is deleted or no longer tiered, so all extents go.
+    An extent is a range of a partition's offsets that is stored in one object. `shard.py` describes the operations.
     """
 
     version: int = 0
+    """Rises with each open, append and cut. No version is given out twice, not even to two different lists."""
     leader_epoch: int = -1
+    """The leader epoch of the last open, or -1 while the list of a fork is still being copied."""
     start_offset: int = 0
+    """The records below this offset are deleted."""
     end_offset: int = 0
+    """The records below this offset are in the object store, or deleted."""
     last_epoch: int = -1
+    """The leader epoch of the record before `end_offset`, or -1 if unknown."""
     metadata_offset: int = -1
+    """A metadata image that has reached this offset shows the topic as tiered, unless tiering has ended since."""
     is_closed: bool = False
+    """Whether the topic is deleted or no longer tiered, so that all extents are to be removed."""
 
 
 def head_record(key: ListKey, head: ListHead | None) -> ShardRecord:

@@ -1,20 +1,30 @@
-"""The lists of extents of all tiered partitions, in the one partition of `__remote_extents`.
+"""The extent coordinator, which records which objects in the object store hold the records of each tiered
+partition.
 
-    open    a leader fences the earlier ones, and gets the list with a new version
-    list    the next page of it
-    append  adds an uploaded extent, if the list still has the version in the object's name
-            One with the offsets of a listed extent takes its place, for an erasure
-    collect reports those of some objects that are garbage, without waiting for a listing
-    trim    raises the start. The shard then removes the extents below it
-    cut     lowers the end, after an unclean election
-    inherit copies a page of the parent's list to a fork, whose open is refused until the last (`forks.py`)
-    tail    a page of the pieces that follow a diskless partition's extents (`tails.py`)
-    commit  adds the pieces of an uploaded bundle to their tails
+An *extent* is a range of a partition's offsets that is stored in one object. Each tiered partition has a *list* of
+extents, with a *head* that holds its offsets and version (`records.ListHead`). All lists are in the single
+partition of `__remote_extents`. Diskless partitions also have a *tail* of *pieces* of *bundles*, which `tails.py`
+explains.
 
-So an object that no list names is garbage for good once its list has passed the version in its name, and deleting it
-needs no clock, grace period or conditional write. That also holds for a deposed shard, whose state is a committed
-prefix: a fork takes only objects that its parent names, with no write to that list pending. A list has at most one
-write pending, and its requests are told to try again meanwhile.
+Partition leaders use the UpdateExtents request, which has these operations:
+
+    open     fences earlier leaders, and returns the first page of the list with a new version
+    list     returns the next page of the list
+    append   adds an uploaded extent, if the list still has the version in the object's name;
+             an extent with the offsets of a listed extent replaces it, which is how records are erased
+    collect  reports which of the given objects are garbage, without waiting for a listing of the store
+    trim     raises the start offset, after which the shard removes the extents below it
+    cut      lowers the end offset, after an unclean election
+    inherit  copies a page of the parent's list to a fork, which cannot be opened before the last page (`forks.py`)
+    tail     returns a page of the pieces that follow a diskless partition's extents
+    commit   adds the pieces of an uploaded bundle to their tails
+
+Because append checks the version, an object that is in no list is garbage for good once its list has passed the
+version in the object's name. Deleting the object needs no clock, grace period or conditional write. This also holds
+on a deposed shard, whose state is a committed prefix of the log: a fork takes only objects that are in its parent's
+list, and only while no write to that list is pending.
+
+A list has at most one write pending. Meanwhile, requests to change the list get BUSY and are retried.
 """
 
 from collections.abc import Callable, Sequence
@@ -89,33 +99,38 @@ _Change = tuple[ListHead, list[ShardRecord]]
 
 @mutable(repr=False)
 class ExtentShard:
-    """The `Shard` of `__remote_extents`. on_garbage: takes each object that has lost its last extent."""
+    """The `Shard` of `__remote_extents`."""
 
     image: Image
     home: Uuid
+    """The id that marks objects in the store as belonging to this cluster."""
     on_garbage: Callable[[ObjectId | BundleId], None]
+    """Called with each object or bundle that is no longer needed and can be deleted."""
     tails: Tails
     lists: dict[ListKey, ExtentList] = field(factory=dict)
     highest_version: int = 0
-    """The highest that is committed."""
+    """The highest list version that is committed."""
     object_bytes: int = 0
     """The size of the records in all objects that a list names."""
     _heirs: dict[ListKey, dict[ListKey, None]] = field(factory=dict)
-    """The other lists that have taken objects of each uploader."""
+    """For each partition that uploaded objects, the lists of the forks that share those objects."""
     _forks: tuple[int, dict[bytes, list[bytes]]] = field(factory=lambda: (-1, {}))
-    """An offset of the image, and the ids of each topic's forks there."""
+    """A cache: the offset of a metadata image, and the ids of each topic's forks in that image."""
     _given_version: int = 0
+    """The highest list version that was given out, including versions that are not committed yet."""
     _pending: dict[ListKey, None] = field(factory=dict)
+    """The lists that have an uncommitted write."""
     _untidy: dict[ListKey, None] = field(factory=dict)
     """The lists that may have to be closed, or have extents to remove."""
     _tidy_at: MonoNs = MonoNs(0)
+    """No list is tidied before this time, so that a failed write is repeated only after a pause."""
     _has_started: bool = False
 
     def is_garbage(self, found: ObjectId) -> bool:
         """Return whether an object is this cluster's, and no list names it or ever will."""
-        own = self.lists.get((found.topic_id, found.partition))
-        passed = self.highest_version + 1 if own is None else own.head.version
-        return found.home == self.home and found.version < passed and not self.is_named(found)
+        extent_list = self.lists.get((found.topic_id, found.partition))
+        current_version = self.highest_version + 1 if extent_list is None else extent_list.head.version
+        return found.home == self.home and found.version < current_version and not self.is_named(found)
 
     def is_spent(self, found: BundleId) -> bool:
         """Return whether a bundle is this cluster's, and no tail has or ever will have a piece of it."""
@@ -123,8 +138,8 @@ class ExtentShard:
 
     def head_of(self, key: ListKey) -> ListHead | None:
         """Return the head of a list, if there is one."""
-        known = self.lists.get(key)
-        return None if known is None else known.head
+        extent_list = self.lists.get(key)
+        return None if extent_list is None else extent_list.head
 
     def is_named(self, found: ObjectId) -> bool:
         """Return whether any list names an object."""
@@ -137,23 +152,26 @@ class ExtentShard:
     def apply(
         self, record: ShardRecord, offset: Offset, producer: ProducerIdAndEpoch | None, now: Now
     ) -> None:
-        """Fold a committed record. One of an unknown kind or size is skipped."""
+        """Apply a committed record. A record of an unknown kind or size is skipped."""
         del offset, producer, now
         key, content = record
-        kind, size_bytes = (key[0] if key else -1, len(key)), None if content is None else len(content)
-        if kind == (records.HEAD, records.HEAD_KEY.size) and size_bytes in (None, records.HEAD_VALUE.size):
+        key_shape, size_bytes = (key[0] if key else -1, len(key)), None if content is None else len(content)
+        if key_shape == (records.HEAD, records.HEAD_KEY.size) and size_bytes in (
+            None,
+            records.HEAD_VALUE.size,
+        ):
             head = None if content is None else ListHead._make(records.HEAD_VALUE.unpack(content))
             self._apply_head(records.HEAD_KEY.unpack(key)[1:], head)
-        elif kind == (records.EXTENT, records.EXTENT_KEY.size) and size_bytes in (None, EXTENT_BYTES):
+        elif key_shape == (records.EXTENT, records.EXTENT_KEY.size) and size_bytes in (None, EXTENT_BYTES):
             _, topic_id, partition, end_offset = records.EXTENT_KEY.unpack(key)
             self._apply_extent((topic_id, partition), end_offset, extents_in(content or b""))
-        elif kind == (records.HIGHEST_VERSION, 1) and content is not None:
+        elif key_shape == (records.HIGHEST_VERSION, 1) and content is not None:
             self.highest_version = max(self.highest_version, int.from_bytes(content))
-        elif kind == (records.BUNDLE, records.BUNDLE_KEY.size) and (size_bytes or 0) % PIECE_BYTES == 0:
+        elif key_shape == (records.BUNDLE, records.BUNDLE_KEY.size) and (size_bytes or 0) % PIECE_BYTES == 0:
             self._apply_bundle(records.BUNDLE_KEY.unpack(key)[1:], content)
-        elif kind == (records.GENERATION, 1) and content is not None:
+        elif key_shape == (records.GENERATION, 1) and content is not None:
             self.tails.generation = max(self.tails.generation, int.from_bytes(content))
-        elif kind == (records.PRODUCERS, records.HEAD_KEY.size):
+        elif key_shape == (records.PRODUCERS, records.HEAD_KEY.size):
             self.tails.keep_producers(records.HEAD_KEY.unpack(key)[1:], content)
 
     def _apply_bundle(self, bundle: tuple[int, int], rows: bytes | None) -> None:
@@ -165,7 +183,7 @@ class ExtentShard:
             self.on_garbage(BundleId(self.home, *bundle))
 
     def _apply_head(self, key: ListKey, head: ListHead | None) -> None:
-        """A head is the last record of each decision about its list."""
+        """Apply a list's head. The head is the last record of each decision about a list, so the write has ended."""
         self._pending.pop(key, None)
         self.tails.cover(key, head)
         if head is None:
@@ -184,14 +202,14 @@ class ExtentShard:
     def _apply_extent(self, key: ListKey, end_offset: int, added: list[Extent]) -> None:
         if added:
             self.lists.setdefault(key, ExtentList())
-        if (known := self.lists.get(key)) is None:
+        if (extent_list := self.lists.get(key)) is None:
             return
-        removed = known.extents.pop(end_offset)
+        removed = extent_list.extents.pop(end_offset)
         if removed is not None and not self.is_named(removed.object_id):
             self.object_bytes -= removed.size_bytes
         for extent in added:
             self.object_bytes += 0 if self.is_named(extent.object_id) else extent.size_bytes
-            known.extents.put(extent)
+            extent_list.extents.put(extent)
             if (uploader := (extent.topic_id, extent.partition)) != key:
                 self._heirs.setdefault(uploader, {})[key] = None
         if removed is not None and self._has_started and self.is_garbage(removed.object_id):
@@ -201,7 +219,7 @@ class ExtentShard:
         """Ignore a marker: no transaction writes here."""
 
     def write_failed(self, decision: ShardDecision, now: Now) -> None:
-        """Take the next request for the decision's list."""
+        """Release the list or the tails of a failed write, so that they accept requests again."""
         if decision.records and decision.records[-1][0][0] != records.HEAD:
             self.tails.write_failed(decision.records, now)
         elif decision.records:
@@ -210,7 +228,7 @@ class ExtentShard:
             self._untidy[key], self._tidy_at = None, MonoNs(now.mono + RETRY_NS)
 
     def started(self, now: Now) -> None:
-        """Report garbage from now on. What the log has removed earlier is found by a listing."""
+        """Report garbage from now on. Objects that the replayed log removed are found by a listing of the store."""
         del now
         self._has_started = True
         self.tails.started(self.head_of)
@@ -234,21 +252,24 @@ class ExtentShard:
             response = self._tail(request) if is_tail else self._collect(request.extents)
             return ShardDecision(replies=[Reply(event.conn, event.correlation, response)])
         key = request.topic_id, request.partition_index
-        known = self.lists.get(key) or ExtentList()
-        change = self._refusal(key, known, request) or self._change(key, known, request)
+        extent_list = self.lists.get(key) or ExtentList()
+        change = self._refusal(key, extent_list, request) or self._change(key, extent_list, request)
         if isinstance(change, ErrorCode):
             refusal = UpdateExtentsResponse(error_code=change)
             return ShardDecision(replies=[Reply(event.conn, event.correlation, refusal)])
-        head, others = change
-        reply = Reply(event.conn, event.correlation, self._response(known, head, request))
+        head, other_records = change
+        reply = Reply(event.conn, event.correlation, self._response(extent_list, head, request))
         if request.operation == ExtentOperation.LIST:
             return ShardDecision(replies=[reply])
-        if request.producers and head.end_offset > known.head.end_offset:
-            others.append(records.producers_record(key, request.producers))
-        return ShardDecision(self._written(key, head, others), [reply])
+        if request.producers and head.end_offset > extent_list.head.end_offset:
+            other_records.append(records.producers_record(key, request.producers))
+        return ShardDecision(self._written(key, head, other_records), [reply])
 
     def _tail(self, request: UpdateExtentsRequest) -> UpdateExtentsResponse:
-        """Only a shard that has applied the sender's open answers, so no commit of a former leader is missing."""
+        """Return a page of a diskless partition's tail.
+
+        The shard answers only if it has applied the sender's open, so that no commit of a former leader is missing.
+        """
         key = request.topic_id, request.partition_index
         head = self.head_of(key)
         if head is None or head.is_closed or head.version < request.list_version:
@@ -263,20 +284,26 @@ class ExtentShard:
         return response
 
     def _commit(self, rows: bytes) -> tuple[UpdateExtentsResponse, list[ShardRecord]]:
-        """A bundle without an accepted piece is written too: that proves this shard current, and has it deleted."""
+        """Decide which pieces of a bundle are accepted. The response has one byte for each piece, 1 if accepted.
+
+        A bundle without an accepted piece is written too: the write proves that this shard is still current, and
+        causes the bundle to be deleted.
+        """
         is_whole = len(rows) % PIECE_BYTES == 0 and len(rows) <= PIECES_MAX * PIECE_BYTES
         pieces, tails = pieces_in(rows) if is_whole else [], self.tails
-        keys = dict.fromkeys(one.key for one in pieces)
-        if len(keys) < len(pieces) or len(dict.fromkeys(one.bundle for one in pieces)) != 1:
+        keys = dict.fromkeys(piece.key for piece in pieces)
+        if len(keys) < len(pieces) or len(dict.fromkeys(piece.bundle for piece in pieces)) != 1:
             return UpdateExtentsResponse(error_code=ErrorCode.INVALID_REQUEST), []
         if any(key in self._pending or tails.is_pending(key) for key in keys):
             return UpdateExtentsResponse(error_code=BUSY), []
         bundle = pieces[0].bundle
         response = UpdateExtentsResponse(home=self.home, generation=tails.current_generation)
-        is_next = [tails.continues(one, self.head_of(one.key)) for one in pieces]
+        is_next = [tails.continues(piece, self.head_of(piece.key)) for piece in pieces]
         if bundle in tails.bundles:  # the first answer was lost
             verdicts = zip(pieces, is_next, strict=True)
-            response.extents = bytes(tails.ends_with(one) if one.size_bytes else ok for one, ok in verdicts)
+            response.extents = bytes(
+                tails.ends_with(piece) if piece.size_bytes else ok for piece, ok in verdicts
+            )
         elif tails.is_too_old(bundle):
             response.error_code = STALE
         else:
@@ -293,6 +320,7 @@ class ExtentShard:
         return UpdateExtentsResponse()
 
     def _refusal(self, key: ListKey, known: ExtentList, request: UpdateExtentsRequest) -> ErrorCode | None:
+        """Return the error for a request that may not read or change the list now, or None."""
         head, operation = known.head, request.operation
         if not ExtentOperation.OPEN <= operation <= ExtentOperation.INHERIT or request.offset < 0:
             return ErrorCode.INVALID_REQUEST
@@ -342,7 +370,10 @@ class ExtentShard:
                 return head, []
 
     def _inherited(self, key: ListKey, known: ExtentList, leader_epoch: int) -> _Change:
-        """A closed list gives nothing: the removal of any of its extents may be decided already."""
+        """Copy the next page of the parent's list to a fork.
+
+        Nothing is copied from a closed list, because the removal of any of its extents may be decided already.
+        """
         parent = self._parent_of(key)
         source = None if parent is None else self.lists.get(parent)
         if source is None or source.head.is_closed or source.head.leader_epoch < 0:
@@ -353,27 +384,36 @@ class ExtentShard:
             leader_epoch=leader_epoch if step.is_last else -1,
             metadata_offset=max(known.head.metadata_offset, self.image.offset),
         )
-        removals = [records.extent_tombstone(key, one) for one in step.removed]
-        return head, [*removals, *(records.extent_record(key, one) for one in step.added)]
+        removals = [records.extent_tombstone(key, extent) for extent in step.removed]
+        return head, [*removals, *(records.extent_record(key, extent) for extent in step.added)]
 
     def _appended(self, key: ListKey, head: ListHead, rows: bytes) -> _Change | ErrorCode:
-        """Without a row, or with one that a trim has overtaken, only the version rises."""
+        """Add an extent to a list. If the request has no extent, or a trim has passed it, only the version rises."""
         if len(rows) not in (0, EXTENT_BYTES):
             return ErrorCode.INVALID_REQUEST
         listed = self.lists[key].extents
-        added = [one for one in extents_in(rows) if one.end_offset > head.end_offset or listed.spans(one)]
+        added = [
+            extent
+            for extent in extents_in(rows)
+            if extent.end_offset > head.end_offset or listed.spans(extent)
+        ]
         if any(
-            (one.home, one.topic_id, one.partition, one.version) != (self.home, *key, head.version)
-            for one in added
+            (extent.home, extent.topic_id, extent.partition, extent.version)
+            != (self.home, *key, head.version)
+            for extent in added
         ):
             return ErrorCode.INVALID_REQUEST
         for extent in added:
             if extent.end_offset > head.end_offset:
                 head = head._replace(end_offset=extent.end_offset, last_epoch=extent.last_epoch)
-        return head._replace(version=self._next_version()), [records.extent_record(key, one) for one in added]
+        return head._replace(version=self._next_version()), [
+            records.extent_record(key, extent) for extent in added
+        ]
 
     def _cut(self, key: ListKey, known: ExtentList, offset: int) -> _Change:
-        """Remove the extents that end after an offset. If they are too many, the end stays above it."""
+        """Remove the extents that end after an offset. If they exceed REMOVALS_MAX, remove only that many of the
+        last.
+        """
         extents, head = known.extents, known.head
         kept = extents.index_of(offset)
         if len(extents) - kept > REMOVALS_MAX:
@@ -405,6 +445,7 @@ class ExtentShard:
         return response
 
     def _written(self, key: ListKey, head: ListHead | None, others: list[ShardRecord]) -> list[ShardRecord]:
+        """Mark a list as having a pending write, and return the records of that write with the head last."""
         self._pending[key] = None
         return [*others, records.head_record(key, head)]
 
@@ -430,14 +471,18 @@ class ExtentShard:
         return None if origin is None or key[1] >= origin.partitions else (origin.topic_id, key[1])
 
     def _is_awaited(self, key: ListKey) -> bool:
-        """Return whether a fork has yet to copy a list. An image that shows the parent's end has all its forks."""
+        """Return whether a fork has yet to copy a list.
+
+        A metadata image in which the parent is deleted or no longer tiered already has all of the parent's forks.
+        """
         if self._forks[0] != self.image.offset:
             pairs = ((origin.topic_id, fork.topic_id) for fork, origin in all_forks(self.image))
             self._forks = self.image.offset, grouped(pairs)
         forks = [(topic_id, key[1]) for topic_id in self._forks[1].get(key[0], ())]
         return any(
-            self._parent_of(one) == key and (one not in self.lists or self.lists[one].head.leader_epoch < 0)
-            for one in forks
+            self._parent_of(fork_key) == key
+            and (fork_key not in self.lists or self.lists[fork_key].head.leader_epoch < 0)
+            for fork_key in forks
         )
 
     # ---- removal -------------------------------------------------------------------------------------
@@ -456,28 +501,41 @@ class ExtentShard:
 
     def deadline(self) -> MonoNs | None:
         """Return when the next list is tidied."""
-        at = self.tails.deadline()
-        return (self._tidy_at if at is None else min(at, self._tidy_at)) if self._untidy else at
+        tails_deadline = self.tails.deadline()
+        return (
+            (self._tidy_at if tails_deadline is None else min(tails_deadline, self._tidy_at))
+            if self._untidy
+            else tails_deadline
+        )
 
     def tick(self, now: Now) -> ShardDecision:
-        """Tidy one list. One with a write pending comes back with that write's outcome."""
+        """Write the tails' due records, or tidy one list. A list with a pending write is queued again after that
+        write.
+        """
         if written := self.tails.due_records(now):
             return ShardDecision(written)
         for _ in range(min(len(self._untidy), REMOVALS_MAX if now.mono >= self._tidy_at else 0)):
             key, _ = self._untidy.popitem()
-            known = self.lists.get(key)
-            if known is not None and key not in self._pending and (written := self._tidied(key, known)):
+            extent_list = self.lists.get(key)
+            if (
+                extent_list is not None
+                and key not in self._pending
+                and (written := self._tidied(key, extent_list))
+            ):
                 return ShardDecision(written)
         return ShardDecision()
 
     def _tidied(self, key: ListKey, known: ExtentList) -> list[ShardRecord]:
+        """Return the next clean-up records of a list: close it, remove expired extents, or delete it once it is
+        empty.
+        """
         head = known.head
         has_ended = self.image.offset >= head.metadata_offset and not self._is_tiered(key)
         if not head.is_closed and has_ended and not self._is_awaited(key):
             return self._written(key, head._replace(version=self._next_version(), is_closed=True), [])
-        gone = [known.extents.at(index) for index in range(min(known.expired, REMOVALS_MAX))]
-        if gone:
-            return self._written(key, head, [records.extent_tombstone(key, one) for one in gone])
+        expired = [known.extents.at(index) for index in range(min(known.expired, REMOVALS_MAX))]
+        if expired:
+            return self._written(key, head, [records.extent_tombstone(key, extent) for extent in expired])
         if head.is_closed:
             producers = [records.producers_record(key, None)] if key in self.tails.producers else []
             return self._written(key, None, [*producers, records.version_record(self.highest_version)])
@@ -515,7 +573,7 @@ class ExtentCoordinator:
         return False
 
     def reveals_pending_writes(self, response: object) -> bool:
-        """Likewise."""
+        """Return False: responses show only committed state, and their own write."""
         del response
         return False
 

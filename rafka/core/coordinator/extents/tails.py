@@ -1,12 +1,17 @@
-"""The shard's part for diskless partitions: their tails, the pieces of bundles that follow their extents.
+"""The part of the extent coordinator that tracks the newest records of diskless partitions.
 
-A piece is accepted if it has the leader epoch of its list's last open, and begins where the tail ends. Neither goes
-back, so a piece that was once refused or covered is never accepted later. A bundle whose last piece is covered can
-therefore be deleted at once, whatever requests are still under way.
+A broker uploads new records of several diskless partitions in one object, a *bundle*. One partition's part of a
+bundle is a *piece*. A partition's *tail* is the sequence of committed pieces that follow its extents. A piece is
+*covered*, and leaves the tail, once the partition's extent list reaches its end offset.
 
-A bundle that was never committed is garbage once its generation is two behind, since the shard refuses it from the
-moment that it decides to leave it so far behind. The generation rises by the clock, but only the time of a deletion
-depends on that.
+A piece is accepted if it has the leader epoch of its list's last open, and begins where the tail ends. Neither
+value goes back, so a piece that was once refused or covered is never accepted later. A bundle whose last piece is
+covered can therefore be deleted at once, whatever requests are still under way.
+
+Each bundle carries a *generation*, a number that the shard raises periodically. A bundle that was never committed
+is garbage once its generation is two behind, because the shard refuses such a bundle from the moment that it
+decides to raise the generation so far. The clock only affects when a bundle is deleted, not whether deleting it is
+safe.
 """
 
 from bisect import bisect_right
@@ -28,21 +33,28 @@ RETRY_NS: Final = 500_000_000
 
 @mutable(repr=False)
 class Tails:
-    """interval_ns: between two generations."""
+    """The tails of all diskless partitions, and the bundles that they refer to."""
 
     interval_ns: int
+    """The time between two generations."""
     generation: int = 0
-    """The highest that is committed; 0: the cluster has never had a diskless partition."""
+    """The highest committed generation, or 0 if the cluster has never had a diskless partition."""
     bundles: dict[BundleKey, int] = field(factory=dict)
     """The committed bundles, each with the number of its pieces that are in a tail."""
     producers: dict[ListKey, bytes] = field(factory=dict)
     """A snapshot of each partition's producers at the end of its extents."""
     _rows: dict[ListKey, bytearray] = field(factory=dict)
+    """Each partition's tail, as encoded pieces of PIECE_BYTES each, in offset order."""
     _spent: dict[BundleKey, None] = field(factory=dict)
+    """The committed bundles that have no piece in any tail, and still need a tombstone."""
     _pending: dict[ListKey, None] = field(factory=dict)
+    """The partitions that have an uncommitted piece."""
     _given_generation: int = 0
+    """The highest generation that was written, which may not be committed yet."""
     _raise_at: int = 0
+    """When the generation is next raised, on the monotonic clock."""
     _remove_at: int = 0
+    """No tombstones are written before this time, so that a failed write is repeated only after a pause."""
 
     @property
     def current_generation(self) -> int:
@@ -86,10 +98,10 @@ class Tails:
         return self._rows.get(piece.key, bytearray()).endswith(piece.row)
 
     def commit(self, bundle: BundleKey, accepted: list[BundlePiece]) -> ShardRecord:
-        """Return the record of a bundle."""
-        kept = [one for one in accepted if one.size_bytes]
-        self._pending |= dict.fromkeys(one.key for one in kept)
-        return records.bundle_record(bundle, b"".join(one.row for one in kept))
+        """Return the record of a bundle, and mark the partitions of its non-empty pieces as pending."""
+        non_empty = [piece for piece in accepted if piece.size_bytes]
+        self._pending |= dict.fromkeys(piece.key for piece in non_empty)
+        return records.bundle_record(bundle, b"".join(piece.row for piece in non_empty))
 
     def first_generation(self) -> list[ShardRecord]:
         """Return the record that starts the generations, unless they have started."""
@@ -118,7 +130,7 @@ class Tails:
         self._spent.pop(bundle, None)
 
     def cover(self, key: ListKey, head: ListHead | None) -> None:
-        """Drop the pieces that a list's new head has no use for."""
+        """Drop the pieces that a list's new head covers, or all pieces if the list is closed or deleted."""
         rows = self._rows.get(key)
         if rows is None:
             return
@@ -139,7 +151,7 @@ class Tails:
 
     def started(self, head_of: Callable[[ListKey], ListHead | None]) -> None:
         """Drop the pieces of the lists whose every record is compacted away."""
-        for key in [one for one in self._rows if head_of(one) is None]:
+        for key in [list_key for list_key in self._rows if head_of(list_key) is None]:
             self.cover(key, None)
 
     def keep_producers(self, key: ListKey, snapshot: bytes | None) -> None:
@@ -150,7 +162,7 @@ class Tails:
             self.producers[key] = snapshot
 
     def write_failed(self, failed: Sequence[ShardRecord], now: Now) -> None:
-        """Take the next pieces of a bundle's partitions, or repeat tombstones later."""
+        """Release the partitions of a bundle that was not committed, and schedule failed tombstones again."""
         for key, rows in failed:
             if key[0] == records.BUNDLE and rows is None:
                 self._spent[records.BUNDLE_KEY.unpack(key)[1:]] = None
@@ -162,7 +174,7 @@ class Tails:
     # ---- upkeep --------------------------------------------------------------------------------------
 
     def deadline(self) -> MonoNs | None:
-        """Return when `due_records` has some."""
+        """Return when `due_records` next has records to write."""
         if self._spent:
             return MonoNs(min(self._remove_at, self._raise_at))
         return MonoNs(self._raise_at) if self.generation else None
@@ -173,12 +185,14 @@ class Tails:
             self._raise_at = now.mono + max(self.interval_ns, GENERATION_NS_MIN)
             self._given_generation = self.current_generation + 1
             return [records.generation_record(self._given_generation)]
-        gone = list(islice(self._spent, REMOVALS_MAX if now.mono >= self._remove_at else 0))
-        for bundle in gone:
+        removed = list(islice(self._spent, REMOVALS_MAX if now.mono >= self._remove_at else 0))
+        for bundle in removed:
             del self._spent[bundle]
-        return [records.bundle_record(one, None) for one in gone]
+        return [records.bundle_record(bundle, None) for bundle in removed]
 
 
 def _count_up_to(rows: bytearray, offset: int) -> int:
     """Return how many of the first pieces end at or before an offset."""
-    return bisect_right(range(len(rows) // PIECE_BYTES), offset, key=lambda at: piece_at(rows, at).end_offset)
+    return bisect_right(
+        range(len(rows) // PIECE_BYTES), offset, key=lambda index: piece_at(rows, index).end_offset
+    )

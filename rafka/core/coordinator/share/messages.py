@@ -1,4 +1,9 @@
-"""The five APIs of the share coordinator. They have one shape: a group, its topics, and an entry for each partition."""
+"""The five APIs of the share coordinator: initialize, read, write, delete and summarize the state of share
+partitions.
+
+All five have the same shape: a group, its topics, and an entry for each partition. `StateApi` lets the same code
+build and read the messages of any of them.
+"""
 
 from collections.abc import Callable, Iterable
 from typing import Any, Final
@@ -43,18 +48,24 @@ class StateApi:
 
     def request(self, group_id: str, entries: Iterable[StateEntry]) -> Message:
         """Build a request."""
-        topics = [self.request_topic(topic_id=key, partitions=own) for key, own in grouped(entries).items()]
+        topics = [
+            self.request_topic(topic_id=topic_id, partitions=partitions)
+            for topic_id, partitions in grouped(entries).items()
+        ]
         return self.request_class(group_id=group_id, topics=topics)
 
     def response(self, entries: Iterable[StateEntry]) -> Message:
         """Build a response."""
-        topics = [self.response_topic(topic_id=key, partitions=own) for key, own in grouped(entries).items()]
+        topics = [
+            self.response_topic(topic_id=topic_id, partitions=partitions)
+            for topic_id, partitions in grouped(entries).items()
+        ]
         return self.response_class(results=topics)
 
     def error_response(self, entries: Iterable[StateEntry], code: ErrorCode) -> Message:
         """Build a response with one error for all the partitions of these entries."""
         return self.response(
-            (key, self.result(partition=one.partition, error_code=code)) for key, one in entries
+            (topic_id, self.result(partition=entry.partition, error_code=code)) for topic_id, entry in entries
         )
 
 
@@ -94,9 +105,9 @@ SUMMARIZE_STATE: Final = StateApi(
     summarize_response.PartitionResult,
 )
 _BY_CLASS: Final[dict[object, StateApi]] = {
-    kind: api
+    message_class: api
     for api in (INITIALIZE_STATE, READ_STATE, WRITE_STATE, DELETE_STATE, SUMMARIZE_STATE)
-    for kind in (api.request_class, api.response_class)
+    for message_class in (api.request_class, api.response_class)
 }
 
 
@@ -108,7 +119,7 @@ def state_api_of(message: object) -> StateApi:
 def state_entries(message: Any) -> list[StateEntry]:
     """Return the entries of a request or a response."""
     topics = message.topics if type(message) is state_api_of(message).request_class else message.results
-    return [(topic.topic_id, one) for topic in topics for one in topic.partitions]
+    return [(topic.topic_id, partition) for topic in topics for partition in topic.partitions]
 
 
 def coordinator_key(key: SharePartitionKey) -> str:

@@ -22,20 +22,20 @@ _VERSION: Final = b"\0\0"
 
 
 class StoredShareState(NamedTuple):
-    """One share partition at its coordinator.
-
-    state_epoch: the group epoch at its initialization. delivery_complete_count: the complete offsets after the start
-    offset, or -1. updates: the number since the last snapshot.
-    """
+    """The stored state of one share partition, as the share coordinator holds it in memory."""
 
     snapshot_epoch: int
     state_epoch: int
+    """The group epoch at which the share partition was initialized."""
     leader_epoch: int
     start_offset: int
     delivery_complete_count: int
+    """The number of offsets after the start offset whose delivery is complete, or -1 if unknown."""
     ranges: list[StateRange]
     updates: int = 0
+    """The number of update records since the last snapshot."""
     snapshot_start_offset: int = NO_START_OFFSET
+    """The start offset in the last snapshot."""
 
 
 def snapshot_record(key: SharePartitionKey, state: StoredShareState | None, wall_ms: int) -> ShardRecord:
@@ -50,7 +50,9 @@ def snapshot_record(key: SharePartitionKey, state: StoredShareState | None, wall
         delivery_complete_count=state.delivery_complete_count,
         create_timestamp=wall_ms,
         write_timestamp=wall_ms,
-        state_batches=[share_snapshot_value.StateBatch(**one._asdict()) for one in state.ranges],
+        state_batches=[
+            share_snapshot_value.StateBatch(**state_range._asdict()) for state_range in state.ranges
+        ],
     )
     return _SNAPSHOT + _encoded_key(key), _VERSION + encode(snapshot, 0)
 
@@ -62,7 +64,7 @@ def update_record(key: SharePartitionKey, state: StoredShareState, changed: list
         leader_epoch=state.leader_epoch,
         start_offset=state.start_offset,
         delivery_complete_count=state.delivery_complete_count,
-        state_batches=[share_update_value.StateBatch(**one._asdict()) for one in changed],
+        state_batches=[share_update_value.StateBatch(**state_range._asdict()) for state_range in changed],
     )
     return _UPDATE + _encoded_key(key), _VERSION + encode(update, 0)
 
@@ -79,7 +81,10 @@ def share_key_of(record: ShardRecord) -> SharePartitionKey | None:
 
 
 def state_after(record: ShardRecord, state: StoredShareState | None) -> StoredShareState | None:
-    """Fold a record. A malformed one is ignored, and so is an update whose snapshot has been pruned."""
+    """Return the state after a record is applied to it.
+
+    A malformed record is ignored, and so is an update whose snapshot has been pruned from the log.
+    """
     key, data = record
     try:
         if key[:2] == _SNAPSHOT:

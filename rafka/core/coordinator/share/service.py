@@ -38,14 +38,19 @@ class ShareCoordinatorService:
         """Split a request by the shards of its share partitions. One without a group id has no parts."""
         request: Any = event.body
         parts: dict[int, list[StateEntry]] = {}
-        for topic_id, one in state_entries(request) if request.group_id else ():
-            key = coordinator_key(SharePartitionKey(request.group_id, topic_id, one.partition))
-            parts.setdefault(partition_for(key, partition_count), []).append((topic_id, one))
-        return {index: state_api_of(request).request(request.group_id, own) for index, own in parts.items()}
+        for topic_id, data in state_entries(request) if request.group_id else ():
+            key = coordinator_key(SharePartitionKey(request.group_id, topic_id, data.partition))
+            parts.setdefault(partition_for(key, partition_count), []).append((topic_id, data))
+        return {
+            index: state_api_of(request).request(request.group_id, entries)
+            for index, entries in parts.items()
+        }
 
     def merge(self, request: object, responses: Sequence[object]) -> object:
         """Collect the results of several responses by topic."""
-        return state_api_of(request).response(entry for one in responses for entry in state_entries(one))
+        return state_api_of(request).response(
+            entry for response in responses for entry in state_entries(response)
+        )
 
     def needs_stable_read(self, request: object) -> bool:
         """Return False: a shard tracks its pending writes."""

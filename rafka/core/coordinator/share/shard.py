@@ -1,10 +1,13 @@
-"""One partition of the share coordinator, which stores the delivery state for the leaders of share partitions.
+"""One shard of the share coordinator, which stores the delivery state for the leaders of share partitions.
 
-The group coordinator initializes and deletes a share partition. Its leader reads it, which fences earlier leaders,
-and then writes changes. A request is decided on the state with all pending writes, and answered after them.
+A share partition is one topic partition as one share group consumes it. The group coordinator initializes and
+deletes its state. The partition's leader reads the state, which fences earlier leaders, and then writes changes. A
+request is decided on the state that includes all uncommitted writes, and is answered after they are committed.
 
-The topic is not compacted. Instead every share partition gets a new snapshot now and then, and the records before the
-oldest current snapshot are deleted. Source: KIP-932; Kafka's `ShareCoordinatorShard`.
+The topic is not compacted. Instead, a share partition gets a new snapshot after a number of updates, or when its
+snapshot has become old (a cold snapshot). Pruning then deletes the records before the oldest current snapshot.
+
+Sources: KIP-932; Kafka's `ShareCoordinatorShard`.
 """
 
 from collections.abc import Callable, Sequence
@@ -51,10 +54,11 @@ from rafka.core.share.state import NO_START_OFFSET, SharePartitionKey, StateRang
 from rafka.core.types import MonoNs, Now, Offset
 
 DELIVERY_COUNT_MAX: Final = 1 << 14
-"""Leaves a leader room to count further in 16 bits."""
+"""The highest delivery count that is accepted. It leaves a leader room to count further in 16 bits."""
 COLD_SNAPSHOT_BYTES: Final = 512 << 10
 """The size from which further cold snapshots go into another batch."""
 _ABSENT: Final = StoredShareState(-1, 0, 0, NO_START_OFFSET, -1, [])
+"""Stands for the state of a share partition that is not initialized. Compared by identity."""
 
 
 @value
@@ -80,16 +84,19 @@ class ShareShard:
     _records: list[ShardRecord] = field(factory=list)
     """The records of the decision in progress."""
     _snapshot_offsets: dict[SharePartitionKey, int] = field(factory=dict)
+    """The log offset of each share partition's latest snapshot."""
     _end_offset: int = 0
+    """The offset after the last applied record."""
     _cold_before: int = 0
     """The end offset at the last round of cold snapshots."""
     _pruned_before: int = 0
+    """The log start offset after the last successful pruning."""
     _timers: Alarms[Callable[[Now], ShardCall | None]] = field(factory=Alarms)
 
     def apply(
         self, record: ShardRecord, offset: Offset, producer: ProducerIdAndEpoch | None, now: Now
     ) -> None:
-        """Fold a committed record."""
+        """Apply a committed record."""
         del producer, now
         self._end_offset = offset + 1
         key = share_key_of(record)
@@ -110,7 +117,7 @@ class ShareShard:
         """Ignore a marker: no transaction writes share state."""
 
     def write_failed(self, decision: ShardDecision, now: Now) -> None:
-        """Stop deciding on the records of a failed write."""
+        """Forget the records of a failed write, so that later decisions do not build on them."""
         del now
         for record in decision.records:
             key = share_key_of(record)
@@ -131,9 +138,9 @@ class ShareShard:
         results = [
             (
                 topic_id,
-                self._decide(api, SharePartitionKey(request.group_id, topic_id, one.partition), one, now),
+                self._decide(api, SharePartitionKey(request.group_id, topic_id, data.partition), data, now),
             )
-            for topic_id, one in state_entries(request)
+            for topic_id, data in state_entries(request)
         ]
         records, self._records = self._records, []
         return ShardDecision(records, [Reply(event.conn, event.correlation, api.response(results))])
@@ -180,7 +187,7 @@ class ShareShard:
             partition=key.partition,
             state_epoch=state.state_epoch,
             start_offset=state.start_offset,
-            state_batches=[StateBatch(**one._asdict()) for one in state.ranges],
+            state_batches=[StateBatch(**state_range._asdict()) for state_range in state.ranges],
         )
 
     def _write(self, key: SharePartitionKey, state: StoredShareState, data: WriteData, now: Now) -> None:
@@ -197,6 +204,7 @@ class ShareShard:
     # ---- records -----------------------------------------------------------------------------------
 
     def _latest(self, key: SharePartitionKey) -> StoredShareState:
+        """Return the state including uncommitted writes, or `_ABSENT`."""
         pending = self._pending.get(key)
         return (pending[-1][1] if pending else self.states.get(key)) or _ABSENT
 
@@ -222,7 +230,7 @@ class ShareShard:
         self._pending.setdefault(key, []).append((record, state))
 
     def _forget_pending(self, key: SharePartitionKey, record: ShardRecord) -> None:
-        if others := [one for one in self._pending.pop(key, ()) if one[0] is not record]:
+        if others := [write for write in self._pending.pop(key, ()) if write[0] is not record]:
             self._pending[key] = others
 
     # ---- clean-up ----------------------------------------------------------------------------------
@@ -302,7 +310,7 @@ def _invalid(key: SharePartitionKey, data: Message) -> ShareError | None:
         return ShareError(ErrorCode.INVALID_REQUEST, "The partition index and the epochs cannot be negative.")
     batches = data.state_batches if isinstance(data, WriteData) else []
     if not all(
-        0 <= one.delivery_count <= DELIVERY_COUNT_MAX and one.last_offset < 1 << 62 for one in batches
+        0 <= batch.delivery_count <= DELIVERY_COUNT_MAX and batch.last_offset < 1 << 62 for batch in batches
     ):
         return ShareError(ErrorCode.INVALID_REQUEST, "A delivery count or an offset is out of range.")
     return None

@@ -14,7 +14,11 @@ from rafka.core.errors import ErrorCode
 from rafka.core.grouping import grouped
 
 PATTERN_WORK_MAX: Final = 100_000
-"""A usual pattern needs a few thousand for any number of ids. One that defeats the matcher's cache is refused."""
+"""The work limit for matching a ListTransactions pattern.
+
+A usual pattern needs a few thousand steps for any number of ids. A pattern that defeats the matcher's cache is
+refused.
+"""
 _NAMES: Final = [status.name.title().replace("_", "") for status in TransactionStatus]
 
 
@@ -23,9 +27,12 @@ def describe_transactions(
     states: Mapping[str, TransactionMetadata],
     absent: ErrorCode = ErrorCode.TRANSACTIONAL_ID_NOT_FOUND,
 ) -> described.DescribeTransactionsResponse:
-    """Describe transactional ids, each once. absent: the error for one without a state."""
+    """Describe each transactional id once. An id without a state gets the error `absent`."""
     return described.DescribeTransactionsResponse(
-        transaction_states=[_describe(one, states.get(one), absent) for one in dict.fromkeys(ids)]
+        transaction_states=[
+            _describe(transactional_id, states.get(transactional_id), absent)
+            for transactional_id in dict.fromkeys(ids)
+        ]
     )
 
 
@@ -52,7 +59,7 @@ def _describe(
 def list_transactions(
     request: ListTransactionsRequest, states: Mapping[str, TransactionMetadata], now_ms: int
 ) -> listed.ListTransactionsResponse:
-    """List the ids of one shard that pass the duration filter. `merge_listings` applies the others, once."""
+    """List the ids of one shard that pass the duration filter. `merge_listings` applies the other filters."""
     return listed.ListTransactionsResponse(
         transaction_states=[
             listed.TransactionState(
@@ -73,20 +80,25 @@ def merge_listings(
     for part in parts:
         if part.error_code:
             return part
-    names, producers = dict.fromkeys(request.state_filters), set(request.producer_id_filters)
-    found = [
-        one
+    state_names, producer_ids = dict.fromkeys(request.state_filters), set(request.producer_id_filters)
+    matches = [
+        transaction
         for part in parts
-        for one in part.transaction_states
-        if (not names or one.transaction_state in names) and (not producers or one.producer_id in producers)
+        for transaction in part.transaction_states
+        if (not state_names or transaction.transaction_state in state_names)
+        and (not producer_ids or transaction.producer_id in producer_ids)
     ]
     if request.transactional_id_pattern:
         from rafka.core.regex.pattern import Pattern, PatternError
 
         try:
             pattern = Pattern(request.transactional_id_pattern)
-            found = [one for one in found if pattern.fullmatch(one.transactional_id, PATTERN_WORK_MAX)]
+            matches = [
+                transaction
+                for transaction in matches
+                if pattern.fullmatch(transaction.transactional_id, PATTERN_WORK_MAX)
+            ]
         except PatternError:
             return listed.ListTransactionsResponse(error_code=ErrorCode.INVALID_REGULAR_EXPRESSION)
-    unknown = [name for name in names if name not in _NAMES]
-    return listed.ListTransactionsResponse(unknown_state_filters=unknown, transaction_states=found)
+    unknown = [name for name in state_names if name not in _NAMES]
+    return listed.ListTransactionsResponse(unknown_state_filters=unknown, transaction_states=matches)
