@@ -106,7 +106,8 @@ class SharePartition:
         for first, last, state, count in combine(stored, start_offset):
             (span,) = self.in_flight.isolate(first, last)
             span.state = state if ACKNOWLEDGED <= state <= ARCHIVED else AVAILABLE
-            span.delivery_count, span.first_size = count, span.size
+            span.delivery_count = count
+            span.first_size = span.size
             span.is_rejected = state == ARCHIVING and count < rules.delivery_count_limit
         self.in_flight.drop_complete()
 
@@ -152,20 +153,20 @@ class SharePartition:
             offset = span.last_offset + 1
         return taken
 
-    def _is_acquirable(self, one: InFlightRange) -> bool:
-        if one.state != AVAILABLE or one.version > self.stored_version:
+    def _is_acquirable(self, span: InFlightRange) -> bool:
+        if span.state != AVAILABLE or span.version > self.stored_version:
             return False
-        return one.delivery_count > 0 or one.first_offset < self.start_offset + self.rules.max_record_locks
+        return span.delivery_count > 0 or span.first_offset < self.start_offset + self.rules.max_record_locks
 
-    def _skip(self, one: InFlightRange, end: int) -> None:
+    def _skip(self, span: InFlightRange, end: int) -> None:
         """Archive the offsets of a range that are below `end`, because they have no record to deliver."""
-        self.in_flight.isolate(one.first_offset, min(one.last_offset, end - 1))
-        self._change(one, ARCHIVED)
+        self.in_flight.isolate(span.first_offset, min(span.last_offset, end - 1))
+        self._change(span, ARCHIVED)
         self.in_flight.drop_complete()
 
     def _take(
         self,
-        one: InFlightRange,
+        span: InFlightRange,
         batches: Sequence[ScannedBatch],
         index: int,
         budget: FetchBudget,
@@ -173,13 +174,15 @@ class SharePartition:
         now: int,
     ) -> bool:
         """Acquire the front of a range that begins in `batches[index]`; return whether the fetch may go on."""
-        first, wanted, limit = one.first_offset, budget.records, one.last_offset
-        throttled = self._throttled_size(one)
+        first = span.first_offset
+        wanted = budget.records
+        limit = span.last_offset
+        throttled = self._throttled_size(span)
         if throttled is not None:
             if taken.ranges:
                 return False
             limit = min(limit, first + throttled - 1)
-        if one.delivery_count == 0:
+        if span.delivery_count == 0:
             wanted = min(wanted, self.start_offset + self.rules.max_record_locks - first)
         if budget.is_record_limit:
             limit = min(limit, first + wanted - 1)
@@ -190,31 +193,31 @@ class SharePartition:
             return False
         # The split shortens `span` in place, so that it ends at `last`.
         self.in_flight.isolate(first, last)
-        one.state, one.member_id = ACQUIRED, budget.member_id
-        one.delivery_count += 1
-        self._note(one, HistoryKind.DELIVERED)
-        one.first_size = one.first_size or one.size
-        self._lock(one, now)
-        budget.records -= one.size
-        taken.ranges.append(StateRange(first, last, ACQUIRED, one.delivery_count))
+        span.state, span.member_id = ACQUIRED, budget.member_id
+        span.delivery_count += 1
+        self._note(span, HistoryKind.DELIVERED)
+        span.first_size = span.first_size or span.size
+        self._lock(span, now)
+        budget.records -= span.size
+        taken.ranges.append(StateRange(first, last, ACQUIRED, span.delivery_count))
         return throttled is None
 
-    def _throttled_size(self, one: InFlightRange) -> int | None:
+    def _throttled_size(self, span: InFlightRange) -> int | None:
         """Return how many records of a range may be delivered together, or None for no limit.
 
         The number is halved with each delivery once the records have failed often, so that a bad record ends up
         alone.
         """
         limit = self.rules.delivery_count_limit
-        halvings = one.delivery_count - max(2, (limit + 1) // 2) + 1
+        halvings = span.delivery_count - max(2, (limit + 1) // 2) + 1
         if halvings <= 0:
             return None
-        return 1 if one.delivery_count >= limit - 1 else max(1, one.first_size >> halvings)
+        return 1 if span.delivery_count >= limit - 1 else max(1, span.first_size >> halvings)
 
-    def _lock(self, one: InFlightRange, now: int) -> None:
-        one.locked_until = now + self.rules.lock_duration_ms * 1_000_000
-        if self.next_expiry is None or one.locked_until < self.next_expiry:
-            self.next_expiry = one.locked_until
+    def _lock(self, span: InFlightRange, now: int) -> None:
+        span.locked_until = now + self.rules.lock_duration_ms * 1_000_000
+        if self.next_expiry is None or span.locked_until < self.next_expiry:
+            self.next_expiry = span.locked_until
 
     # ---- the end of a delivery ---------------------------------------------------------------------
 
@@ -280,25 +283,25 @@ class SharePartition:
                 return ShareError(ErrorCode.INVALID_RECORD_STATE, message)
         return None
 
-    def _release(self, one: InFlightRange, cause: HistoryKind) -> None:
-        self._note(one, cause)
-        if one.delivery_count >= self.rules.delivery_count_limit:
-            self._give_up(one)
+    def _release(self, span: InFlightRange, cause: HistoryKind) -> None:
+        self._note(span, cause)
+        if span.delivery_count >= self.rules.delivery_count_limit:
+            self._give_up(span)
         else:
-            self._change(one, AVAILABLE)
+            self._change(span, AVAILABLE)
 
-    def _give_up(self, one: InFlightRange) -> None:
-        self._change(one, ARCHIVING if self.rules.has_dead_letter_queue else ARCHIVED)
+    def _give_up(self, span: InFlightRange) -> None:
+        self._change(span, ARCHIVING if self.rules.has_dead_letter_queue else ARCHIVED)
 
-    def _change(self, one: InFlightRange, state: int) -> None:
+    def _change(self, span: InFlightRange, state: int) -> None:
         if state in (ACKNOWLEDGED, ARCHIVED):
-            self._note(one, HistoryKind.ACCEPTED if state == ACKNOWLEDGED else HistoryKind.ARCHIVED)
+            self._note(span, HistoryKind.ACCEPTED if state == ACKNOWLEDGED else HistoryKind.ARCHIVED)
         self.version += 1
-        one.state, one.member_id, one.version = state, "", self.version
+        span.state, span.member_id, span.version = state, "", self.version
 
-    def _note(self, one: InFlightRange, kind: HistoryKind) -> None:
+    def _note(self, span: InFlightRange, kind: HistoryKind) -> None:
         self._changes.append(
-            DeliveryChange(kind, one.first_offset, one.last_offset, one.delivery_count, one.member_id)
+            DeliveryChange(kind, span.first_offset, span.last_offset, span.delivery_count, span.member_id)
         )
 
     def take_changes(self) -> list[DeliveryChange]:

@@ -30,7 +30,8 @@ def next_step(head: ListHead, copied: Extents, source: ListHead, extents: Extent
     adds up to `rows_max` of the parent's next extents. Extents below the parent's start offset are never added,
     because their removal may be decided already.
     """
-    start, count = source.start_offset, len(copied)
+    start = source.start_offset
+    count = len(copied)
     head = head._replace(start_offset=start, end_offset=max(start, source.end_offset))
     kept = count
     while kept > max(count - rows_max, 0) and _is_lost(copied.at(kept - 1), source, extents):

@@ -155,7 +155,8 @@ class ExtentShard:
         """Apply a committed record. A record of an unknown kind or size is skipped."""
         del offset, producer, now
         key, content = record
-        key_shape, size_bytes = (key[0] if key else -1, len(key)), None if content is None else len(content)
+        key_shape = (key[0] if key else -1, len(key))
+        size_bytes = None if content is None else len(content)
         if key_shape == (records.HEAD, records.HEAD_KEY.size) and size_bytes in (
             None,
             records.HEAD_VALUE.size,
@@ -225,7 +226,8 @@ class ExtentShard:
         elif decision.records:
             key: ListKey = records.HEAD_KEY.unpack(decision.records[-1][0])[1:]
             self._pending.pop(key, None)
-            self._untidy[key], self._tidy_at = None, MonoNs(now.mono + RETRY_NS)
+            self._untidy[key] = None
+            self._tidy_at = MonoNs(now.mono + RETRY_NS)
 
     def started(self, now: Now) -> None:
         """Report garbage from now on. Objects that the replayed log removed are found by a listing of the store."""
@@ -290,7 +292,8 @@ class ExtentShard:
         causes the bundle to be deleted.
         """
         is_whole = len(rows) % PIECE_BYTES == 0 and len(rows) <= PIECES_MAX * PIECE_BYTES
-        pieces, tails = pieces_in(rows) if is_whole else [], self.tails
+        pieces = pieces_in(rows) if is_whole else []
+        tails = self.tails
         keys = dict.fromkeys(piece.key for piece in pieces)
         if len(keys) < len(pieces) or len(dict.fromkeys(piece.bundle for piece in pieces)) != 1:
             return UpdateExtentsResponse(error_code=ErrorCode.INVALID_REQUEST), []
@@ -319,9 +322,11 @@ class ExtentShard:
                 self.on_garbage(extent.object_id)
         return UpdateExtentsResponse()
 
-    def _refusal(self, key: ListKey, known: ExtentList, request: UpdateExtentsRequest) -> ErrorCode | None:
+    def _refusal(
+        self, key: ListKey, extent_list: ExtentList, request: UpdateExtentsRequest
+    ) -> ErrorCode | None:
         """Return the error for a request that may not read or change the list now, or None."""
-        head, operation = known.head, request.operation
+        head, operation = extent_list.head, request.operation
         if not ExtentOperation.OPEN <= operation <= ExtentOperation.INHERIT or request.offset < 0:
             return ErrorCode.INVALID_REQUEST
         if operation == ExtentOperation.LIST:
@@ -338,14 +343,18 @@ class ExtentShard:
         if operation == ExtentOperation.OPEN:
             return None if parent is None else NOT_INHERITED
         if operation == ExtentOperation.INHERIT:
-            return STALE if parent is None else BUSY if parent in self._pending else None
+            if parent is None:
+                return STALE
+            return BUSY if parent in self._pending else None
         is_current = operation == ExtentOperation.TRIM or request.list_version == head.version
         return (
             None if key in self.lists and request.leader_epoch == head.leader_epoch and is_current else STALE
         )
 
-    def _change(self, key: ListKey, known: ExtentList, request: UpdateExtentsRequest) -> _Change | ErrorCode:
-        head, offset = known.head, request.offset
+    def _change(
+        self, key: ListKey, extent_list: ExtentList, request: UpdateExtentsRequest
+    ) -> _Change | ErrorCode:
+        head, offset = extent_list.head, request.offset
         match request.operation:
             case ExtentOperation.OPEN:
                 seen = max(head.metadata_offset, self.image.offset)
@@ -363,13 +372,13 @@ class ExtentShard:
             case ExtentOperation.CUT if self._is_diskless(key):
                 return ErrorCode.INVALID_REQUEST
             case ExtentOperation.CUT:
-                return self._cut(key, known, min(offset, head.end_offset))
+                return self._cut(key, extent_list, min(offset, head.end_offset))
             case ExtentOperation.INHERIT:
-                return self._inherited(key, known, request.leader_epoch)
+                return self._inherited(key, extent_list, request.leader_epoch)
             case _:
                 return head, []
 
-    def _inherited(self, key: ListKey, known: ExtentList, leader_epoch: int) -> _Change:
+    def _inherited(self, key: ListKey, extent_list: ExtentList, leader_epoch: int) -> _Change:
         """Copy the next page of the parent's list to a fork.
 
         Nothing is copied from a closed list, because the removal of any of its extents may be decided already.
@@ -378,11 +387,11 @@ class ExtentShard:
         source = None if parent is None else self.lists.get(parent)
         if source is None or source.head.is_closed or source.head.leader_epoch < 0:
             source = ExtentList()
-        step = next_step(known.head, known.extents, source.head, source.extents, REMOVALS_MAX)
+        step = next_step(extent_list.head, extent_list.extents, source.head, source.extents, REMOVALS_MAX)
         head = step.head._replace(
             version=self._next_version(),
             leader_epoch=leader_epoch if step.is_last else -1,
-            metadata_offset=max(known.head.metadata_offset, self.image.offset),
+            metadata_offset=max(extent_list.head.metadata_offset, self.image.offset),
         )
         removals = [records.extent_tombstone(key, extent) for extent in step.removed]
         return head, [*removals, *(records.extent_record(key, extent) for extent in step.added)]
@@ -410,11 +419,11 @@ class ExtentShard:
             records.extent_record(key, extent) for extent in added
         ]
 
-    def _cut(self, key: ListKey, known: ExtentList, offset: int) -> _Change:
+    def _cut(self, key: ListKey, extent_list: ExtentList, offset: int) -> _Change:
         """Remove the extents that end after an offset. If they exceed REMOVALS_MAX, remove only that many of the
         last.
         """
-        extents, head = known.extents, known.head
+        extents, head = extent_list.extents, extent_list.head
         kept = extents.index_of(offset)
         if len(extents) - kept > REMOVALS_MAX:
             kept = len(extents) - REMOVALS_MAX
@@ -428,7 +437,7 @@ class ExtentShard:
         return head, [records.extent_tombstone(key, extents.at(index)) for index in range(kept, len(extents))]
 
     def _response(
-        self, known: ExtentList, head: ListHead, request: UpdateExtentsRequest
+        self, extent_list: ExtentList, head: ListHead, request: UpdateExtentsRequest
     ) -> UpdateExtentsResponse:
         response = UpdateExtentsResponse(
             home=self.home,
@@ -439,9 +448,9 @@ class ExtentShard:
         )
         response.has_more = head.leader_epoch < 0
         if request.operation in (ExtentOperation.OPEN, ExtentOperation.LIST):
-            first = known.extents.index_of(max(request.offset, head.start_offset))
-            response.extents = known.extents.rows(first, first + PAGE_EXTENTS)
-            response.has_more = first + PAGE_EXTENTS < len(known.extents)
+            first = extent_list.extents.index_of(max(request.offset, head.start_offset))
+            response.extents = extent_list.extents.rows(first, first + PAGE_EXTENTS)
+            response.has_more = first + PAGE_EXTENTS < len(extent_list.extents)
         return response
 
     def _written(self, key: ListKey, head: ListHead | None, others: list[ShardRecord]) -> list[ShardRecord]:
@@ -502,11 +511,9 @@ class ExtentShard:
     def deadline(self) -> MonoNs | None:
         """Return when the next list is tidied."""
         tails_deadline = self.tails.deadline()
-        return (
-            (self._tidy_at if tails_deadline is None else min(tails_deadline, self._tidy_at))
-            if self._untidy
-            else tails_deadline
-        )
+        if not self._untidy:
+            return tails_deadline
+        return self._tidy_at if tails_deadline is None else min(tails_deadline, self._tidy_at)
 
     def tick(self, now: Now) -> ShardDecision:
         """Write the tails' due records, or tidy one list. A list with a pending write is queued again after that
@@ -525,15 +532,15 @@ class ExtentShard:
                 return ShardDecision(written)
         return ShardDecision()
 
-    def _tidied(self, key: ListKey, known: ExtentList) -> list[ShardRecord]:
+    def _tidied(self, key: ListKey, extent_list: ExtentList) -> list[ShardRecord]:
         """Return the next clean-up records of a list: close it, remove expired extents, or delete it once it is
         empty.
         """
-        head = known.head
+        head = extent_list.head
         has_ended = self.image.offset >= head.metadata_offset and not self._is_tiered(key)
         if not head.is_closed and has_ended and not self._is_awaited(key):
             return self._written(key, head._replace(version=self._next_version(), is_closed=True), [])
-        expired = [known.extents.at(index) for index in range(min(known.expired, REMOVALS_MAX))]
+        expired = [extent_list.extents.at(index) for index in range(min(extent_list.expired, REMOVALS_MAX))]
         if expired:
             return self._written(key, head, [records.extent_tombstone(key, extent) for extent in expired])
         if head.is_closed:

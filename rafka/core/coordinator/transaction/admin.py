@@ -80,7 +80,8 @@ def merge_listings(
     for part in parts:
         if part.error_code:
             return part
-    state_names, producer_ids = dict.fromkeys(request.state_filters), set(request.producer_id_filters)
+    state_names = dict.fromkeys(request.state_filters)
+    producer_ids = set(request.producer_id_filters)
     matches = [
         transaction
         for part in parts
