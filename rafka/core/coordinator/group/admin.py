@@ -35,14 +35,18 @@ def list_groups(
 ) -> ListGroupsResponse:
     """List the groups that match the state and type filters, ignoring case. An empty filter matches all."""
     states = {state.lower().replace("not_ready", "notready") for state in request.states_filter}
-    types = {kind.lower() for kind in request.types_filter}
-    rows = [(one.group_id, one.protocol_type or "", one.state.value, CLASSIC) for one in groups.values()]
-    rows += [(one.group_id, one.group_type, one.state, one.group_type) for one in modern]
+    types = {group_type.lower() for group_type in request.types_filter}
+    rows = [
+        (group.group_id, group.protocol_type or "", group.state.value, CLASSIC) for group in groups.values()
+    ]
+    rows += [(group.group_id, group.group_type, group.state, group.group_type) for group in modern]
     return ListGroupsResponse(
         groups=[
-            ListedGroup(group_id=group_id, protocol_type=protocol_type, group_state=state, group_type=kind)
-            for group_id, protocol_type, state, kind in rows
-            if (not states or state.lower() in states) and (not types or kind in types)
+            ListedGroup(
+                group_id=group_id, protocol_type=protocol_type, group_state=state, group_type=group_type
+            )
+            for group_id, protocol_type, state, group_type in rows
+            if (not states or state.lower() in states) and (not types or group_type in types)
         ]
     )
 
@@ -51,7 +55,9 @@ def describe_groups(
     request: DescribeGroupsRequest, version: int, groups: dict[str, Group]
 ) -> DescribeGroupsResponse:
     """Describe each group once. An unknown group is Dead, and from version 6 on also an error."""
-    described = [_described(one, groups.get(one), version) for one in dict.fromkeys(request.groups)]
+    described = [
+        _described(group_id, groups.get(group_id), version) for group_id in dict.fromkeys(request.groups)
+    ]
     if request.include_authorized_operations:
         for group in described:
             if group.error_code == ErrorCode.NONE:
@@ -72,7 +78,7 @@ def _described(group_id: str, group: Group | None, version: int) -> DescribedGro
         group_state=group.state.value,
         protocol_type=group.protocol_type or "",
         protocol_data=(group.protocol or "") if is_stable else "",
-        members=[_described_member(m, group.protocol, is_stable) for m in group.members.values()],
+        members=[_described_member(member, group.protocol, is_stable) for member in group.members.values()],
     )
 
 

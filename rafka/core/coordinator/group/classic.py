@@ -45,7 +45,7 @@ TRANSITIONS: Final = {
 
 @mutable
 class ReplyAddress:
-    """The connection, correlation and API version with which a request, possibly a parked one, is answered."""
+    """The connection, correlation id and API version that are needed to answer a request, now or later."""
 
     conn: ConnId
     correlation: int
@@ -58,7 +58,7 @@ class ReplyAddress:
 
 @mutable
 class Member:
-    """One member. protocols: (name, metadata) in the order it prefers them; timeouts in ms."""
+    """One member of a classic group."""
 
     member_id: str
     instance_id: str | None
@@ -67,9 +67,12 @@ class Member:
     session_timeout_ms: int
     rebalance_timeout_ms: int
     protocols: list[tuple[str, bytes]]
+    """The name and metadata of each protocol that the member supports, in its order of preference."""
     assignment: bytes = b""
     joining: ReplyAddress | None = None
+    """The member's JoinGroup while it is parked, that is, waiting for the join phase to end."""
     syncing: ReplyAddress | None = None
+    """The member's SyncGroup while it waits for the leader's assignment."""
     has_synced: bool = False
     is_new: bool = True
     """Whether the member has never been in a generation. It sends no heartbeats while its first join is parked."""
@@ -112,10 +115,10 @@ class Group:
     def validate(self, member_id: str, instance_id: str | None) -> ErrorCode:
         """Check a request's member and instance ids: UNKNOWN_MEMBER_ID, FENCED_INSTANCE_ID or NONE."""
         if instance_id is not None:
-            known = self.instances.get(instance_id)
-            if known is None:
+            current_id = self.instances.get(instance_id)
+            if current_id is None:
                 return ErrorCode.UNKNOWN_MEMBER_ID
-            if known != member_id:
+            if current_id != member_id:
                 return ErrorCode.FENCED_INSTANCE_ID
         return ErrorCode.NONE if member_id in self.members else ErrorCode.UNKNOWN_MEMBER_ID
 
@@ -142,7 +145,9 @@ class Group:
         """Give a returning static member its new id, keeping its position in the join order."""
         member = self.members[old_id]
         assert member.instance_id is not None
-        self.members = {(new_id if known == old_id else known): kept for known, kept in self.members.items()}
+        self.members = {
+            (new_id if member_id == old_id else member_id): other for member_id, other in self.members.items()
+        }
         member.member_id = new_id
         self.instances[member.instance_id] = new_id
         if self.leader == old_id:
@@ -154,8 +159,8 @@ class Group:
         members = list(self.members.values())
         if not members:
             return []
-        known = [{name for name, _ in member.protocols} for member in members]
-        return [name for name, _ in members[0].protocols if all(name in names for names in known)]
+        supported = [{name for name, _ in member.protocols} for member in members]
+        return [name for name, _ in members[0].protocols if all(name in names for names in supported)]
 
     def selected_protocol(self) -> str:
         """Return the common protocol with most votes; each member votes for its first."""
@@ -237,8 +242,8 @@ def restored(group_id: str, stored: GroupMetadataValue) -> Group:
         generation=stored.generation,
         state_timestamp=stored.current_state_timestamp,
     )
-    for row in stored.members:
-        group.add(_restored_member(row, stored.protocol or ""))
+    for stored_member in stored.members:
+        group.add(_restored_member(stored_member, stored.protocol or ""))
     if stored.leader in group.members:
         group.leader = stored.leader
     elif stored.leader is None and group.members:

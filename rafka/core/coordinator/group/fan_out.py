@@ -100,8 +100,8 @@ def cut(request: object, names: list[str]) -> Message:
         case DeleteGroupsRequest():
             return DeleteGroupsRequest(groups_names=names)
         case OffsetFetchRequest():
-            own = set(names)
-            groups = [group for group in request.groups if group.group_id in own]
+            wanted = set(names)
+            groups = [group for group in request.groups if group.group_id in wanted]
             return OffsetFetchRequest(groups=groups, require_stable=request.require_stable)
         case _ if is_modern(request):
             return modern.cut(request, names)
@@ -113,20 +113,28 @@ def merged(request: object, parts: Iterable[object]) -> Message:
     """Merge the responses to the parts of a request."""
     match request:
         case DescribeGroupsRequest():
-            described = [g for part in parts if isinstance(part, DescribeGroupsResponse) for g in part.groups]
+            described = [
+                group for part in parts if isinstance(part, DescribeGroupsResponse) for group in part.groups
+            ]
             return DescribeGroupsResponse(groups=described)
         case DeleteGroupsRequest():
-            results = [r for part in parts if isinstance(part, DeleteGroupsResponse) for r in part.results]
+            results = [
+                result for part in parts if isinstance(part, DeleteGroupsResponse) for result in part.results
+            ]
             return DeleteGroupsResponse(results=results)
         case OffsetFetchRequest():
-            fetched = [g for part in parts if isinstance(part, OffsetFetchResponse) for g in part.groups]
+            fetched = [
+                group for part in parts if isinstance(part, OffsetFetchResponse) for group in part.groups
+            ]
             return OffsetFetchResponse(groups=fetched)
         case _ if is_modern(request):
             return modern.merged(request, parts)
         case _:
             lists = [part for part in parts if isinstance(part, ListGroupsResponse)]
             code = next((part.error_code for part in lists if part.error_code), 0)
-            return ListGroupsResponse(groups=[g for part in lists for g in part.groups], error_code=code)
+            return ListGroupsResponse(
+                groups=[group for part in lists for group in part.groups], error_code=code
+            )
 
 
 def unavailable(request: object, version: int, code: ErrorCode) -> Message:
@@ -171,8 +179,8 @@ def _commit_refused(request: OffsetCommitRequest, code: ErrorCode) -> OffsetComm
             name=topic.name,
             topic_id=topic.topic_id,
             partitions=[
-                OffsetCommitResponsePartition(partition_index=p.partition_index, error_code=code)
-                for p in topic.partitions
+                OffsetCommitResponsePartition(partition_index=partition.partition_index, error_code=code)
+                for partition in topic.partitions
             ],
         )
         for topic in request.topics
@@ -182,7 +190,9 @@ def _commit_refused(request: OffsetCommitRequest, code: ErrorCode) -> OffsetComm
 
 def _fetch_refused(request: OffsetFetchRequest, version: int, code: ErrorCode) -> OffsetFetchResponse:
     if version >= 8:
-        groups = [OffsetFetchResponseGroup(group_id=g.group_id, error_code=code) for g in request.groups]
+        groups = [
+            OffsetFetchResponseGroup(group_id=group.group_id, error_code=code) for group in request.groups
+        ]
         return OffsetFetchResponse(groups=groups)
     if version >= 2:
         return OffsetFetchResponse(error_code=code)

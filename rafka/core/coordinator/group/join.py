@@ -1,9 +1,14 @@
-"""JoinGroup: admission, member ids, and the effect of a join on the group.
+"""JoinGroup for classic groups: admission, member ids, and the effect of a join on the group.
 
-The order of the checks is Kafka's, because clients act on the first error they see. Versions: 0 has no rebalance
-timeout (the session's counts); 4 and up must join with an id that the coordinator gave out (KIP-394); 5 and up may
-be static (KIP-345); 9 can be told to skip the assignment (KIP-814). A static member that comes back into a stable
-group takes its old place without a rebalance if that changes no protocol. Source: Kafka's GroupMetadataManager.
+The checks are in Kafka's order, because clients act on the first error they see. The request's version matters:
+
+    0         has no rebalance timeout, so the session timeout is used
+    4 and up  must join with an id that the coordinator gave out (KIP-394)
+    5 and up  may be a static member (KIP-345)
+    9         can be told to skip the assignment (KIP-814)
+
+A static member that returns to a stable group takes its old place without a rebalance, unless that would change the
+group's protocol. Source: Kafka's GroupMetadataManager.
 """
 
 from rafka.core.api.join_group_request import JoinGroupRequest
@@ -24,13 +29,14 @@ from rafka.core.shape import value
 
 @value
 class Join:
-    """A JoinGroup being decided. fresh_id: the member id to issue if the client needs one."""
+    """A JoinGroup request that is being decided, with its group."""
 
     group: Group
     request: JoinGroupRequest
     event: Requested
     client_host: str
     fresh_id: str
+    """The member id to issue if the client needs a new one."""
 
     def address(self) -> ReplyAddress:
         """Return the address of the response."""
@@ -42,8 +48,8 @@ class Join:
 
     def rebalance_timeout_ms(self) -> int:
         """Return how long the member may take to rejoin."""
-        given = self.request.rebalance_timeout_ms
-        return self.request.session_timeout_ms if given == -1 else given
+        requested_ms = self.request.rebalance_timeout_ms
+        return self.request.session_timeout_ms if requested_ms == -1 else requested_ms
 
 
 def on_join(rebalancer: Rebalancer, join: Join, update: GroupUpdate) -> None:

@@ -39,7 +39,10 @@ def fetch(
         ]
         return OffsetFetchResponse(groups=groups)
     asked = (
-        [OffsetFetchRequestTopics(name=t.name, partition_indexes=t.partition_indexes) for t in request.topics]
+        [
+            OffsetFetchRequestTopics(name=topic.name, partition_indexes=topic.partition_indexes)
+            for topic in request.topics
+        ]
         if request.topics is not None
         else None
     )
@@ -55,19 +58,19 @@ def fetch(
 
 def distinct_groups(request: OffsetFetchRequest) -> list[OffsetFetchRequestGroup]:
     """Return a request's entries, at most two for a group: one for all its topics, and one for the named ones."""
-    found: dict[tuple[str, bool], OffsetFetchRequestGroup] = {}
+    entries: dict[tuple[str, bool], OffsetFetchRequestGroup] = {}
     for asked in request.groups:
         key = asked.group_id, asked.topics is None
-        if key not in found:
-            found[key] = OffsetFetchRequestGroup(
+        if key not in entries:
+            entries[key] = OffsetFetchRequestGroup(
                 group_id=asked.group_id,
                 member_id=asked.member_id,
                 member_epoch=asked.member_epoch,
                 topics=None if asked.topics is None else list(asked.topics),
             )
-        elif (topics := found[key].topics) is not None:
+        elif (topics := entries[key].topics) is not None:
             topics += asked.topics or ()
-    return list(found.values())
+    return list(entries.values())
 
 
 def _group(
@@ -87,9 +90,9 @@ def _group(
         if version >= 10 and not by_id and topic_id == ZERO_UUID:
             continue  # a deleted topic has no id for the response
         code = ErrorCode.UNKNOWN_TOPIC_ID if name is None else ErrorCode.NONE
-        known = answered.setdefault(topic.topic_id if by_id else topic.name, set())
-        indexes = [index for index in dict.fromkeys(topic.partition_indexes) if index not in known]
-        known.update(indexes)
+        answered_indexes = answered.setdefault(topic.topic_id if by_id else topic.name, set())
+        indexes = [index for index in dict.fromkeys(topic.partition_indexes) if index not in answered_indexes]
+        answered_indexes.update(indexes)
         rows = [
             _partition(index, None, ErrorCode.UNSTABLE_OFFSET_COMMIT)
             if require_stable and offsets.pending.has(asked.group_id, (name or "", index))
@@ -120,11 +123,14 @@ def committed_in_topic(
 
 
 def _all_topics(group_id: str, offsets: CommittedOffsets, topics: Topics) -> list[OffsetFetchRequestTopics]:
-    found: dict[str, list[int]] = {}
+    indexes_by_topic: dict[str, list[int]] = {}
     for topic, index in offsets.of.get(group_id, {}):
         if committed_in_topic(group_id, topic, index, offsets, topics) is not None:
-            found.setdefault(topic, []).append(index)
-    return [OffsetFetchRequestTopics(name=name, partition_indexes=indexes) for name, indexes in found.items()]
+            indexes_by_topic.setdefault(topic, []).append(index)
+    return [
+        OffsetFetchRequestTopics(name=name, partition_indexes=indexes)
+        for name, indexes in indexes_by_topic.items()
+    ]
 
 
 def _partition(

@@ -1,8 +1,11 @@
 """Committed offsets: validation of commits, storage, deletion and expiry.
 
-A commit is first decided as records, and only `CommittedOffsets.fold` applies them. An offset expires
-`offsets.retention.minutes` after its group became empty (KIP-211). The period starts at the commit instead if the
-group never had members (manual assignment), or if a stable or a modern group does not consume the topic.
+Deciding a commit only produces records. `CommittedOffsets.fold` applies them once they are committed to the log.
+
+An offset expires `offsets.retention.minutes` after its group became empty (KIP-211). The period starts at the
+commit instead if the group never had members (manual assignment), or if the topic is not consumed by a stable
+classic group or by a modern group (one of the types in `modern/`).
+
 Sources: KIP-211, KIP-496 (OffsetDelete), KIP-709 (many groups); Kafka's OffsetMetadataManager.
 """
 
@@ -40,7 +43,7 @@ FOREVER: Final = (1 << 63) - 1
 """The largest timestamp that can be stored."""
 
 OFFSET_BYTES_MAX: Final = 16 << 20
-"""The records of one commit. Each repeats the group's id, so they can dwarf a request."""
+"""The maximum size of one commit's records. Each record repeats the group id, so they can dwarf the request."""
 _RECORD_OVERHEAD: Final = 50
 UNKNOWN: Final = (ErrorCode.UNKNOWN_TOPIC_OR_PARTITION, ErrorCode.UNKNOWN_TOPIC_ID)
 
@@ -65,9 +68,9 @@ class CommittedOffsets:
         if committed is not None:
             self.of.setdefault(group_id, {})[key] = committed
             return
-        kept = self.of.get(group_id, {})
-        kept.pop(key, None)
-        if not kept:
+        group_offsets = self.of.get(group_id, {})
+        group_offsets.pop(key, None)
+        if not group_offsets:
             self.of.pop(group_id, None)
 
     def end_transaction(self, marker: TransactionMarker) -> None:
@@ -111,7 +114,7 @@ def commit(
     settings: GroupSettings,
     update: GroupUpdate,
 ) -> OffsetCommitResponse:
-    """Decide every partition of a commit; refusal: the error of all partitions that exist, or NONE."""
+    """Decide every partition of a commit. `refusal` is the error for all partitions that exist, or NONE."""
     decided = []
     accepted: _Accepted = {}
     size, overhead = 0, len(request.group_id.encode(errors="surrogatepass")) + _RECORD_OVERHEAD
@@ -122,20 +125,24 @@ def commit(
             code = ErrorCode.UNKNOWN_TOPIC_ID if name is None else ErrorCode.UNKNOWN_TOPIC_OR_PARTITION
             verdicts = [(partition.partition_index, code) for partition in topic.partitions]
         else:
-            own = accepted.setdefault((name, topic_id), {})
-            verdicts = _verdicts(topic.partitions, topics.count_of(name), refusal, settings, own)
+            partitions = accepted.setdefault((name, topic_id), {})
+            verdicts = _verdicts(topic.partitions, topics.count_of(name), refusal, settings, partitions)
         decided.append(((topic.name, topic.topic_id), verdicts))
-    for (name, _), own in accepted.items():
-        size += len(own) * (overhead + len(name))
-        size += sum(len(one.committed_metadata) for one in own.values() if one.committed_metadata)
+    for (name, _), partitions in accepted.items():
+        size += len(partitions) * (overhead + len(name))
+        size += sum(
+            len(partition.committed_metadata)
+            for partition in partitions.values()
+            if partition.committed_metadata
+        )
     outcome = ErrorCode.INVALID_COMMIT_OFFSET_SIZE if size > OFFSET_BYTES_MAX else ErrorCode.NONE
     if not outcome:
         update.rows += _rows(request, accepted, update.now.wall)
     answers = []
     for (name, topic_id), verdicts in _in_response_order(decided):
         rows = [
-            OffsetCommitResponsePartition(partition_index=i, error_code=code or outcome)
-            for i, code in verdicts
+            OffsetCommitResponsePartition(partition_index=partition_index, error_code=code or outcome)
+            for partition_index, code in verdicts
         ]
         answers.append(OffsetCommitResponseTopic(name=name, topic_id=topic_id, partitions=rows))
     return OffsetCommitResponse(topics=answers)
@@ -183,14 +190,17 @@ def _in_response_order(decided: list[tuple[K, Verdicts]]) -> list[tuple[K, Verdi
 
 def _rows(request: OffsetCommitRequest, accepted: _Accepted, wall_ms: int) -> list[ShardRecord]:
     rows: list[ShardRecord] = []
-    for (name, topic_id), own in accepted.items():
-        if own and request.retention_time_ms == -1:
-            rows += commit_rows(request.group_id, name, topic_id, own.values(), wall_ms)
+    for (name, topic_id), partitions in accepted.items():
+        if partitions and request.retention_time_ms == -1:
+            rows += commit_rows(request.group_id, name, topic_id, partitions.values(), wall_ms)
             continue
-        for index, one in own.items():  # the version with an expiry has neither leader epoch nor topic id
+        for (
+            index,
+            partition,
+        ) in partitions.items():  # the version with an expiry has neither leader epoch nor topic id
             committed = OffsetCommitValue(
-                offset=one.committed_offset,
-                metadata=one.committed_metadata or "",
+                offset=partition.committed_offset,
+                metadata=partition.committed_metadata or "",
                 commit_timestamp=wall_ms,
                 expire_timestamp=min(wall_ms + request.retention_time_ms, FOREVER),
             )
@@ -230,7 +240,10 @@ def delete(
     update.rows += [offset_row(request.group_id, *key, None) for key in doomed]
     answers = []
     for name, verdicts in _in_response_order(decided):
-        rows = [OffsetDeleteResponsePartition(partition_index=i, error_code=code) for i, code in verdicts]
+        rows = [
+            OffsetDeleteResponsePartition(partition_index=partition_index, error_code=code)
+            for partition_index, code in verdicts
+        ]
         answers.append(OffsetDeleteResponseTopic(name=name, partitions=rows))
     return OffsetDeleteResponse(topics=answers)
 
@@ -261,7 +274,11 @@ def expired(
     due = []
     for key, committed in offsets.of.get(group.group_id, {}).items():
         since = committed.commit_timestamp if empty_since == -1 else empty_since
-        at = since + retention_ms if committed.expire_timestamp == -1 else committed.expire_timestamp
-        if key[0] not in subscribed and at <= wall_ms and not offsets.pending.has(group.group_id, key):
+        expires_at = since + retention_ms if committed.expire_timestamp == -1 else committed.expire_timestamp
+        if (
+            key[0] not in subscribed
+            and expires_at <= wall_ms
+            and not offsets.pending.has(group.group_id, key)
+        ):
             due.append(key)
     return due

@@ -1,7 +1,8 @@
-"""The offsets of open transactions, which become a group's committed offsets with their marker (KIP-447).
+"""The offsets of open transactions, which become a group's committed offsets when the commit marker arrives
+(KIP-447).
 
-Among the committed offsets of a partition the last one in the log counts, in whichever order their transactions end.
-Compaction keeps the same one. Source: Kafka's `OffsetMetadataManager`.
+Of a partition's committed offsets, the last one in the log counts, in whichever order their transactions end.
+Compaction keeps that same record. Source: Kafka's `OffsetMetadataManager`.
 """
 
 from rafka.core.record.marker import TransactionMarker
@@ -17,7 +18,7 @@ class PendingOffsets:
     """The pending offsets of one shard."""
 
     of: dict[str, dict[OffsetKey, dict[int, OffsetCommitValue | None]]] = field(factory=dict)
-    """By group, partition and producer id, in log order. None: a later offset is already committed."""
+    """The offsets by group, partition and producer id, in log order. None means that a later offset is committed."""
     _by_producer: dict[int, dict[tuple[str, OffsetKey], None]] = field(factory=dict)
 
     def has(self, group_id: str, key: OffsetKey) -> bool:
@@ -50,6 +51,8 @@ class PendingOffsets:
             offsets = self.of[group_id][key]
             if marker.is_commit and (offset := offsets.get(producer_id)) is not None:
                 committed.append((group_id, key, offset))
+                # Pending offsets that are earlier in the log must not replace this one when their transactions
+                # commit.
                 producers = list(offsets)
                 offsets.update(dict.fromkeys(producers[: producers.index(producer_id)]))
             offsets.pop(producer_id, None)

@@ -1,9 +1,11 @@
 """Rebalances of a classic group: the join phase, the sync phase, and all member timers.
 
 A rebalance begins when membership changes. Every member must rejoin within the longest rebalance timeout or is
-removed, unless it is static (KIP-345). Each joined member then gets the new generation and has one rebalance timeout
-to sync. A member that misses it is removed, and the next rebalance begins. A session timer runs only while a
-heartbeat is expected, so not while the member's join or sync is parked. The alarms:
+removed, unless it is static (KIP-345). Each joined member then gets the new generation and has one rebalance
+timeout to sync. A member that misses it is removed, and the next rebalance begins.
+
+A request is *parked* while it waits for its phase to end. A session timer runs only while a heartbeat is expected,
+so not while the member's join or sync is parked. The alarms:
 
     ("session", group, member)   heartbeat overdue, or the first join of a new member parked for five minutes
     ("pending", group, member)   an id given out by MEMBER_ID_REQUIRED never came back (KIP-394)
@@ -235,7 +237,7 @@ def _elect_joined_leader(group: Group) -> bool:
 def joined(
     group: Group, member_id: str, *, with_members: bool, skip_assignment: bool = False
 ) -> JoinGroupResponse:
-    """Return the join response of the current generation. with_members: list the members, for the leader."""
+    """Return the join response of the current generation. The leader needs `with_members` to assign partitions."""
     return JoinGroupResponse(
         generation_id=group.generation,
         protocol_type=group.protocol_type,

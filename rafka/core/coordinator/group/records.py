@@ -49,17 +49,19 @@ def offset_row(group_id: str, topic: str, partition: int, committed: OffsetCommi
 def commit_rows(
     group_id: str, topic: str, topic_id: Uuid, offsets: Iterable[OffsetCommitRequestPartition], wall_ms: int
 ) -> list[ShardRecord]:
-    """Return the `offset_row` of each offset of a topic, at a fraction of its cost. They have no expiry."""
+    """Return the same records as `offset_row` for the offsets of one topic, but faster. The offsets have no expiry."""
     prefix = offset_row(group_id, topic, 0, None)[0][: -_INDEX.size]
     suffix = _AFTER_METADATA.pack(wall_ms, _TOPIC_ID_TAG, topic_id)
     rows: list[ShardRecord] = []
-    for one in offsets:
-        metadata = (one.committed_metadata or "").encode()
+    for partition in offsets:
+        metadata = (partition.committed_metadata or "").encode()
         value = bytearray(
-            _BEFORE_METADATA.pack(OFFSET_VALUE_VERSION, one.committed_offset, one.committed_leader_epoch)
+            _BEFORE_METADATA.pack(
+                OFFSET_VALUE_VERSION, partition.committed_offset, partition.committed_leader_epoch
+            )
         )
         put_uvarint(value, len(metadata) + 1)
-        rows.append((prefix + _INDEX.pack(one.partition_index), bytes(value + metadata + suffix)))
+        rows.append((prefix + _INDEX.pack(partition.partition_index), bytes(value + metadata + suffix)))
     return rows
 
 
@@ -71,11 +73,11 @@ def group_row(group_id: str, group: GroupMetadataValue | None) -> ShardRecord:
 
 def key_of(key: bytes) -> OffsetCommitKey | GroupMetadataKey | None:
     """Decode a key; None if it is of a type that classic groups do not have, or malformed."""
-    kind = int.from_bytes(key[:2], "big")
+    record_type = int.from_bytes(key[:2], "big")
     try:
-        if kind in (0, OFFSET_KEY):
+        if record_type in (0, OFFSET_KEY):
             return decode(OffsetCommitKey, 0, key[2:])
-        if kind == GROUP_KEY:
+        if record_type == GROUP_KEY:
             return decode(GroupMetadataKey, 0, key[2:])
     except RemoteProtocolError:
         return None
@@ -99,5 +101,5 @@ def group_value(value: bytes) -> GroupMetadataValue | None:
 
 
 def framed(number: int, message: Message, version: int) -> bytes:
-    """Encode a key behind its type, or a value behind its version."""
+    """Encode a message with an int16 prefix: the record type for a key, or the version for a value."""
     return number.to_bytes(2, "big") + encode(message, version)

@@ -1,12 +1,17 @@
-"""All groups of one partition of __consumer_offsets: request dispatch, timers, and the fold of its records.
+"""One shard of the group coordinator: all groups of one partition of __consumer_offsets.
 
-`handle` and `tick` decide. They may change membership, which is volatile, but offsets change only in `apply`. During
-the load, a group's record builds the group. Once a request has touched a group, its records only repeat its state,
-except that a tombstone removes it if no member has joined since. See `coordinator/shard.py` for the contract.
-Consumer, share and streams groups are in `modern/store.py`; they share ids and offsets with the classic ones.
+This module dispatches requests and timers, and applies ("folds") committed records. `coordinator/shard.py` has the
+contract. Classic groups are kept here. *Modern* groups (consumer, share and streams groups) are kept in
+`modern/store.py`. All types share one space of group ids and one table of offsets.
 
-An alarm that fires late means that the node was paused, so heartbeats and joins may be waiting unread in its sockets.
-The shard then holds all alarms for a grace period. An alarm is held only once: a slow node still expires dead members.
+`handle` and `tick` may change the membership of a classic group at once, because membership is volatile. Offsets
+change only in `apply`. During the load, a classic group is built from its record. Once a request has touched the
+group, its records only repeat the state in memory and are ignored, except that a tombstone removes the group if no
+member has joined since.
+
+An alarm that fires late means that the node was paused, so heartbeats and joins may be waiting unread in its
+sockets. The shard then holds all alarms for a grace period. An alarm is held only once, so a slow node still
+expires dead members.
 """
 
 from collections import Counter, deque
@@ -67,7 +72,7 @@ if TYPE_CHECKING:
 MembershipRequest = JoinGroupRequest | SyncGroupRequest | HeartbeatRequest | LeaveGroupRequest
 EXPIRY: Final = ("expiry",)
 EXPIRED_MAX: Final = 200
-"""A check stops at this many tombstones, and continues once they are committed."""
+"""An expiry check stops at this many tombstones, and continues once they are committed."""
 PREFIX_MAX: Final = 8_000
 """Characters of a client id or instance id used in a member id, which must fit a string of 32,767 bytes."""
 LATE_NS: Final = 50_000_000
@@ -88,16 +93,17 @@ class GroupShard:
     offsets: CommittedOffsets = field(factory=CommittedOffsets)
     rebalancer: Rebalancer = field(init=False)
     _committing: Counter[bytes] = field(factory=Counter)
-    """Commits that are decided and neither applied nor lost, by the keys of their records."""
+    """The number of offset commits that are decided but neither applied nor failed, by record key."""
     _grace_until: MonoNs = MonoNs(0)
+    """No alarm is handled before this time, which ends the grace period after a pause."""
     modern: "GroupStore | None" = None
     """None until the first request or record of a modern group."""
     _replaced: dict[str, list[tuple[ShardRecord, Group]]] = field(factory=dict)
     """Classic groups that gave way to a modern one, until their tombstone is committed or lost."""
     _last_expired: ShardRecord | None = None
-    """The last tombstone of a check that has stopped early."""
+    """The last tombstone of an expiry check that stopped at EXPIRED_MAX. Applying it continues the check."""
     _unchecked: deque[str] = field(factory=deque)
-    """The groups that such a check has yet to finish."""
+    """The groups that such an expiry check has yet to finish."""
 
     def __attrs_post_init__(self) -> None:
         self.rebalancer = Rebalancer(self.settings)
@@ -205,7 +211,11 @@ class GroupShard:
         return response
 
     def _is_as_expected(self, request: OffsetCommitRequest) -> bool:
-        """Whether the offsets that a mirror means to replace are still the group's, and no others are being stored."""
+        """Whether each partition still has the `expected_offset` of the request, and no commit for it is pending.
+
+        A mirror sets `expected_offset` so that it does not overwrite an offset that a consumer has committed
+        meanwhile.
+        """
         group_id = request.group_id
         for topic in request.topics:
             for one in (each for each in topic.partitions if each.expected_offset >= -1):
@@ -283,17 +293,19 @@ class GroupShard:
     def _end_replacement(self, group_id: str, record: ShardRecord) -> Group | None:
         """Return the replaced group whose tombstone this record is, and forget it."""
         replaced = self._replaced.pop(group_id, [])
-        if rest := [one for one in replaced if one[0] is not record]:
+        if rest := [replacement for replacement in replaced if replacement[0] is not record]:
             self._replaced[group_id] = rest
         return next((group for row, group in replaced if row is record), None)
 
     def _adopt_offsets(self, group_id: str) -> None:
-        """Keep an empty classic group for the offsets of an id, exactly if no other group has that id."""
-        known = self.groups.get(group_id)
+        """Ensure that offsets have an owner: an empty classic group exists for them exactly if no other group has
+        the id.
+        """
+        classic = self.groups.get(group_id)
         if self._modern(group_id) is None:
-            if known is None and self.offsets.partitions_of(group_id):
+            if classic is None and self.offsets.partitions_of(group_id):
                 self.groups[group_id] = Group(group_id)
-        elif known is not None and (known.is_restored or not known.members):
+        elif classic is not None and (classic.is_restored or not classic.members):
             self.rebalancer.stop_timers(self.groups.pop(group_id))
 
     # ---- time ----------------------------------------------------------------------------------
@@ -333,23 +345,24 @@ class GroupShard:
         if key[0] == TIMER:
             self._store().on_alarm(key, update)
             return
-        kind, group_id = key[0], key[1]
+        alarm_name, group_id = key[0], key[1]
         group = self.groups.get(group_id)
         if group is None:
             return
         if group.members or group.pending:
             group.is_restored = False
-        if kind == "session":
+        if alarm_name == "session":
             self.rebalancer.session_over(group, key[2], update)
-        elif kind == "pending":
+        elif alarm_name == "pending":
             self.rebalancer.forget_pending(group, key[2], update)
-        elif kind == "rebalance":
+        elif alarm_name == "rebalance":
             self.rebalancer.join_phase_over(group, update)
         else:
-            assert kind == "sync"
+            assert alarm_name == "sync"
             self.rebalancer.sync_phase_over(group, update)
 
     def _forget_expired(self, update: GroupUpdate) -> None:
+        """Write tombstones for expired offsets, and for empty groups that have no offsets left."""
         unchecked, modern = self._unchecked, self.modern
         if not unchecked:
             unchecked += [*self.groups, *(group.group_id for group in modern or ())]
@@ -435,29 +448,29 @@ class GroupShard:
             return
         if self._committing and value is not None:
             self._end_commit(key)
-        named = key_of(key)
-        if named is None:
+        decoded_key = key_of(key)
+        if decoded_key is None:
             return
-        if isinstance(named, GroupMetadataKey):
+        if isinstance(decoded_key, GroupMetadataKey):
             stored = None if value is None else group_value(value)
-            if named.group in self._replaced:
-                self._end_replacement(named.group, record)
+            if decoded_key.group in self._replaced:
+                self._end_replacement(decoded_key.group, record)
             elif stored is not None:
-                self._fold_group(named.group, stored, now)
+                self._fold_group(decoded_key.group, stored, now)
             elif value is None:
-                self._fold_group_tombstone(named.group)
+                self._fold_group_tombstone(decoded_key.group)
             return
         committed = None if value is None else offset_value(value)
         if committed is None and value is not None:
             return
         if producer is not None and committed is not None:
             self.offsets.pending.add(
-                producer.producer_id, named.group, (named.topic, named.partition), committed
+                producer.producer_id, decoded_key.group, (decoded_key.topic, decoded_key.partition), committed
             )
         else:
-            self.offsets.fold(named.group, (named.topic, named.partition), committed)
-        if committed is not None and named.group not in self.groups:
-            self._adopt_offsets(named.group)
+            self.offsets.fold(decoded_key.group, (decoded_key.topic, decoded_key.partition), committed)
+        if committed is not None and decoded_key.group not in self.groups:
+            self._adopt_offsets(decoded_key.group)
 
     def apply_marker(self, marker: TransactionMarker, now: Now) -> None:
         """Commit or drop the offsets of a transaction."""
@@ -465,22 +478,22 @@ class GroupShard:
         self.offsets.end_transaction(marker)
 
     def _fold_group(self, group_id: str, stored: GroupMetadataValue, now: Now) -> None:
-        known = self.groups.get(group_id)
-        if known is not None and not known.is_restored:
+        classic = self.groups.get(group_id)
+        if classic is not None and not classic.is_restored:
             return
         if self._modern(group_id) is not None:
             return  # the record is of a release that ignores modern groups; its members rejoin
-        for member_id in [] if known is None else list(known.members):
+        for member_id in [] if classic is None else list(classic.members):
             self.rebalancer.alarms.clear(("session", group_id, member_id))
         group = self.groups[group_id] = restored(group_id, stored)
         for member in group.members.values():
             self.rebalancer.start_session(group, member, GroupUpdate(now))
 
     def _fold_group_tombstone(self, group_id: str) -> None:
-        known = self.groups.get(group_id)
-        if known is not None and not known.is_restored and (known.members or known.pending):
+        classic = self.groups.get(group_id)
+        if classic is not None and not classic.is_restored and (classic.members or classic.pending):
             return  # a member joined after the tombstone was decided, and its generation will be stored
-        if known is not None:
+        if classic is not None:
             self.rebalancer.stop_timers(self.groups.pop(group_id))
         self._adopt_offsets(group_id)
 
@@ -499,13 +512,16 @@ class GroupShard:
             key, value = record
             if key[:2] in TYPE_BY_RECORD:
                 self._store().roll_back(record, now)
-            elif isinstance(named := key_of(key), GroupMetadataKey):
-                self._group_write_failed(named.group, record, GroupUpdate(now))
+            elif isinstance(decoded_key := key_of(key), GroupMetadataKey):
+                self._group_write_failed(decoded_key.group, record, GroupUpdate(now))
             elif value is not None:
                 self._end_commit(key)
 
     def _group_write_failed(self, group_id: str, record: ShardRecord, update: GroupUpdate) -> None:
-        """Nothing is parked in the groups that this rebalances, so `update` gets no records or replies."""
+        """Restore a replaced classic group, and rebalance a stable group whose record was not stored.
+
+        No request is parked in the groups that this rebalances, so `update` gets no records or replies.
+        """
         group = self.groups.get(group_id)
         replaced = self._end_replacement(group_id, record)
         if replaced is not None and (group is None or not group.members):
@@ -515,7 +531,10 @@ class GroupShard:
             self.rebalancer.begin(group, update)
 
     def _finish_rollbacks(self, update: GroupUpdate) -> None:
-        """Leave each id to one group. Writes fail oldest first, so its type is known only after the last."""
+        """After rollbacks, resolve ids that belong to both a classic and a modern group, or to neither.
+
+        Writes fail oldest first, so the type of a group is known only after the last failure.
+        """
         while self.modern is not None and self.modern.rolled_back:
             group_id, _ = self.modern.rolled_back.popitem()
             if group_id in self.groups and self._modern(group_id) is not None:
@@ -533,8 +552,12 @@ class GroupShard:
 
 def _fail_parked(group: Group, code: ErrorCode) -> list[Reply]:
     members = group.members.values()
-    joins = [join_refusal(m.joining, code, m.member_id) for m in members if m.joining is not None]
-    syncs = [m.syncing.reply(sync_refused(code)) for m in members if m.syncing is not None]
+    joins = [
+        join_refusal(member.joining, code, member.member_id)
+        for member in members
+        if member.joining is not None
+    ]
+    syncs = [member.syncing.reply(sync_refused(code)) for member in members if member.syncing is not None]
     for member in members:
         member.joining = member.syncing = None
     return joins + syncs

@@ -39,8 +39,8 @@ def on_sync(
     member.syncing = address
     rebalancer.alarms.clear(("session", group.group_id, member.member_id))
     if member.member_id == group.leader:
-        given = {assigned.member_id: bytes(assigned.assignment) for assigned in request.assignments}
-        rebalancer.assign(group, given, update)
+        assignments = {assigned.member_id: bytes(assigned.assignment) for assigned in request.assignments}
+        rebalancer.assign(group, assignments, update)
 
 
 def _refusal_of_member(group: Group | None, request: SyncGroupRequest | HeartbeatRequest) -> ErrorCode:

@@ -37,12 +37,12 @@ def as_offset_commit(request: TxnOffsetCommitRequest, version: int) -> tuple[Off
             topic_id=topic.topic_id,
             partitions=[
                 OffsetCommitRequestPartition(
-                    partition_index=one.partition_index,
-                    committed_offset=one.committed_offset,
-                    committed_leader_epoch=one.committed_leader_epoch,
-                    committed_metadata=one.committed_metadata,
+                    partition_index=partition.partition_index,
+                    committed_offset=partition.committed_offset,
+                    committed_leader_epoch=partition.committed_leader_epoch,
+                    committed_metadata=partition.committed_metadata,
                 )
-                for one in topic.partitions
+                for partition in topic.partitions
             ],
         )
         for topic in request.topics
@@ -73,16 +73,17 @@ def refusal_in_transaction(request: OffsetCommitRequest, refusal: ErrorCode) -> 
 
 
 def as_txn_response(response: OffsetCommitResponse, version: int) -> TxnOffsetCommitResponse:
-    """Return the response to a TxnOffsetCommit from that to its OffsetCommit."""
+    """Convert the response to an OffsetCommit into the response to the TxnOffsetCommit that it stands for."""
     topics = [
         TxnOffsetCommitResponseTopic(
             name=topic.name,
             topic_id=topic.topic_id,
             partitions=[
                 TxnOffsetCommitResponsePartition(
-                    partition_index=one.partition_index, error_code=_code_for(one.error_code, version)
+                    partition_index=partition.partition_index,
+                    error_code=_code_for(partition.error_code, version),
                 )
-                for one in topic.partitions
+                for partition in topic.partitions
             ],
         )
         for topic in response.topics

@@ -1,7 +1,8 @@
 """The assignors `uniform` and `range`, which compute a group's target assignment (KIP-848).
 
-`uniform` ranks balance first, a replica in the member's rack second, and stickiness third. It pools the topics that
-have the same subscribers, decides how many partitions of each pool a member gets, and then picks which.
+`uniform` aims first at balance, second at a replica in the member's rack, and third at keeping partitions with
+their previous owners. Topics that have the same subscribers form a *pool*. The assignor first decides each member's
+*quota*, the number of partitions that it gets from a pool, and then picks the partitions.
 """
 
 from collections import Counter
@@ -19,10 +20,11 @@ TargetAssignment = dict[str, list[TopicIdPartition]]
 
 @value
 class MemberSubscription:
-    """A member as an assignor sees it. previous: its last target."""
+    """A member as an assignor sees it."""
 
     topic_ids: tuple[Uuid, ...]
     previous: Sequence[TopicIdPartition] = ()
+    """The member's previous target assignment."""
     instance_id: str | None = None
     rack: str | None = None
 
@@ -31,24 +33,31 @@ def assign_range(members: Mapping[str, MemberSubscription], topics: PartitionRac
     """Give each subscriber a range of each topic, so that topics of equal size are co-partitioned."""
     target: TargetAssignment = {member_id: [] for member_id in members}
     for subscribers, topic_ids in _pools(members):
-        subscribers.sort(key=lambda one: (members[one].instance_id is None, members[one].instance_id or one))
+        subscribers.sort(
+            key=lambda subscriber: (
+                members[subscriber].instance_id is None,
+                members[subscriber].instance_id or subscriber,
+            )
+        )
         for topic_id in topic_ids:
             count = len(topics[topic_id])
             share, extra = divmod(count, len(subscribers))
-            for place, member_id in enumerate(subscribers[:count]):
-                start = place * share + min(place, extra)
-                target[member_id] += [(topic_id, i) for i in range(start, start + share + (place < extra))]
+            for position, member_id in enumerate(subscribers[:count]):
+                start = position * share + min(position, extra)
+                target[member_id] += [(topic_id, i) for i in range(start, start + share + (position < extra))]
     return target
 
 
 def assign_uniform(members: Mapping[str, MemberSubscription], topics: PartitionRacks) -> TargetAssignment:
     """Spread partitions until none can move to a subscriber that has at least two fewer than its owner."""
-    previous = {one: member_id for member_id, member in members.items() for one in member.previous}
+    previous = {
+        partition: member_id for member_id, member in members.items() for partition in member.previous
+    }
     pools = []
     loads: Counter[str] = Counter()
     for subscribers, topic_ids in _pools(members):
         partitions = [(topic_id, index) for topic_id in topic_ids for index in range(len(topics[topic_id]))]
-        partitions.sort(key=lambda one: one[1])  # so that a member's share mixes the topics
+        partitions.sort(key=lambda partition: partition[1])  # so that a member's share mixes the topics
         owned = Counter(map(previous.get, partitions))
         quotas = {member_id: owned[member_id] for member_id in subscribers}
         loads.update(quotas)
@@ -86,7 +95,8 @@ def _pools(members: Mapping[str, MemberSubscription]) -> list[tuple[list[str], l
         pooled.setdefault(tuple(numbers), []).append(topic_id)
     ids = list(alike.values())
     pools = [
-        ([one for number in numbers for one in ids[number]], topics) for numbers, topics in pooled.items()
+        ([member_id for number in numbers for member_id in ids[number]], topics)
+        for numbers, topics in pooled.items()
     ]
     return sorted(pools, key=lambda pool: len(pool[0]))
 

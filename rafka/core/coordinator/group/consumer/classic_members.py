@@ -59,7 +59,9 @@ def _join(
     if change.config.consumer_migration_policy == "disabled" and not group.classic_count:
         raise GroupError(ErrorCode.INCONSISTENT_GROUP_PROTOCOL)
     check_room(group, member_id, instance_id, change.config.consumer_max_size)
-    is_common = any(group.classic_protocols[one.name] == group.classic_count for one in request.protocols)
+    is_common = any(
+        group.classic_protocols[protocol.name] == group.classic_count for protocol in request.protocols
+    )
     if request.protocol_type != CONSUMER_PROTOCOL or not is_common:
         raise GroupError(ErrorCode.INCONSISTENT_GROUP_PROTOCOL)
     if not request.member_id and instance_id is None and version >= 4:
@@ -73,7 +75,7 @@ def _join(
         client_host=f"/{client.host}",
         session_timeout_ms=request.session_timeout_ms,
         rebalance_timeout_ms=request.rebalance_timeout_ms if version else request.session_timeout_ms,
-        protocols=[(one.name, bytes(one.metadata)) for one in request.protocols],
+        protocols=[(protocol.name, bytes(protocol.metadata)) for protocol in request.protocols],
     )
     try:
         metadata = classic_metadata(member, group.group_id)
@@ -81,10 +83,10 @@ def _join(
         raise GroupError(ErrorCode.INCONSISTENT_GROUP_PROTOCOL) from None
     if not request.member_id and instance_id is not None and instance_id in group.instances:
         change.take_over(group.instances[instance_id], member_id)
-    if (known := group.members.get(member_id)) is not None:
-        metadata.instance_id = known.instance_id
-        metadata.rack_id = metadata.rack_id or known.rack_id
-        metadata.server_assignor = known.server_assignor
+    if (existing := group.members.get(member_id)) is not None:
+        metadata.instance_id = existing.instance_id
+        metadata.rack_id = metadata.rack_id or existing.rack_id
+        metadata.server_assignor = existing.server_assignor
     change.stop_timers(member_id)
     change.subscribe(member_id, metadata, owned_by(member, group.group_id, change.store.image))
     change.expect("sync", member_id)
@@ -108,7 +110,7 @@ def _sync(change: GroupTransition, request: SyncGroupRequest, version: int) -> M
     if request.protocol_type not in (None, CONSUMER_PROTOCOL):
         raise GroupError(ErrorCode.INCONSISTENT_GROUP_PROTOCOL)
     # The member may have joined before the upgrade, and been told any of its protocols.
-    if request.protocol_name not in [None, *(one.name for one in classic.supported_protocols)]:
+    if request.protocol_name not in [None, *(protocol.name for protocol in classic.supported_protocols)]:
         raise GroupError(ErrorCode.INCONSISTENT_GROUP_PROTOCOL)
     current = group.assignment(member_id)
     if current.epoch < group.target_epoch and current.state != UNREVOKED:
@@ -130,8 +132,10 @@ def _heartbeat(change: GroupTransition, request: HeartbeatRequest) -> Message:
         change.refresh()
         change.assign()
     current = group.assignment(member_id)
-    missing = (one for one in group.targets.get(member_id, ()) if one not in current.assigned)
-    is_waiting = current.state == UNRELEASED and any(one in group.held for one in missing)
+    missing = (
+        partition for partition in group.targets.get(member_id, ()) if partition not in current.assigned
+    )
+    is_waiting = current.state == UNRELEASED and any(partition in group.held for partition in missing)
     if current.epoch < group.target_epoch or not (current.state == STABLE or is_waiting):
         change.expect("join", member_id)
         return HeartbeatResponse(error_code=ErrorCode.REBALANCE_IN_PROGRESS)
@@ -144,11 +148,13 @@ def _leave(change: GroupTransition, request: LeaveGroupRequest, version: int) ->
     group = change.group
     leaving: dict[str, None] = {}
     results = []
-    for one in request.members if version >= 3 else [MemberIdentity(member_id=request.member_id)]:
-        results.append(MemberResponse(member_id=one.member_id, group_instance_id=one.group_instance_id))
-        member_id = one.member_id or group.instances.get(one.group_instance_id or "", "")
+    for identity in request.members if version >= 3 else [MemberIdentity(member_id=request.member_id)]:
+        results.append(
+            MemberResponse(member_id=identity.member_id, group_instance_id=identity.group_instance_id)
+        )
+        member_id = identity.member_id or group.instances.get(identity.group_instance_id or "", "")
         try:
-            group.validate(member_id, one.group_instance_id)
+            group.validate(member_id, identity.group_instance_id)
             leaving[member_id] = None
         except GroupError as error:
             results[-1].error_code = error.code

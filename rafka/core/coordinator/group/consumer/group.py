@@ -1,7 +1,8 @@
-"""The state of a consumer group (KIP-848), which is the fold of its records.
+"""The state of a consumer group (KIP-848), which results from applying its records.
 
-Three epochs follow each other. The group's grows when members, subscriptions or topics change. The target
-assignment's catches up when the assignor has run, and a member's once it has given up what is not in its target.
+Three epochs follow each other. The group epoch grows when members, subscriptions or topics change. The epoch of the
+target assignment catches up when the assignor has run. A member's epoch catches up once the member has given up the
+partitions that are not in its target.
 """
 
 from collections import Counter
@@ -44,7 +45,9 @@ K = TypeVar("K")
 
 @mutable
 class ConsumerGroup:
-    """A `ModernGroup`. Dictionaries of members are by member id."""
+    """A group that uses the consumer protocol, as a `ModernGroup`. Its dictionaries of members are keyed by member
+    id.
+    """
 
     commits_offsets: ClassVar[bool] = True
     admits_classic_members: ClassVar[bool] = True
@@ -75,7 +78,7 @@ class ConsumerGroup:
     subscribers: dict[str, tuple[str, str, tuple[str, ...] | None]] = field(factory=dict)
     """With an authorizer: the principal, host and groups of each member with a pattern, from its last heartbeat."""
     authorized_at: int = -1
-    """The last change of the ACLs that `resolved` reflects."""
+    """The value of the ACLs' `changed_at` that `resolved` reflects."""
     refreshed_at: int = -1
     """The store's metadata epoch at which `metadata_hash` and `resolved` were last found to be current."""
 
@@ -170,7 +173,9 @@ class ConsumerGroup:
         if (classic := member.classic_member_metadata) is not None:
             self.classic_count += change
             _count(
-                self.classic_protocols, dict.fromkeys(one.name for one in classic.supported_protocols), change
+                self.classic_protocols,
+                dict.fromkeys(protocol.name for protocol in classic.supported_protocols),
+                change,
             )
 
 

@@ -115,7 +115,7 @@ def _check_fields(request: ConsumerGroupHeartbeatRequest, version: int, assignor
     for name, text in texts.items():
         if text is not None and not text.strip():
             raise GroupError(ErrorCode.INVALID_REQUEST, f"{name} can't be empty.")
-    for is_wrong, message in (
+    for is_invalid, message in (
         (epoch < LEAVE_FOR_NOW, "MemberEpoch is invalid."),
         (epoch == LEAVE_FOR_NOW and request.instance_id is None, "MemberEpoch -2 needs an InstanceId."),
         (epoch == JOIN and request.rebalance_timeout_ms == -1, "A join needs RebalanceTimeoutMs."),
@@ -125,7 +125,7 @@ def _check_fields(request: ConsumerGroupHeartbeatRequest, version: int, assignor
             "A join needs topic names or a regular expression.",
         ),
     ):
-        if is_wrong:
+        if is_invalid:
             raise GroupError(ErrorCode.INVALID_REQUEST, message)
     check_size("topic names", request.subscribed_topic_names or ())
     if request.server_assignor is not None and request.server_assignor not in assignors:
@@ -138,7 +138,7 @@ def _check_epoch(current: CurrentAssignment, epoch: int, owned: Sequence[TopicId
     if epoch == current.epoch:
         return
     is_previous = epoch == current.previous_epoch < current.epoch
-    if not is_previous or owned is None or any(one not in current.assigned for one in owned):
+    if not is_previous or owned is None or any(partition not in current.assigned for partition in owned):
         message = (
             f"The member's epoch is {current.epoch}, not {epoch}. It must give up its partitions and rejoin."
         )
@@ -202,6 +202,7 @@ def _updated(
     request: ConsumerGroupHeartbeatRequest,
     client: ClientIdentity,
 ) -> ConsumerGroupMemberMetadataValue:
+    """Return a member's metadata after a heartbeat, which omits the fields that have not changed."""
     if known is None:
         known = ConsumerGroupMemberMetadataValue(instance_id=None, rack_id=None, server_assignor=None)
     names, regex, timeout_ms = (

@@ -57,7 +57,7 @@ class ConsumerGroupManager:
             change.await_revocation(member_id)
 
     def on_timer(self, group: ConsumerGroup, timer: tuple[Hashable, ...], update: GroupUpdate) -> None:
-        """Go on matching topics, or remove the member whose time is up."""
+        """Continue matching topics against regular expressions, or remove the member whose timer has expired."""
         change = GroupTransition(self.store, group, update)
         match timer:
             case ("patterns",):
@@ -69,7 +69,7 @@ class ConsumerGroupManager:
                 pass
 
     def metadata_changed(self, change: MetadataChange, update: GroupUpdate) -> None:
-        """Tell the patterns. A group notices the change at its next heartbeat."""
+        """Report changed topics to the regular expressions. A group notices the change at its next heartbeat."""
         del update
         for group in self.groups.values():
             for pattern in group.patterns.values():
@@ -87,7 +87,7 @@ class ConsumerGroupManager:
         current = group.assignment(request.member_id)
         if epoch < current.epoch:
             held = current.held
-            if all(one in held and held[one] <= epoch for one in self._existing(request)):
+            if all(partition in held and held[partition] <= epoch for partition in self._existing(request)):
                 return ErrorCode.NONE
         return self.refusal_of_fetch(group, request.member_id, epoch)
 
@@ -104,9 +104,9 @@ class ConsumerGroupManager:
 
     def _existing(self, request: OffsetCommitRequest) -> Iterator[TopicIdPartition]:
         image = self.store.image
-        for row in request.topics:
-            if topic := image.topic(row.name) or image.topic_by_id(row.topic_id):
-                indexes = (one.partition_index for one in row.partitions)
+        for request_topic in request.topics:
+            if topic := image.topic(request_topic.name) or image.topic_by_id(request_topic.topic_id):
+                indexes = (partition.partition_index for partition in request_topic.partitions)
                 yield from (
                     (topic.topic_id, index) for index in indexes if 0 <= index < len(topic.partitions)
                 )

@@ -1,8 +1,10 @@
 """Converts a running group between the classic and the consumer protocol (KIP-848).
 
-The first member of the new protocol upgrades a classic group, and the last one to go downgrades it. Generations and
-epochs continue each other. Classic members embed their subscriptions and assignments as versioned bytes. In a
-tenant's group those hold topic names without the tenant's prefix.
+A classic group is upgraded when its first member of the new protocol joins, and downgraded when the last such
+member leaves. The group epoch continues from the classic generation, and the other way round.
+
+Classic members embed their subscriptions and assignments as versioned bytes. In a tenant's group, those bytes hold
+topic names without the prefix that the broker adds to all names of the tenant.
 """
 
 from collections.abc import Iterable
@@ -51,7 +53,8 @@ def upgrade(store: GroupStore, classic: Group, update: GroupUpdate) -> GroupTran
     epoch = max(classic.generation, FIRST_EPOCH)
     try:
         members = {
-            member_id: classic_metadata(one, classic.group_id) for member_id, one in classic.members.items()
+            member_id: classic_metadata(member, classic.group_id)
+            for member_id, member in classic.members.items()
         }
         assignments = _current_assignments(classic, epoch, store.image)
     except RemoteProtocolError:
@@ -156,7 +159,7 @@ def _classic_member(change: GroupTransition, member_id: str) -> Member:
         client_host=member.client_host,
         session_timeout_ms=classic.session_timeout_ms,
         rebalance_timeout_ms=member.rebalance_timeout_ms,
-        protocols=[(one.name, one.metadata) for one in classic.supported_protocols],
+        protocols=[(protocol.name, protocol.metadata) for protocol in classic.supported_protocols],
         assignment=embedded_assignment(change, member_id, classic),
         has_synced=True,
         is_new=False,
@@ -169,23 +172,31 @@ def _current_assignments(classic: Group, epoch: int, image: Image) -> dict[str, 
     A cooperative member consumes what it has reported until it has revoked it, also while a rebalance that was
     interrupted has left it without an assignment.
     """
-    members = sorted(classic.members.values(), key=lambda one: -_subscription(one).generation_id)
-    assigned: dict[str, dict[TopicIdPartition, int]] = {one: {} for one in classic.members}
-    revoking: dict[str, dict[TopicIdPartition, int]] = {one: {} for one in classic.members}
-    claims = [(assigned, one, _assigned(classic, one, image)) for one in members if one.assignment]
+    members = sorted(classic.members.values(), key=lambda member: -_subscription(member).generation_id)
+    assigned: dict[str, dict[TopicIdPartition, int]] = {member_id: {} for member_id in classic.members}
+    revoking: dict[str, dict[TopicIdPartition, int]] = {member_id: {} for member_id in classic.members}
+    claims = [
+        (assigned, claimant, _assigned(classic, claimant, image))
+        for claimant in members
+        if claimant.assignment
+    ]
     claims += [
-        (revoking if one.assignment else assigned, one, owned_by(one, classic.group_id, image))
-        for one in members
+        (revoking if claimant.assignment else assigned, claimant, owned_by(claimant, classic.group_id, image))
+        for claimant in members
     ]
     taken: set[TopicIdPartition] = set()
     for holdings, member, partitions in claims:
-        holdings[member.member_id] = {one: epoch for one in partitions if one not in taken}
+        holdings[member.member_id] = {partition: epoch for partition in partitions if partition not in taken}
         taken.update(partitions)
     return {
-        one: CurrentAssignment(
-            epoch, epoch, UNREVOKED if revoking[one] else STABLE, assigned[one], revoking[one]
+        member_id: CurrentAssignment(
+            epoch,
+            epoch,
+            UNREVOKED if revoking[member_id] else STABLE,
+            assigned[member_id],
+            revoking[member_id],
         )
-        for one in classic.members
+        for member_id in classic.members
     }
 
 

@@ -14,18 +14,26 @@ from rafka.core.security.acl.model import AclOperation, ResourceType
 
 
 def note_subscriber(group: ConsumerGroup, member_id: str, client: ClientIdentity, image: Image) -> None:
-    """Take the heartbeat of a member with a pattern, and have the patterns resolved if their rights may differ."""
+    """Record who sent the heartbeat of a member with a pattern. If that or the ACLs changed, resolve patterns
+    again.
+    """
     if not image.static.get(AUTHORIZER):
         return
     identity = client.principal, client.host, client.groups
     if (group.subscribers.get(member_id), group.authorized_at) != (identity, image.acls.changed_at):
-        group.subscribers = {key: one for key, one in group.subscribers.items() if key in group.members}
+        group.subscribers = {
+            other_id: other for other_id, other in group.subscribers.items() if other_id in group.members
+        }
         group.subscribers[member_id] = identity
         group.authorized_at, group.refreshed_at = image.acls.changed_at, -1
 
 
 def visible_matches(group: ConsumerGroup, regex: str, matches: Iterable[str], image: Image) -> list[str]:
-    """Return the topics of a pattern, sorted. A new coordinator keeps the stored ones until a subscriber is heard."""
+    """Return the matching topics that all subscribers of a pattern may describe, sorted.
+
+    A new coordinator does not know who the subscribers are, so it keeps the stored topics until the first
+    heartbeat.
+    """
     authorizer = authorizer_of(image.acls, image.static)
     if authorizer is None:
         return sorted(matches)

@@ -19,7 +19,9 @@ from rafka.core.types import TopicIdPartition, Uuid
 
 STABLE: Final = 0
 UNREVOKED: Final = 1
+"""The member has partitions to give up, and has not confirmed that it did."""
 UNRELEASED: Final = 2
+"""The member waits for partitions of its target that other members still hold."""
 
 AssignmentEpochs = Mapping[TopicIdPartition, int]
 """Partitions, each with the member epoch in which the member received it."""
@@ -66,14 +68,22 @@ def reconciled(
     owned: Collection[TopicIdPartition] | None,
     held: Container[TopicIdPartition],
 ) -> CurrentAssignment:
-    """Return a member's next assignment. owned: what it reports, if it does; held: by any member, itself too."""
+    """Return a member's next assignment.
+
+    `owned` is the partitions that the member reports, or None if it does not report them. `held` is the partitions
+    that any member of the group holds, including this one.
+    """
     if current.state == UNREVOKED and _may_own(owned, current.revoking):
         return current
-    kept = {one: current.assigned[one] for one in target if one in current.assigned}
-    revoking = {one: epoch for one, epoch in current.assigned.items() if one not in kept}
+    kept = {partition: current.assigned[partition] for partition in target if partition in current.assigned}
+    revoking = {partition: epoch for partition, epoch in current.assigned.items() if partition not in kept}
     if _may_own(owned, revoking):
         return CurrentAssignment(current.epoch, current.epoch, UNREVOKED, kept, revoking)
-    kept |= {one: target_epoch for one in target if one not in held or one in current.revoking}
+    kept |= {
+        partition: target_epoch
+        for partition in target
+        if partition not in held or partition in current.revoking
+    }
     state = STABLE if len(kept) == len(target) else UNRELEASED
     return CurrentAssignment(target_epoch, current.epoch, state, kept, {})
 
@@ -82,10 +92,10 @@ def without_unsubscribed(
     current: CurrentAssignment, topic_ids: Container[Uuid], owned: Collection[TopicIdPartition] | None
 ) -> CurrentAssignment:
     """Revoke the topics that a member has unsubscribed from, without waiting for a new target."""
-    kept = {one: epoch for one, epoch in current.assigned.items() if one[0] in topic_ids}
+    kept = {partition: epoch for partition, epoch in current.assigned.items() if partition[0] in topic_ids}
     if len(kept) == len(current.assigned):
         return current
-    revoking = {one: epoch for one, epoch in current.held.items() if one not in kept}
+    revoking = {partition: epoch for partition, epoch in current.held.items() if partition not in kept}
     if _may_own(owned, revoking):
         return CurrentAssignment(current.epoch, current.epoch, UNREVOKED, kept, revoking)
     return CurrentAssignment(current.epoch, current.epoch, current.state, kept, current.revoking)
@@ -110,7 +120,7 @@ def by_topic(partitions: Iterable[TopicIdPartition]) -> list[tuple[Uuid, list[in
 
 
 def _may_own(owned: Collection[TopicIdPartition] | None, partitions: AssignmentEpochs) -> bool:
-    return bool(partitions) and (owned is None or any(one in partitions for one in owned))
+    return bool(partitions) and (owned is None or any(partition in partitions for partition in owned))
 
 
 def _rows(epochs: AssignmentEpochs) -> list[TopicPartitions]:
@@ -123,10 +133,10 @@ def _rows(epochs: AssignmentEpochs) -> list[TopicPartitions]:
 
 
 def _epochs(rows: Iterable[TopicPartitions], member_epoch: int) -> AssignmentEpochs:
-    """Records of older Kafka versions have no assignment epochs, and the member's stands in."""
+    """Return the assignment epoch of each partition. Older Kafka versions stored none, so the member epoch is used."""
     epochs = {}
     for row in rows:
-        given = dict(zip(row.partitions, row.assignment_epochs or (), strict=False))
+        stored_epochs = dict(zip(row.partitions, row.assignment_epochs or (), strict=False))
         for index in row.partitions:
-            epochs[row.topic_id, index] = given.get(index, max(member_epoch, 0))
+            epochs[row.topic_id, index] = stored_epochs.get(index, max(member_epoch, 0))
     return epochs

@@ -16,9 +16,10 @@ _NAME_COST: Final = 5
 
 
 class TopicPattern:
-    """A pattern, the topics that matched it, and those still to be tried. Raises: GroupError if it is invalid.
+    """A subscribed regular expression, the topics that matched it, and the topics that are still to be tried.
 
-    The group of a tenant matches the names that the tenant sees.
+    The constructor raises GroupError if the expression is invalid. In a tenant's group, names are matched as the
+    tenant sees them, without the tenant's prefix.
     """
 
     def __init__(self, text: str, topics: Iterable[str], group_id: str) -> None:
@@ -32,7 +33,7 @@ class TopicPattern:
         self.untried = self._candidates(topics)
         self.setup_cost = 5 * len(text) + self._pattern.size + len(self.untried) // 10
         self._match: PartialMatch | None = None
-        """The name in the middle of which the last step ended. It is still in `untried`."""
+        """The match that the last step left unfinished. Its topic is still in `untried`."""
 
     def _candidates(self, names: Iterable[str]) -> dict[str, None]:
         return {name: None for name in names if name.startswith(self._prefix) and name not in self.matches}

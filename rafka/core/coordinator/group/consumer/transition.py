@@ -70,7 +70,7 @@ class GroupTransition:
         member: ConsumerGroupMemberMetadataValue,
         owned: Collection[TopicIdPartition] | None,
     ) -> None:
-        """Store what a member says of itself, bring the three epochs up to date, and renew its session."""
+        """Store a member's metadata, update the group, target and member epochs, and renew the member's session."""
         group = self.group
         before, assignor = group.members.get(member_id), self.assignor()
         if member != before:
@@ -115,7 +115,9 @@ class GroupTransition:
         after = before = group.assignment(member_id)
         topic_ids = set(self.topic_ids(member_id))
         if not group.is_reconciled(member_id):
-            target = [one for one in group.targets.get(member_id, ()) if one[0] in topic_ids]
+            target = [
+                partition for partition in group.targets.get(member_id, ()) if partition[0] in topic_ids
+            ]
             after = reconciled(before, target, group.target_epoch, owned, group.held)
         if has_other_topics:
             after = without_unsubscribed(after, topic_ids, owned)
@@ -141,9 +143,14 @@ class GroupTransition:
             store.set_timer(group, ("patterns",), STEP_PAUSE_MS, self.update)
 
     def _resolve_patterns(self) -> tuple[bool, bool]:
-        """Match some topics, and store the complete results. Return whether any is new, and whether all are done."""
+        """Match topics against the patterns within a work budget, and store the results that are complete.
+
+        Returns whether any stored result has changed, and whether all patterns are resolved.
+        """
         group, image = self.group, self.store.image
-        group.patterns = {regex: one for regex, one in group.patterns.items() if regex in group.regexes}
+        group.patterns = {
+            regex: compiled for regex, compiled in group.patterns.items() if regex in group.regexes
+        }
         changed: dict[str, ConsumerGroupRegularExpressionValue | None]
         changed = {regex: None for regex in group.resolved if regex not in group.regexes}
         budget, is_resolved = STEP_COST_MAX, True
@@ -190,7 +197,9 @@ class GroupTransition:
             )
         has_racks = any(member.rack for member in members.values())
         racks = {
-            topic.topic_id: [self.store.racks_of(one) if has_racks else () for one in topic.partitions]
+            topic.topic_id: [
+                self.store.racks_of(partition) if has_racks else () for partition in topic.partitions
+            ]
             for topic in filter(None, map(self.store.image.topic, group.subscribed_topics()))
         }
         for member_id, target in ASSIGNORS[self.assignor()](members, racks).items():
@@ -220,7 +229,7 @@ class GroupTransition:
             self.expect("revocation", member_id)
 
     def expect(self, timer: str, member_id: str) -> None:
-        """Give a member its rebalance timeout for a step, unless that time already runs."""
+        """Start a member's timer with its rebalance timeout, unless the timer is already running."""
         if not self.store.has_timer(self.group, (timer, member_id)):
             timeout_ms = max(self.group.members[member_id].rebalance_timeout_ms, 0)
             self.store.set_timer(self.group, (timer, member_id), timeout_ms, self.update)
@@ -257,7 +266,7 @@ class GroupTransition:
         self.store.write(ConsumerGroupMetadataKey(group_id=self.group.group_id), value, self.update)
 
     def write_target_epoch(self, timestamp: int) -> None:
-        """Store that the targets are those of the group's epoch. timestamp: when the assignor ran, or 0."""
+        """Store that the targets belong to the current group epoch. `timestamp` is when the assignor ran, or 0."""
         key = ConsumerGroupTargetAssignmentMetadataKey(group_id=self.group.group_id)
         value = ConsumerGroupTargetAssignmentMetadataValue(
             assignment_epoch=self.group.epoch, assignment_timestamp=timestamp

@@ -1,7 +1,8 @@
-"""Splitting, merging and error responses for the APIs of modern groups.
+"""Splitting, merging and error responses for the APIs of consumer, share and streams groups (modern groups).
 
-They have two shapes. A request with `group_id` has a response with a top-level error. One with `group_ids` has a
-response with `groups`, each with its own error. DescribeShareGroupOffsets has `groups` in place of `group_ids`.
+The APIs have two shapes. A request with `group_id` has a response with a top-level error. A request with
+`group_ids` has a response with `groups`, each with its own error. DescribeShareGroupOffsets has `groups` in place
+of `group_ids`.
 """
 
 from collections.abc import Iterable
@@ -21,18 +22,18 @@ MESSAGE_MAX: Final = 2_000
 def groups_of(request: Any) -> list[str]:
     """Return the distinct group ids that a request names."""
     if hasattr(request, "groups"):
-        return [one.group_id for one in request.groups]
+        return [group.group_id for group in request.groups]
     return [request.group_id] if hasattr(request, "group_id") else list(dict.fromkeys(request.group_ids))
 
 
 def single_group_parts(request: Any) -> list[tuple[str, Message]] | None:
-    """Return a part for each group, if a share group may park the request; None for any other request."""
+    """Split a request that a share group may park into one part for each group. Return None for any other request."""
     if isinstance(request, DeleteGroupsRequest):
         return [
             (name, DeleteGroupsRequest(groups_names=[name])) for name in dict.fromkeys(request.groups_names)
         ]
     if is_modern(request) and hasattr(request, "groups"):
-        return list({one.group_id: type(request)(groups=[one]) for one in request.groups}.items())
+        return list({group.group_id: type(request)(groups=[group]) for group in request.groups}.items())
     return None
 
 
@@ -46,7 +47,7 @@ def cut(request: Any, names: list[str]) -> Message:
 
 def merged(request: Any, parts: Iterable[Any]) -> Message:
     """Merge the responses to the parts of a request."""
-    return APIS[request.API_KEY].response(**{"groups": [one for part in parts for one in part.groups]})  # noqa: PIE804
+    return APIS[request.API_KEY].response(**{"groups": [group for part in parts for group in part.groups]})  # noqa: PIE804
 
 
 def error_response(request: Any, code: ErrorCode, message: str | None = None) -> Message:
@@ -54,8 +55,8 @@ def error_response(request: Any, code: ErrorCode, message: str | None = None) ->
     response = APIS[request.API_KEY].response
     fields: dict[str, object] = {"error_code": code, "error_message": message and message[:MESSAGE_MAX]}
     if not hasattr(request, "group_id"):
-        item = next(struct for name, _, struct, *_ in response.SCHEMA if name == "groups" and struct)
-        fields = {"groups": [item(**fields | {"group_id": name}) for name in groups_of(request)]}
+        group_class = next(struct for name, _, struct, *_ in response.SCHEMA if name == "groups" and struct)
+        fields = {"groups": [group_class(**fields | {"group_id": name}) for name in groups_of(request)]}
     return response(**fields)
 
 
@@ -63,5 +64,5 @@ def refused(response: Any, code: ErrorCode) -> object:
     """Return the error response in place of one whose records were not committed."""
     if not hasattr(response, "groups"):
         return type(response)(error_code=code)
-    response.groups = [type(one)(group_id=one.group_id, error_code=code) for one in response.groups]
+    response.groups = [type(group)(group_id=group.group_id, error_code=code) for group in response.groups]
     return response

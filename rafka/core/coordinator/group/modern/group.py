@@ -1,7 +1,7 @@
-"""The interfaces of a type of group whose coordinator assigns: consumer, share and streams groups.
+"""The interfaces for types of group in which the coordinator computes the assignment: consumer, share and streams.
 
-Kafka calls these groups modern. A type is a package beside this one, listed in `types.py`. Its `manager.py` has a
-function `new_manager(store)`.
+Kafka calls these groups modern. Each type is a package beside this one and is listed in `types.py`. The package's
+`manager.py` has a function `new_manager(store)`.
 """
 
 from collections.abc import Collection, Hashable
@@ -19,7 +19,7 @@ MEMBER_CHARACTERS_MAX: Final = 1_000_000
 
 
 class GroupError(Exception):
-    """Refuses a request with a top-level error. Records that were written before it stay."""
+    """Raised to refuse a request with a top-level error. Records that were written before the error are kept."""
 
     def __init__(self, code: ErrorCode, message: str | None = None) -> None:
         super().__init__(code, message)
@@ -28,16 +28,20 @@ class GroupError(Exception):
 
 
 def check_size(what: str, texts: Collection[str]) -> None:
-    """Refuse a list of a member that is too long to store. Raises: GroupError."""
+    """Raise GroupError if a list that a member sent is too long to store. `what` names the list in the message."""
     if len(texts) + sum(map(len, texts)) > MEMBER_CHARACTERS_MAX:
         raise GroupError(ErrorCode.INVALID_REQUEST, f"The {what} exceed {MEMBER_CHARACTERS_MAX} characters.")
 
 
 class ModernGroup(Protocol):
-    """A group. It exists for as long as it has a record."""
+    """A consumer, share or streams group. It exists for as long as it has a record."""
 
     commits_offsets: ClassVar[bool]
-    """If not, its state is kept elsewhere: it never expires or gives up its id, and only its manager deletes it."""
+    """Whether the group keeps its offsets in __consumer_offsets.
+
+    A share group keeps its state elsewhere. It therefore never expires or gives up its id, and only its manager
+    deletes it.
+    """
     admits_classic_members: ClassVar[bool]
 
     @property
@@ -67,7 +71,7 @@ G = TypeVar("G", bound=ModernGroup)
 
 
 class GroupManager(Protocol[G]):
-    """The requests and timers of all groups of one type in a shard. It changes them by `GroupStore.write`."""
+    """Handles the requests and timers of a shard's groups of one type, and changes them through `GroupStore.write`."""
 
     groups: dict[str, G]
     """Only the store adds and removes entries."""

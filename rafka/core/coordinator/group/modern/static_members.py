@@ -4,7 +4,10 @@ from collections.abc import Iterator, Mapping
 
 
 class StaticMembers(Mapping[str, str]):
-    """Member ids by instance id. In the middle of a load or a rollback several claim an id, and the last counts."""
+    """A mapping from instance id to member id.
+
+    In the middle of a load or a rollback, several members can claim one instance id. The last claim counts.
+    """
 
     def __init__(self) -> None:
         self._claimants: dict[str, list[str]] = {}
@@ -19,7 +22,7 @@ class StaticMembers(Mapping[str, str]):
         return len(self._claimants)
 
     def move(self, member_id: str, before: str | None, after: str | None) -> None:
-        """Change a member's instance id; None: it has none, or is no member."""
+        """Change a member's instance id. None means that the member has no instance id, or is not in the group."""
         if before is not None:
             self._claimants[before].remove(member_id)
             if not self._claimants[before]:

@@ -1,8 +1,11 @@
-"""The modern groups of one shard: their records, their timers, and the hash of the topics that they subscribe to.
+"""The consumer, share and streams groups (modern groups) of one shard, with their records and timers.
 
-A heartbeat must see the decisions before it, so a record is folded when it is decided, and responses wait until it is
-committed. The store keeps each key's committed value and the pending ones after it. If a write fails, folding the
-previous value of each of its keys rolls it back.
+A heartbeat must see the effect of earlier decisions. Unlike other coordinator state, a modern group therefore
+applies ("folds") a record as soon as it is decided, and responses wait until the record is committed. The store
+keeps each key's committed value and the pending values after it. If a write fails, the store rolls it back by
+applying the previous value of each of its keys.
+
+The store also caches the hashes of topics, by which groups notice that their subscribed topics have changed.
 """
 
 from collections.abc import Callable, Hashable, Iterable, Iterator
@@ -56,18 +59,25 @@ class GroupStore:
     """The ids of groups with undone records, until the shard has compared them with its classic groups."""
     _managers: dict[str, GroupManager[Any]] = field(factory=dict)
     _committed: dict[bytes, bytes] = field(factory=dict)
+    """The last committed value of each record key."""
     _pending: dict[bytes, list[ShardRecord]] = field(factory=dict)
+    """The records that are decided but not yet committed, by key and in order."""
     _keys: dict[tuple[str, str], dict[bytes, Message]] = field(factory=dict)
     """The keys that have a value, by group type and id."""
     _hashes: dict[str, bytes] = field(factory=dict)
+    """The cached hash of each topic, by name."""
     _parked: dict[tuple[int, int], Requested] = field(factory=dict)
+    """The requests that are answered later, by connection and correlation id."""
 
     def __iter__(self) -> Iterator[ModernGroup]:
         return (group for manager in self._managers.values() for group in manager.groups.values())
 
     def find(self, group_id: str) -> ModernGroup | None:
         """Return the modern group of an id."""
-        return next((one.groups[group_id] for one in self._managers.values() if group_id in one.groups), None)
+        return next(
+            (manager.groups[group_id] for manager in self._managers.values() if group_id in manager.groups),
+            None,
+        )
 
     def manager(self, group_type: str) -> GroupManager[Any]:
         """Return the manager of a type, which is imported on first use."""
@@ -105,8 +115,8 @@ class GroupStore:
     def fail_parked(self, code: ErrorCode) -> list[Reply]:
         """Return error replies to all parked requests."""
         return [
-            Reply(one.conn, one.correlation, unavailable(one.body, one.api_version, code))
-            for one in self._parked.values()
+            Reply(event.conn, event.correlation, unavailable(event.body, event.api_version, code))
+            for event in self._parked.values()
         ]
 
     def not_found(self, group_id: str, group_type: str) -> GroupError:
@@ -116,7 +126,9 @@ class GroupStore:
         return GroupError(ErrorCode.GROUP_ID_NOT_FOUND, f"Group {group_id[:1000]} {reason}.")
 
     def claim(self, group_id: str, group_type: str, update: GroupUpdate) -> None:
-        """Free an id for a new group. An empty classic group gives way. Raises: GroupError for any other."""
+        """Free an id for a new group by removing an empty classic group. Raise GroupError if any other group has
+        it.
+        """
         classic = self.classic.groups.get(group_id)
         if self.find(group_id) is not None or (classic is not None and classic.state is not GroupState.EMPTY):
             raise self.not_found(group_id, group_type)
@@ -143,33 +155,36 @@ class GroupStore:
         return bool(self._pending)
 
     def apply(self, record: ShardRecord) -> str | None:
-        """Take a committed record, and fold it unless it was decided here. Return its group id; None if malformed."""
+        """Take a committed record, and apply it unless that was done when it was decided.
+
+        Returns the record's group id, or None if the record is malformed.
+        """
         key, value = record
         try:
-            named = _decode_key(key)
+            decoded_key = _decode_key(key)
             if not self._end_pending(record):
-                self._fold(key, named, _decode_value(key, value))
+                self._fold(key, decoded_key, _decode_value(key, value))
         except RemoteProtocolError:
             return None
         if value is None:
             self._committed.pop(key, None)
         else:
             self._committed[key] = value
-        return str(named.group_id)
+        return str(decoded_key.group_id)
 
     def roll_back(self, record: ShardRecord, now: Now) -> None:
         """Undo a record that will not be committed."""
         key = record[0]
         self._end_pending(record)
-        named = _decode_key(key)
+        decoded_key = _decode_key(key)
         value = self._pending[key][-1][1] if key in self._pending else self._committed.get(key)
-        self._fold(key, named, _decode_value(key, value))
-        self.classic.rebalancer.alarms.set((TIMER, TYPE_BY_RECORD[key[:2]], named.group_id), now.mono)
-        self.rolled_back[named.group_id] = None
+        self._fold(key, decoded_key, _decode_value(key, value))
+        self.classic.rebalancer.alarms.set((TIMER, TYPE_BY_RECORD[key[:2]], decoded_key.group_id), now.mono)
+        self.rolled_back[decoded_key.group_id] = None
 
     def _end_pending(self, record: ShardRecord) -> bool:
         pending = self._pending.pop(record[0], [])
-        if rest := [one for one in pending if one is not record]:
+        if rest := [other for other in pending if other is not record]:
             self._pending[record[0]] = rest
         return len(rest) < len(pending)
 
@@ -218,7 +233,7 @@ class GroupStore:
             self.classic.rebalancer.alarms.set(_alarm(group, ()), now.mono)
 
     def on_alarm(self, key: tuple[Any, ...], update: GroupUpdate) -> None:
-        """Pass a due timer to its manager. The one without a name resumes its group."""
+        """Pass a due timer to its manager. A group's timer with an empty name makes the manager resume the group."""
         if key[1] is None:
             key[2](update)
             return
@@ -254,7 +269,7 @@ class GroupStore:
 
     def _hash_of(self, topic: TopicImage) -> bytes:
         if topic.name not in self._hashes:
-            racks = ascii([self.racks_of(one) for one in topic.partitions]).encode()
+            racks = ascii([self.racks_of(partition) for partition in topic.partitions]).encode()
             self._hashes[topic.name] = blake2b(topic.topic_id + racks, digest_size=8).digest()
         return self._hashes[topic.name]
 
@@ -272,12 +287,12 @@ def _removal_rank(key: Message) -> int:
 
 
 def _decode_key(key: bytes) -> Any:
-    kind = stored_class(GROUP_KEYS, int.from_bytes(key[:2]))
-    assert kind is not None
-    return decode(kind, 0, key[2:])
+    message_class = stored_class(GROUP_KEYS, int.from_bytes(key[:2]))
+    assert message_class is not None
+    return decode(message_class, 0, key[2:])
 
 
 def _decode_value(key: bytes, value: bytes | None) -> Message | None:
-    kind = stored_class(GROUP_VALUES, int.from_bytes(key[:2]))
-    assert kind is not None
-    return None if value is None else decode(kind, int.from_bytes(value[:2]), value[2:])
+    message_class = stored_class(GROUP_VALUES, int.from_bytes(key[:2]))
+    assert message_class is not None
+    return None if value is None else decode(message_class, int.from_bytes(value[:2]), value[2:])

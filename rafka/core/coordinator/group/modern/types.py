@@ -1,4 +1,7 @@
-"""The APIs and record types of each type of modern group. Nothing else of a type is imported before its first use."""
+"""The APIs and record types of each type of modern group: consumer, share and streams.
+
+This table lets a shard route requests and records without importing the code of a type before its first use.
+"""
 
 from typing import Final
 
@@ -22,7 +25,7 @@ _RECORDS: Final[dict[str, tuple[int, ...]]] = {
 }
 
 TYPE_BY_API: Final = {API_KEYS[api]: name for name, apis in _APIS.items() for api in apis}
-TYPE_BY_RECORD: Final = {one.to_bytes(2): name for name, records in _RECORDS.items() for one in records}
+TYPE_BY_RECORD: Final = {number.to_bytes(2): name for name, records in _RECORDS.items() for number in records}
 """By the first two bytes of a record's key."""
 TIMER: Final = "modern"
 """The first item in the key of a modern group's alarm."""

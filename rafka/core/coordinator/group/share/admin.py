@@ -33,11 +33,11 @@ class ShareGroupAdmin:
         """Set start offsets, and discard all delivery state after them. A missing group is created."""
         group = self._begin(event, request.group_id, update, may_create=True)
         offsets = {
-            (topic.topic_id, one.partition_index): max(one.start_offset, NO_START_OFFSET)
-            for named in request.topics
-            if (topic := self.states.store.image.topic(named.topic_name)) is not None
-            for one in named.partitions
-            if 0 <= one.partition_index < len(topic.partitions)
+            (topic.topic_id, partition.partition_index): max(partition.start_offset, NO_START_OFFSET)
+            for request_topic in request.topics
+            if (topic := self.states.store.image.topic(request_topic.topic_name)) is not None
+            for partition in request_topic.partitions
+            if 0 <= partition.partition_index < len(topic.partitions)
         }
         raise_epoch(self.states.store, group, update)  # fences an earlier reset that is still under way
         self.states.initialize(group, offsets, event, self._altered, update)
@@ -47,9 +47,9 @@ class ShareGroupAdmin:
     ) -> None:
         """Delete the state of topics."""
         group = self._begin(event, request.group_id, update)
-        named = {self._id_of(topic.topic_name) for topic in request.topics}
+        requested_ids = {self._id_of(topic.topic_name) for topic in request.topics}
         self.states.delete(
-            group, named.intersection(group.topics_with_state()), event, self._offsets_deleted, update
+            group, requested_ids.intersection(group.topics_with_state()), event, self._offsets_deleted, update
         )
 
     def delete_group(self, event: Requested, group_id: str, update: GroupUpdate) -> None:
@@ -84,10 +84,10 @@ class ShareGroupAdmin:
             )
             result.partitions = [
                 altered.AlterShareGroupOffsetsResponsePartition(
-                    partition_index=one.partition_index,
-                    error_code=operation.calls.code((result.topic_id, one.partition_index)),
+                    partition_index=partition.partition_index,
+                    error_code=operation.calls.code((result.topic_id, partition.partition_index)),
                 )
-                for one in topic.partitions
+                for partition in topic.partitions
             ]
             response.responses.append(result)
         self.states.store.answer(event, response, update)

@@ -19,35 +19,36 @@ def assign_shares(
     topics: Mapping[str, Sequence[TopicIdPartition]],
     previous: Mapping[str, Sequence[TopicIdPartition]],
 ) -> dict[str, list[TopicIdPartition]]:
-    """Return each member's sorted partitions. topics: the partitions to assign, by topic name."""
+    """Return each member's sorted partitions. `topics` has the partitions to assign, by topic name."""
     subscribers = grouped((name, member) for member, names in subscriptions.items() for name in names)
     pools = grouped((tuple(members), name) for name, members in subscribers.items() if topics.get(name))
-    holders = grouped((one, member) for member, own in previous.items() for one in own)
+    holders = grouped((partition, member) for member, assigned in previous.items() for partition in assigned)
     assignment: dict[str, list[TopicIdPartition]] = {member: [] for member in subscriptions}
     for members, names in pools.items():
-        partitions = [one for name in names for one in topics[name]]
+        partitions = [partition for name in names for partition in topics[name]]
         if len(members) > len(partitions):
             pairs = _distribute(members, partitions, previous)
         else:
-            pairs = [(member, one) for one, member in _distribute(partitions, members, holders)]
-        for member, one in pairs:
-            assignment[member].append(one)
-    return {member: sorted(own) for member, own in assignment.items()}
+            pairs = [(member, partition) for partition, member in _distribute(partitions, members, holders)]
+        for member, partition in pairs:
+            assignment[member].append(partition)
+    return {member: sorted(assigned) for member, assigned in assignment.items()}
 
 
 def _distribute(many: Sequence[A], few: Sequence[B], previous: Mapping[A, Sequence[B]]) -> list[tuple[A, B]]:
     """Pair each of `many` with one of `few`, evenly, and keep previous pairs where that allows."""
     kept: dict[B, list[A]] = {target: [] for target in few}
     free: list[A] = []
-    for one in many:
-        before = [kept[target] for target in previous.get(one, ()) if target in kept]
-        min(before, key=len, default=free).append(one)
+    for element in many:
+        before = [kept[target] for target in previous.get(element, ()) if target in kept]
+        # Keep the element with the emptiest of its previous targets. Without one, it is free to go anywhere.
+        min(before, key=len, default=free).append(element)
     quota, larger = divmod(len(many), len(few))
     fullest_first = sorted(kept.values(), key=len, reverse=True)
-    for rank, own in enumerate(fullest_first):
-        while len(own) > quota + (rank < larger):
-            free.append(own.pop())
-    for rank, own in enumerate(fullest_first):
-        while len(own) < quota + (rank < larger):
-            own.append(free.pop())
-    return [(one, target) for target, own in kept.items() for one in own]
+    for rank, bucket in enumerate(fullest_first):
+        while len(bucket) > quota + (rank < larger):
+            free.append(bucket.pop())
+    for rank, bucket in enumerate(fullest_first):
+        while len(bucket) < quota + (rank < larger):
+            bucket.append(free.pop())
+    return [(element, target) for target, bucket in kept.items() for element in bucket]

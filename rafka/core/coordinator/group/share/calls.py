@@ -1,4 +1,8 @@
-"""A share group's requests about some partitions, sent to the share coordinator or the leader of each and retried."""
+"""Builds a share group's requests about a set of partitions, and collects the results.
+
+Each partition's entry goes to its share coordinator, or to its leader for ListOffsets. `operation.py` sends the
+requests and retries them.
+"""
 
 from collections.abc import Mapping
 from typing import Any, Final
@@ -28,12 +32,14 @@ _SHARE_KEY_TYPE: Final = 2
 
 @mutable(repr=False)
 class PartitionCalls:
-    """api: None for ListOffsets. entries: each partition's entry in a request."""
+    """The requests of one API about a set of partitions, and the results received so far."""
 
     image: Image
     group_id: str
     api: StateApi | None
+    """The API of the share coordinator to call, or None for ListOffsets."""
     entries: Mapping[TopicIdPartition, Any]
+    """Each partition's entry in a request."""
     results: dict[TopicIdPartition, Any] = field(factory=dict)
     """Each partition's entry in a response, once it is final."""
 
@@ -54,7 +60,7 @@ class PartitionCalls:
         if self.api is None:
             topics = self.image.topics_by_id
             by_leader = grouped((topics[key[0]].partitions[key[1]].leader, key) for key in self.missing())
-            return [(leader, self._list_offsets(own)) for leader, own in by_leader.items()]
+            return [(leader, self._list_offsets(partitions)) for leader, partitions in by_leader.items()]
         keys = {key: coordinator_key(SharePartitionKey(self.group_id, *key)) for key in self.missing()}
         topic = self.image.topic(SHARE_GROUP_STATE)
         if topic is None or not topic.partitions:  # FindCoordinator creates it
@@ -66,7 +72,9 @@ class PartitionCalls:
             (topic.partitions[partition_for(text, len(topic.partitions))].leader, (key[0], self.entries[key]))
             for key, text in keys.items()
         )
-        return [(node_id, self.api.request(self.group_id, own)) for node_id, own in by_coordinator.items()]
+        return [
+            (node_id, self.api.request(self.group_id, entries)) for node_id, entries in by_coordinator.items()
+        ]
 
     def take(self, response: Message | None) -> None:
         """Keep the final results of a response."""
@@ -74,9 +82,9 @@ class PartitionCalls:
             for listed in response.topics:
                 if (topic := self.image.topic(listed.name)) is not None:
                     self.results |= {
-                        (topic.topic_id, one.partition_index): one
-                        for one in listed.partitions
-                        if not one.error_code
+                        (topic.topic_id, partition.partition_index): partition
+                        for partition in listed.partitions
+                        if not partition.error_code
                     }
         elif response is not None and not isinstance(response, FindCoordinatorResponse):
             for topic_id, result in state_entries(response):
@@ -87,7 +95,7 @@ class PartitionCalls:
         by_name = grouped((self.image.topics_by_id[key[0]].name, self.entries[key]) for key in keys)
         return ListOffsetsRequest(
             replica_id=-1,
-            topics=[ListOffsetsTopic(name=name, partitions=own) for name, own in by_name.items()],
+            topics=[ListOffsetsTopic(name=name, partitions=entries) for name, entries in by_name.items()],
         )
 
 

@@ -1,4 +1,4 @@
-"""A share group, as the fold of its records in __consumer_offsets. Source: KIP-932; Kafka's `ShareGroup`."""
+"""The state of a share group, which results from applying its records. Source: KIP-932; Kafka's `ShareGroup`."""
 
 from collections import Counter
 from collections.abc import Collection, Iterable
@@ -47,7 +47,7 @@ class ShareGroup:
     deleting: list[Uuid] = field(factory=list)
     """Topics that may still have state."""
     is_state_checked: bool = False
-    """Whether this coordinator has seen to it that all of `initialized` has state. Not stored."""
+    """Whether this coordinator has ensured that all partitions in `initialized` have state. Not stored."""
     _subscribers: Counter[str] = field(factory=Counter)
 
     @property
@@ -94,8 +94,10 @@ class ShareGroup:
             case _:
                 value = value or ShareGroupStatePartitionMetadataValue()
                 self.initializing = partition_pairs(value.initializing_topics)
-                self.initialized = {one.topic_id: sorted(one.partitions) for one in value.initialized_topics}
-                self.deleting = [one.topic_id for one in value.deleting_topics]
+                self.initialized = {
+                    topic.topic_id: sorted(topic.partitions) for topic in value.initialized_topics
+                }
+                self.deleting = [topic.topic_id for topic in value.deleting_topics]
 
 
 def partition_pairs(topics: Iterable[Any]) -> list[TopicIdPartition]:

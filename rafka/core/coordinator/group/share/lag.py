@@ -21,7 +21,10 @@ from rafka.core.types import ZERO_UUID, TopicIdPartition
 
 
 class ShareLagQuery:
-    """One parked request. A partition without state has the start offset -1, and no error."""
+    """One DescribeShareGroupOffsets while it waits for other brokers.
+
+    A partition without state gets the start offset -1, and no error.
+    """
 
     def __init__(
         self,
@@ -38,8 +41,8 @@ class ShareLagQuery:
         if asked.topics is None:
             for topic in filter(None, map(store.image.topic_by_id, group.initialized)):
                 self._add(topic.name, group.initialized[topic.topic_id])
-        for named in asked.topics or ():
-            self._add(named.topic_name, named.partitions)
+        for request_topic in asked.topics or ():
+            self._add(request_topic.topic_name, request_topic.partitions)
         self._keys = [key for key in group.initialized_partitions() if key in self._rows]
 
     def start(self, update: GroupUpdate) -> None:

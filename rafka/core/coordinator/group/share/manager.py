@@ -52,7 +52,9 @@ class ShareGroupManager:
         return ShareGroup(group_id)
 
     def handle(self, event: Requested, client: ClientIdentity, update: GroupUpdate) -> Message | None:
-        """Return the response to a request, or None if it is parked. One that may be parked names one group."""
+        """Return the response to a request, or None if it is parked. A request that can be parked names only one
+        group.
+        """
         match request := event.body:
             case DeleteGroupsRequest():
                 try:
@@ -65,7 +67,9 @@ class ShareGroupManager:
                 return heartbeat(self._states, request, client, update)
             case ShareGroupDescribeRequest():
                 return ShareGroupDescribeResponse(
-                    groups=[self._describe(one, request) for one in dict.fromkeys(request.group_ids)]
+                    groups=[
+                        self._describe(group_id, request) for group_id in dict.fromkeys(request.group_ids)
+                    ]
                 )
             case AlterShareGroupOffsetsRequest():
                 self._admin.alter_offsets(event, request, update)
@@ -79,7 +83,9 @@ class ShareGroupManager:
         return None
 
     def resume(self, group: ShareGroup, update: GroupUpdate) -> None:
-        """Start the missing session timers. Give up a change of state, whose requests a rollback may have dropped."""
+        """Start the missing session timers, and end any operation in progress, whose calls a rollback may have
+        dropped.
+        """
         for member_id in group.members:
             if not self._store.has_timer(group, ("session", member_id)):
                 start_session(self._store, group, member_id, update)
@@ -130,9 +136,9 @@ class ShareGroupManager:
     def _describe_member(self, group: ShareGroup, member_id: str) -> Member:
         member, current = group.members[member_id], group.assignments.get(member_id)
         topics = [
-            TopicPartitions(topic_id=one.topic_id, topic_name=topic.name, partitions=one.partitions)
-            for one in (current.assigned_partitions if current else ())
-            if (topic := self._store.image.topic_by_id(one.topic_id)) is not None
+            TopicPartitions(topic_id=assigned.topic_id, topic_name=topic.name, partitions=assigned.partitions)
+            for assigned in (current.assigned_partitions if current else ())
+            if (topic := self._store.image.topic_by_id(assigned.topic_id)) is not None
         ]
         return Member(
             member_id=member_id,

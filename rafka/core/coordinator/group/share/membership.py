@@ -76,11 +76,13 @@ def heartbeat(
     )
     if group.group_id in states.in_progress or group.assignment_epoch < group.epoch:
         response.heartbeat_interval_ms = min(SOON_MS, response.heartbeat_interval_ms)
-    may_lack = request.subscribed_topic_names is not None or request.member_epoch != before.member_epoch
-    if may_lack or before.assigned_partitions != after.assigned_partitions:
+    may_lack_assignment = (
+        request.subscribed_topic_names is not None or request.member_epoch != before.member_epoch
+    )
+    if may_lack_assignment or before.assigned_partitions != after.assigned_partitions:
         topics = [
-            TopicPartitions(topic_id=one.topic_id, partitions=one.partitions)
-            for one in after.assigned_partitions
+            TopicPartitions(topic_id=topic.topic_id, partitions=topic.partitions)
+            for topic in after.assigned_partitions
         ]
         response.assignment = Assignment(topic_partitions=topics)
     return response
@@ -149,10 +151,11 @@ def _validate(request: ShareGroupHeartbeatRequest) -> None:
 def _admit(states: StatePartitions, group: ShareGroup, request: ShareGroupHeartbeatRequest) -> None:
     epoch, operation = request.member_epoch, states.in_progress.get(group.group_id)
     if request.member_id in group.members:
-        known = group.assignments.get(request.member_id, _UNASSIGNED)
-        if epoch not in (JOINING, LEAVING, known.member_epoch, known.previous_member_epoch):
+        assignment = group.assignments.get(request.member_id, _UNASSIGNED)
+        if epoch not in (JOINING, LEAVING, assignment.member_epoch, assignment.previous_member_epoch):
             raise GroupError(
-                ErrorCode.FENCED_MEMBER_EPOCH, f"The member's epoch is {known.member_epoch}, not {epoch}."
+                ErrorCode.FENCED_MEMBER_EPOCH,
+                f"The member's epoch is {assignment.member_epoch}, not {epoch}.",
             )
     elif epoch != JOINING:
         raise GroupError(ErrorCode.UNKNOWN_MEMBER_ID, "The group has no such member.")
@@ -195,22 +198,23 @@ def _assignable(image: Image, group: ShareGroup) -> list[TopicImage]:
 def _hash(image: Image, group: ShareGroup) -> int:
     """Hash the assignable partitions. While a group has members, those of one topic only grow."""
     data = b"".join(
-        one.topic_id + len(group.initialized[one.topic_id]).to_bytes(4) for one in _assignable(image, group)
+        topic.topic_id + len(group.initialized[topic.topic_id]).to_bytes(4)
+        for topic in _assignable(image, group)
     )
     return int.from_bytes(blake2b(data, digest_size=8).digest(), signed=True)
 
 
 def _assign(store: GroupStore, group: ShareGroup, update: GroupUpdate) -> None:
-    subscriptions = {member_id: one.subscribed_topic_names for member_id, one in group.members.items()}
+    subscriptions = {member_id: member.subscribed_topic_names for member_id, member in group.members.items()}
     topics = {
-        one.name: [(one.topic_id, index) for index in group.initialized[one.topic_id]]
-        for one in _assignable(store.image, group)
+        topic.name: [(topic.topic_id, index) for index in group.initialized[topic.topic_id]]
+        for topic in _assignable(store.image, group)
     }
-    for member_id, own in assign_shares(subscriptions, topics, group.targets).items():
-        if own != group.targets.get(member_id):
+    for member_id, partitions in assign_shares(subscriptions, topics, group.targets).items():
+        if partitions != group.targets.get(member_id):
             entries = [
                 target.TopicPartition(topic_id=key, partitions=indexes)
-                for key, indexes in grouped(own).items()
+                for key, indexes in grouped(partitions).items()
             ]
             key = ShareGroupTargetAssignmentMemberKey(group_id=group.group_id, member_id=member_id)
             store.write(key, target.ShareGroupTargetAssignmentMemberValue(topic_partitions=entries), update)
@@ -229,14 +233,17 @@ def _reconcile(
         return before
     topics = filter(None, map(store.image.topic, group.members[member_id].subscribed_topic_names))
     wanted = {topic.topic_id for topic in topics}
-    own = [key for key in group.targets.get(member_id, ()) if key[0] in wanted]
-    if before.member_epoch == group.assignment_epoch and own == partition_pairs(before.assigned_partitions):
+    partitions = [key for key in group.targets.get(member_id, ()) if key[0] in wanted]
+    if before.member_epoch == group.assignment_epoch and partitions == partition_pairs(
+        before.assigned_partitions
+    ):
         return before
     after = current.ShareGroupCurrentMemberAssignmentValue(
         member_epoch=group.assignment_epoch,
         previous_member_epoch=before.member_epoch,
         assigned_partitions=[
-            current.TopicPartitions(topic_id=key, partitions=indexes) for key, indexes in grouped(own).items()
+            current.TopicPartitions(topic_id=key, partitions=indexes)
+            for key, indexes in grouped(partitions).items()
         ],
     )
     store.write(

@@ -18,12 +18,14 @@ _BACKOFF_MAX_MS: Final = 500
 
 @mutable(repr=False)
 class ShareOperation:
-    """on_done: called once, with whatever results there are. event: the request that waits for it, if any."""
+    """Sends the requests of a `PartitionCalls` until every partition has a result or the timeout expires."""
 
     store: GroupStore
     calls: PartitionCalls
     on_done: Callable[["ShareOperation", GroupUpdate], None]
+    """Called once at the end, with whatever results there are."""
     event: Requested | None = None
+    """The client's request that waits for this operation, if any."""
     is_done: bool = False
     _unanswered: int = 0
     _backoff_ms: int = 5

@@ -34,11 +34,12 @@ _Continuation = Callable[[ShareOperation, GroupUpdate], None]
 
 @mutable(repr=False)
 class StatePartitions:
-    """The changes of one shard's share groups."""
+    """Runs the changes that one shard's share groups make to their state at the share coordinator."""
 
     store: GroupStore
     groups: Mapping[str, ShareGroup]
     in_progress: dict[str, ShareOperation] = field(factory=dict)
+    """The running operation of each group, by group id."""
 
     def initialize_subscribed(self, group: ShareGroup, update: GroupUpdate) -> None:
         """Begin to create the state that the group's topics lack. A partition added to a topic is read from 0."""
@@ -50,10 +51,12 @@ class StatePartitions:
         group.is_state_checked = True
         offsets: dict[TopicIdPartition, int] = {}
         for topic in filter(None, map(self.store.image.topic, group.subscribed_topics())):
-            known = group.initialized.get(topic.topic_id, ())
-            if len(known) < len(topic.partitions):
-                lacking = sorted(set(range(len(topic.partitions))).difference(known))
-                offsets |= {(topic.topic_id, index): 0 if known else NO_START_OFFSET for index in lacking}
+            initialized = group.initialized.get(topic.topic_id, ())
+            if len(initialized) < len(topic.partitions):
+                lacking = sorted(set(range(len(topic.partitions))).difference(initialized))
+                offsets |= {
+                    (topic.topic_id, index): 0 if initialized else NO_START_OFFSET for index in lacking
+                }
         if offsets:
             self.initialize(group, offsets, None, None, update)
 
@@ -90,9 +93,9 @@ class StatePartitions:
         initialized = [key for key in group.initialized_partitions() if key[0] not in doomed]
         self._write(group, initializing, initialized, doomed.union(group.deleting), update)
         entries = {
-            (topic.topic_id, one.index): DeleteData(partition=one.index)
+            (topic.topic_id, partition.index): DeleteData(partition=partition.index)
             for topic in filter(None, map(image.topic_by_id, sorted(doomed)))
-            for one in topic.partitions
+            for partition in topic.partitions
         }
         self._start(PartitionCalls(image, group.group_id, DELETE_STATE, entries), event, then, update)
 
@@ -102,7 +105,10 @@ class StatePartitions:
             self._write(group, group.initializing, group.initialized_partitions(), group.deleting, update)
 
     def _replace_lost_state(self, group: ShareGroup, update: GroupUpdate) -> None:
-        """Recreate state that was lost, as with flush=os in a power failure. Existing state fences epoch 0."""
+        """Recreate state that was lost, for example in a power failure with flush=os.
+
+        The requests have state epoch 0, so partitions that still have their state refuse them and stay unchanged.
+        """
         entries = {
             key: InitializeData(partition=key[1], start_offset=NO_START_OFFSET)
             for key in group.initialized_partitions()

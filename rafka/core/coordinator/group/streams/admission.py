@@ -21,15 +21,18 @@ TOPOLOGY_BYTES_MAX: Final = 1_000_000
 
 
 def check_form(request: StreamsGroupHeartbeatRequest) -> None:
-    """Check what does not depend on the group."""
+    """Check the fields of a heartbeat that do not depend on the group."""
     ids = request.group_id, request.member_id, request.instance_id, request.rack_id
     lists = [request.active_tasks, request.standby_tasks, request.warmup_tasks]
     epoch, joins = request.member_epoch, request.member_epoch == JOIN_EPOCH
     offsets = request.task_offsets or (), request.task_end_offsets or ()
-    repeats = any(len({(one.subtopology_id, one.partition) for one in each}) < len(each) for each in offsets)
-    for is_wrong, why in (
+    repeats = any(
+        len({(offset.subtopology_id, offset.partition) for offset in reported}) < len(reported)
+        for reported in offsets
+    )
+    for is_invalid, message in (
         (
-            any(one is not None and not one.strip() for one in ids),
+            any(identifier is not None and not identifier.strip() for identifier in ids),
             "No group, member, instance or rack id may be empty.",
         ),
         (epoch < STATIC_LEAVE_EPOCH, "The member epoch must be at least -2."),
@@ -43,9 +46,9 @@ def check_form(request: StreamsGroupHeartbeatRequest) -> None:
         (0 < lists.count(None) < len(lists), "Active, standby and warm-up tasks must be reported together."),
         (repeats, "The offset of a task is reported twice."),
     ):
-        if is_wrong:
-            raise GroupError(ErrorCode.INVALID_REQUEST, why)
-    check_size("client tags", [one.key + one.value for one in request.client_tags or ()])
+        if is_invalid:
+            raise GroupError(ErrorCode.INVALID_REQUEST, message)
+    check_size("client tags", [tag.key + tag.value for tag in request.client_tags or ()])
 
 
 def checked_topology(sent: Topology) -> StreamsGroupTopologyValue:
@@ -55,11 +58,11 @@ def checked_topology(sent: Topology) -> StreamsGroupTopologyValue:
         raise GroupError(
             ErrorCode.STREAMS_INVALID_TOPOLOGY, f"The topology exceeds {TOPOLOGY_BYTES_MAX} bytes."
         )
-    if any(one.source_topic_regex for one in sent.subtopologies):
+    if any(subtopology.source_topic_regex for subtopology in sent.subtopologies):
         raise GroupError(ErrorCode.INVALID_REQUEST, "Patterns of source topics need group.protocol=classic.")
     topology = decode(StreamsGroupTopologyValue, 0, data)  # the two messages have the same layout
-    if (wrong := wrong_with_topology(topology)) is not None:
-        raise GroupError(ErrorCode.STREAMS_INVALID_TOPOLOGY, wrong)
+    if (problem := wrong_with_topology(topology)) is not None:
+        raise GroupError(ErrorCode.STREAMS_INVALID_TOPOLOGY, problem)
     return topology
 
 
@@ -70,31 +73,33 @@ def check_join(
     size_max: int,
 ) -> None:
     """Check that an existing group can take a member. A static member may repeat its own join."""
-    known = group.static_members.get(request.instance_id or "", request.member_id)
-    if known not in group.members and len(group.members) >= size_max:
+    holder_id = group.static_members.get(request.instance_id or "", request.member_id)
+    if holder_id not in group.members and len(group.members) >= size_max:
         raise GroupError(
             ErrorCode.GROUP_MAX_SIZE_REACHED, f"group.streams.max.size allows {size_max} members."
         )
-    if known != request.member_id and group.tasks_of(known).epoch != STATIC_LEAVE_EPOCH:
-        raise GroupError(ErrorCode.UNRELEASED_INSTANCE_ID, f"Member {known} still has this instance id.")
+    if holder_id != request.member_id and group.tasks_of(holder_id).epoch != STATIC_LEAVE_EPOCH:
+        raise GroupError(ErrorCode.UNRELEASED_INSTANCE_ID, f"Member {holder_id} still has this instance id.")
     ours, theirs = (
-        (each.epoch, {one.subtopology_id: one for one in each.subtopologies})
-        for each in (group.topology, topology)
+        (version.epoch, {subtopology.subtopology_id: subtopology for subtopology in version.subtopologies})
+        for version in (group.topology, topology)
     )
     if 0 <= group.topology.epoch <= topology.epoch and ours != theirs:
-        why = "The topology differs from the group's. Use a new application.id, or delete the group first."
-        raise GroupError(ErrorCode.INVALID_REQUEST, why)
+        message = (
+            "The topology differs from the group's. Use a new application.id, or delete the group first."
+        )
+        raise GroupError(ErrorCode.INVALID_REQUEST, message)
 
 
 def check_member(group: StreamsGroup, member_id: str, instance_id: str | None) -> None:
     """Check that the sender of a request is a member."""
-    known = member_id if instance_id is None else group.static_members.get(instance_id)
-    if known not in group.members:
+    holder_id = member_id if instance_id is None else group.static_members.get(instance_id)
+    if holder_id not in group.members:
         raise GroupError(
             ErrorCode.UNKNOWN_MEMBER_ID, f"{member_id} is not a member of group {group.group_id}."
         )
-    if known != member_id:
-        raise GroupError(ErrorCode.FENCED_INSTANCE_ID, f"Member {known} now has this instance id.")
+    if holder_id != member_id:
+        raise GroupError(ErrorCode.FENCED_INSTANCE_ID, f"Member {holder_id} now has this instance id.")
 
 
 def check_epoch(group: StreamsGroup, request: StreamsGroupHeartbeatRequest, owned: TaskRoles | None) -> None:
@@ -106,8 +111,8 @@ def check_epoch(group: StreamsGroup, request: StreamsGroupHeartbeatRequest, owne
         tasks.assigned.get(task) in (role, ACTIVE) for task, role in owned.items()
     )
     if not (runs_its_own and request.member_epoch == tasks.previous_epoch < tasks.epoch):
-        why = f"The member's epoch is {tasks.epoch}, not {request.member_epoch}. It must drop its tasks and rejoin."
-        raise GroupError(ErrorCode.FENCED_MEMBER_EPOCH, why)
+        message = f"The member's epoch is {tasks.epoch}, not {request.member_epoch}. It must drop its tasks and rejoin."
+        raise GroupError(ErrorCode.FENCED_MEMBER_EPOCH, message)
 
 
 def check_owned(group: StreamsGroup, configured: ConfiguredTopology, owned: TaskRoles) -> None:

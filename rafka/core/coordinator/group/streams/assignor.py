@@ -16,11 +16,12 @@ from rafka.core.shape import value
 
 @value
 class TaskCandidate:
-    """A member as the assignor sees it. offsets: how much of each task's changelogs it has on its disk."""
+    """A member as the assignor sees it."""
 
     process_id: str
     previous: TaskRoles
     offsets: Mapping[TaskId, int]
+    """How much of each task's changelogs the member has on its disk."""
 
 
 def assign_tasks(
@@ -29,7 +30,11 @@ def assign_tasks(
     stateful: Collection[str],
     standby_replicas: int,
 ) -> dict[str, dict[TaskId, int]]:
-    """Return the tasks of each member. task_counts: by subtopology; stateful: the subtopologies with changelogs."""
+    """Return the tasks of each member, with their roles.
+
+    `task_counts` is the number of tasks of each subtopology, and `stateful` names the subtopologies with
+    changelogs.
+    """
     if not members:
         return {}
     # In this order, a member that must give up tasks keeps some of every subtopology.
@@ -41,13 +46,13 @@ def assign_tasks(
     ]
     placement, holders = _TaskPlacement(members), _holders(members)
     owners = {
-        task: [one]
-        for one, member in members.items()
+        task: [member_id]
+        for member_id, member in members.items()
         for task, role in member.previous.items()
         if role == ACTIVE
     }
     placement.place(tasks, ACTIVE, [owners, holders])
-    standby_replicas = min(standby_replicas, len({one.process_id for one in members.values()}) - 1)
+    standby_replicas = min(standby_replicas, len({member.process_id for member in members.values()}) - 1)
     placement.place([task for task in tasks if task[0] in stateful] * standby_replicas, STANDBY, [holders])
     return placement.assignment
 
@@ -82,9 +87,12 @@ class _TaskPlacement:
     def place(
         self, tasks: Sequence[TaskId], role: int, preferences: Iterable[Mapping[TaskId, list[str]]]
     ) -> None:
-        """Add one replica for each entry: to a preferred member within its share, or else to the least loaded."""
+        """Place one replica for each entry of `tasks`: on a preferred member that has room, or else on the least
+        loaded.
+        """
+        # Every member may have `share` replicas, and `spare` members may have one more.
         share, spare = divmod(len(self._on_process) + len(tasks), len(self._members))
-        spare -= sum(len(own) > share for own in self.assignment.values())
+        spare -= sum(len(assigned) > share for assigned in self.assignment.values())
         for preferred in preferences:
             unplaced: list[TaskId] = []
             for task in tasks:
@@ -102,9 +110,9 @@ class _TaskPlacement:
     def _spread(self, tasks: Iterable[TaskId], role: int) -> None:
         """Give each task to the least loaded member that may run it. Among equals, the processes take turns."""
         by_process: dict[str, list[tuple[int, int, str]]] = {}
-        for member_id, own in self.assignment.items():
+        for member_id, assigned in self.assignment.items():
             threads = by_process.setdefault(self._members[member_id].process_id, [])
-            heapq.heappush(threads, (len(own), len(threads), member_id))
+            heapq.heappush(threads, (len(assigned), len(threads), member_id))
         processes = sorted(
             by_process.values()
         )  # a heap of heaps, which compare by their least loaded members

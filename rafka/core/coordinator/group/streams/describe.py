@@ -38,13 +38,15 @@ def described_group(
     existing = store.image.topics if configured_topology(group, store).obstacle is None else {}
     subtopologies = [
         Subtopology(
-            subtopology_id=one.subtopology_id,
-            source_topics=sorted(one.source_topics),
-            repartition_sink_topics=sorted(one.repartition_sink_topics),
-            state_changelog_topics=_topics(one.state_changelog_topics, existing),
-            repartition_source_topics=_topics(one.repartition_source_topics, existing),
+            subtopology_id=subtopology.subtopology_id,
+            source_topics=sorted(subtopology.source_topics),
+            repartition_sink_topics=sorted(subtopology.repartition_sink_topics),
+            state_changelog_topics=_topics(subtopology.state_changelog_topics, existing),
+            repartition_source_topics=_topics(subtopology.repartition_source_topics, existing),
         )
-        for one in sorted(group.topology.subtopologies, key=lambda one: one.subtopology_id)
+        for subtopology in sorted(
+            group.topology.subtopologies, key=lambda subtopology: subtopology.subtopology_id
+        )
     ]
     described = DescribedGroup(
         group_id=group.group_id,
@@ -70,7 +72,7 @@ def _topics(topics: Iterable[StoredTopicInfo], existing: Mapping[str, TopicImage
             name=topic.name,
             partitions=len(existing[topic.name].partitions) if topic.name in existing else topic.partitions,
             replication_factor=topic.replication_factor,
-            topic_configs=[KeyValue(key=one.key, value=one.value) for one in topic.topic_configs],
+            topic_configs=[KeyValue(key=config.key, value=config.value) for config in topic.topic_configs],
         )
         for topic in sorted(topics, key=lambda topic: topic.name)
     ]
@@ -89,7 +91,7 @@ def _member(group: StreamsGroup, member_id: str) -> Member:
         topology_epoch=member.topology_epoch,
         process_id=member.process_id,
         user_endpoint=None if endpoint is None else Endpoint(host=endpoint.host, port=endpoint.port),
-        client_tags=[KeyValue(key=one.key, value=one.value) for one in member.client_tags],
+        client_tags=[KeyValue(key=tag.key, value=tag.value) for tag in member.client_tags],
         task_offsets=_offsets(group.task_offsets.get(member_id, {})),
         task_end_offsets=_offsets(group.task_end_offsets.get(member_id, {})),
         assignment=_assignment(tasks.assigned),

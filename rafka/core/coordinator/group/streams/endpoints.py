@@ -1,7 +1,7 @@
 """Tells members which `application.server` has which partitions, so that they can route interactive queries.
 
-A member echoes the epoch of its last list. Kafka counts changes in memory, and a new coordinator can reuse a number.
-Here the epoch is a checksum of the list.
+A member sends back the epoch of the last list that it received, and gets a new list if the epoch differs. Kafka's
+epoch is a counter in memory, so a new coordinator can reuse a number. Here the epoch is a checksum of the list.
 
 Source: `EndpointToPartitionsManager` of Kafka 4.4.
 """
@@ -25,7 +25,9 @@ from rafka.core.record.crc32c import crc32c
 def endpoints_of(group: StreamsGroup, image: Image) -> tuple[int, list[EndpointToPartitions]]:
     """Return the epoch, and an entry for each member that has an endpoint. The empty list has epoch 0."""
     if group.endpoints is None:
-        inputs = {one.subtopology_id: inputs_of(one) for one in group.topology.subtopologies}
+        inputs = {
+            subtopology.subtopology_id: inputs_of(subtopology) for subtopology in group.topology.subtopologies
+        }
         entries = []
         for member_id in sorted(group.members):
             if (endpoint := group.members[member_id].user_endpoint) is not None:
@@ -37,19 +39,19 @@ def endpoints_of(group: StreamsGroup, image: Image) -> tuple[int, list[EndpointT
                         standby_partitions=_partitions(standby + warmup, inputs, image),
                     )
                 )
-        group.endpoints = crc32c(b"".join(encode(one, 0) for one in entries)) >> 1, entries
+        group.endpoints = crc32c(b"".join(encode(entry, 0) for entry in entries)) >> 1, entries
     return group.endpoints
 
 
 def _partitions(
     tasks: Iterable[TaskIds], inputs: Mapping[str, list[str]], image: Image
 ) -> list[TopicPartition]:
-    found = [
+    topic_entries = [
         TopicPartition(
-            topic=name, partitions=[one for one in entry.partitions if one < len(topic.partitions)]
+            topic=name, partitions=[index for index in entry.partitions if index < len(topic.partitions)]
         )
         for entry in tasks
         for name in inputs.get(entry.subtopology_id, ())
         if (topic := image.topic(name)) is not None
     ]
-    return [one for one in found if one.partitions]
+    return [topic_entry for topic_entry in topic_entries if topic_entry.partitions]

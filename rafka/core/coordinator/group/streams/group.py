@@ -1,4 +1,4 @@
-"""A streams group (KIP-1071): the fold of its records, and what its coordinator keeps only in memory.
+"""The state of a streams group (KIP-1071): what its records store, and what the coordinator keeps only in memory.
 
     metadata     the group epoch, which grows with every change that needs a new assignment
     topology     set by the first member
@@ -93,7 +93,7 @@ class StreamsGroup:
             return "NotReady"
         if self.metadata.epoch > epoch:
             return "Assigning"
-        is_settled = all((one.state, one.epoch) == (STABLE, epoch) for one in self.current.values())
+        is_settled = all((tasks.state, tasks.epoch) == (STABLE, epoch) for tasks in self.current.values())
         return "Stable" if is_settled else "Reconciling"
 
     def subscribed_topics(self) -> Collection[str]:
@@ -110,7 +110,10 @@ class StreamsGroup:
             self.shutdown_by = member_id
 
     def is_blocked(self, member_id: str, task: TaskId, role: int) -> bool:
-        """Whether a replica must wait: for the other active one, or for any other in the same process."""
+        """Whether a member must wait for a task, because another member holds it too.
+
+        A task can have only one active replica, and only one replica of any role in each process.
+        """
         process_id = self.members[member_id].process_id
         return any(
             role == other_role == ACTIVE or self.members[other].process_id == process_id
@@ -119,7 +122,7 @@ class StreamsGroup:
         )
 
     def fold(self, key: Message, value: Any) -> None:
-        """Apply a record. value: of the key's type, or None."""
+        """Apply a record. `value` is the message that belongs to the key's type, or None for a tombstone."""
         match key:
             case StreamsGroupMetadataKey():
                 self.metadata = value or _NO_METADATA
@@ -138,21 +141,24 @@ class StreamsGroup:
             case _:
                 self.topology = value or _NO_TOPOLOGY
                 self.readers = {
-                    name: one.subtopology_id for one in self.topology.subtopologies for name in inputs_of(one)
+                    name: subtopology.subtopology_id
+                    for subtopology in self.topology.subtopologies
+                    for name in inputs_of(subtopology)
                 }
                 self.configured = self.description = None
 
     def _fold_member(self, member_id: str, member: StreamsGroupMemberMetadataValue | None) -> None:
         before = self.members.pop(member_id, None)
         self.static_members.move(
-            member_id, *((one.instance_id or None) if one else None for one in (before, member))
+            member_id,
+            *((metadata.instance_id or None) if metadata else None for metadata in (before, member)),
         )
         if member is None:
             self.task_offsets.pop(member_id, None)
             self.task_end_offsets.pop(member_id, None)
         else:
             self.members[member_id] = member
-        if any(one is not None and one.user_endpoint is not None for one in (before, member)):
+        if any(metadata is not None and metadata.user_endpoint is not None for metadata in (before, member)):
             self.endpoints = None
         if not self.members:
             self.shutdown_by = None

@@ -54,7 +54,9 @@ class StreamsHeartbeat:
     def decide(
         self, client: ClientIdentity, owned: TaskRoles | None, version: int
     ) -> StreamsGroupHeartbeatResponse:
-        """Write the records and return the response. owned: the tasks that the member reports."""
+        """Write the records and return the response. `owned` is the tasks that the member reports, if it reports
+        them.
+        """
         store, group, config = self._store, self._group, self._config
         if group.is_empty and config.streams_initial_rebalance_delay_ms:
             store.set_timer(group, _INITIAL_DELAY, config.streams_initial_rebalance_delay_ms, self._update)
@@ -140,7 +142,9 @@ class StreamsHeartbeat:
             (group.task_end_offsets, request.task_end_offsets),
         ):
             if sent is not None:
-                offsets = (((one.subtopology_id, one.partition), one.offset) for one in sent)
+                offsets = (
+                    ((reported.subtopology_id, reported.partition), reported.offset) for reported in sent
+                )
                 kept[self._member_id] = {
                     task: offset for task, offset in offsets if self._configured.has(task)
                 }
@@ -164,7 +168,11 @@ class StreamsHeartbeat:
             )
             for member_id, member in group.members.items()
         }
-        stateful = {one.subtopology_id for one in group.topology.subtopologies if one.state_changelog_topics}
+        stateful = {
+            subtopology.subtopology_id
+            for subtopology in group.topology.subtopologies
+            if subtopology.state_changelog_topics
+        }
         target = assign_tasks(
             candidates, self._configured.task_counts, stateful, self._config.streams_num_standby_replicas
         )
@@ -206,9 +214,9 @@ class StreamsHeartbeat:
                 StreamsStatus.SHUTDOWN_APPLICATION,
                 f"Member {group.shutdown_by} asked the application to shut down.",
             )
-        tags = {one.key for one in member.client_tags}
+        tags = {tag.key for tag in member.client_tags}
         missing = [
-            f"client.tag.{one}" for one in self._config.streams_rack_aware_assignment_tags if one not in tags
+            f"client.tag.{tag}" for tag in self._config.streams_rack_aware_assignment_tags if tag not in tags
         ]
         if missing and version >= 1:
             yield StreamsStatus.MISSING_CLIENT_TAGS, f"The group expects the settings {', '.join(missing)}."
@@ -241,7 +249,7 @@ def _updated(
     if request.user_endpoint is not None:
         member.user_endpoint = Endpoint(host=request.user_endpoint.host, port=request.user_endpoint.port)
     if request.client_tags is not None:
-        tags = {one.key: one.value for one in request.client_tags}
+        tags = {tag.key: tag.value for tag in request.client_tags}
         member.client_tags = [KeyValue(key=key, value=tags[key]) for key in sorted(tags)]
     return member
 

@@ -62,7 +62,7 @@ class StreamsGroupManager:
             return self._heartbeat(request, event.api_version, client, update)
         if isinstance(request, StreamsGroupDescribeRequest):
             return StreamsGroupDescribeResponse(
-                groups=[self._describe(one, request) for one in groups_of(request)]
+                groups=[self._describe(group_id, request) for group_id in groups_of(request)]
             )
         assert isinstance(request, StreamsGroupTopologyDescriptionUpdateRequest)
         return self._keep_description(request)
@@ -84,7 +84,9 @@ class StreamsGroupManager:
         """Do nothing: each group compares its topics at its next heartbeat."""
 
     def refusal_of_commit(self, group: StreamsGroup, request: OffsetCommitRequest, version: int) -> ErrorCode:
-        """Check the sender of a commit. An older epoch passes for tasks that the member has had ever since."""
+        """Check the sender of a commit. An older epoch is accepted for tasks that the member has had since that
+        epoch.
+        """
         epoch, tasks = request.generation_id_or_member_epoch, group.tasks_of(request.member_id)
         if epoch < 0 and group.is_empty:
             return ErrorCode.NONE
@@ -97,8 +99,10 @@ class StreamsGroupManager:
         for topic in request.topics:
             by_id = self.store.image.topic_by_id(topic.topic_id)
             reader = group.readers.get(topic.name if by_id is None else by_id.name)
-            for one in topic.partitions:
-                if reader is None or epoch < tasks.since.get((reader, one.partition_index), tasks.epoch):
+            for partition in topic.partitions:
+                if reader is None or epoch < tasks.since.get(
+                    (reader, partition.partition_index), tasks.epoch
+                ):
                     return ErrorCode.STALE_MEMBER_EPOCH
         return ErrorCode.NONE
 
@@ -182,8 +186,8 @@ class StreamsGroupManager:
         group.description = encode(request.topology_description, 0)
         if len(group.description) > admission.TOPOLOGY_BYTES_MAX:
             group.description = b""
-            why = f"The description exceeds {admission.TOPOLOGY_BYTES_MAX} bytes."
-            raise GroupError(ErrorCode.STREAMS_TOPOLOGY_DESCRIPTION_UPDATE_FAILED, why)
+            message = f"The description exceeds {admission.TOPOLOGY_BYTES_MAX} bytes."
+            raise GroupError(ErrorCode.STREAMS_TOPOLOGY_DESCRIPTION_UPDATE_FAILED, message)
         return StreamsGroupTopologyDescriptionUpdateResponse()
 
 

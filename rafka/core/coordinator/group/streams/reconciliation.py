@@ -1,7 +1,8 @@
-"""Moves a member towards its target assignment, one heartbeat at a time.
+"""Moves a member of a streams group towards its target assignment, one heartbeat at a time.
 
-A member first gives up the tasks that it loses, in its old epoch. It then enters the target's epoch, and gets each new
-task once nobody is in the way. A replica that only changes its role stays with the member, which keeps its stores open.
+A member first gives up the tasks that it loses, in its old epoch. It then enters the target's epoch, and gets each
+new task once no other member blocks it (`StreamsGroup.is_blocked`). A replica that only changes its role stays with
+the member, which keeps its state stores open.
 
 Source: `CurrentAssignmentBuilder` of Kafka 4.4's streams groups.
 """
@@ -31,14 +32,16 @@ UNRELEASED_TASKS: Final = 3
 
 @value
 class MemberTasks:
-    """A member's current assignment. since: the epoch in which it got each active task (KIP-1251)."""
+    """A member's current assignment."""
 
     epoch: int
     previous_epoch: int
     state: int
     assigned: TaskRoles
     revoking: TaskRoles
+    """The tasks that the member has been told to give up, and may still be running."""
     since: Mapping[TaskId, int]
+    """The epoch in which the member got each active task (KIP-1251)."""
 
     def held(self) -> dict[TaskId, int]:
         """Return the tasks that the member may be running. A demoted task counts as active until it is revoked."""
@@ -49,7 +52,9 @@ class MemberTasks:
         active, standby, warmup = task_lists(self.assigned, TaskIds)
         revoking_active, revoking_standby, revoking_warmup = task_lists(self.revoking, TaskIds)
         for entry in (*active, *revoking_active):
-            entry.assignment_epochs = [self.since[entry.subtopology_id, one] for one in entry.partitions]
+            entry.assignment_epochs = [
+                self.since[entry.subtopology_id, partition] for partition in entry.partitions
+            ]
         return StreamsGroupCurrentMemberAssignmentValue(
             member_epoch=self.epoch,
             previous_member_epoch=self.previous_epoch,
@@ -72,7 +77,8 @@ def member_tasks_of(record: StreamsGroupCurrentMemberAssignmentValue) -> MemberT
     for entry in (*record.active_tasks, *record.active_tasks_pending_revocation):
         epochs = dict(zip(entry.partitions, entry.assignment_epochs or (), strict=False))
         since |= {
-            (entry.subtopology_id, one): epochs.get(one, record.member_epoch) for one in entry.partitions
+            (entry.subtopology_id, partition): epochs.get(partition, record.member_epoch)
+            for partition in entry.partitions
         }
     return MemberTasks(
         record.member_epoch,
@@ -97,7 +103,8 @@ def reconciled(
 ) -> MemberTasks:
     """Return a member's next assignment.
 
-    owned: the tasks that it reports; None: it does not say. is_blocked: whether another member is in a replica's way.
+    `owned` is the tasks that the member reports, or None if it does not report them. `is_blocked` says whether
+    another member prevents this one from running a task in a role.
     """
     is_settled = current.state == STABLE and current.epoch == target_epoch
     if is_settled or still_runs(current.revoking, current.assigned, owned):
@@ -129,7 +136,8 @@ def reconciled(
 def still_runs(revoking: TaskRoles, kept: TaskRoles, owned: TaskRoles | None) -> bool:
     """Whether a member may still be running a task that it must give up.
 
-    Only a task that it keeps may stay as a standby. Any other may be one because its promotion has not happened yet.
+    A task that the member keeps in another role is given up once it is no longer reported as active. Any other task
+    must not be reported at all: a reported standby may be an active task whose promotion has not happened yet.
     """
     return any(
         owned is None or (owned.get(task) == ACTIVE if task in kept else task in owned) for task in revoking

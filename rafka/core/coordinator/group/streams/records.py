@@ -38,7 +38,7 @@ REVOCATION: Final = "revocation"
 
 @value
 class StreamsWriter:
-    """Adds records to a decision. The group reflects each at once."""
+    """Adds the records of one streams group to a decision. Each record is applied to the group at once."""
 
     store: GroupStore
     group: StreamsGroup
@@ -65,7 +65,9 @@ class StreamsWriter:
         self.store.write(key, record, self.update)
 
     def target_epoch(self, timestamp: int) -> None:
-        """Declare the target assignment up to date. timestamp: 0 lets the next one follow at once."""
+        """Record that the target assignment is up to date. A `timestamp` of 0 lets the next assignment follow at
+        once.
+        """
         key = StreamsGroupTargetAssignmentMetadataKey(group_id=self.group.group_id)
         record = StreamsGroupTargetAssignmentMetadataValue(
             assignment_epoch=self.group.metadata.epoch, assignment_timestamp=timestamp

@@ -43,7 +43,7 @@ def roles_of(
 
 
 def task_lists(tasks: TaskRoles, entry: Callable[..., T]) -> list[list[T]]:
-    """Return the sorted active, standby and warm-up lists of a message. entry: its class of `TaskIds`."""
+    """Return the sorted active, standby and warm-up lists of a message. `entry` is the message's `TaskIds` class."""
     lists: list[list[T]] = [[] for _ in TASK_ROLES]
     for (subtopology_id, partition), role in sorted(tasks.items()):
         entries = lists[role]

@@ -52,7 +52,7 @@ def create_missing(
     missing = configured_topology(group, store).missing
     if not missing:
         group.creation_error = ""
-    elif denied := _not_creatable([one.name for one in missing], client, store.image):
+    elif denied := _not_creatable([topic.name for topic in missing], client, store.image):
         group.creation_error = f"Unauthorized to CREATE on topics {summarized(denied)}."
     elif not store.has_timer(group, _BACKOFF):
         store.set_timer(group, _BACKOFF, _BACKOFF_MS, update)
@@ -81,10 +81,10 @@ class _InternalTopicCreation:
     def answered(self, _call: ShardCall, response: Message | None, _now: Now) -> ShardDecision:
         if isinstance(response, CreateTopicsResponse):
             errors = [
-                f"{one.name} ({(one.error_message or code_of(one.error_code).name)[:_ERROR_LENGTH_MAX]})"
-                for one in response.topics
-                if one.error_code not in (ErrorCode.NONE, ErrorCode.TOPIC_ALREADY_EXISTS)
+                f"{topic.name} ({(topic.error_message or code_of(topic.error_code).name)[:_ERROR_LENGTH_MAX]})"
+                for topic in response.topics
+                if topic.error_code not in (ErrorCode.NONE, ErrorCode.TOPIC_ALREADY_EXISTS)
             ]
-            is_refused = any(one.error_code == ErrorCode.POLICY_VIOLATION for one in response.topics)
+            is_refused = any(topic.error_code == ErrorCode.POLICY_VIOLATION for topic in response.topics)
             self.group.creation_error = (f"{REFUSED_BY_POLICY}: " if is_refused else "") + summarized(errors)
         return ShardDecision()

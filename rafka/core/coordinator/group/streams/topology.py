@@ -40,11 +40,12 @@ class StreamsStatus(IntEnum):
 
 @value
 class ConfiguredTopology:
-    """A topology against the current topics. It is ready if `obstacle` is None; otherwise it has no tasks."""
+    """The tasks of a topology, given the topics that exist now."""
 
     task_counts: Mapping[str, int]
-    """By subtopology."""
+    """The number of tasks of each subtopology. Empty unless the topology is ready."""
     obstacle: tuple[StreamsStatus, str] | None = None
+    """The status and message that explain why the topology is not ready, or None if it is ready."""
     missing: Sequence[CreatableTopic] = ()
     """The internal topics to create."""
 
@@ -55,14 +56,14 @@ class ConfiguredTopology:
 
 def inputs_of(subtopology: Subtopology) -> list[str]:
     """Return the topics that a subtopology's tasks consume."""
-    return [*subtopology.source_topics, *(one.name for one in subtopology.repartition_source_topics)]
+    return [*subtopology.source_topics, *(topic.name for topic in subtopology.repartition_source_topics)]
 
 
 def required_topics(topology: StreamsGroupTopologyValue) -> Iterator[str]:
     """Yield the topics that must exist before tasks are assigned."""
     for subtopology in topology.subtopologies:
         yield from inputs_of(subtopology)
-        yield from (one.name for one in subtopology.state_changelog_topics)
+        yield from (topic.name for topic in subtopology.state_changelog_topics)
 
 
 def summarized(texts: Sequence[str]) -> str:
@@ -76,19 +77,19 @@ def wrong_with_topology(topology: StreamsGroupTopologyValue) -> str | None:
     subtopologies = topology.subtopologies
     if topology.epoch < 0:
         return "The topology epoch must not be negative."
-    if len({one.subtopology_id for one in subtopologies}) < len(subtopologies):
+    if len({subtopology.subtopology_id for subtopology in subtopologies}) < len(subtopologies):
         return "Two subtopologies have the same id."
-    sinks = [name for one in subtopologies for name in one.repartition_sink_topics]
+    sinks = [name for subtopology in subtopologies for name in subtopology.repartition_sink_topics]
     for name in (*required_topics(topology), *sinks):
-        wrong = (
+        problem = (
             f"A topology may not use the internal topic {name}." if is_internal(name) else wrong_with(name)
         )
-        if wrong is not None:
-            return wrong
-    inputs = [name for one in subtopologies for name in inputs_of(one)]
+        if problem is not None:
+            return problem
+    inputs = [name for subtopology in subtopologies for name in inputs_of(subtopology)]
     if len(set(inputs)) < len(inputs):
         return "A topic may be the source of only one subtopology."
-    sources = {name: 1 for one in subtopologies for name in one.source_topics}
+    sources = {name: 1 for subtopology in subtopologies for name in subtopology.source_topics}
     derived = _repartition_counts(subtopologies, sources)
     underived = [name for name in inputs if name not in sources and name not in derived]
     if underived:
@@ -116,34 +117,40 @@ def _wrong_with_subtopology(subtopology: Subtopology) -> str | None:
 
 
 def configure(topology: StreamsGroupTopologyValue, existing: Mapping[str, int]) -> ConfiguredTopology:
-    """Derive a topology's tasks. existing: the partition count of each required topic that exists."""
+    """Derive a topology's tasks. `existing` has the partition count of each required topic that exists."""
     subtopologies = topology.subtopologies
-    absent = sorted(name for one in subtopologies for name in one.source_topics if name not in existing)
+    absent = sorted(
+        name for subtopology in subtopologies for name in subtopology.source_topics if name not in existing
+    )
     if absent:
         return ConfiguredTopology(
             {}, (StreamsStatus.MISSING_SOURCE_TOPICS, f"Source topics {summarized(absent)} are missing.")
         )
     counts = {**existing, **_repartition_counts(subtopologies, existing)}
     # Apache Kafka stores some topologies that it finds invalid only once their source topics exist.
-    wrong = wrong_with_topology(topology) or _copartition(subtopologies, counts, existing)
-    if wrong is not None:
-        return ConfiguredTopology({}, (StreamsStatus.INCORRECTLY_PARTITIONED_TOPICS, wrong))
-    task_counts = {one.subtopology_id: max(counts[name] for name in inputs_of(one)) for one in subtopologies}
+    problem = wrong_with_topology(topology) or _copartition(subtopologies, counts, existing)
+    if problem is not None:
+        return ConfiguredTopology({}, (StreamsStatus.INCORRECTLY_PARTITIONED_TOPICS, problem))
+    task_counts = {
+        subtopology.subtopology_id: max(counts[name] for name in inputs_of(subtopology))
+        for subtopology in subtopologies
+    }
     internal: dict[str, CreatableTopic] = {}
-    for one in subtopologies:
+    for subtopology in subtopologies:
         internal |= {
-            topic.name: _creatable(topic, counts[topic.name]) for topic in one.repartition_source_topics
+            topic.name: _creatable(topic, counts[topic.name])
+            for topic in subtopology.repartition_source_topics
         }
         internal |= {
-            topic.name: _creatable(topic, task_counts[one.subtopology_id])
-            for topic in one.state_changelog_topics
+            topic.name: _creatable(topic, task_counts[subtopology.subtopology_id])
+            for topic in subtopology.state_changelog_topics
         }
     for name, wanted in internal.items():
         if existing.get(name, wanted.num_partitions) != wanted.num_partitions:
-            wrong = (
+            problem = (
                 f"Internal topic {name} has {existing[name]} partitions and needs {wanted.num_partitions}."
             )
-            return ConfiguredTopology({}, (StreamsStatus.INCORRECTLY_PARTITIONED_TOPICS, wrong))
+            return ConfiguredTopology({}, (StreamsStatus.INCORRECTLY_PARTITIONED_TOPICS, problem))
     missing = sorted(name for name in internal if name not in existing)
     if missing:
         obstacle = (
@@ -160,27 +167,36 @@ def _repartition_counts(subtopologies: Sequence[Subtopology], sources: Mapping[s
     Kafka passes over the subtopologies again and again, and the first writer with a known input decides. The queue of
     (pass, position) visits them in that order, but each only once.
     """
-    ordered = sorted(subtopologies, key=lambda one: (len(one.subtopology_id), one.subtopology_id))
-    read = [(topic, at) for at, one in enumerate(ordered) for topic in one.repartition_source_topics]
-    readers = {topic.name: at for topic, at in read}
+    ordered = sorted(
+        subtopologies, key=lambda subtopology: (len(subtopology.subtopology_id), subtopology.subtopology_id)
+    )
+    read = [
+        (topic, position)
+        for position, subtopology in enumerate(ordered)
+        for topic in subtopology.repartition_source_topics
+    ]
+    readers = {topic.name: position for topic, position in read}
     counts = {topic.name: topic.partitions for topic, _ in read if topic.partitions}
     queue = [
-        (0, at)
-        for at, one in enumerate(ordered)
-        if one.source_topics or any(name in counts for name in inputs_of(one))
+        (0, position)
+        for position, subtopology in enumerate(ordered)
+        if subtopology.source_topics or any(name in counts for name in inputs_of(subtopology))
     ]
     visited: set[int] = set()
     while queue:
-        passes, at = heapq.heappop(queue)
-        if at in visited:
+        passes, position = heapq.heappop(queue)
+        if position in visited:
             continue
-        visited.add(at)
-        known = [sources[name] for name in ordered[at].source_topics]
-        largest = max(known + [counts.get(topic.name, 0) for topic in ordered[at].repartition_source_topics])
-        for name in ordered[at].repartition_sink_topics:
+        visited.add(position)
+        source_counts = [sources[name] for name in ordered[position].source_topics]
+        largest = max(
+            source_counts
+            + [counts.get(topic.name, 0) for topic in ordered[position].repartition_source_topics]
+        )
+        for name in ordered[position].repartition_sink_topics:
             if name in readers and name not in counts:
                 counts[name] = largest
-                heapq.heappush(queue, (passes + (readers[name] <= at), readers[name]))
+                heapq.heappush(queue, (passes + (readers[name] <= position), readers[name]))
     return counts
 
 
@@ -191,13 +207,16 @@ def _copartition(
     for subtopology in subtopologies:
         for group in subtopology.copartition_groups:
             repartitioned = [
-                subtopology.repartition_source_topics[at] for at in group.repartition_source_topics
+                subtopology.repartition_source_topics[position]
+                for position in group.repartition_source_topics
             ]
-            fixed = [subtopology.source_topics[at] for at in group.source_topics]
+            fixed = [subtopology.source_topics[position] for position in group.source_topics]
             fixed += [topic.name for topic in repartitioned if topic.partitions]
             for name in fixed:
                 if counts[name] != counts[fixed[0]]:
-                    both = ", ".join(f"{one} has {counts[one]}" for one in (fixed[0], name))
+                    both = ", ".join(
+                        f"{topic_name} has {counts[topic_name]}" for topic_name in (fixed[0], name)
+                    )
                     return f"Joined topics need the same number of partitions: {both}."
             names = [topic.name for topic in repartitioned]
             largest = max((existing.get(name, counts[name]) for name in names), default=0)
@@ -210,5 +229,5 @@ def _creatable(topic: TopicInfo, partition_count: int) -> CreatableTopic:
         name=topic.name,
         num_partitions=partition_count,
         replication_factor=topic.replication_factor or -1,
-        configs=[CreatableTopicConfig(name=one.key, value=one.value) for one in topic.topic_configs],
+        configs=[CreatableTopicConfig(name=config.key, value=config.value) for config in topic.topic_configs],
     )
