@@ -64,7 +64,10 @@ class CommittedOffsets:
     def fold(self, group_id: str, key: OffsetKey, committed: OffsetCommitValue | None) -> None:
         """Apply one record that is not part of a transaction."""
         if self.pending.has(group_id, key):
-            (self.pending.remove if committed is None else self.pending.supersede)(group_id, key)
+            if committed is None:
+                self.pending.remove(group_id, key)
+            else:
+                self.pending.supersede(group_id, key)
         if committed is not None:
             self.of.setdefault(group_id, {})[key] = committed
             return
@@ -117,7 +120,8 @@ def commit(
     """Decide every partition of a commit. `refusal` is the error for all partitions that exist, or NONE."""
     decided = []
     accepted: _Accepted = {}
-    size, overhead = 0, len(request.group_id.encode(errors="surrogatepass")) + _RECORD_OVERHEAD
+    size = 0
+    overhead = len(request.group_id.encode(errors="surrogatepass")) + _RECORD_OVERHEAD
     for topic in request.topics:
         name = topics.name_of(topic.topic_id) if version >= 10 else topic.name
         topic_id = topic.topic_id if version >= 10 else topics.id_of(topic.name)

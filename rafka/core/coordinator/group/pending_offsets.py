@@ -44,7 +44,8 @@ class PendingOffsets:
 
     def end(self, marker: TransactionMarker) -> list[tuple[str, OffsetKey, OffsetCommitValue]]:
         """Apply a marker, and return the offsets that it commits."""
-        producer_id, committed = marker.producer.producer_id, []
+        producer_id = marker.producer.producer_id
+        committed = []
         for group_id, key in self._by_producer.pop(producer_id, ()):
             if not self.has(group_id, key):
                 continue

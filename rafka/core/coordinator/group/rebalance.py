@@ -127,7 +127,9 @@ class Rebalancer:
         if member.joining is None:
             return
         is_leader = member.member_id == group.leader
-        address, member.joining, member.is_new = member.joining, None, False
+        address = member.joining
+        member.joining = None
+        member.is_new = False
         update.replies.append(address.reply(joined(group, member.member_id, with_members=is_leader)))
 
     # ---- the sync phase ----------------------------------------------------------------------

@@ -218,12 +218,17 @@ class GroupShard:
         """
         group_id = request.group_id
         for topic in request.topics:
-            for one in (each for each in topic.partitions if each.expected_offset >= -1):
-                name, index = topic.name or self.topics.name_of(topic.topic_id) or "", one.partition_index
-                found = committed_in_topic(group_id, name, index, self.offsets, self.topics)
-                if (-1 if found is None else max(found.offset, -1)) != one.expected_offset or offset_row(
-                    group_id, name, index, None
-                )[0] in self._committing:
+            for partition in topic.partitions:
+                if partition.expected_offset < -1:
+                    continue
+                name = topic.name or self.topics.name_of(topic.topic_id) or ""
+                index = partition.partition_index
+                committed = committed_in_topic(group_id, name, index, self.offsets, self.topics)
+                current_offset = -1 if committed is None else max(committed.offset, -1)
+                if current_offset != partition.expected_offset:
+                    return False
+                record_key, _ = offset_row(group_id, name, index, None)
+                if record_key in self._committing:
                     return False
         return True
 
@@ -368,7 +373,8 @@ class GroupShard:
             unchecked += [*self.groups, *(group.group_id for group in modern or ())]
         limit = len(update.rows) + EXPIRED_MAX
         while unchecked:
-            group_id, start = unchecked.popleft(), len(update.rows)
+            group_id = unchecked.popleft()
+            start = len(update.rows)
             group = self.groups.get(group_id) or (None if modern is None else modern.find(group_id))
             if group is None:
                 continue
@@ -401,9 +407,8 @@ class GroupShard:
                 self.rebalancer.start_session(group, member, GroupUpdate(now))
             if group.state is GroupState.STABLE and len(group.members) > self.settings.group_max_size:
                 group.is_restored = False
-                self.rebalancer.begin(
-                    group, GroupUpdate(now)
-                )  # no member has joined yet: no records, no replies
+                # No member has joined yet, so the update gets no records and no replies.
+                self.rebalancer.begin(group, GroupUpdate(now))
             elif group.state is GroupState.PREPARING:  # stored so, or begun by an earlier call
                 until = GroupUpdate(now).after(group.rebalance_timeout_ms())
                 self.rebalancer.alarms.set(("rebalance", group.group_id), until)

@@ -44,7 +44,8 @@ def assign_range(members: Mapping[str, MemberSubscription], topics: PartitionRac
             share, extra = divmod(count, len(subscribers))
             for position, member_id in enumerate(subscribers[:count]):
                 start = position * share + min(position, extra)
-                target[member_id] += [(topic_id, i) for i in range(start, start + share + (position < extra))]
+                size = share + 1 if position < extra else share
+                target[member_id] += [(topic_id, index) for index in range(start, start + size)]
     return target
 
 

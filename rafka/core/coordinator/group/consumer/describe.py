@@ -47,7 +47,7 @@ def _group(store: GroupStore, group_id: str) -> DescribedGroup:
             subscribed_topic_regex=member.subscribed_topic_regex,
             assignment=_assignment(group.assignment(member_id).held, store.image),
             target_assignment=_assignment(group.targets.get(member_id, ()), store.image),
-            member_type=int(member.classic_member_metadata is None),
+            member_type=1 if member.classic_member_metadata is None else 0,  # 0 is a classic member
         )
         for member_id, member in group.members.items()
     ]

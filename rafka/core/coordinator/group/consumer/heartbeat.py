@@ -178,9 +178,8 @@ def _admit(
         is_classic = group.members[old_id].classic_member_metadata is not None
         if is_classic or group.assignment(old_id).epoch == LEAVE_FOR_NOW:
             change.take_over(old_id, member_id)
-        elif (
-            old_id != member_id
-        ):  # Kafka refuses the same id too, and so fails a join whose response was lost
+        elif old_id != member_id:
+            # Kafka also refuses the same member id, and so fails the retry of a join whose response was lost.
             message = f"Instance id {request.instance_id} is in use by member {old_id}, which has not left."
             raise GroupError(ErrorCode.UNRELEASED_INSTANCE_ID, message)
     return change
@@ -198,27 +197,25 @@ def _leave(change: GroupTransition, member_id: str, epoch: int) -> None:
 
 
 def _updated(
-    known: ConsumerGroupMemberMetadataValue | None,
+    previous: ConsumerGroupMemberMetadataValue | None,
     request: ConsumerGroupHeartbeatRequest,
     client: ClientIdentity,
 ) -> ConsumerGroupMemberMetadataValue:
     """Return a member's metadata after a heartbeat, which omits the fields that have not changed."""
-    if known is None:
-        known = ConsumerGroupMemberMetadataValue(instance_id=None, rack_id=None, server_assignor=None)
-    names, regex, timeout_ms = (
-        request.subscribed_topic_names,
-        request.subscribed_topic_regex,
-        request.rebalance_timeout_ms,
-    )
+    if previous is None:
+        previous = ConsumerGroupMemberMetadataValue(instance_id=None, rack_id=None, server_assignor=None)
+    names = request.subscribed_topic_names
+    regex = request.subscribed_topic_regex
+    timeout_ms = request.rebalance_timeout_ms
     return ConsumerGroupMemberMetadataValue(
-        instance_id=request.instance_id or known.instance_id,
-        rack_id=request.rack_id or known.rack_id,
+        instance_id=request.instance_id or previous.instance_id,
+        rack_id=request.rack_id or previous.rack_id,
         client_id=client.client_id or "",
         client_host=f"/{client.host}",
-        subscribed_topic_names=known.subscribed_topic_names if names is None else sorted(set(names)),
-        subscribed_topic_regex=known.subscribed_topic_regex if regex is None else regex,
-        rebalance_timeout_ms=known.rebalance_timeout_ms if timeout_ms == -1 else timeout_ms,
-        server_assignor=request.server_assignor or known.server_assignor,
+        subscribed_topic_names=previous.subscribed_topic_names if names is None else sorted(set(names)),
+        subscribed_topic_regex=previous.subscribed_topic_regex if regex is None else regex,
+        rebalance_timeout_ms=previous.rebalance_timeout_ms if timeout_ms == -1 else timeout_ms,
+        server_assignor=request.server_assignor or previous.server_assignor,
         classic_member_metadata=None,
     )
 

@@ -202,7 +202,9 @@ def _current_assignments(classic: Group, epoch: int, image: Image) -> dict[str, 
 
 def _is_fully_assigned(change: GroupTransition) -> bool:
     """Whether each subscribed partition, and no other, is in the target of one of its subscribers."""
-    group, wanted, targeted = change.group, set(), set()
+    group = change.group
+    wanted = set()
+    targeted = set()
     for topic in filter(None, map(change.store.image.topic, group.names)):
         wanted |= {(topic.topic_id, index) for index in range(len(topic.partitions))}
     for member_id, target in group.targets.items():
@@ -232,13 +234,13 @@ def _with_ids(rows: Iterable[Any], group_id: str, image: Image) -> list[TopicIdP
     ]
 
 
-def _embedded(kind: type[M], data: bytes) -> M:
+def _embedded(message_class: type[M], data: bytes) -> M:
     """Decode an embedded message. Newer versions only append fields, so they are read as the newest known."""
-    return codec(kind, _version(kind, data)).decode(data, 2)[0]
+    return codec(message_class, _version(message_class, data)).decode(data, 2)[0]
 
 
-def _version(kind: type[Message], data: bytes) -> int:
-    return min(int.from_bytes(data[:2]), kind.VERSIONS[-1])
+def _version(message_class: type[Message], data: bytes) -> int:
+    return min(int.from_bytes(data[:2]), message_class.VERSIONS[-1])
 
 
 def _not_upgraded(classic: Group, reason: str) -> GroupError:

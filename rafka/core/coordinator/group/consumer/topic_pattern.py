@@ -55,6 +55,8 @@ class TopicPattern:
             budget = self._pattern.advance(match, budget) - _NAME_COST
             self._match = match if match.result is None else None
             self.untried.pop(name, None)
-            if match.result is not False:
-                (self.matches if match.result else self.untried)[name] = None
+            if match.result:
+                self.matches[name] = None
+            elif match.result is None:  # the budget ran out in the middle of the name
+                self.untried[name] = None
         return budget

@@ -72,7 +72,8 @@ class GroupTransition:
     ) -> None:
         """Store a member's metadata, update the group, target and member epochs, and renew the member's session."""
         group = self.group
-        before, assignor = group.members.get(member_id), self.assignor()
+        before = group.members.get(member_id)
+        assignor = self.assignor()
         if member != before:
             self.write_member(member_id, member)
         has_other_topics = _subscription(member) != _subscription(before)
@@ -86,7 +87,9 @@ class GroupTransition:
     def take_over(self, old_id: str, new_id: str) -> None:
         """Give a static member's subscription, target and partitions to its next incarnation (KIP-345)."""
         group = self.group
-        member, target, old = group.members[old_id], group.targets.get(old_id, []), group.assignment(old_id)
+        member = group.members[old_id]
+        target = group.targets.get(old_id, [])
+        old = group.assignment(old_id)
         if new_id != old_id and new_id in group.members:
             self.remove([new_id])
         self._erase(old_id)
@@ -153,7 +156,8 @@ class GroupTransition:
         }
         changed: dict[str, ConsumerGroupRegularExpressionValue | None]
         changed = {regex: None for regex in group.resolved if regex not in group.regexes}
-        budget, is_resolved = STEP_COST_MAX, True
+        budget = STEP_COST_MAX
+        is_resolved = True
         for regex in group.regexes:
             if regex not in group.patterns and budget > 0:  # after a load
                 try:

@@ -188,18 +188,18 @@ class GroupStore:
             self._pending[record[0]] = rest
         return len(rest) < len(pending)
 
-    def _fold(self, key: bytes, named: Any, value: Message | None) -> None:
-        group_type, group_id = TYPE_BY_RECORD[key[:2]], named.group_id
+    def _fold(self, key: bytes, decoded_key: Any, value: Message | None) -> None:
+        group_type, group_id = TYPE_BY_RECORD[key[:2]], decoded_key.group_id
         manager = self.manager(group_type)
         keys = self._keys.get((group_type, group_id), {})
         if value is not None:
             if not keys:
                 self._keys[group_type, group_id] = keys
                 manager.groups[group_id] = manager.new_group(group_id)
-            keys[key] = named
+            keys[key] = decoded_key
         elif keys.pop(key, None) is None:
             return
-        manager.groups[group_id].fold(named, value)
+        manager.groups[group_id].fold(decoded_key, value)
         if not keys:
             del self._keys[group_type, group_id], manager.groups[group_id]
 
@@ -282,7 +282,7 @@ def _removal_rank(key: Message) -> int:
     """Rank a key by its class: assignments go before their members, and the group's epoch goes last."""
     name = type(key).__name__
     first = ("CurrentMember", "TargetAssignmentMember", "TargetAssignmentMetadata", "MemberMetadata")
-    other = len(first) + name.endswith("GroupMetadataKey")
+    other = len(first) + 1 if name.endswith("GroupMetadataKey") else len(first)
     return next((rank for rank, part in enumerate(first) if part in name), other)
 
 

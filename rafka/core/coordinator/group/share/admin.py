@@ -75,7 +75,8 @@ class ShareGroupAdmin:
         return ZERO_UUID if topic is None else topic.topic_id
 
     def _altered(self, operation: ShareOperation, update: GroupUpdate) -> None:
-        event, response = operation.event, altered.AlterShareGroupOffsetsResponse()
+        event = operation.event
+        response = altered.AlterShareGroupOffsetsResponse()
         assert event is not None
         assert isinstance(event.body, AlterShareGroupOffsetsRequest)
         for topic in event.body.topics:
@@ -93,7 +94,8 @@ class ShareGroupAdmin:
         self.states.store.answer(event, response, update)
 
     def _offsets_deleted(self, operation: ShareOperation, update: GroupUpdate) -> None:
-        event, response = operation.event, deleted.DeleteShareGroupOffsetsResponse()
+        event = operation.event
+        response = deleted.DeleteShareGroupOffsetsResponse()
         assert event is not None
         assert isinstance(event.body, DeleteShareGroupOffsetsRequest)
         codes: dict[Uuid, ErrorCode] = {}
@@ -110,8 +112,10 @@ class ShareGroupAdmin:
         self.states.store.answer(event, response, update)
 
     def _group_deleted(self, operation: ShareOperation, update: GroupUpdate) -> None:
-        store, group_id = self.states.store, operation.calls.group_id
-        group, code = self.states.groups.get(group_id), ErrorCode.COORDINATOR_NOT_AVAILABLE
+        store = self.states.store
+        group_id = operation.calls.group_id
+        group = self.states.groups.get(group_id)
+        code = ErrorCode.COORDINATOR_NOT_AVAILABLE
         if (
             group is not None
             and group.is_empty

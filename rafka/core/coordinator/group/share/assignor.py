@@ -45,10 +45,11 @@ def _distribute(many: Sequence[A], few: Sequence[B], previous: Mapping[A, Sequen
         min(before, key=len, default=free).append(element)
     quota, larger = divmod(len(many), len(few))
     fullest_first = sorted(kept.values(), key=len, reverse=True)
-    for rank, bucket in enumerate(fullest_first):
-        while len(bucket) > quota + (rank < larger):
+    sizes = [quota + 1 if rank < larger else quota for rank in range(len(fullest_first))]
+    for bucket, size in zip(fullest_first, sizes, strict=True):
+        while len(bucket) > size:
             free.append(bucket.pop())
-    for rank, bucket in enumerate(fullest_first):
-        while len(bucket) < quota + (rank < larger):
+    for bucket, size in zip(fullest_first, sizes, strict=True):
+        while len(bucket) < size:
             bucket.append(free.pop())
     return [(element, target) for target, bucket in kept.items() for element in bucket]

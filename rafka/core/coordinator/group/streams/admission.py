@@ -24,7 +24,8 @@ def check_form(request: StreamsGroupHeartbeatRequest) -> None:
     """Check the fields of a heartbeat that do not depend on the group."""
     ids = request.group_id, request.member_id, request.instance_id, request.rack_id
     lists = [request.active_tasks, request.standby_tasks, request.warmup_tasks]
-    epoch, joins = request.member_epoch, request.member_epoch == JOIN_EPOCH
+    epoch = request.member_epoch
+    joins = epoch == JOIN_EPOCH
     offsets = request.task_offsets or (), request.task_end_offsets or ()
     repeats = any(
         len({(offset.subtopology_id, offset.partition) for offset in reported}) < len(reported)

@@ -98,8 +98,10 @@ class _TaskPlacement:
             for task in tasks:
                 for member_id in preferred.get(task, ()):
                     load = len(self.assignment[member_id])
-                    if load < share + (spare > 0) and self._may_run(member_id, task):
-                        spare -= load == share
+                    limit = share + 1 if spare > 0 else share
+                    if load < limit and self._may_run(member_id, task):
+                        if load == share:
+                            spare -= 1
                         self._add(member_id, task, role)
                         break
                 else:
@@ -113,9 +115,8 @@ class _TaskPlacement:
         for member_id, assigned in self.assignment.items():
             threads = by_process.setdefault(self._members[member_id].process_id, [])
             heapq.heappush(threads, (len(assigned), len(threads), member_id))
-        processes = sorted(
-            by_process.values()
-        )  # a heap of heaps, which compare by their least loaded members
+        # A heap of heaps, which compare by their least loaded members.
+        processes = sorted(by_process.values())
         for task in tasks:
             taken = [heapq.heappop(processes)]
             while not self._may_run(taken[-1][0][2], task):

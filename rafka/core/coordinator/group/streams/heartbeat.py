@@ -64,7 +64,8 @@ class StreamsHeartbeat:
         self._update_epoch(has_member_changed=self._update_member(client))
         self._take_offsets()
         delay = self._update_target()
-        before, after = group.tasks_of(self._member_id), self._reconcile(owned)
+        before = group.tasks_of(self._member_id)
+        after = self._reconcile(owned)
         store.set_timer(group, (SESSION, self._member_id), config.streams_session_timeout_ms, self._update)
         if self._joins and group.creation_error.startswith(REFUSED_BY_POLICY):
             group.creation_error = ""  # it would stop the member, and the limit may have changed
@@ -99,11 +100,9 @@ class StreamsHeartbeat:
         group, write = self._group, self._write
         former = group.static_members.get(self._request.instance_id or "", self._member_id)
         if group.tasks_of(former).epoch == STATIC_LEAVE_EPOCH:
-            member, target, tasks = (
-                group.members[former],
-                group.target.get(former, {}),
-                group.tasks_of(former),
-            )
+            member = group.members[former]
+            target = group.target.get(former, {})
+            tasks = group.tasks_of(former)
             if self._member_id != former and self._member_id in group.members:
                 write.fence(self._member_id)
             write.remove(former)
@@ -156,11 +155,8 @@ class StreamsHeartbeat:
             return "streams.initial.rebalance.delay.ms"
         if group.target_metadata.assignment_epoch >= group.metadata.epoch:
             return None
-        if (
-            0
-            <= wall_ms - group.target_metadata.assignment_timestamp
-            < self._config.streams_assignment_interval_ms
-        ):
+        target_age_ms = wall_ms - group.target_metadata.assignment_timestamp
+        if 0 <= target_age_ms < self._config.streams_assignment_interval_ms:
             return "streams.assignment.interval.ms"
         candidates = {
             member_id: TaskCandidate(

@@ -129,10 +129,10 @@ class StreamsGroupManager:
     ) -> StreamsGroupHeartbeatResponse:
         admission.check_form(request)
         if request.shutdown_application and request.member_epoch < 0 and request.group_id in self.groups:
-            self.groups[request.group_id].request_shutdown(
-                request.member_id
-            )  # it may have been fenced meanwhile
-        config, owned = group_config(self.store.image, request.group_id), None
+            # This comes before the check of the member, which may have been fenced meanwhile.
+            self.groups[request.group_id].request_shutdown(request.member_id)
+        config = group_config(self.store.image, request.group_id)
+        owned = None
         if request.active_tasks is not None:
             owned = roles_of(request.active_tasks, request.standby_tasks or (), request.warmup_tasks or ())
         if request.topology is not None:

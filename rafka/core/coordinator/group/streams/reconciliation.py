@@ -117,7 +117,10 @@ def reconciled(
             kept[task] = before
         if role != before and not is_blocked(task, role):
             changes_in_place = before is not None and role != ACTIVE and (before != ACTIVE or role == STANDBY)
-            (kept if changes_in_place else granted)[task] = role
+            if changes_in_place:
+                kept[task] = role
+            else:
+                granted[task] = role
     revoking = {
         task: role
         for task, role in current.assigned.items()
@@ -125,7 +128,8 @@ def reconciled(
     }
     since = {task: current.since[task] for task, role in current.assigned.items() if role == ACTIVE}
     if still_runs(revoking, kept, owned):
-        epoch = min(current.epoch + (current.state == UNREVOKED_TASKS), target_epoch)
+        next_epoch = current.epoch + 1 if current.state == UNREVOKED_TASKS else current.epoch
+        epoch = min(next_epoch, target_epoch)
         return MemberTasks(epoch, current.epoch, UNREVOKED_TASKS, kept, revoking, since)
     assigned = kept | granted
     since = {task: since.get(task, target_epoch) for task, role in assigned.items() if role == ACTIVE}

@@ -196,7 +196,9 @@ def _repartition_counts(subtopologies: Sequence[Subtopology], sources: Mapping[s
         for name in ordered[position].repartition_sink_topics:
             if name in readers and name not in counts:
                 counts[name] = largest
-                heapq.heappush(queue, (passes + (readers[name] <= position), readers[name]))
+                # A reader at or before this position is reached only in the next pass.
+                reader_pass = passes + 1 if readers[name] <= position else passes
+                heapq.heappush(queue, (reader_pass, readers[name]))
     return counts
 
 
