@@ -81,8 +81,10 @@ def describe_acls(request: DescribeAclsRequest, context: ControllerContext) -> C
             )
         )
     resources = [
-        DescribeAclsResource(resource_type=kind, resource_name=name, pattern_type=pattern_type, acls=acls)
-        for (kind, name, pattern_type), acls in patterns.items()
+        DescribeAclsResource(
+            resource_type=resource_type, resource_name=name, pattern_type=pattern_type, acls=acls
+        )
+        for (resource_type, name, pattern_type), acls in patterns.items()
     ]
     return ControllerResult(DescribeAclsResponse(resources=resources), [])
 
@@ -94,13 +96,13 @@ def create_acls(request: CreateAclsRequest, context: ControllerContext) -> Contr
         return ControllerResult(CreateAclsResponse(results=[result] * len(request.creations)), [])
     results = []
     records: dict[Acl, Message] = {}
-    own = _own_acls(context)
+    existing = _own_acls(context)
     for acl in map(acl_of, request.creations):
-        is_new = acl not in own and acl not in records
+        is_new = acl not in existing and acl not in records
         outcome = (
             refusal_of_acl(acl, context.image, context.client.tenant)
             or (capability_refusal(GROUP_ACLS, context) if acl.principal.startswith(USER_GROUP) else None)
-            or reserve_entries("ACLs", int(is_new), own.by_id.__len__, context)
+            or reserve_entries("ACLs", int(is_new), existing.by_id.__len__, context)
             or _SUCCESS
         )
         results.append(AclCreationResult(error_code=outcome.code, error_message=outcome.message))
@@ -113,10 +115,10 @@ def create_acls(request: CreateAclsRequest, context: ControllerContext) -> Contr
 
 def delete_acls(request: DeleteAclsRequest, context: ControllerContext) -> ControllerResult:
     """Remove the ACLs that match any filter."""
-    filters = [filter_of(one) for one in request.filters[: CHANGES_MAX + 1]]
-    found = _refusal_of_filters(filters, context) or _matches(filters, _own_acls(context))
-    if isinstance(found, Refusal):
-        result = DeleteAclsFilterResult(error_code=found.code, error_message=found.message)
+    filters = [filter_of(request_filter) for request_filter in request.filters[: CHANGES_MAX + 1]]
+    matches = _refusal_of_filters(filters, context) or _matches(filters, _own_acls(context))
+    if isinstance(matches, Refusal):
+        result = DeleteAclsFilterResult(error_code=matches.code, error_message=matches.message)
         return ControllerResult(DeleteAclsResponse(filter_results=[result] * len(request.filters)), [])
     results = [
         DeleteAclsFilterResult(
@@ -125,31 +127,35 @@ def delete_acls(request: DeleteAclsRequest, context: ControllerContext) -> Contr
                 DeleteAclsMatchingAcl(error_message=None, **acl_fields(acl)) for acl in acls.values()
             ],
         )
-        for acls in found
+        for acls in matches
     ]
-    ids = dict.fromkeys(acl_id for acls in found for acl_id in acls)
+    ids = dict.fromkeys(acl_id for acls in matches for acl_id in acls)
     return ControllerResult(
-        DeleteAclsResponse(filter_results=results), [RemoveAccessControlEntryRecord(id=one) for one in ids]
+        DeleteAclsResponse(filter_results=results),
+        [RemoveAccessControlEntryRecord(id=removed_id) for removed_id in ids],
     )
 
 
 def _own_acls(context: ControllerContext) -> AclIndex:
+    """Return the ACLs of the client's tenant, or those outside all tenants if the client has none."""
     return context.image.acls.of_tenant(context.client.tenant)
 
 
 def _matches(filters: list[AclFilter], index: AclIndex) -> list[dict[Uuid, Acl]] | Refusal:
-    found, compared, matched = [], 0, 0
+    """Return the ACLs that match each filter, or a refusal if that exceeds the limits of one request."""
+    matches, compared, matched = [], 0, 0
     for wanted in filters:
         candidates = _candidates(wanted, index)
-        found.append({acl_id: acl for acl_id, acl in candidates.items() if wanted.matches(acl)})
-        matched += len(found[-1])
+        matches.append({acl_id: acl for acl_id, acl in candidates.items() if wanted.matches(acl)})
+        matched += len(matches[-1])
         if matched > CHANGES_MAX or compared > COMPARISONS_MAX:
             return _TOO_LARGE
         compared += len(candidates)
-    return found
+    return matches
 
 
 def _candidates(wanted: AclFilter, index: AclIndex) -> Mapping[Uuid, Acl]:
+    """Return a superset of the ACLs that match a filter, using the indexes to keep it small."""
     if wanted.name is not None and wanted.resource_type != ResourceType.ANY:
         return {
             acl_id: acl
@@ -166,7 +172,11 @@ def _refusal_of_filters(filters: list[AclFilter], context: ControllerContext) ->
     if len(filters) > CHANGES_MAX:
         return _TOO_LARGE
     are_known = all(
-        one.operation and one.resource_type and one.pattern_type and one.permission for one in filters
+        acl_filter.operation
+        and acl_filter.resource_type
+        and acl_filter.pattern_type
+        and acl_filter.permission
+        for acl_filter in filters
     )
     return None if are_known else _UNKNOWN_IN_FILTER
 
@@ -174,7 +184,10 @@ def _refusal_of_filters(filters: list[AclFilter], context: ControllerContext) ->
 def _refusal_of_creations(request: CreateAclsRequest, context: ControllerContext) -> Refusal | None:
     if not context.settings.authorization.is_enabled:
         return _DISABLED
-    sizes = (len((one.resource_name + one.principal + one.host).encode()) for one in request.creations)
+    sizes = (
+        len((creation.resource_name + creation.principal + creation.host).encode())
+        for creation in request.creations
+    )
     if len(request.creations) > CHANGES_MAX or sum(sizes) > TEXT_BYTES_MAX:
         return _TOO_LARGE
     return capability_refusal(ACLS, context)
@@ -184,7 +197,7 @@ def refusal_of_acl(acl: Acl, image: Image, tenant: str) -> Refusal | None:
     """Return why an ACL is invalid, or None."""
     is_range = "/" in acl.host
     cluster_names = CLUSTER_NAME, prefix_of_principal(acl.principal) + CLUSTER_NAME
-    for is_wrong, message in (
+    for is_invalid, message in (
         (acl.resource_type <= ResourceType.ANY, "An ACL needs a specific resource type."),
         (acl.pattern_type < PatternType.LITERAL, "The pattern type must be LITERAL or PREFIXED."),
         (acl.operation <= AclOperation.ANY, "An ACL needs a specific operation, or ALL."),
@@ -202,7 +215,7 @@ def refusal_of_acl(acl: Acl, image: Image, tenant: str) -> Refusal | None:
         (not acl.host, "The host is empty; * stands for every host."),
         (is_range and network_of(acl.host) is None, "The host is not a CIDR range such as 10.0.0.0/8."),
     ):
-        if is_wrong:
+        if is_invalid:
             return Refusal(ErrorCode.INVALID_REQUEST, message)
     for nodes in (image.brokers, image.controllers) if is_range else ():
         for node_id in nodes:

@@ -46,9 +46,11 @@ FIRST_LEVELS: Final = _BASE_LEVELS | COORDINATOR_LEVELS
 def boot_records(
     image: Image, settings: Settings, entropy: Entropy, directory: Uuid, listeners: Sequence[Listener]
 ) -> list[Message]:
-    """Return the records to append, possibly none; listeners: as clients and brokers can dial them.
+    """Return the records to append before the node serves, possibly none.
 
-    Raises: RafkaError if the log is of a metadata.version that this broker does not know.
+    `listeners` has the addresses that clients and brokers can dial.
+
+    Raises: RafkaError if the log has a metadata.version that this broker does not know.
     """
     records: list[Message] = []
     level = image.features.get(METADATA_FEATURE)
@@ -66,7 +68,9 @@ def boot_records(
         records.append(wanted)
         current = registered(wanted, wanted.broker_epoch)
     records += upgrade_records(image, settings)
-    if any(one.leader == NO_LEADER for topic in image.topics.values() for one in topic.partitions):
+    if any(
+        partition.leader == NO_LEADER for topic in image.topics.values() for partition in topic.partitions
+    ):
         records += _elections(image, current)
     return records
 
@@ -74,7 +78,7 @@ def boot_records(
 def upgrade_records(image: Image, settings: Settings) -> list[Message]:
     """Return the records that raise the coordinator features; none if any other node is registered."""
     if not _may_upgrade(settings) or any(
-        one != image.node_id for one in (*image.brokers, *image.controllers)
+        node_id != image.node_id for node_id in (*image.brokers, *image.controllers)
     ):
         return []
     return [
@@ -122,9 +126,14 @@ def _registration(
         broker_id=image.node_id,
         incarnation_id=Uuid(entropy.bytes(16)),
         end_points=[
-            BrokerEndpoint(name=one.name, host=one.host, port=one.port, security_protocol=one.protocol_id)
-            for one in listeners
-            if one.name not in of_controllers
+            BrokerEndpoint(
+                name=listener.name,
+                host=listener.host,
+                port=listener.port,
+                security_protocol=listener.protocol_id,
+            )
+            for listener in listeners
+            if listener.name not in of_controllers
         ],
         features=[
             BrokerFeature(name=name, min_supported_version=low, max_supported_version=high)
@@ -141,5 +150,5 @@ def _registration(
 def _is_same(current: BrokerImage, wanted: RegisterBrokerRecord) -> bool:
     endpoints = tuple(Endpoint(e.name, e.host, e.port, e.security_protocol) for e in wanted.end_points)
     features = {f.name: (f.min_supported_version, f.max_supported_version) for f in wanted.features}
-    mine = (current.endpoints, current.rack, current.directories, current.features, current.fenced)
-    return mine == (endpoints, wanted.rack, tuple(wanted.log_dirs), features, False)
+    registration = (current.endpoints, current.rack, current.directories, current.features, current.fenced)
+    return registration == (endpoints, wanted.rack, tuple(wanted.log_dirs), features, False)

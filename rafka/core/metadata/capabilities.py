@@ -1,11 +1,17 @@
-"""What not every node understands, and whether all nodes of a cluster do. This is the only test of versions.
+"""The table of capabilities: things that not every release understands, and whether all nodes of a cluster do.
 
-A node registers its release as the highest level of RELEASE_FEATURE, which has no feature record, and so keeps no
-other kind of node out. The controller refuses to switch a capability on while a registered node, running or not, lacks
-it, and afterwards refuses a broker that would ignore it. A controller cannot be kept out, because it votes without
-registering; `configs/protections.py` reports it.
+All code that depends on the version of another node asks this module. A node registers its release as the highest
+supported level of RELEASE_FEATURE. That feature has no feature record, so it does not keep older nodes or Apache
+Kafka out of the cluster.
 
-Until an upgrade is finalized (`nodes/releases.py`), the controller also refuses what would close the way back.
+The controller refuses to switch a capability on while a registered node, running or not, lacks it. Once a
+capability is in use, the controller refuses to register a broker that would ignore it. An older controller cannot
+be kept out, because it votes without registering; `configs/protections.py` reports such a controller.
+
+Until an upgrade is finalized (`nodes/releases.py`), the controller also withholds capabilities whose use would make
+a return to the previous release impossible.
+
+In this module, `own` is the settings that a topic, a broker or a tenant overrides.
 """
 
 from collections.abc import Callable, Mapping
@@ -44,12 +50,10 @@ from rafka.core.tenant.image import TENANT
 
 @value
 class Capability:
-    """One row of the table. A node has it if it registers `feature` up to `level` or higher.
-
-    subject: a plural, such as "ACLs for groups".
-    """
+    """Something that only some nodes understand. A node has it if it registers `feature` up to `level` or higher."""
 
     subject: str
+    """The capability's name in messages, as a plural such as "ACLs for groups"."""
     level: int
     feature: str = RELEASE_FEATURE
     is_required: Callable[[Image], bool] | None = None
@@ -59,7 +63,10 @@ class Capability:
     apis: tuple[str, ...] = ()
     """The requests that a node without it does not understand."""
     undo: str = ""
-    """How to stop using it so that older releases miss nothing. Without this it has to wait for a finalized upgrade."""
+    """How to stop using the capability before a return to an older release.
+
+    If empty, its use cannot be undone, and it is withheld until the upgrade is finalized.
+    """
 
     def is_in(self, features: Mapping[str, Range]) -> bool:
         """Whether a node that registered these features has it."""
@@ -73,7 +80,7 @@ class Capability:
         return self.level if self.feature == RELEASE_FEATURE else LATE_0_1
 
     def is_withheld(self, image: Image) -> bool:
-        """Whether switching it on would close the way back to the previous release."""
+        """Whether the capability must stay off, because using it would prevent a return to the previous release."""
         if self.feature != RELEASE_FEATURE or self.undo:
             return False
         return 0 < previous_release(image) < self.level and not self.is_used(image)
@@ -86,7 +93,7 @@ class Capability:
 
     @property
     def remedy(self) -> str:
-        """What gives it to a node."""
+        """The advice for an operator whose node lacks the capability."""
         if self.feature == ENCRYPTION_FEATURE:
             return "run Rafka with the settings for encryption on it"
         # Two releases call themselves 0.1.0, so that number would not tell which one is needed.
@@ -97,8 +104,10 @@ class Capability:
 
     def refusal(self, node_id: int) -> Refusal:
         """Return the error that names a node without it."""
-        why = f"Node {node_id} runs a version that ignores {self.subject}: {self.remedy}, or unregister it."
-        return Refusal(ErrorCode.UNSUPPORTED_VERSION, why)
+        message = (
+            f"Node {node_id} runs a version that ignores {self.subject}: {self.remedy}, or unregister it."
+        )
+        return Refusal(ErrorCode.UNSUPPORTED_VERSION, message)
 
 
 def denies_groups(image: Image) -> bool:
@@ -255,14 +264,16 @@ CAPABILITIES: Final[tuple[Capability, ...]] = (
     BACKUPS,
     ERASURES,
 )
-BY_API: Final = {name: one for one in CAPABILITIES for name in one.apis}
+BY_API: Final = {name: capability for capability in CAPABILITIES for name in capability.apis}
 
 
 def node_without(capability: Capability, image: Image) -> int | None:
     """Return another registered node that lacks a capability, or None."""
     controllers = image.controllers
     if capability.feature == STORE_FEATURE:  # a restarted node is ready before its controller has registered
-        controllers = {node_id: one for node_id, one in controllers.items() if node_id not in image.brokers}
+        controllers = {
+            node_id: capability for node_id, capability in controllers.items() if node_id not in image.brokers
+        }
     for nodes in (image.brokers, controllers):
         for node_id in nodes:
             if node_id != image.node_id and not capability.is_in(nodes[node_id].features):
@@ -271,7 +282,10 @@ def node_without(capability: Capability, image: Image) -> int | None:
 
 
 def compares_logs(image: Image) -> bool:
-    """Whether elections compare logs. An older controller would never elect one of the candidates that this stores."""
+    """Whether elections may compare the replicas' logs.
+
+    All nodes must support it, because an older controller would never elect one of the candidates that it stores.
+    """
     return node_without(LOG_COMPARISON, image) is None and not LOG_COMPARISON.is_withheld(image)
 
 
@@ -283,16 +297,20 @@ def capability_refusal(capability: Capability, context: ControllerContext) -> Re
     if not capability.is_withheld(context.image):
         return None
     previous = release_text(previous_release(context.image))
-    why = f"The cluster can still go back to Rafka {previous}, which lacks {capability.subject}"
-    return Refusal(ErrorCode.UNSUPPORTED_VERSION, f"{why}: run `rafka upgrade finalize` first.")
+    message = f"The cluster can still go back to Rafka {previous}, which lacks {capability.subject}"
+    return Refusal(ErrorCode.UNSUPPORTED_VERSION, f"{message}: run `rafka upgrade finalize` first.")
 
 
 def topic_refusal(topic: str, own: Mapping[str, str], context: ControllerContext) -> Refusal | None:
-    """Return the same error if a topic's wanted overrides switch such a capability on."""
+    """Return the `capability_refusal` of any capability that a topic's new overrides would switch on."""
     before = context.image.own_config(topic)
-    for one in CAPABILITIES:
-        is_new = one.is_on_topic is not None and one.is_on_topic(own) and not one.is_on_topic(before)
-        if is_new and (refusal := capability_refusal(one, context)):
+    for capability in CAPABILITIES:
+        is_new = (
+            capability.is_on_topic is not None
+            and capability.is_on_topic(own)
+            and not capability.is_on_topic(before)
+        )
+        if is_new and (refusal := capability_refusal(capability, context)):
             return refusal
     return None
 
@@ -302,21 +320,23 @@ def backup_refusal(cluster: Mapping[str, str], context: ControllerContext) -> Re
     if not is_backed_up(cluster) or has_backup(context.image):
         return None
     if STORE_URL not in context.settings.given:
-        why = f"A backup needs an object store: start every node with {STORE_URL}."
-        return Refusal(ErrorCode.INVALID_CONFIG, why)
+        message = f"A backup needs an object store: start every node with {STORE_URL}."
+        return Refusal(ErrorCode.INVALID_CONFIG, message)
     return capability_refusal(BACKUPS, context) or capability_refusal(OBJECT_STORE, context)
 
 
 def forwarding_refusal(request: Requested, image: Image, leader_id: int) -> Refusal | None:
-    """Return the same error on behalf of an active controller that would not understand a forwarded request."""
+    """Return an error if the active controller would not understand a request that is about to be forwarded."""
     leader = image.controllers.get(leader_id)
     if leader is None or leader_id == image.node_id:
         return None
-    is_for_tenant = any(one.resource_type == TENANT for one in getattr(request.body, "resources", ()))
+    is_for_tenant = any(
+        capability.resource_type == TENANT for capability in getattr(request.body, "resources", ())
+    )
     needed = TENANTS if is_for_tenant else BY_API.get(APIS[request.api_key].name)
     return None if needed is None or needed.is_in(leader.features) else needed.refusal(leader_id)
 
 
 def lacks_required(features: Mapping[str, Range], image: Image) -> bool:
     """Whether a broker with these features would ignore something that the cluster relies on."""
-    return any(not one.is_in(features) and one.is_used(image) for one in CAPABILITIES)
+    return any(not capability.is_in(features) and capability.is_used(image) for capability in CAPABILITIES)

@@ -1,13 +1,16 @@
-"""The controller: decides every request about the cluster from the image, and changes nothing.
+"""The controller, which decides every request about the cluster's metadata.
 
-A decision is records and a reply. Its owner appends the records as one batch, applies them to the image once they are
-committed, and then sends the reply; one decision with records at a time. If another was decided meanwhile it is
-dropped and the request handled again, so there is no speculative state to undo.
+The controller reads the metadata image and never changes it. It returns a *decision*: records and a reply. The
+caller appends the records as one batch, applies them to the image once they are committed, and then sends the
+reply. Only one decision with records is in flight at a time. A second one that is made meanwhile is dropped and its
+request is handled again later, so there is no speculative state to undo.
 
-Only the active controller makes decisions with records. Its `tick` fences silent brokers, restores preferred leaders
-and replaces lost brokers. Other nodes answer reads from their image, refuse writes, and put their own requests for the
-active controller into `wanted`. The only state outside the image is the broker sessions, their log reports and a block
-of producer ids; all are lost with the node.
+Only the active controller makes decisions with records. Its `tick` fences silent brokers, restores preferred
+leaders and replaces lost brokers. Other nodes answer reads from their image, refuse writes, and put their own
+requests for the active controller into `wanted`.
+
+The only state outside the image is the broker sessions, their log reports and a block of producer ids. All of it is
+lost when the node stops.
 """
 
 from collections.abc import Callable, Mapping, Sequence
@@ -106,31 +109,30 @@ _CONFIGURE: Final = ("AlterConfigs", "IncrementalAlterConfigs")
 
 @mutable
 class Controller:
-    """The controller of one node.
-
-    image: the committed metadata, only read here. served: the node's API versions. group_partition: maps a group id and
-    the partition count of `__consumer_offsets` to a partition. directory: the data directory's id, or ZERO_UUID.
-
-    Set from the quorum: is_active, whether this node leads and has applied all committed records; leader_id, -1 if
-    unknown; voters, empty on a single node.
-
-    wanted: this broker's own requests, which the forwarder takes out. replaced: lost brokers whose replicas are being
-    copied to others.
-    """
+    """The controller of one node, whether it is the active controller or a standby."""
 
     image: Image
+    """The committed metadata. The controller only reads it."""
     settings: Settings
     entropy: Entropy
     node_id: NodeId
     cluster_id: str
     served: Mapping[int, tuple[int, int]]
+    """The lowest and highest version of each API that the node serves, by API key."""
     group_partition: Callable[[str, int], int]
+    """Maps a group id and the partition count of `__consumer_offsets` to the group's partition."""
     directory: Uuid = ZERO_UUID
+    """The id of the node's data directory, or ZERO_UUID."""
     is_active: bool = True
+    """Whether this node leads the quorum and has applied all committed records."""
     leader_id: int = -1
+    """The node id of the active controller, or -1 if unknown."""
     voters: tuple[int, ...] = ()
+    """The node ids of the quorum's voters. Empty on a standalone node."""
     wanted: list[Message] = field(factory=list)
+    """This broker's own requests for the active controller. The forwarder takes them out and sends them."""
     replaced: tuple[int, ...] = ()
+    """The lost brokers whose replicas are being copied to other brokers."""
     bootstrap_users: list[Message] = field(factory=list)
     """The credentials with which the data directory was formatted."""
     is_upgrading: bool = False
@@ -159,14 +161,15 @@ class Controller:
         self._heal_at = None if self._heal_interval_ns is None else now.mono + self._heal_interval_ns
 
     def resign(self, leader_id: int) -> None:
-        """Become or remain a standby. leader_id: the active controller, or -1."""
+        """Become or remain a standby. `leader_id` is the active controller, or -1."""
         self.is_active, self.leader_id = False, leader_id
         self._producer_ids.resigned()
 
     def boot(self, now: Now, listeners: Sequence[Listener] = ()) -> Decision[Message]:  # noqa: ARG002
-        """Decide the records to append before this node serves; nothing on a usual restart.
+        """Decide the records to append before this node serves. A usual restart needs none.
 
-        listeners: the real ones, when the settings leave the port open.
+        `listeners` has the bound addresses, for when the settings leave the port open.
+
         Raises: RafkaError if the log was written by a version that this one does not understand.
         """
         advertised = listeners or self.settings.advertised_listeners or self.settings.listeners
@@ -184,6 +187,9 @@ class Controller:
         return Decision([*levels, *self._way_back(), *self._initial_users()], [])
 
     def _way_back(self) -> list[Message]:
+        """Return the record that names the previous release, to which the cluster can still return, if it is
+        needed.
+        """
         from rafka.core.metadata.nodes.releases import leader_records
 
         return leader_records(self.image, is_upgrading=self.is_upgrading, created_by=self.created_by)
@@ -270,7 +276,7 @@ class Controller:
         if len(self.image.brokers) > 1:
             times += [self._balance_at, self._unclean_at, self._heal_at]
             times += [self._limit_at] if self._limits_racks else []
-        due = [at for at in times if at is not None]
+        due = [time_ns for time_ns in times if time_ns is not None]
         return MonoNs(min(due)) if due else None
 
     @property
@@ -324,8 +330,8 @@ class Controller:
         name, body = APIS[event.api_key].name, event.body
         if isinstance(body, InitProducerIdRequest):
             return self._producer_ids.handle(body, context)
-        found = _HANDLERS[name]
-        handler: Callable[..., ControllerResult] = _imported(*found) if isinstance(found, tuple) else found
+        entry = _HANDLERS[name]
+        handler: Callable[..., ControllerResult] = _imported(*entry) if isinstance(entry, tuple) else entry
         return (
             handler(body, context, self.heartbeats, now) if name in _NEED_SESSIONS else handler(body, context)
         )
@@ -358,4 +364,4 @@ def _allows_unclean(records: Sequence[Message]) -> bool:
     from rafka.core.metadata.draft import UNCLEAN_ELECTION
     from rafka.core.stored.config_record import ConfigRecord
 
-    return any(isinstance(one, ConfigRecord) and one.name == UNCLEAN_ELECTION for one in records)
+    return any(isinstance(record, ConfigRecord) and record.name == UNCLEAN_ELECTION for record in records)

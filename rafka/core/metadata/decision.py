@@ -25,14 +25,7 @@ MESSAGE_MAX: Final = 2_000
 
 @value
 class ControllerContext:
-    """The read-only context of one request.
-
-    version: the request's; host, port: this node's address as advertised to the client; served: the version
-    range by API key; group_partition: maps a group id and the partition count of `__consumer_offsets` to the
-    group's partition; listener: the client's listener, "" for any; is_active: whether this node is the active
-    controller; leader_id: the active controller, -1 if unknown; voters: the node ids of the quorum, empty on
-    a standalone node.
-    """
+    """Everything besides the request that a controller handler needs to decide one request."""
 
     image: Image
     settings: Settings
@@ -40,39 +33,46 @@ class ControllerContext:
     node_id: NodeId
     cluster_id: str
     served: Mapping[int, tuple[int, int]]
+    """The lowest and highest version of each API that the node serves, by API key."""
     group_partition: Callable[[str, int], int]
+    """Maps a group id and the partition count of `__consumer_offsets` to the group's partition."""
     version: int
+    """The API version of the request."""
     host: str
+    """With `port`, this node's address as it is advertised to the client."""
     port: int
     listener: str = ""
+    """The name of the listener that the client connected to, or "" for any."""
     on_controller_listener: bool = False
     is_active: bool = True
+    """Whether this node is the active controller."""
     leader_id: int = -1
+    """The node id of the active controller, or -1 if unknown."""
     voters: tuple[int, ...] = ()
+    """The node ids of the quorum's voters. Empty on a standalone node."""
     client: ClientIdentity = FORWARDED_CLIENT
     wall_ms: int = 0
     allowance: "MutationAllowance | None" = None
+    """What is left of the client's controller mutation quota, or None for no limit."""
     tenant_partitions: dict[str, int] = field(factory=dict)
-    """The partitions of each limited tenant, with those that this request adds."""
+    """The partition count of each tenant that has a limit, including the partitions that this request adds."""
     tenant_entries: dict[str, int] = field(factory=dict)
-    """The same for the ACLs, quotas and groups with settings of the client's tenant."""
+    """The number of ACLs, quotas and groups with settings in the client's tenant, including those being added."""
     log_reports: LogReports = field(factory=LogReports)
 
     def may_mutate(self, partitions: int) -> bool:
-        """Count partitions that are created or deleted; False: the client is over its quota."""
+        """Charge created or deleted partitions to the client's quota. Return False if the client is over its quota."""
         return self.allowance is None or self.allowance.admits(partitions)
 
 
 @value
 class ControllerResult:
-    """A response, and the records that must be committed before it is sent.
-
-    wanted: requests that this broker sends to the active controller on its own behalf.
-    """
+    """A response, and the records that must be committed before it is sent."""
 
     body: Message
     records: list[Message]
     wanted: list[Message] = field(factory=list)
+    """Requests that this broker sends to the active controller on its own behalf."""
 
 
 @mutable(eq=True)

@@ -41,10 +41,11 @@ UNCLEAN_ELECTION = "unclean.leader.election.enable"
 
 @mutable
 class Draft:
-    """One decision over an image. records: its records so far, in order."""
+    """A view of the metadata image with the records of one decision applied on top."""
 
     image: Image
     records: list[Message] = field(factory=list)
+    """The records of the decision so far, in order."""
     _partitions: dict[tuple[Uuid, int], PartitionImage] = field(factory=dict)
     _brokers: dict[int, BrokerImage | None] = field(factory=dict)
     """Changed brokers; None: unregistered."""
@@ -147,7 +148,8 @@ class Draft:
     def min_isr(self, topic: TopicImage, replica_count: int) -> int:
         """Return min.insync.replicas, capped at `replica_count`.
 
-        replica_count: excludes replicas that a reassignment is adding, as the partition leader does.
+        `replica_count` must exclude the replicas that a reassignment is adding, as the partition leader's count
+        does.
         """
         return min(self.image.log_config(topic.name).min_insync_replicas, replica_count)
 

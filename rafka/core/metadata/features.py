@@ -85,7 +85,9 @@ def versions_request(software_version: str = "unknown") -> ApiVersionsRequest:
 
 def supported_in(response: ApiVersionsResponse) -> dict[str, Range]:
     """Return the ranges that a node supports, as it would register them."""
-    return {one.name: (one.min_version, one.max_version) for one in response.supported_features}
+    return {
+        feature.name: (feature.min_version, feature.max_version) for feature in response.supported_features
+    }
 
 
 def release_in(response: ApiVersionsResponse) -> int | None:
@@ -97,7 +99,7 @@ def release_in(response: ApiVersionsResponse) -> int | None:
 def is_unfinalized(response: ApiVersionsResponse, release: int = RELEASE) -> bool:
     """Whether a node's cluster can still go back to a release before the given one."""
     levels = response.finalized_features
-    return any(one.name == RELEASE_FEATURE and one.max_version_level < release for one in levels)
+    return any(feature.name == RELEASE_FEATURE and feature.max_version_level < release for feature in levels)
 
 
 def release_of(features: Mapping[str, Range]) -> int:
@@ -131,7 +133,10 @@ def has_new_records(*, above: int, upto: int) -> bool:
 
 
 def unsupported_reason(level: int, node: str, known: Range | None) -> str | None:
-    """Return an error if the named node lacks a level. known: its range; None if it lacks the feature."""
+    """Return an error if a node does not support a level.
+
+    `known` is the node's range for the feature, or None if the node lacks the feature.
+    """
     low, high = known or (0, 0)
     if low <= level <= high:
         return None

@@ -30,10 +30,10 @@ def find_coordinator(request: FindCoordinatorRequest, context: ControllerContext
     records: list[Message] = []
     topic = _internal_topic(request, context, records)
     keys = request.coordinator_keys if context.version >= 4 else [request.key]
-    found = [_coordinator(key, topic, context) for key in keys]
+    coordinators = [_coordinator(key, topic, context) for key in keys]
     if context.version >= 4:
-        return ControllerResult(FindCoordinatorResponse(coordinators=found), records)
-    only = found[0]
+        return ControllerResult(FindCoordinatorResponse(coordinators=coordinators), records)
+    only = coordinators[0]
     return ControllerResult(
         FindCoordinatorResponse(
             error_code=only.error_code,

@@ -1,12 +1,12 @@
-"""The metadata image: topics, partitions, settings, brokers and features, as the fold of the metadata log.
+"""The metadata image: the topics, partitions, settings, brokers and features that result from the metadata log.
 
-`apply` takes committed records in order and is total: an unknown or inconsistent record is ignored, or kept
-opaque for other nodes. One log therefore always gives the same image, and no stored record can stop a node.
-`changes` collects the delta until the node consumes it.
+`apply` takes committed records in order and never fails: an unknown or inconsistent record is ignored, or kept
+verbatim for other nodes (`opaque_records.py`). The same log therefore always gives the same image, and no stored
+record can stop a node. `changes` collects what has changed until the node consumes it.
 
-Kafka's records hold absolute values, except PartitionChangeRecord and BrokerRegistrationChangeRecord, whose
-absent fields (null, -2, 0) leave a value unchanged. A broker record with a stale broker epoch concerns an
-earlier incarnation and is ignored.
+Kafka's records hold absolute values, except PartitionChangeRecord and BrokerRegistrationChangeRecord, whose absent
+fields (null, -2, 0) leave a value unchanged. A broker record with a stale broker epoch concerns an earlier
+incarnation and is ignored.
 
 Sources: KIP-631, KIP-858 (directories), KIP-966 (eligible leader replicas); Kafka's `TopicsDelta`,
 `ConfigurationsDelta`, `ClusterDelta`, `FeaturesDelta`, `ProducerIdsDelta`.
@@ -76,7 +76,7 @@ UNFENCE: Final = -1
 
 @value
 class PartitionImage:
-    """One partition. leader: node id, -1 for none; the epochs count from 0."""
+    """The replicas, leader and epochs of one partition. Both epochs count from 0."""
 
     index: int
     replicas: tuple[int, ...]
@@ -84,6 +84,7 @@ class PartitionImage:
     removing_replicas: tuple[int, ...]
     adding_replicas: tuple[int, ...]
     leader: int
+    """The node id of the leader, or NO_LEADER."""
     leader_epoch: int
     partition_epoch: int
     directories: tuple[Uuid, ...]
@@ -92,46 +93,48 @@ class PartitionImage:
     elr: tuple[int, ...] = ()
     """Eligible leader replicas: outside the ISR, but complete up to the high watermark (KIP-966)."""
     last_known_elr: tuple[int, ...] = ()
-    """The last leader, while the partition has none."""
+    """The candidates for an election that compares logs, or else the last leader while the partition has none.
+
+    `partitions/partition_change.py` explains both uses.
+    """
 
     def directory_of(self, replica: int) -> Uuid:
         """Return a replica's directory; ZERO_UUID if it is unassigned or the broker has no replica."""
-        for place, node_id in enumerate(self.replicas):
-            if node_id == replica and place < len(self.directories):
-                return self.directories[place]
+        for position, node_id in enumerate(self.replicas):
+            if node_id == replica and position < len(self.directories):
+                return self.directories[position]
         return ZERO_UUID
 
 
 @mutable(eq=True)
 class TopicImage:
-    """One topic. partitions: by index; the list grows as partitions are added."""
+    """One topic with its partitions."""
 
     name: str
     topic_id: Uuid
     partitions: list[PartitionImage] = field(factory=list)
+    """The partitions by index. The list grows as partitions are added."""
 
 
 @value
 class Endpoint:
-    """One listener of a broker. name: upper case; security_protocol: 0 is PLAINTEXT."""
+    """One listener of a broker."""
 
     name: str
+    """The listener's name, in upper case."""
     host: str
     port: int
     security_protocol: int = 0
+    """Kafka's number for the security protocol. 0 is PLAINTEXT."""
 
 
 @value
 class BrokerImage:
-    """One broker's registration. features: name to the lowest and highest level it supports.
-
-    epoch: of this incarnation, greater than that of any earlier one of any broker; registered_at: the offset
-    of the record that registered or amended it last; cordoned: its directories that get no new partitions,
-    None until it reports them.
-    """
+    """One broker's registration."""
 
     node_id: int
     epoch: int
+    """The broker epoch of this incarnation. It is greater than that of any earlier incarnation of any broker."""
     incarnation_id: Uuid
     endpoints: tuple[Endpoint, ...]
     rack: str | None
@@ -139,8 +142,11 @@ class BrokerImage:
     in_controlled_shutdown: bool
     directories: tuple[Uuid, ...]
     features: dict[str, tuple[int, int]]
+    """The lowest and highest level that the broker supports, by feature name."""
     registered_at: int = -1
+    """The offset of the broker's last registration record."""
     cordoned: tuple[Uuid, ...] | None = None
+    """The directories that get no new partitions, or None until the broker reports them."""
 
     @property
     def is_active(self) -> bool:
@@ -149,37 +155,38 @@ class BrokerImage:
 
     def is_covered_by(self, directories: Collection[Uuid]) -> bool:
         """Whether these directories include all of the broker's."""
-        return bool(self.directories) and all(one in directories for one in self.directories)
+        return bool(self.directories) and all(directory in directories for directory in self.directories)
 
     def address(self, listener: str | None) -> tuple[str, int] | None:
         """Return host and port of the named listener, or else of the first; None without endpoints."""
         if not self.endpoints:
             return None
-        endpoint = next((one for one in self.endpoints if one.name == listener), self.endpoints[0])
+        endpoint = next(
+            (candidate for candidate in self.endpoints if candidate.name == listener), self.endpoints[0]
+        )
         return endpoint.host, endpoint.port
 
 
 @value
 class ControllerImage:
-    """One controller's registration (KIP-919). features: as a broker's."""
+    """One controller's registration (KIP-919)."""
 
     node_id: int
     incarnation_id: Uuid
     endpoints: tuple[Endpoint, ...]
     features: dict[str, tuple[int, int]]
+    """The lowest and highest level that the controller supports, by feature name."""
 
 
 @mutable(eq=True)
 class MetadataDelta:
-    """The changes to the image since the last `clear`.
-
-    configured: names of topics, or "" for broker settings, which may change any topic's logs.
-    """
+    """The changes to the image since the last `clear`."""
 
     created: list[tuple[TopicImage, int]] = field(factory=list)
     """Topic and index of each new partition."""
     deleted: list[TopicImage] = field(factory=list)
     configured: list[str] = field(factory=list)
+    """The names of topics whose settings changed. "" stands for broker settings, which can affect any topic."""
     led: list[tuple[TopicImage, int]] = field(factory=list)
     """Topic and index of each partition whose leader, replicas or in-sync replicas were changed."""
     unclean: list[tuple[TopicImage, int]] = field(factory=list)
@@ -204,15 +211,14 @@ class MetadataDelta:
 
 @mutable(eq=True)
 class Image:
-    """The cluster as this node knows it. Only `apply` changes it.
-
-    node_id: this node's; static: the settings it was started with, canonical (`Settings.given`); data_dir: the path
-    of its data directory, as DescribeLogDirs shows it.
-    """
+    """The cluster as this node knows it. Only `apply` changes it."""
 
     node_id: NodeId
+    """The id of this node."""
     static: Mapping[str, str]
+    """The settings that this node was started with, in canonical form (`Settings.given`)."""
     data_dir: str
+    """The path of this node's data directory, as DescribeLogDirs shows it."""
     topics: dict[str, TopicImage] = field(factory=dict)
     topics_by_id: dict[Uuid, TopicImage] = field(factory=dict)
     topic_configs: dict[str, dict[str, str]] = field(factory=dict)
@@ -237,7 +243,7 @@ class Image:
     producer_id_blocks: dict[int, int] = field(factory=dict, eq=False)
     """The end of each broker's last block. Only the requesting process needs it, so snapshots omit it."""
     carried: OpaqueRecords = field(factory=dict)
-    """Records that this version ignores but preserves for other nodes."""
+    """Records that are kept verbatim, such as credentials, quotas and unknown settings. See `opaque_records.py`."""
     erasures: opaque_records.ErasureLists = field(factory=dict, eq=False)
     acls: AclIndex = field(factory=AclIndex, eq=False)
     colliding: dict[str, list[str]] = field(factory=dict)
@@ -318,12 +324,12 @@ class Image:
 
     def log_config(self, topic: str) -> LogConfig:
         """Return a topic's log configuration; topics with equal overrides share one object."""
-        own = self.own_config(topic)
-        key = tuple(sorted(own.items()))
-        found = self._log_configs.get(key)
-        if found is None:
-            found = self._log_configs[key] = log_config(own, self.layers())
-        return evolve(found, erasures=self.erasures[topic]) if topic in self.erasures else found
+        overrides = self.own_config(topic)
+        key = tuple(sorted(overrides.items()))
+        config = self._log_configs.get(key)
+        if config is None:
+            config = self._log_configs[key] = log_config(overrides, self.layers())
+        return evolve(config, erasures=self.erasures[topic]) if topic in self.erasures else config
 
     def forget_log_configs(self) -> None:
         """Invalidate the cached log configurations."""
@@ -345,7 +351,7 @@ class Image:
     # ---- the fold ------------------------------------------------------------------------------
 
     def apply(self, record: Message, offset: int | None = None) -> None:
-        """Apply the next committed record. offset: the record's; None: the previous offset plus one."""
+        """Apply the next committed record. If its `offset` is None, the previous offset plus one is assumed."""
         self.applied += 1
         self.offset = self.offset + 1 if offset is None else offset
         fold = _FOLDS.get(record.__class__)
@@ -374,7 +380,9 @@ class Image:
         del self.topics[topic.name]
         self.topic_configs.pop(topic.name, None)
         self.erasures.pop(topic.name, None)
-        for setting in [one for one in self.carried if one[:3] == (CONFIG, TOPIC, topic.name)]:
+        for setting in [
+            entity_key for entity_key in self.carried if entity_key[:3] == (CONFIG, TOPIC, topic.name)
+        ]:
             del self.carried[setting]
         key = unified(topic.name)
         if key is not None:
@@ -409,12 +417,12 @@ class Image:
     def _clear_elr(self, record: ClearElrRecord) -> None:
         """Clear the ELRs. As in Kafka, each affected partition gets a new partition epoch."""
         for topic in self.topics.values():
-            for one in topic.partitions if record.topic_name in ("", topic.name) else ():
-                if one.elr or one.last_known_elr:
-                    topic.partitions[one.index] = evolve(
-                        one, elr=(), last_known_elr=(), partition_epoch=one.partition_epoch + 1
+            for partition in topic.partitions if record.topic_name in ("", topic.name) else ():
+                if partition.elr or partition.last_known_elr:
+                    topic.partitions[partition.index] = evolve(
+                        partition, elr=(), last_known_elr=(), partition_epoch=partition.partition_epoch + 1
                     )
-                    self.changes.led.append((topic, one.index))
+                    self.changes.led.append((topic, partition.index))
 
     def _config(self, record: ConfigRecord) -> None:
         is_obeyed = False
@@ -487,6 +495,7 @@ class Image:
     def _producer_ids(self, record: ProducerIdsRecord) -> None:
         self.next_producer_id = max(self.next_producer_id, record.next_producer_id)
         self.producer_id_blocks[record.broker_id] = record.next_producer_id
+        # A restore from a backup is marked by a record without a broker, whose epoch field holds the offset.
         if record.broker_id == NO_BROKER and record.broker_epoch > 0:
             self.restored_offset, self.first_producer_id = record.broker_epoch, record.next_producer_id
 
@@ -511,7 +520,7 @@ _FOLDS: dict[type[Message], Callable[[Image, Any], None]] = {
 
 
 def registered(record: RegisterBrokerRecord, offset: int) -> BrokerImage:
-    """Return the broker that a registration makes; offset: the record's."""
+    """Return the broker that the registration record at `offset` describes."""
     return BrokerImage(
         node_id=record.broker_id,
         epoch=record.broker_epoch,
@@ -529,7 +538,7 @@ def registered(record: RegisterBrokerRecord, offset: int) -> BrokerImage:
 
 @lru_cache(maxsize=1024)
 def _shared(items: tuple[Any, ...]) -> tuple[Any, ...]:
-    """Return an equal tuple that other partitions have too: there are few different assignments."""
+    """Return an equal tuple that other partitions share. This saves memory, as there are few different assignments."""
     return items
 
 
@@ -556,7 +565,7 @@ def changed_partition(partition: PartitionImage, record: PartitionChangeRecord) 
     recovery = record.leader_recovery_state
     replicas, isr, directories = record.replicas, record.isr, record.directories
     removing, adding = record.removing_replicas, record.adding_replicas
-    elr, known = record.eligible_leader_replicas, record.last_known_elr
+    elr, last_known = record.eligible_leader_replicas, record.last_known_elr
     return PartitionImage(
         index=partition.index,
         replicas=partition.replicas if replicas is None else _shared(tuple(replicas)),
@@ -571,7 +580,7 @@ def changed_partition(partition: PartitionImage, record: PartitionChangeRecord) 
         if recovery == _UNCHANGED_RECOVERY
         else recovery,
         elr=partition.elr if elr is None else _shared(tuple(elr)),
-        last_known_elr=partition.last_known_elr if known is None else _shared(tuple(known)),
+        last_known_elr=partition.last_known_elr if last_known is None else _shared(tuple(last_known)),
     )
 
 
@@ -594,6 +603,8 @@ def _check_partition(index: int, partition: PartitionImage) -> None:
     assert all(replica in partition.replicas for replica in partition.isr)
     assert len(dict.fromkeys(partition.replicas)) == len(partition.replicas)
     assert partition.leader == NO_LEADER or partition.leader in partition.isr
-    assert all(one in partition.replicas and one not in partition.isr for one in partition.elr)
-    assert all(one in partition.replicas for one in partition.adding_replicas + partition.removing_replicas)
+    assert all(node_id in partition.replicas and node_id not in partition.isr for node_id in partition.elr)
+    assert all(
+        node_id in partition.replicas for node_id in partition.adding_replicas + partition.removing_replicas
+    )
     assert min(partition.leader_epoch, partition.partition_epoch) >= 0

@@ -32,18 +32,24 @@ _REMOVED_TYPES: Final = {26: 10, 22: 11, 19: 18}
 
 def apply_opaque(carried: OpaqueRecords, record: Message) -> None:
     """Store or remove an opaque record. Records of other types are ignored."""
-    said: Any = record
-    record_type: int = said.API_KEY
+    fields: Any = record
+    record_type: int = fields.API_KEY
     if record_type == CONFIG:
-        key, is_gone = config_key(said.resource_type, said.resource_name, said.name), said.value is None
+        key, is_gone = (
+            config_key(fields.resource_type, fields.resource_name, fields.name),
+            fields.value is None,
+        )
     elif record_type == QUOTA:
-        whose = {one.entity_type: one.entity_name for one in said.entity}
-        key, is_gone = quota_key(whose, said.key), said.remove
+        entity = {component.entity_type: component.entity_name for component in fields.entity}
+        key, is_gone = quota_key(entity, fields.key), fields.remove
     else:
-        about = _REMOVED_TYPES.get(record_type, record_type)
-        if about not in _KEY_FIELDS:
+        entity_type = _REMOVED_TYPES.get(record_type, record_type)
+        if entity_type not in _KEY_FIELDS:
             return
-        key, is_gone = (about, *(getattr(said, name) for name in _KEY_FIELDS[about])), about != record_type
+        key, is_gone = (
+            (entity_type, *(getattr(fields, name) for name in _KEY_FIELDS[entity_type])),
+            entity_type != record_type,
+        )
     if is_gone:
         carried.pop(key, None)
     else:
@@ -55,10 +61,10 @@ def apply_erasure(lists: ErasureLists, topic: str, name: str, text: str | None) 
     if name.startswith(ERASURE):
         from rafka.core.config.security.erasures import Erasures
 
-        known = lists.get(topic) or Erasures()
-        known.add(name.removeprefix(ERASURE), text)
-        if known.entries:
-            lists[topic] = known
+        erasures = lists.get(topic) or Erasures()
+        erasures.add(name.removeprefix(ERASURE), text)
+        if erasures.entries:
+            lists[topic] = erasures
 
 
 def config_key(resource_type: int, resource: str, name: str) -> EntityKey:
@@ -67,6 +73,6 @@ def config_key(resource_type: int, resource: str, name: str) -> EntityKey:
 
 
 def quota_key(entity: Mapping[str, str | None], key: str) -> EntityKey:
-    """Return the key of a quota. entity: names by entity type."""
+    """Return the key of a quota. `entity` maps each entity type to its name."""
     types = sorted(entity)
     return QUOTA, *types, *map(entity.get, types), key

@@ -39,9 +39,9 @@ class ProducerIds:
             return ControllerResult(InitProducerIdResponse(error_code=code, producer_epoch=-1), [])
         self._claim(context.image.producer_id_blocks.get(context.node_id, 0))
         if context.image.first_producer_id <= self.next < self.end:  # a restore voids the block
-            given = self.next
+            producer_id = self.next
             self.next += 1
-            return ControllerResult(InitProducerIdResponse(producer_id=given), [])
+            return ControllerResult(InitProducerIdResponse(producer_id=producer_id), [])
         if not context.is_active:
             return _later(context)
         return self._next_block(context)

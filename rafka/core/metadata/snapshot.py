@@ -78,7 +78,7 @@ def records_of_image(image: Image) -> Iterator[Message]:
 
 
 def restore(image: Image, records: Iterable[Message], offset: int) -> None:
-    """Replace an image's content with a snapshot and fill its `changes`. offset: the last covered offset."""
+    """Replace an image's content with a snapshot that ends at `offset`, and record the differences in `changes`."""
     new = Image(image.node_id, image.static, image.data_dir)
     for record in records:
         new.apply(record, offset)
@@ -112,7 +112,7 @@ def _compare(old: Image, new: Image) -> None:
     if old.broker_configs != new.broker_configs:
         changes.configured.append("")
     ids = sorted({*old.brokers, *new.brokers})
-    changes.brokers += [one for one in ids if old.brokers.get(one) != new.brokers.get(one)]
+    changes.brokers += [node_id for node_id in ids if old.brokers.get(node_id) != new.brokers.get(node_id)]
 
 
 def _broker(broker: BrokerImage) -> RegisterBrokerRecord:

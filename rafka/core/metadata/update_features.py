@@ -65,7 +65,10 @@ def update_features(request: UpdateFeaturesRequest, context: ControllerContext) 
             )
         records += _records(update, context)
     results = (
-        [UpdatableFeatureResult(feature=one.feature, error_message=None) for one in request.feature_updates]
+        [
+            UpdatableFeatureResult(feature=requested.feature, error_message=None)
+            for requested in request.feature_updates
+        ]
         if context.version <= 1
         else []
     )
@@ -79,50 +82,58 @@ def _upgrade_type_of(update: FeatureUpdateKey) -> int:
 
 def _refusal(update: FeatureUpdateKey, upgrade_type: int, context: ControllerContext) -> Refusal | None:
     name, level = update.feature, update.max_version_level
-    now = context.image.features.get(name, 0)
-    why: str | None
+    current_level = context.image.features.get(name, 0)
+    reason: str | None
     if not UpgradeType.UPGRADE <= upgrade_type <= UpgradeType.UNSAFE_DOWNGRADE:
-        why = "The controller does not support the given upgrade type."
+        reason = "The controller does not support the given upgrade type."
     elif level < 0:
-        why = "A feature version cannot be less than 0."
+        reason = "A feature version cannot be less than 0."
     elif name == KRAFT_FEATURE:
-        own = level_of_quorum(context.voters)
-        why = None if level == own else f"The quorum of this cluster is of level {own} for good."
+        quorum_level = level_of_quorum(context.voters)
+        reason = (
+            None
+            if level == quorum_level
+            else f"The quorum of this cluster is of level {quorum_level} for good."
+        )
     elif name == RELEASE_FEATURE:
-        why = finalization_refusal(level, context)
-    elif (why := _missing_support(name, level, context)) is not None:
+        reason = finalization_refusal(level, context)
+    elif (reason := _missing_support(name, level, context)) is not None:
         pass
-    elif level < now and upgrade_type == UpgradeType.UPGRADE:
-        why = (
+    elif level < current_level and upgrade_type == UpgradeType.UPGRADE:
+        reason = (
             "Can't downgrade the version of this feature without setting the upgrade type to either safe or unsafe "
             "downgrade."
         )
-    elif level > now and upgrade_type != UpgradeType.UPGRADE:
-        why = "Can't downgrade to a newer version."
-    elif name == METADATA_FEATURE and level < now and has_new_records(above=level, upto=now):
-        return Refusal(ErrorCode.INVALID_UPDATE_VERSION, _downgrade_error(now, level, upgrade_type))
-    if why is None:
+    elif level > current_level and upgrade_type != UpgradeType.UPGRADE:
+        reason = "Can't downgrade to a newer version."
+    elif (
+        name == METADATA_FEATURE
+        and level < current_level
+        and has_new_records(above=level, upto=current_level)
+    ):
+        return Refusal(ErrorCode.INVALID_UPDATE_VERSION, _downgrade_error(current_level, level, upgrade_type))
+    if reason is None:
         return None
     return Refusal(
-        ErrorCode.INVALID_UPDATE_VERSION, f"Invalid update version {level} for feature {name}. {why}"
+        ErrorCode.INVALID_UPDATE_VERSION, f"Invalid update version {level} for feature {name}. {reason}"
     )
 
 
 def _downgrade_error(now: int, level: int, upgrade_type: int) -> str:
-    why = (
+    reason = (
         "Unsafe metadata downgrade is not supported in this version."
         if upgrade_type == UpgradeType.UNSAFE_DOWNGRADE
         else "Refusing to perform the requested downgrade because it might delete metadata information."
     )
-    return f"Unsupported metadata.version downgrade from {now} to {level}. {why}"
+    return f"Unsupported metadata.version downgrade from {now} to {level}. {reason}"
 
 
 def _missing_support(name: str, level: int, context: ControllerContext) -> str | None:
     """Return an error that names a node without support for the level, or None."""
-    for node, known in _supported_ranges(name, context):
-        why = unsupported_reason(level, node, known)
-        if why is not None:
-            return why
+    for node, supported in _supported_ranges(name, context):
+        reason = unsupported_reason(level, node, supported)
+        if reason is not None:
+            return reason
     for voter in context.voters:
         if voter != context.node_id and voter not in context.image.controllers:
             return f"controller {voter} has not registered, and may not support this feature"
@@ -147,11 +158,11 @@ def _records(update: FeatureUpdateKey, context: ControllerContext) -> list[Messa
         # A program that finalizes 0.2.0 must not reopen the way back to it.
         is_raised = level == RELEASE or 0 < previous_release(context.image) < level
         return [release_record(level)] if is_raised else []
-    now = context.image.features.get(name, 0)
+    current_level = context.image.features.get(name, 0)
     records: list[Message] = []
-    if name == ELR_FEATURE and now == 0 and level > 0:
+    if name == ELR_FEATURE and current_level == 0 and level > 0:
         records += _cluster_wide_minimum(context)
-    if name == ELR_FEATURE and level == 0 and now > 0:
+    if name == ELR_FEATURE and level == 0 and current_level > 0:
         records += _without_elr(context)
     records.append(FeatureLevelRecord(name=name, feature_level=level))
     return records
@@ -162,7 +173,7 @@ def _without_elr(context: ControllerContext) -> Iterator[Message]:
     for topic in context.image.topics.values():
         for partition in topic.partitions:
             eligible = partition.elr or partition.last_known_elr
-            last = [one for one in partition.last_known_elr if one in eligible]
+            last = [node_id for node_id in partition.last_known_elr if node_id in eligible]
             if not partition.isr and eligible:
                 yield PartitionChangeRecord(
                     partition_id=partition.index, topic_id=topic.topic_id, isr=(last or list(eligible))[:1]
@@ -174,6 +185,6 @@ def _cluster_wide_minimum(context: ControllerContext) -> Iterator[Message]:
     configs = context.image.broker_configs
     if MIN_ISR not in configs.get("", {}):
         yield cluster_min_isr_record(context.settings)
-    for node_id, own in configs.items():
-        if node_id and MIN_ISR in own:
+    for node_id, overrides in configs.items():
+        if node_id and MIN_ISR in overrides:
             yield ConfigRecord(resource_type=BROKER, resource_name=node_id, name=MIN_ISR, value=None)

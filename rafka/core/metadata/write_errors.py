@@ -55,8 +55,12 @@ def refused(body: object, records: Sequence[Message], code: ErrorCode) -> object
             for deleted in body.responses:
                 deleted.error_code, deleted.error_message = _entry_error(deleted, code)
         case DeleteAclsResponse():
-            for one in body.filter_results:
-                one.error_code, one.error_message, one.matching_acls = code, _message(code), []
+            for filter_result in body.filter_results:
+                filter_result.error_code, filter_result.error_message, filter_result.matching_acls = (
+                    code,
+                    _message(code),
+                    [],
+                )
         case AlterUserScramCredentialsResponse() | CreatePartitionsResponse() | CreateAclsResponse():
             for extended in body.results:
                 extended.error_code, extended.error_message = _entry_error(extended, code)
@@ -111,10 +115,10 @@ def _not_created(result: CreatableTopicResult, code: ErrorCode) -> CreatableTopi
 
 def _no_coordinator(body: FindCoordinatorResponse) -> FindCoordinatorResponse:
     code = ErrorCode.COORDINATOR_NOT_AVAILABLE
-    none = [
-        Coordinator(key=one.key, node_id=-1, host="", port=-1, error_code=code, error_message=None)
-        for one in body.coordinators
+    coordinators = [
+        Coordinator(key=coordinator.key, node_id=-1, host="", port=-1, error_code=code, error_message=None)
+        for coordinator in body.coordinators
     ]
-    if none:  # batched versions report the error per key only
-        return FindCoordinatorResponse(coordinators=none)
+    if coordinators:  # batched versions report the error per key only
+        return FindCoordinatorResponse(coordinators=coordinators)
     return FindCoordinatorResponse(error_code=code, error_message=None, node_id=-1, host="", port=-1)

@@ -94,16 +94,16 @@ def incremental_alter_configs(
 ) -> ControllerResult:
     """Answer an IncrementalAlterConfigs."""
     resources: list[Resource] = [(r.resource_type, r.resource_name) for r in request.resources]
-    twice = repeated(resources)
+    duplicates = repeated(resources)
     records: list[Message] = []
     results: list[AlterConfigsResourceResponse] = []
-    for resource, asked in zip(resources, request.resources, strict=True):
-        outcome = _refusal_of_form(resource, twice, asked.configs) or (
+    for resource, requested in zip(resources, request.resources, strict=True):
+        outcome = _refusal_of_form(resource, duplicates, requested.configs) or (
             _tenant_altered(resource, request, context)
             if resource[0] == TENANT
-            else accept_proposal(resource[1], asked.configs, context.image)
+            else accept_proposal(resource[1], requested.configs, context.image)
             if resource[0] == RECEIPT_FACTS
-            else _altered(resource, asked.configs, context)
+            else _altered(resource, requested.configs, context)
         )
         code, message = _result_of(outcome, records)
         results.append(
@@ -118,15 +118,15 @@ def incremental_alter_configs(
 def alter_configs(request: AlterConfigsRequest, context: ControllerContext) -> ControllerResult:
     """Answer an AlterConfigs, as an incremental request that sets the named settings and deletes the rest."""
     resources: list[Resource] = [(r.resource_type, r.resource_name) for r in request.resources]
-    twice = repeated(resources)
+    duplicates = repeated(resources)
     records: list[Message] = []
     results: list[LegacyResult] = []
-    for resource, asked in zip(resources, request.resources, strict=True):
-        steps = [AlterableConfig(name=c.name, config_operation=0, value=c.value) for c in asked.configs]
-        left = [name for name in _own(resource, context) if all(step.name != name for step in steps)]
-        left = [name for name in left if name != LEGAL_HOLD]  # only a request that names it lifts it
-        deletions = [AlterableConfig(name=name, config_operation=1, value=None) for name in left]
-        outcome = _refusal_of_form(resource, twice, steps) or _altered(
+    for resource, requested in zip(resources, request.resources, strict=True):
+        steps = [AlterableConfig(name=c.name, config_operation=0, value=c.value) for c in requested.configs]
+        omitted = [name for name in _own(resource, context) if all(step.name != name for step in steps)]
+        omitted = [name for name in omitted if name != LEGAL_HOLD]  # only a request that names it lifts it
+        deletions = [AlterableConfig(name=name, config_operation=1, value=None) for name in omitted]
+        outcome = _refusal_of_form(resource, duplicates, steps) or _altered(
             resource, [*steps, *deletions], context
         )
         code, message = _result_of(outcome, records)
@@ -160,8 +160,10 @@ def _refusal_of_form(
         return _bad("Error due to duplicate config keys")
     if nulls:
         return _bad(f"Null value not supported for : {', '.join(nulls)}")
-    strange = [s.config_operation for s in steps if not 0 <= s.config_operation <= ConfigOperation.SUBTRACT]
-    return _bad(f"Unknown operations type {strange[0]}") if strange else None
+    unknown_operations = [
+        s.config_operation for s in steps if not 0 <= s.config_operation <= ConfigOperation.SUBTRACT
+    ]
+    return _bad(f"Unknown operations type {unknown_operations[0]}") if unknown_operations else None
 
 
 def _bad(message: str) -> Refusal:
@@ -173,8 +175,12 @@ def _bad(message: str) -> Refusal:
 
 def _own(resource: Resource, context: ControllerContext) -> Mapping[str, str]:
     """Return a resource's current overrides."""
-    kind, name = resource
-    return context.image.configs().get(kind, {}).get(_broker_key(name) if kind == BROKER else name, {})
+    resource_type, name = resource
+    return (
+        context.image.configs()
+        .get(resource_type, {})
+        .get(_broker_key(name) if resource_type == BROKER else name, {})
+    )
 
 
 def _broker_key(name: str) -> str:
@@ -187,7 +193,7 @@ def _altered(
     resource: Resource, steps: Sequence[AlterableConfig], context: ControllerContext
 ) -> list[Message] | Refusal:
     """Return the records that alter one resource."""
-    kind, name = resource
+    resource_type, name = resource
     wanted = _refusal_of_name(resource, context) or _wanted(resource, steps, context)
     after = wanted if isinstance(wanted, Refusal) else _checked(resource, wanted, context)
     if isinstance(after, Refusal):
@@ -195,30 +201,32 @@ def _altered(
     for key, text in after.items():
         if len(text.encode()) > STRING_LENGTH_MAX:  # the record could not be decoded
             return Refusal(ErrorCode.INVALID_CONFIG, f"{key} may have {STRING_LENGTH_MAX} bytes at most.")
-    if kind == TOPIC and context.image.topic(name) is None:
+    if resource_type == TOPIC and context.image.topic(name) is None:
         return Refusal(ErrorCode.UNKNOWN_TOPIC_OR_PARTITION, f"The topic '{name}' does not exist.")
-    if kind == TOPIC and (protected := refusal_of_configs(name, after, context)) is not None:
+    if resource_type == TOPIC and (protected := refusal_of_configs(name, after, context)) is not None:
         return protected
-    if kind == TOPIC and MIRROR_STATE in after:
+    if resource_type == TOPIC and MIRROR_STATE in after:
         from rafka.core.metadata.mirrors.guards import refusal_of_settings
 
         if followed := refusal_of_settings(name, after, context.image):
             return followed
-    if kind == GROUP and after and (refusal := reserve_group_settings(name, context)):
+    if resource_type == GROUP and after and (refusal := reserve_group_settings(name, context)):
         return refusal
-    key = _broker_key(name) if kind == BROKER else name
-    records = config_changes(kind, key, _own(resource, context), after)
-    if kind == TOPIC:
+    key = _broker_key(name) if resource_type == BROKER else name
+    records = config_changes(resource_type, key, _own(resource, context), after)
+    if resource_type == TOPIC:
         records += forgotten_starts(name, after, context.image)
     # Opaque settings are deleted only by name: a legacy AlterConfigs client has never seen them.
     records += (
-        ConfigRecord(resource_type=kind, resource_name=key, name=one.name, value=None)
-        for one in steps
-        if one.config_operation == ConfigOperation.DELETE
-        and config_key(kind, key, one.name) in context.image.carried
-        and not one.name.startswith(ERASURE)
+        ConfigRecord(resource_type=resource_type, resource_name=key, name=step.name, value=None)
+        for step in steps
+        if step.config_operation == ConfigOperation.DELETE
+        and config_key(resource_type, key, step.name) in context.image.carried
+        and not step.name.startswith(ERASURE)
     )
-    outcome = with_racks(resource, after, records, context.image) if kind in (TOPIC, BROKER) else records
+    outcome = (
+        with_racks(resource, after, records, context.image) if resource_type in (TOPIC, BROKER) else records
+    )
     if isinstance(outcome, Refusal) or not context.image.has_elr:
         return outcome
     return _with_elr(resource, outcome, context)
@@ -234,16 +242,16 @@ def _tenant_altered(
 
 
 def _refusal_of_name(resource: Resource, context: ControllerContext) -> Refusal | None:
-    kind, name = resource
-    if kind == TOPIC:
+    resource_type, name = resource
+    if resource_type == TOPIC:
         return _refusal_of_topic_name(name)
-    if kind == BROKER:
+    if resource_type == BROKER:
         return _refusal_of_altered(name, context)
-    if kind == GROUP:
+    if resource_type == GROUP:
         return None if name else _bad("Default group resources are not allowed.")
-    if kind == CLIENT_METRICS:
+    if resource_type == CLIENT_METRICS:
         return None if name else _bad("Subscription name can't be empty")
-    return _bad(f"Unknown resource type {kind}")
+    return _bad(f"Unknown resource type {resource_type}")
 
 
 def _refusal_of_altered(name: str, context: ControllerContext) -> Refusal | None:
@@ -257,26 +265,26 @@ def _with_elr(
     resource: Resource, records: list[Message], context: ControllerContext
 ) -> list[Message] | Refusal:
     """Validate a change of min.insync.replicas with ELR enabled, and add the records that clear the ELRs."""
-    kind, name = resource
-    minima = [one for one in records if isinstance(one, ConfigRecord) and one.name == _MIN_ISR]
+    resource_type, name = resource
+    minima = [record for record in records if isinstance(record, ConfigRecord) and record.name == _MIN_ISR]
     if not minima:
         return records
-    if kind == BROKER and name:
+    if resource_type == BROKER and name:
         return Refusal(
             ErrorCode.INVALID_CONFIG,
             "Broker-level min.insync.replicas cannot be altered while ELR is enabled.",
         )
-    if kind == BROKER and minima[0].value is None:
+    if resource_type == BROKER and minima[0].value is None:
         return Refusal(
             ErrorCode.INVALID_CONFIG,
             "Cluster-level min.insync.replicas cannot be removed while ELR is enabled.",
         )
     image = context.image
     wanted = int(minima[0].value or topic_value(TOPIC_SETTINGS[_MIN_ISR], {}, image.layers())[0])
-    records = [*records, ClearElrRecord(topic_name=name if kind == TOPIC else "")]
-    for topic in [image.topics[name]] if kind == TOPIC else image.topics.values():
+    records = [*records, ClearElrRecord(topic_name=name if resource_type == TOPIC else "")]
+    for topic in [image.topics[name]] if resource_type == TOPIC else image.topics.values():
         before = image.log_config(topic.name).min_insync_replicas
-        after = wanted if kind == TOPIC or _MIN_ISR not in image.own_config(topic.name) else before
+        after = wanted if resource_type == TOPIC or _MIN_ISR not in image.own_config(topic.name) else before
         records += _kept_elrs(topic, after)
         if after > before:
             records += new_epochs(topic, before)
@@ -285,22 +293,22 @@ def _with_elr(
 
 def _kept_elrs(topic: TopicImage, minimum: int) -> Iterator[Message]:
     """Restore the ELRs of the partitions that commit nothing under the new minimum."""
-    for one in topic.partitions:
-        needed = min(minimum, len(one.replicas) - len(one.adding_replicas))
-        if len(one.isr) < needed and (one.elr or one.last_known_elr):
+    for partition in topic.partitions:
+        needed = min(minimum, len(partition.replicas) - len(partition.adding_replicas))
+        if len(partition.isr) < needed and (partition.elr or partition.last_known_elr):
             yield PartitionChangeRecord(
-                partition_id=one.index,
+                partition_id=partition.index,
                 topic_id=topic.topic_id,
-                eligible_leader_replicas=list(one.elr),
-                last_known_elr=list(one.last_known_elr),
+                eligible_leader_replicas=list(partition.elr),
+                last_known_elr=list(partition.last_known_elr),
             )
 
 
 def _refusal_of_topic_name(name: str) -> Refusal | None:
     if name == "":
         return _bad("Default topic resources are not allowed.")
-    wrong = wrong_with(name)
-    return None if wrong is None else Refusal(ErrorCode.INVALID_TOPIC_EXCEPTION, wrong)
+    problem = wrong_with(name)
+    return None if problem is None else Refusal(ErrorCode.INVALID_TOPIC_EXCEPTION, problem)
 
 
 def _wanted(
@@ -318,8 +326,8 @@ def _wanted(
             case ConfigOperation.APPEND | ConfigOperation.SUBTRACT as operation:
                 setting = settings.get(step.name)
                 if setting is None or setting.kind is not ConfigType.LIST:
-                    why = f"Can't {operation.name} to key {step.name} because its type is not LIST."
-                    return Refusal(ErrorCode.INVALID_CONFIG, why)
+                    message = f"Can't {operation.name} to key {step.name} because its type is not LIST."
+                    return Refusal(ErrorCode.INVALID_CONFIG, message)
                 before = wanted.get(step.name, _default(resource, setting, context))
                 wanted[step.name] = _combined(before, operation, cast("str", step.value))
     return wanted
@@ -335,10 +343,10 @@ def _default(resource: Resource, setting: Setting, context: ControllerContext) -
 
 
 def _combined(before: str, operation: ConfigOperation, text: str) -> str:
-    given = entries(text)
+    operands = entries(text)
     if operation is ConfigOperation.APPEND:
-        return ",".join(dict.fromkeys((*entries(before), *given)))
-    return ",".join(entry for entry in entries(before) if entry not in given)
+        return ",".join(dict.fromkeys((*entries(before), *operands)))
+    return ",".join(entry for entry in entries(before) if entry not in operands)
 
 
 # ---- values ------------------------------------------------------------------------------------
@@ -408,8 +416,8 @@ def _explained(name: str) -> str:
         return f"{name} (the file is reloaded when its content changes; another path needs a restart)"
     if setting is not None:
         return f"{name} (set it at start and restart the broker)"
-    found = unserved(name)
-    return f"{name} ({'there is no such broker setting' if found is None else found.reason})"
+    unsupported = unserved(name)
+    return f"{name} ({'there is no such broker setting' if unsupported is None else unsupported.reason})"
 
 
 def _check_reachable(layer: Mapping[str, str]) -> None:
@@ -433,13 +441,13 @@ def wrong_with_own_cordon(request: object, image: Image) -> Refusal | None:
                 ConfigOperation.APPEND,
             )
             if adds and step.name == CORDONED and step.value != current:
-                wrong = wrong_with_cordon(step.value or "", image.data_dir_names())
-                if wrong is not None:
-                    return _bad(wrong)
+                problem = wrong_with_cordon(step.value or "", image.data_dir_names())
+                if problem is not None:
+                    return _bad(problem)
     return None
 
 
 def _check_cordon(text: str, context: ControllerContext) -> None:
-    wrong = wrong_with_cordon(text, context.image.data_dir_names())
-    if wrong is not None:
-        raise ConfigError(CORDONED, text, wrong)
+    problem = wrong_with_cordon(text, context.image.data_dir_names())
+    if problem is not None:
+        raise ConfigError(CORDONED, text, problem)

@@ -50,7 +50,7 @@ def alter_client_quotas(request: AlterClientQuotasRequest, context: ControllerCo
     is_too_large = sum(len(entry.ops) for entry in request.entries) > CHANGES_MAX
     outcomes: dict[QuotaEntity, tuple[Alteration, list[Message] | Refusal]] = {}
     for entry in request.entries:
-        entity = entity_of((one.entity_type, one.entity_name) for one in entry.entity)
+        entity = entity_of((component.entity_type, component.entity_name) for component in entry.entity)
         refusal = _TOO_MANY if is_too_large else _REPEATED if entity in outcomes else None
         outcomes[entity] = entry, refusal or _records(entity, entry, context)
     response = altered.AlterClientQuotasResponse()
@@ -67,7 +67,8 @@ def alter_client_quotas(request: AlterClientQuotasRequest, context: ControllerCo
 def alteration_result(entry: Alteration, error: Refusal) -> altered.EntryData:
     """Return the response to one entry of an AlterClientQuotas."""
     entity = [
-        altered.EntityData(entity_type=one.entity_type, entity_name=one.entity_name) for one in entry.entity
+        altered.EntityData(entity_type=component.entity_type, entity_name=component.entity_name)
+        for component in entry.entity
     ]
     return altered.EntryData(error_code=error.code, error_message=error.message, entity=entity)
 
@@ -76,23 +77,23 @@ def _records(entity: QuotaEntity, entry: Alteration, context: ControllerContext)
     """Return the records for those operations of an entry that change something."""
     if refusal := refusal_of_long_names(context.client.tenant, *dict(entity).values()):
         return refusal
-    wrong = wrong_entity(entity)
+    problem = wrong_entity(entity)
     if context.client.tenant and IP in dict(entity):
-        wrong = "A tenant cannot set the quota of an IP address."
+        problem = "A tenant cannot set the quota of an IP address."
     entity = stored_entity(entity, context.client.tenant)
     if len({op.key for op in entry.ops}) < len(entry.ops):
-        wrong = "The entity's changes name a quota twice."
+        problem = "The entity's changes name a quota twice."
     settings = [op for op in entry.ops if not op.remove]
     for op in settings:
-        wrong = wrong or wrong_quota(op.key, op.value, keys_of(entity))
-    if wrong is not None:
-        return Refusal(ErrorCode.INVALID_REQUEST, wrong)
+        problem = problem or wrong_quota(op.key, op.value, keys_of(entity))
+    if problem is not None:
+        return Refusal(ErrorCode.INVALID_REQUEST, problem)
     if settings and (refusal := capability_refusal(QUOTAS, context)) is not None:
         return refusal
     added = sum(stored_quota(context.image, entity, op.key) is None for op in settings)
     if refusal := reserve_entries("quotas", added, lambda: len(list(_visible_quotas(context))), context):
         return refusal
-    stored = [StoredEntity(entity_type=kind, entity_name=name) for kind, name in entity]
+    stored = [StoredEntity(entity_type=entity_type, entity_name=name) for entity_type, name in entity]
     records: list[Message] = []
     for op in entry.ops:
         wanted = None if op.remove else op.value
@@ -119,15 +120,16 @@ def describe_client_quotas(
             error_code=refusal.code, error_message=refusal.message, entries=None
         )
         return ControllerResult(body, [])
-    found: dict[QuotaEntity, list[ValueData]] = {}
+    values_by_entity: dict[QuotaEntity, list[ValueData]] = {}
     for entity, record in _visible_quotas(context):
         if _matches(dict(entity), request):
-            found.setdefault(entity, []).append(ValueData(key=record.key, value=record.value))
+            values_by_entity.setdefault(entity, []).append(ValueData(key=record.key, value=record.value))
     entries = [
         EntryData(
-            entity=[EntityData(entity_type=kind, entity_name=name) for kind, name in key], values=values
+            entity=[EntityData(entity_type=entity_type, entity_name=name) for entity_type, name in key],
+            values=values,
         )
-        for key, values in found.items()
+        for key, values in values_by_entity.items()
     ]
     return ControllerResult(DescribeClientQuotasResponse(entries=entries), [])
 
@@ -135,7 +137,7 @@ def describe_client_quotas(
 def _visible_quotas(context: ControllerContext) -> Iterator[tuple[QuotaEntity, ClientQuotaRecord]]:
     for record in context.image.carried.values():
         if isinstance(record, ClientQuotaRecord):
-            stored = entity_of((one.entity_type, one.entity_name) for one in record.entity)
+            stored = entity_of((component.entity_type, component.entity_name) for component in record.entity)
             if (entity := visible_entity(stored, context.client.tenant)) is not None:
                 yield entity, record
 
@@ -144,26 +146,27 @@ def _matches(entity: Mapping[str, str | None], request: DescribeClientQuotasRequ
     if request.strict and len(entity) != len(request.components):
         return False
     return all(
-        one.entity_type in entity and (one.match_type == ANY or entity[one.entity_type] == one.match)
-        for one in request.components
+        component.entity_type in entity
+        and (component.match_type == ANY or entity[component.entity_type] == component.match)
+        for component in request.components
     )
 
 
 def _refusal(components: Sequence[ComponentData]) -> Refusal | None:
     invalid = ErrorCode.INVALID_REQUEST
     seen: list[str] = []
-    for one in components:
-        kind = one.entity_type
-        if kind not in ENTITY_TYPES:
-            code = ErrorCode.UNSUPPORTED_VERSION if kind else invalid
-            return Refusal(code, f"The entity type '{kind}' is not one of {', '.join(ENTITY_TYPES)}.")
-        if kind in seen:
-            return Refusal(invalid, f"The filter names the entity type {kind} twice.")
-        if one.match_type not in (EXACT, DEFAULT, ANY):
-            return Refusal(invalid, f"There is no match type {one.match_type}.")
-        if (one.match_type == EXACT) == (one.match is None):
+    for component in components:
+        entity_type = component.entity_type
+        if entity_type not in ENTITY_TYPES:
+            code = ErrorCode.UNSUPPORTED_VERSION if entity_type else invalid
+            return Refusal(code, f"The entity type '{entity_type}' is not one of {', '.join(ENTITY_TYPES)}.")
+        if entity_type in seen:
+            return Refusal(invalid, f"The filter names the entity type {entity_type} twice.")
+        if component.match_type not in (EXACT, DEFAULT, ANY):
+            return Refusal(invalid, f"There is no match type {component.match_type}.")
+        if (component.match_type == EXACT) == (component.match is None):
             return Refusal(invalid, "An exact match needs a name, and the other match types take none.")
-        seen.append(kind)
+        seen.append(entity_type)
     if "ip" in seen and len(seen) > 1:
         return Refusal(invalid, "A filter cannot combine ip with user or client-id.")
     return None

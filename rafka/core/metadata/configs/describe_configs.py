@@ -57,7 +57,11 @@ _Entry = DescribeConfigsResourceResult
 
 @mutable
 class _TopicEntries:
-    """The entries of one response's topics. Most of a topic's forty are alike, and are built and encoded once."""
+    """Builds the topic entries of one DescribeConfigs response.
+
+    A topic has about forty settings, most of which are the same for all topics. Each distinct entry is therefore
+    built and encoded only once.
+    """
 
     request: DescribeConfigsRequest
     context: ControllerContext
@@ -65,17 +69,17 @@ class _TopicEntries:
     _entries: dict[tuple[str, str | None, bool], tuple[_Entry, bytes | None]] = field(factory=dict)
 
     def of(self, topic: str, keys: Sequence[str]) -> list[_Entry]:
-        """Return the entries of a topic. keys: the wanted settings, or none for all."""
-        own = self.context.image.own_config(topic)
-        choice = tuple(own.items()), tuple(keys)
+        """Return the entries of a topic for the settings in `keys`, or for all settings if `keys` is empty."""
+        overrides = self.context.image.own_config(topic)
+        choice = tuple(overrides.items()), tuple(keys)
         if choice not in self._arrays:
-            wanted = set(keys) or (TOPIC_SETTINGS.keys() - SHOWN_IF_SET).union(own)
-            diskless = is_diskless(own)
-            found = [
-                self._entries.get((name, own.get(name), diskless)) or self._add(name, own)
+            wanted = set(keys) or (TOPIC_SETTINGS.keys() - SHOWN_IF_SET).union(overrides)
+            diskless = is_diskless(overrides)
+            pairs = [
+                self._entries.get((name, overrides.get(name), diskless)) or self._add(name, overrides)
                 for name in filter(wanted.__contains__, TOPIC_SETTINGS)
             ]
-            entries, pieces = list(map(itemgetter(0), found)), list(map(itemgetter(1), found))
+            entries, pieces = list(map(itemgetter(0), pairs)), list(map(itemgetter(1), pairs))
             if all(pieces):
                 entries = EncodedArray(entries, self.context.version, b"".join(pieces))
             self._arrays[choice] = entries
@@ -129,8 +133,8 @@ def _refusal(resource: DescribeConfigsResource, context: ControllerContext) -> R
         case 2:  # TOPIC
             if name in context.image.topics:
                 return None
-            if (wrong := wrong_with(name)) is not None:
-                return Refusal(ErrorCode.INVALID_TOPIC_EXCEPTION, wrong)
+            if (problem := wrong_with(name)) is not None:
+                return Refusal(ErrorCode.INVALID_TOPIC_EXCEPTION, problem)
             return Refusal(ErrorCode.UNKNOWN_TOPIC_OR_PARTITION)
         case 4:  # BROKER
             return refusal_of_broker(name, context)
@@ -221,12 +225,12 @@ def list_config_resources(
 ) -> ControllerResult:
     """Answer a ListConfigResources; version 0 lists client metrics."""
     wanted = (request.resource_types or LISTED) if context.version >= 1 else (CLIENT_METRICS,)
-    if any(kind not in (*LISTED, TENANT) for kind in wanted):
+    if any(resource_type not in (*LISTED, TENANT) for resource_type in wanted):
         return ControllerResult(ListConfigResourcesResponse(error_code=ErrorCode.UNSUPPORTED_VERSION), [])
     resources = [
-        ConfigResource(resource_name=name, resource_type=kind)
-        for kind in dict.fromkeys(wanted)
-        for name in _names(kind, context)
+        ConfigResource(resource_name=name, resource_type=resource_type)
+        for resource_type in dict.fromkeys(wanted)
+        for name in _names(resource_type, context)
     ]
     return ControllerResult(ListConfigResourcesResponse(config_resources=resources), [])
 

@@ -1,4 +1,4 @@
-"""The controller's rules for the settings of a diskless topic."""
+"""The controller's rules for the settings of a diskless topic, whose records are written to the object store."""
 
 from collections.abc import Mapping
 
@@ -10,16 +10,16 @@ from rafka.core.metadata.decision import ControllerContext, Refusal
 
 
 def refusal_of_diskless(topic: str, own: Mapping[str, str], context: ControllerContext) -> Refusal | None:
-    """Return an error for the wanted overrides of a topic that is or would be diskless."""
+    """Return an error if `own`, the new overrides of a topic that is or would become diskless, are not allowed."""
     image = context.image
     if topic in image.topics and is_diskless(own) != is_diskless(image.own_config(topic)):
-        why = f"{DISKLESS} cannot change once a topic exists: create another topic, and copy the records."
+        message = f"{DISKLESS} cannot change once a topic exists: create another topic, and copy the records."
     elif STORE_URL not in context.settings.given:
-        why = f"{DISKLESS}=true needs an object store: start every node with {STORE_URL}."
+        message = f"{DISKLESS}=true needs an object store: start every node with {STORE_URL}."
     elif own.get(IS_TIERED) == "false" or own.get(COPY_DISABLE) == "true":
-        why = f"A diskless topic is always tiered: remove {IS_TIERED}=false and {COPY_DISABLE}=true."
+        message = f"A diskless topic is always tiered: remove {IS_TIERED}=false and {COPY_DISABLE}=true."
     elif own.get(RECEIPTS) == "on":
-        why = "A diskless topic cannot have receipts, whose hash trees are kept on the replicas' disks."
+        message = "A diskless topic cannot have receipts, whose hash trees are kept on the replicas' disks."
     else:
         return None
-    return Refusal(ErrorCode.INVALID_CONFIG, why)
+    return Refusal(ErrorCode.INVALID_CONFIG, message)

@@ -1,8 +1,9 @@
-"""Decides which keys a topic is encrypted with, and keeps nodes that cannot encrypt apart from such topics.
+"""Decides which keys a topic is encrypted with, and keeps nodes that cannot encrypt away from such topics.
 
-A node that is set up for encryption registers the feature ENCRYPTION_FEATURE, and one more for each key id. They are
-never finalized. So the controller needs no key to see that all brokers have the same one, and it records the id in the
-topic's settings. A broker that registers later compares those ids with its keys before it opens a log.
+A node that is set up for encryption registers the feature ENCRYPTION_FEATURE, and one more feature for each of its
+key ids. These features are never finalized. From them the controller can see that all brokers have the same key,
+without having the key itself. It then records the key's id in the topic's settings. A broker that registers later
+compares those ids with its keys before it opens a log.
 """
 
 from collections.abc import Mapping
@@ -63,16 +64,16 @@ def missing_keys(image: Image, keyring: Keyring) -> list[str]:
     """Describe each key that a topic needs and the keyring lacks."""
     needed = grouped(
         (key_id, topic)
-        for topic, own in image.topic_configs.items()
-        for key_id in entries(own.get(KEY_IDS, ""))
+        for topic, overrides in image.topic_configs.items()
+        for key_id in entries(overrides.get(KEY_IDS, ""))
     )
-    found = []
+    problems = []
     for key_id in keyring.missing(needed):
         topics, other = needed[key_id], keyring.ids.get(key_name(key_id))
         more = f" and {len(topics) - _TOPICS_NAMED} more" if len(topics) > _TOPICS_NAMED else ""
         state = "is missing" if other is None else f"differs from this broker's {other}"
-        found.append(f"the encryption key {key_id} of {', '.join(topics[:_TOPICS_NAMED])}{more} {state}")
-    return found
+        problems.append(f"the encryption key {key_id} of {', '.join(topics[:_TOPICS_NAMED])}{more} {state}")
+    return problems
 
 
 def with_encryption(
@@ -86,15 +87,19 @@ def with_encryption(
     others = {key: text for key, text in own.items() if key not in (ENCRYPTION_KEY, KEY_IDS)}
     if not name:
         return _invalid(f"{KEY_IDS} needs {ENCRYPTION_KEY}.") if own.get(KEY_IDS) else others
-    known = entries(before.get(KEY_IDS, ""))
-    current = known[0] if known and name == before.get(ENCRYPTION_KEY) else _shared_key_id(name, context)
+    previous_ids = entries(before.get(KEY_IDS, ""))
+    current = (
+        previous_ids[0]
+        if previous_ids and name == before.get(ENCRYPTION_KEY)
+        else _shared_key_id(name, context)
+    )
     if isinstance(current, Refusal):
         return current
-    kept = entries(own[KEY_IDS]) if own.get(KEY_IDS) else known
-    if not {current, *known}.issuperset(kept):
+    kept = entries(own[KEY_IDS]) if own.get(KEY_IDS) else previous_ids
+    if not {current, *previous_ids}.issuperset(kept):
         return _invalid(f"Only the controller adds to {KEY_IDS}: set {ENCRYPTION_KEY} instead.")
     # Brokers write with the previous key until they learn of the change, so it cannot be retired yet.
-    settings = _key_settings(current, *known[:1], *kept)
+    settings = _key_settings(current, *previous_ids[:1], *kept)
     return settings if isinstance(settings, Refusal) else others | settings
 
 
@@ -121,6 +126,7 @@ def tenant_key_records(
 
 
 def _key_of_topic(topic: str, asked: str, context: ControllerContext) -> str | Refusal:
+    """Return the name of the key that a topic must use, or "" for none. `asked` is the name in the request."""
     from rafka.core.metadata.configs.protections import default_key
 
     image = context.image
@@ -157,7 +163,7 @@ def _shared_key_id(name: str, context: ControllerContext) -> str | Refusal:
     holders: dict[str, int] = {}
     start = f"{_KEY_FEATURE}{name}:"
     for node_id, broker in image.brokers.items():
-        feature = next((one for one in broker.features if one.startswith(start)), None)
+        feature = next((candidate for candidate in broker.features if candidate.startswith(start)), None)
         if feature is None:
             return _invalid(f"Broker {node_id} has no key named {name}: add it, and restart the broker.")
         holders.setdefault(feature.removeprefix(_KEY_FEATURE), node_id)

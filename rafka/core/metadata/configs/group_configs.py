@@ -22,8 +22,8 @@ from rafka.core.metadata.image import Image
 
 def group_config(image: Image, group_id: str) -> GroupConfig:
     """Return the settings in effect for a group, which need not exist. Cheap enough for every request."""
-    own = image.group_configs.get(group_id, {})
-    return _cached(tuple(own.items()), tuple(image.layers().merged().items()))
+    overrides = image.group_configs.get(group_id, {})
+    return _cached(tuple(overrides.items()), tuple(image.layers().merged().items()))
 
 
 @lru_cache(maxsize=256)
@@ -33,22 +33,22 @@ def _cached(own: tuple[tuple[str, str], ...], broker: tuple[tuple[str, str], ...
 
 def group_checked(given: Mapping[str, str], image: Image) -> dict[str, str] | Refusal:
     """Validate a group's overrides and return their canonical values."""
-    own = parsed(given, GROUP_SETTINGS, "group")
-    if isinstance(own, Refusal):
-        return own
-    wrong = wrong_with_group(own, image.layers().merged())
-    return own if wrong is None else Refusal(ErrorCode.INVALID_CONFIG, wrong)
+    overrides = parsed(given, GROUP_SETTINGS, "group")
+    if isinstance(overrides, Refusal):
+        return overrides
+    problem = wrong_with_group(overrides, image.layers().merged())
+    return overrides if problem is None else Refusal(ErrorCode.INVALID_CONFIG, problem)
 
 
 def group_values(image: Image, group_id: str) -> Iterator[tuple[Setting, str, list[Origin]]]:
     """Yield each setting of a group with its effective value and its values in all layers."""
-    own, layers = image.group_configs.get(group_id, {}), image.layers()
+    overrides, layers = image.group_configs.get(group_id, {}), image.layers()
     broker = layers.merged()
     for name, setting in GROUP_SETTINGS.items():
-        origins = [Origin(name, own[name], DYNAMIC_GROUP)] if name in own else []
+        origins = [Origin(name, overrides[name], DYNAMIC_GROUP)] if name in overrides else []
         if setting.synonyms:
             origins += broker_origins(BROKER_SETTINGS[setting.synonyms[0]], layers)
         else:
             origins.append(Origin(name, setting.default or "", DEFAULT))
         if origins[0].source != DEFAULT or name not in INTERNAL_GROUP_SETTINGS:
-            yield setting, group_text(setting, own, broker), origins
+            yield setting, group_text(setting, overrides, broker), origins

@@ -1,8 +1,8 @@
-"""Compares the security settings that protect a cluster only if all nodes of a role have the same value.
+"""Finds security settings that differ between nodes, although they protect a cluster only if they are equal.
 
-A node registers each one that differs from its default as a feature `rafka.setting.NAME=VALUE`, which is never
-finalized. None of them is a secret. Nodes that do not register them are left out of the comparison. Such a
-controller is named if it ignores a protection that is in use.
+A node registers each such setting that differs from its default as a feature `rafka.setting.NAME=VALUE`, which is
+never finalized. None of these settings is a secret. Nodes that are too old to register them are left out of the
+comparison, but an old controller is reported if it ignores a protection that is in use.
 """
 
 from collections.abc import Collection, Iterator, Mapping
@@ -42,19 +42,22 @@ _LENGTH_MAX: Final = 100
 
 @value
 class ProtectionGap:
-    """A setting that the nodes which need it do not share. values: of those nodes, and of any other that sets it."""
+    """A security setting that differs between the nodes that need it."""
 
     setting: str
     values: str
+    """A description of the values on those nodes, and on any other node that sets it."""
     remedy: str
 
 
 @value
 class _NodeProtections:
-    """roles: with `_NODE`, and with `_LISTENER` and the name of each of its listeners."""
+    """The security settings of one node."""
 
     roles: Collection[str]
+    """The node's process roles, plus `_NODE`, plus `_LISTENER` and the name for each of its listeners."""
     values: Mapping[str, str]
+    """The values that differ from their defaults, by setting."""
 
 
 def protection_features(settings: Settings) -> dict[str, Range]:
@@ -81,31 +84,36 @@ def protection_gaps(image: Image, settings: Settings) -> Iterator[ProtectionGap]
 
 
 def _ignored(image: Image, *, has_bounds: bool) -> Iterator[ProtectionGap]:
-    """Yield what an older controller ignores. Nothing keeps it out. has_bounds: in the settings of a node."""
-    for one in CAPABILITIES:
+    """Yield the protections in use that an older controller ignores. Nothing keeps such a controller out.
+
+    `has_bounds` says whether any node has topic ceilings or floors in its static settings.
+    """
+    for capability in CAPABILITIES:
         older = [
             str(node_id)
             for node_id, node in sorted(image.controllers.items())
-            if node_id != image.node_id and not one.is_in(node.features)
+            if node_id != image.node_id and not capability.is_in(node.features)
         ]
-        if older and ((one is TOPIC_BOUNDS and has_bounds) or one.is_used(image)):
-            yield ProtectionGap(one.subject, f"ignored by node {', '.join(older)}", one.remedy)
+        if older and ((capability is TOPIC_BOUNDS and has_bounds) or capability.is_used(image)):
+            yield ProtectionGap(capability.subject, f"ignored by node {', '.join(older)}", capability.remedy)
 
 
 def has_unguarded_controller(image: Image) -> bool:
     """Whether a controller is known to run without the authorizer."""
     return any(
-        SETTING_COMPARISON.is_in(one.features) and AUTHORIZER not in _values_in(one.features)
-        for one in image.controllers.values()
+        SETTING_COMPARISON.is_in(controller.features) and AUTHORIZER not in _values_in(controller.features)
+        for controller in image.controllers.values()
     )
 
 
 def default_key(image: Image, settings: Settings) -> str:
     """Return the encryption key of new topics: this node's default, or else that of a running broker."""
     running = (
-        one for _, one in sorted(image.brokers.items()) if not one.fenced and one.node_id != image.node_id
+        broker
+        for _, broker in sorted(image.brokers.items())
+        if not broker.fenced and broker.node_id != image.node_id
     )
-    names = (_values_in(one.features).get(DEFAULT_KEY) for one in running)
+    names = (_values_in(broker.features).get(DEFAULT_KEY) for broker in running)
     return settings.given.get(DEFAULT_KEY) or next(filter(None, names), "")
 
 
@@ -120,13 +128,18 @@ def _own(settings: Settings) -> _NodeProtections:
     texts[SUPER_USERS] = ";".join(sorted(settings.authorization.super_users))
     for listener in settings.listeners:
         texts[_LISTENER + listener.name] = _proof_asked_by(listener, settings)
-    roles = (_NODE, *settings.membership.roles, *(_LISTENER + one.name for one in settings.listeners))
+    roles = (
+        _NODE,
+        *settings.membership.roles,
+        *(_LISTENER + own_listener.name for own_listener in settings.listeners),
+    )
     return _NodeProtections(
         roles, {name: _short(text) for name, text in texts.items() if text != _default(name)}
     )
 
 
 def _proof_asked_by(listener: Listener, settings: Settings) -> str:
+    """Describe how a listener authenticates peers: its protocol, and its settings for client certificates."""
     asks = listener.protocol in TLS_PROTOCOLS and settings.of_listener(listener.name, "ssl.client.auth")
     if not asks or asks == "none":
         return listener.protocol
@@ -146,13 +159,17 @@ def _registered(image: Image) -> Iterator[tuple[int, _NodeProtections]]:
             CONTROLLER: image.controllers.get(node_id),
             BROKER: image.brokers.get(node_id),
         }
-        known = {role: one for role, one in both.items() if one and SETTING_COMPARISON.is_in(one.features)}
-        if known:
-            listeners = [_LISTENER + end.name for one in known.values() for end in one.endpoints]
-            values = _values_in(next(iter(known.values())).features)
-            yield node_id, _NodeProtections((_NODE, *known, *listeners), values)
+        registrations = {
+            role: node for role, node in both.items() if node and SETTING_COMPARISON.is_in(node.features)
+        }
+        if registrations:
+            listeners = [_LISTENER + end.name for node in registrations.values() for end in node.endpoints]
+            values = _values_in(next(iter(registrations.values())).features)
+            yield node_id, _NodeProtections((_NODE, *registrations, *listeners), values)
 
 
 def _values_in(features: Mapping[str, Range]) -> dict[str, str]:
-    pairs = (one.removeprefix(_FEATURE).partition("=") for one in features if one.startswith(_FEATURE))
+    pairs = (
+        feature.removeprefix(_FEATURE).partition("=") for feature in features if feature.startswith(_FEATURE)
+    )
     return {name: text for name, _, text in pairs}

@@ -1,7 +1,10 @@
-"""Keeps the replicas of every partition in as many racks as min.insync.racks asks, and limits it while one is lost.
+"""Keeps the replicas of every partition in as many racks as min.insync.racks asks for.
 
-A partition whose replicas lie in too few racks would refuse every acks=all write. So no request may make one: not by
-placing replicas, and not by raising the setting or removing its limit.
+A partition whose replicas lie in too few racks would refuse every acks=all write. No request may therefore create
+such a partition: not by placing replicas, not by raising the setting, and not by removing its limit.
+
+The limit is a cluster-wide cap on min.insync.racks, which lets writes continue while a rack is lost.
+`automatic_limit` maintains it.
 """
 
 from collections.abc import Iterable, Iterator, Mapping, Sequence
@@ -18,12 +21,12 @@ from rafka.core.types import ReplicaIds
 
 def racks_of(nodes: Iterable[int], image: Image) -> set[str]:
     """Return the racks of some brokers. One that is unregistered or has no broker.rack adds none."""
-    return {rack for one in nodes if one in image.brokers and (rack := image.brokers[one].rack)}
+    return {rack for node_id in nodes if node_id in image.brokers and (rack := image.brokers[node_id].rack)}
 
 
 def in_rack(nodes: ReplicaIds, rack: str, image: Image) -> ReplicaIds:
     """Return the brokers of one rack, in their order; none for the empty name."""
-    return tuple(one for one in nodes if rack in racks_of((one,), image)) if rack else ()
+    return tuple(node_id for node_id in nodes if rack in racks_of((node_id,), image)) if rack else ()
 
 
 def spans(nodes: Iterable[int], min_racks: int, replica_count: int, image: Image) -> bool:
@@ -33,7 +36,7 @@ def spans(nodes: Iterable[int], min_racks: int, replica_count: int, image: Image
 
 
 def refusal_of_racks(placed: Iterable[Sequence[int]], own: Mapping[str, str], image: Image) -> Refusal | None:
-    """Refuse lists of replicas in too few racks. own: the topic's overrides."""
+    """Refuse lists of replicas that are in too few racks for a topic with the overrides `own`."""
     needed = _needed(own, _cluster(image))
     for replicas in placed if needed > 1 else ():
         if not spans(replicas, needed, len(replicas), image):
@@ -44,19 +47,31 @@ def refusal_of_racks(placed: Iterable[Sequence[int]], own: Mapping[str, str], im
 def with_racks(
     resource: tuple[int, str], after: Mapping[str, str], records: list[Message], image: Image
 ) -> list[Message] | Refusal:
-    """Add what follows from a change of the racks that topics need. after: the resource's new overrides."""
-    kind, name = resource
-    if not any(isinstance(one, ConfigRecord) and one.name in (MIN_RACKS, RACK_LIMIT) for one in records):
+    """Return `records` plus the partition changes that follow if they change how many racks topics need.
+
+    `after` is the new overrides of the resource. The change is refused if a partition is in too few racks for it.
+    """
+    resource_type, name = resource
+    if not any(
+        isinstance(record, ConfigRecord) and record.name in (MIN_RACKS, RACK_LIMIT) for record in records
+    ):
         return records
-    needs = [(image.topics[name], _needed(after, _cluster(image)))] if kind == TOPIC else _needs(after, image)
+    needs = (
+        [(image.topics[name], _needed(after, _cluster(image)))]
+        if resource_type == TOPIC
+        else _needs(after, image)
+    )
     for topic, needed in _raised(needs, image):
-        for one in topic.partitions:
-            for leaving in (one.adding_replicas, one.removing_replicas):  # a move may be cancelled, or end
-                replicas = [node for node in one.replicas if node not in leaving]
+        for partition in topic.partitions:
+            for leaving in (
+                partition.adding_replicas,
+                partition.removing_replicas,
+            ):  # a move may be cancelled, or end
+                replicas = [node for node in partition.replicas if node not in leaving]
                 if not spans(replicas, needed, len(replicas), image):
-                    why = f"{topic.name}-{one.index}: {_too_few(replicas, needed, image)}"
+                    message = f"{topic.name}-{partition.index}: {_too_few(replicas, needed, image)}"
                     return Refusal(
-                        ErrorCode.INVALID_CONFIG, f"{why} `rafka balance` spreads replicas over racks."
+                        ErrorCode.INVALID_CONFIG, f"{message} `rafka balance` spreads replicas over racks."
                     )
     return [*records, *_consequences(needs, image)]
 
@@ -67,7 +82,7 @@ def automatic_limit(image: Image) -> list[Message]:
     The limit falls at once. It rises when no partition with a leader would have to refuse writes for it.
     """
     cluster = _cluster(image)
-    running = racks_of((one.node_id for one in image.brokers.values() if not one.fenced), image)
+    running = racks_of((broker.node_id for broker in image.brokers.values() if not broker.fenced), image)
     after = {name: text for name, text in cluster.items() if name != RACK_LIMIT}
     if running != racks_of(image.brokers, image):
         after[RACK_LIMIT] = str(len(running))
@@ -75,9 +90,9 @@ def automatic_limit(image: Image) -> list[Message]:
         return []
     needs = _needs(after, image)
     for topic, needed in _raised(needs, image):
-        for one in topic.partitions:
-            count = len(one.replicas) - len(one.adding_replicas)
-            if one.leader != NO_LEADER and not spans(one.isr, needed, count, image):
+        for partition in topic.partitions:
+            count = len(partition.replicas) - len(partition.adding_replicas)
+            if partition.leader != NO_LEADER and not spans(partition.isr, needed, count, image):
                 return []
     limit = ConfigRecord(resource_type=BROKER, resource_name="", name=RACK_LIMIT, value=after.get(RACK_LIMIT))
     return [limit, *_consequences(needs, image)]
@@ -89,9 +104,9 @@ def new_epochs(topic: TopicImage, before: int) -> Iterator[Message]:
     A leader that has not heard of it could otherwise shrink its ISR and go on committing, while the replicas that left
     count as eligible.
     """
-    for one in topic.partitions:
-        if len(one.replicas) > before:
-            yield PartitionChangeRecord(partition_id=one.index, topic_id=topic.topic_id)
+    for partition in topic.partitions:
+        if len(partition.replicas) > before:
+            yield PartitionChangeRecord(partition_id=partition.index, topic_id=topic.topic_id)
 
 
 def _cluster(image: Image) -> Mapping[str, str]:
@@ -117,24 +132,25 @@ def _consequences(needs: list[tuple[TopicImage, int]], image: Image) -> Iterator
         config = image.log_config(topic.name)
         if needed > config.min_insync_racks:
             yield from new_epochs(topic, config.min_insync_racks)
-        for one in topic.partitions if needed < config.min_insync_racks else ():
-            count = len(one.replicas) - len(one.adding_replicas)
-            is_enough = len(one.isr) >= min(config.min_insync_replicas, count)
-            if one.elr and is_enough and spans(one.isr, needed, count, image):
-                yield _demoted(topic, one)
+        for partition in topic.partitions if needed < config.min_insync_racks else ():
+            count = len(partition.replicas) - len(partition.adding_replicas)
+            is_enough = len(partition.isr) >= min(config.min_insync_replicas, count)
+            if partition.elr and is_enough and spans(partition.isr, needed, count, image):
+                yield _demoted(topic, partition)
 
 
 def _demoted(topic: TopicImage, partition: PartitionImage) -> PartitionChangeRecord:
-    """Move the ELR to the last known ELR, since the ISR now suffices.
+    """Move a partition's ELR to its last known ELR, because its ISR is now large enough.
 
-    That ISR may be the lost rack, not fenced yet. It then never confirms itself, and the others can still be elected.
+    That ISR may consist of a lost rack that is not fenced yet. Its leader then never confirms the ISR, and the
+    former ELR members can still be elected.
     """
     former = (*partition.elr, *partition.last_known_elr)
     return PartitionChangeRecord(
         partition_id=partition.index,
         topic_id=topic.topic_id,
         eligible_leader_replicas=[],
-        last_known_elr=[one for one in partition.replicas if one in former],
+        last_known_elr=[node_id for node_id in partition.replicas if node_id in former],
     )
 
 

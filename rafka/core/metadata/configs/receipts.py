@@ -1,8 +1,11 @@
-"""What the metadata log holds for receipts: the brokers' public keys, and the offset at which each tree begins.
+"""The metadata for receipts: the brokers' public keys, and the offset at which each partition's hash tree begins.
 
-Brokers propose both in an IncrementalAlterConfigs with a resource type of Rafka's own. Each becomes a ConfigRecord
-under a name that no table has, which every version of Rafka and of Kafka carries along. A key stays until it is deleted
-by its name. The first start proposed for a partition stays until the topic's receipts are turned off.
+A receipt proves that a record is in a partition's log, by a path in a hash tree over the records. Brokers propose
+their keys and the start offsets ("facts") in an IncrementalAlterConfigs with the resource type RECEIPT_FACTS. Each
+fact becomes a ConfigRecord whose name is not a known setting, which every version of Rafka and Kafka preserves.
+
+A key stays until it is deleted by its name. The first start offset that is proposed for a partition stays until the
+topic's receipts are turned off.
 """
 
 import re
@@ -45,9 +48,11 @@ def is_published(image: Image, key: str) -> bool:
 def public_keys(image: Image) -> list[tuple[int, str]]:
     """Return every key that a broker has had, with its node id."""
     return sorted(
-        (int(one.resource_name), one.name.removeprefix(_KEY))
-        for one in image.carried.values()
-        if isinstance(one, ConfigRecord) and one.resource_type == BROKER and one.name.startswith(_KEY)
+        (int(record.resource_name), record.name.removeprefix(_KEY))
+        for record in image.carried.values()
+        if isinstance(record, ConfigRecord)
+        and record.resource_type == BROKER
+        and record.name.startswith(_KEY)
     )
 
 
@@ -68,24 +73,26 @@ def accept_proposal(name: str, facts: Sequence[AlterableConfig], image: Image) -
     """Return the records for those of a resource's facts that are new and still apply."""
     pattern = _NUMBER if name else "[0-9a-f]{64}"
     if not re.fullmatch("([0-9a-f]{32})?", name) or not all(
-        re.fullmatch(_NUMBER, one.name) and re.fullmatch(pattern, one.value or "") for one in facts
+        re.fullmatch(_NUMBER, fact.name) and re.fullmatch(pattern, fact.value or "") for fact in facts
     ):
         return Refusal(ErrorCode.INVALID_REQUEST, f"The resource type {RECEIPT_FACTS} is for brokers.")
     records: list[ConfigRecord] = []
     if not name:
         records += (
-            ConfigRecord(resource_type=BROKER, resource_name=one.name, name=f"{_KEY}{one.value}", value="")
-            for one in facts
-            if int(one.name) in image.brokers
+            ConfigRecord(resource_type=BROKER, resource_name=fact.name, name=f"{_KEY}{fact.value}", value="")
+            for fact in facts
+            if int(fact.name) in image.brokers
         )
     elif (topic := image.topic_by_id(Uuid(bytes.fromhex(name)))) and has_receipts(image, topic.name):
         records += (
-            _start(topic, int(one.name), one.value) for one in facts if int(one.name) < len(topic.partitions)
+            _start(topic, int(fact.name), fact.value)
+            for fact in facts
+            if int(fact.name) < len(topic.partitions)
         )
     return [
-        one
-        for one in records
-        if config_key(one.resource_type, one.resource_name, one.name) not in image.carried
+        record
+        for record in records
+        if config_key(record.resource_type, record.resource_name, record.name) not in image.carried
     ]
 
 
@@ -102,9 +109,9 @@ def forgotten_starts(name: str, after: Mapping[str, str], image: Image) -> list[
         return []
     topic = image.topics[name]
     return [
-        _start(topic, one.index, None)
-        for one in topic.partitions
-        if tree_start(image, name, one.index) is not None
+        _start(topic, partition.index, None)
+        for partition in topic.partitions
+        if tree_start(image, name, partition.index) is not None
     ]
 
 

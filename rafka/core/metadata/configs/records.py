@@ -12,8 +12,12 @@ from rafka.core.stored.config_record import ConfigRecord
 def fold_config(
     configs: dict[str, dict[str, str]], settings: Mapping[str, Setting] | None, record: ConfigRecord
 ) -> bool:
-    """Set a setting, or remove it if it is null, unsupported or a listener's. Return whether it is set."""
-    own = configs.get(record.resource_name, {})
+    """Apply a ConfigRecord to `configs`, and return whether the setting now has a value there.
+
+    The setting is removed if its value is null or invalid, if `settings` does not know it, or if it is per
+    listener.
+    """
+    overrides = configs.get(record.resource_name, {})
     text = record.value if settings is None else None  # without a table, any value is kept
     if (
         settings
@@ -24,11 +28,11 @@ def fold_config(
         with suppress(ConfigError):
             text = setting.parse(record.value)
     if text is None:
-        own.pop(record.name, None)
+        overrides.pop(record.name, None)
     else:
-        own[record.name] = text
-        configs[record.resource_name] = own
-    if not own:
+        overrides[record.name] = text
+        configs[record.resource_name] = overrides
+    if not overrides:
         configs.pop(record.resource_name, None)
     return text is not None
 

@@ -16,18 +16,22 @@ def subscription_checked(given: Mapping[str, str]) -> dict[str, str] | Refusal:
     for name in given:
         if name not in SUBSCRIPTION_SETTINGS:
             return Refusal(ErrorCode.INVALID_REQUEST, f"Unknown client metrics configuration: {name}")
-    own = parsed(given, SUBSCRIPTION_SETTINGS, "client metrics")
-    if not isinstance(own, Refusal) and INTERVAL in own and int(own[INTERVAL]) not in INTERVALS_MS:
-        why = f"{INTERVAL} must be between {INTERVALS_MS[0]} and {INTERVALS_MS[-1]}"
-        return Refusal(ErrorCode.INVALID_REQUEST, why)
-    return own
+    overrides = parsed(given, SUBSCRIPTION_SETTINGS, "client metrics")
+    if (
+        not isinstance(overrides, Refusal)
+        and INTERVAL in overrides
+        and int(overrides[INTERVAL]) not in INTERVALS_MS
+    ):
+        message = f"{INTERVAL} must be between {INTERVALS_MS[0]} and {INTERVALS_MS[-1]}"
+        return Refusal(ErrorCode.INVALID_REQUEST, message)
+    return overrides
 
 
 def subscription_values(
     image: Image, subscription: str
 ) -> Iterator[tuple[Setting, str | None, list[Origin]]]:
     """Yield each setting of a subscription with its effective value, and its origin if it is set."""
-    own = image.client_metrics_configs.get(subscription, {})
+    overrides = image.client_metrics_configs.get(subscription, {})
     for name, setting in SUBSCRIPTION_SETTINGS.items():
-        origins = [Origin(name, own[name], DYNAMIC_CLIENT_METRICS)] if name in own else []
-        yield setting, own.get(name, setting.default), origins
+        origins = [Origin(name, overrides[name], DYNAMIC_CLIENT_METRICS)] if name in overrides else []
+        yield setting, overrides.get(name, setting.default), origins

@@ -17,7 +17,7 @@ from rafka.core.metadata.topics.names import BROKERS_TOPICS
 
 
 def refusal_of_tiering(topic: str, own: Mapping[str, str], context: ControllerContext) -> Refusal | None:
-    """Return an error if a topic's wanted overrides cannot be served, or would lose records by accident."""
+    """Return an error if `own`, a topic's new overrides, cannot be served or would lose records by accident."""
     was_tiered = is_tiered(context.image.own_config(topic))
     if is_diskless(own) or is_diskless(context.image.own_config(topic)):
         from rafka.core.metadata.configs.diskless import refusal_of_diskless
@@ -25,19 +25,19 @@ def refusal_of_tiering(topic: str, own: Mapping[str, str], context: ControllerCo
         if refusal := refusal_of_diskless(topic, own, context):
             return refusal
     if is_tiered(own) and topic in BROKERS_TOPICS:
-        why = f"{topic} cannot be tiered: the brokers read it from their disks."
+        message = f"{topic} cannot be tiered: the brokers read it from their disks."
     elif is_tiered(own) and not was_tiered and STORE_URL not in context.settings.given:
-        why = f"{IS_TIERED}=true needs an object store: start every node with {STORE_URL}."
+        message = f"{IS_TIERED}=true needs an object store: start every node with {STORE_URL}."
     elif was_tiered and not is_tiered(own) and _is_fork(topic, context):
-        why = f"A fork keeps {IS_TIERED}=true: delete it instead."
+        message = f"A fork keeps {IS_TIERED}=true: delete it instead."
     elif was_tiered and not is_tiered(own) and own.get(DELETE_ON_DISABLE) != "true":
-        why = (
+        message = (
             f"Switching {IS_TIERED} off deletes the records in the object store. To do that, also set "
             f"{DELETE_ON_DISABLE}=true. To keep them and upload no more, set {COPY_DISABLE}=true instead."
         )
     else:
         return refusal_of_configs(topic, own, context)
-    return Refusal(ErrorCode.INVALID_CONFIG, why)
+    return Refusal(ErrorCode.INVALID_CONFIG, message)
 
 
 def _is_fork(topic: str, context: ControllerContext) -> bool:

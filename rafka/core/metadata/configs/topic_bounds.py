@@ -1,7 +1,8 @@
-"""Holds new and altered topics to the ceilings and floors of the cluster and of their tenant.
+"""Enforces the bounds (ceilings and floors) that the cluster and a tenant put on the settings of topics.
 
-Only what a request changes is judged, so a topic that is older than a bound keeps its values and can be altered in
-others. A value that a client names is refused if it is outside. A default that is outside gives way to the bound.
+Only what a request changes is checked. A topic that is older than a bound therefore keeps its values, and its other
+settings can still be altered. A value that a client names is refused if it is out of bounds. A default that is out
+of bounds is replaced by the bound.
 """
 
 from collections.abc import Mapping
@@ -44,7 +45,7 @@ def topic_bounds(topic: str, image: Image) -> list[TopicBound]:
 
 
 def bounded_configs(topic: str, own: Mapping[str, str], image: Image) -> dict[str, str] | Refusal:
-    """Return a topic's wanted overrides, with one more for each default that is out of bounds."""
+    """Return the new overrides `own` of a topic, plus an override for each default that is out of bounds."""
     before, after = image.own_config(topic), dict(own)
     for bound in topic_bounds(topic, image):
         name = bound.name

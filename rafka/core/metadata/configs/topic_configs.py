@@ -19,39 +19,41 @@ def checked(topic: str, given: Mapping[str, str], context: ControllerContext) ->
     from rafka.core.metadata.capabilities import topic_refusal
     from rafka.core.metadata.configs.tiering import refusal_of_tiering
 
-    own = parsed(given, TOPIC_SETTINGS, "topic")
-    own = own if isinstance(own, Refusal) else bounded_configs(topic, own, context.image)
-    if isinstance(own, Refusal):
-        return own
+    overrides = parsed(given, TOPIC_SETTINGS, "topic")
+    overrides = (
+        overrides if isinstance(overrides, Refusal) else bounded_configs(topic, overrides, context.image)
+    )
+    if isinstance(overrides, Refusal):
+        return overrides
     before = context.image.own_config(topic)
     for name in MIRROR_MARKS:  # a request that replaces all overrides may leave them out
-        if own.get(name, before.get(name)) != before.get(name):
+        if overrides.get(name, before.get(name)) != before.get(name):
             return Refusal(ErrorCode.INVALID_CONFIG, f"Only `rafka mirror` changes {name}.")
-    own |= {name: before[name] for name in MIRROR_MARKS if name in before}
+    overrides |= {name: before[name] for name in MIRROR_MARKS if name in before}
     try:
-        check_together(own, effective(own, context.image.layers()))
+        check_together(overrides, effective(overrides, context.image.layers()))
     except ConfigError as error:
         return refused(error)
-    refusal = refusal_of_receipts(topic, own) or refusal_of_tiering(topic, own, context)
-    refusal = refusal or topic_refusal(topic, own, context)
-    return refusal or with_encryption(topic, own, context)
+    refusal = refusal_of_receipts(topic, overrides) or refusal_of_tiering(topic, overrides, context)
+    refusal = refusal or topic_refusal(topic, overrides, context)
+    return refusal or with_encryption(topic, overrides, context)
 
 
 def parsed(
     given: Mapping[str, str], settings: Mapping[str, Setting], resource: str
 ) -> dict[str, str] | Refusal:
-    """Return the canonical value of each override. resource: the name of its type in an error."""
-    own: dict[str, str] = {}
+    """Return the canonical value of each override. `resource` names the type of resource in error messages."""
+    overrides: dict[str, str] = {}
     for name, text in given.items():
         if name not in settings:
             hint = nearest(name, settings)
             what = f"Unknown {resource} config name: {name}" + (f" ({hint})" if hint else "")
             return Refusal(ErrorCode.INVALID_CONFIG, what)
         try:
-            own[name] = settings[name].parse(text)
+            overrides[name] = settings[name].parse(text)
         except ConfigError as error:
             return refused(error)
-    return own
+    return overrides
 
 
 def refused(error: ConfigError) -> Refusal:
@@ -62,7 +64,9 @@ def refused(error: ConfigError) -> Refusal:
 
 
 def created_configs(own: Mapping[str, str], layers: Layers) -> list[CreatableTopicConfigs]:
-    """Return every setting of a new topic with its effective value and source; a plain one has no keys."""
+    """Return every setting of a new topic with its value and source. Encryption settings appear only if they are
+    set.
+    """
     values = dict(inherited_values(own, layers)) | {name: (text, TOPIC) for name, text in own.items()}
     for name in {ENCRYPTION_KEY, KEY_IDS, *SHOWN_IF_SET}.difference(own):
         del values[name]

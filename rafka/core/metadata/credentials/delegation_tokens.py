@@ -59,8 +59,8 @@ def create_token(request: CreateDelegationTokenRequest, context: ControllerConte
         response.principal_type = request.owner_principal_type or ""
         response.principal_name = request.owner_principal_name
         owner = f"{response.principal_type}:{response.principal_name}"
-    renewers = [f"{one.principal_type}:{one.principal_name}" for one in request.renewers]
-    types = {response.principal_type, *(one.principal_type for one in request.renewers)}
+    renewers = [f"{renewer.principal_type}:{renewer.principal_name}" for renewer in request.renewers]
+    types = {response.principal_type, *(renewer.principal_type for renewer in request.renewers)}
     response.error_code = _access_error(context) or _creation_error(
         types, [owner, requester, *renewers], context
     )
@@ -118,17 +118,17 @@ def describe_tokens(request: DescribeDelegationTokenRequest, context: Controller
         return ControllerResult(DescribeDelegationTokenResponse(error_code=code), [])
     named = {f"{one.principal_type}:{one.principal_name}" for one in request.owners or ()}
     tokens = [
-        _described(one, context)
-        for one in delegation_tokens(context.image)
-        if request.owners is None or not named.isdisjoint((one.owner, one.requester, *one.renewers))
+        _described(token, context)
+        for token in delegation_tokens(context.image)
+        if request.owners is None or not named.isdisjoint((token.owner, token.requester, *token.renewers))
     ]
     return ControllerResult(DescribeDelegationTokenResponse(tokens=tokens), [])
 
 
 def expired_token_removals(image: Image, wall_ms: int) -> list[Message]:
     """Return the records that remove up to `SWEEP_MAX` expired tokens."""
-    expired = [one for one in delegation_tokens(image) if has_expired(one, wall_ms)]
-    return [RemoveDelegationTokenRecord(token_id=one.token_id) for one in expired[:SWEEP_MAX]]
+    expired = [token for token in delegation_tokens(image) if has_expired(token, wall_ms)]
+    return [RemoveDelegationTokenRecord(token_id=token.token_id) for token in expired[:SWEEP_MAX]]
 
 
 def _access_error(context: ControllerContext) -> ErrorCode:
@@ -141,10 +141,10 @@ def _creation_error(types: set[str], principals: list[str], context: ControllerC
     """Check a new token. principals: its owner, requester and renewers, in this order."""
     if types != {"User"}:
         return ErrorCode.INVALID_PRINCIPAL_TYPE
-    if sum(len(one.encode()) for one in principals) > PRINCIPALS_BYTES_MAX:
+    if sum(len(principal.encode()) for principal in principals) > PRINCIPALS_BYTES_MAX:
         return ErrorCode.INVALID_REQUEST
-    owned = [one for one in delegation_tokens(context.image) if one.owner == principals[0]]
-    renewers_length = sum(len(name) for one in owned for name in one.renewers)
+    owned = [token for token in delegation_tokens(context.image) if token.owner == principals[0]]
+    renewers_length = sum(len(name) for token in owned for name in token.renewers)
     if len(owned) >= OWNED_MAX or renewers_length >= OWNED_RENEWERS_LENGTH_MAX:
         return ErrorCode.POLICY_VIOLATION
     refusal = capability_refusal(TOKENS, context)
@@ -198,8 +198,8 @@ def _described(token: DelegationTokenRecord, context: ControllerContext) -> Desc
         token_id=token.token_id,
         hmac=token_hmac(signing_key(context.settings), token.token_id),
         renewers=[
-            DescribedDelegationTokenRenewer(principal_type=kind, principal_name=name)
-            for kind, name in map(_parts, token.renewers)
+            DescribedDelegationTokenRenewer(principal_type=principal_type, principal_name=name)
+            for principal_type, name in map(_parts, token.renewers)
         ],
     )
     described.principal_type, described.principal_name = _parts(token.owner)
@@ -211,5 +211,5 @@ def _described(token: DelegationTokenRecord, context: ControllerContext) -> Desc
 
 
 def _parts(principal: str) -> tuple[str, str]:
-    kind, _, name = principal.partition(":")
-    return kind, name
+    principal_type, _, name = principal.partition(":")
+    return principal_type, name

@@ -31,38 +31,38 @@ def revocation_key(principal: str) -> EntityKey:
 
 def revoked_at_ms(image: Image, principal: str) -> int:
     """Return the wall time of a user's last revocation; 0: it has none."""
-    found = image.carried.get(revocation_key(principal))
-    return int(found.value or 0) if isinstance(found, ConfigRecord) else 0
+    record = image.carried.get(revocation_key(principal))
+    return int(record.value or 0) if isinstance(record, ConfigRecord) else 0
 
 
 def scram_credential(image: Image, name: str, mechanism: int) -> UserScramCredentialRecord | None:
     """Return a user's credential for a mechanism, given by its number."""
-    found = image.carried.get(scram_key(name, mechanism))
-    return found if isinstance(found, UserScramCredentialRecord) else None
+    record = image.carried.get(scram_key(name, mechanism))
+    return record if isinstance(record, UserScramCredentialRecord) else None
 
 
 def scram_credentials(image: Image) -> list[UserScramCredentialRecord]:
     """Return all credentials."""
-    return [one for one in image.carried.values() if isinstance(one, UserScramCredentialRecord)]
+    return [record for record in image.carried.values() if isinstance(record, UserScramCredentialRecord)]
 
 
 def token_by_id(image: Image, token_id: str) -> DelegationTokenRecord | None:
     """Return a token, which may have expired."""
-    found = image.carried.get(token_key(token_id))
-    return found if isinstance(found, DelegationTokenRecord) else None
+    record = image.carried.get(token_key(token_id))
+    return record if isinstance(record, DelegationTokenRecord) else None
 
 
 def delegation_tokens(image: Image) -> list[DelegationTokenRecord]:
     """Return all tokens, including expired ones that are not yet removed."""
-    return [one for one in image.carried.values() if isinstance(one, DelegationTokenRecord)]
+    return [record for record in image.carried.values() if isinstance(record, DelegationTokenRecord)]
 
 
 def token_removals(image: Image, principals: Collection[str]) -> list[Message]:
     """Return the records that remove the tokens that these users own or have requested, and so know the secret of."""
     return [
-        RemoveDelegationTokenRecord(token_id=one.token_id)
-        for one in (delegation_tokens(image) if principals else ())
-        if one.owner in principals or one.requester in principals
+        RemoveDelegationTokenRecord(token_id=token.token_id)
+        for token in (delegation_tokens(image) if principals else ())
+        if token.owner in principals or token.requester in principals
     ]
 
 

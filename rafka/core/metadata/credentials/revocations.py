@@ -33,8 +33,8 @@ def revoke_user(request: RevokeUserRequest, context: ControllerContext) -> Contr
 
 def _records(request: RevokeUserRequest, context: ControllerContext) -> list[Message] | Refusal:
     principal = request.principal
-    if wrong := _wrong_with(principal):
-        return Refusal(ErrorCode.INVALID_REQUEST, wrong)
+    if problem := _wrong_with(principal):
+        return Refusal(ErrorCode.INVALID_REQUEST, problem)
     record = ConfigRecord(resource_type=USER, resource_name=principal, name=REVOKED_AT, value=None)
     before = revoked_at_ms(context.image, principal)
     if request.forget:

@@ -35,7 +35,7 @@ from rafka.core.stored.remove_user_scram_credential_record import RemoveUserScra
 FIELD_BYTES_MAX: Final = 1024
 """The limit for a name and for a salt."""
 CHANGES_MAX: Final = 1000
-_BY_NUMBER: Final = {one.number: one for one in SCRAM_MECHANISMS.values()}
+_BY_NUMBER: Final = {mechanism.number: mechanism for mechanism in SCRAM_MECHANISMS.values()}
 CredentialChange = ScramCredentialDeletion | ScramCredentialUpsertion
 
 
@@ -57,18 +57,20 @@ def alter_user_scram_credentials(
                 ErrorCode.DUPLICATE_RESOURCE, "A user credential cannot be altered twice in the same request"
             )
     results = [
-        AlterUserScramCredentialsResult(user=name, error_code=one.code, error_message=one.message)
-        if isinstance(one, Refusal)
+        AlterUserScramCredentialsResult(user=name, error_code=outcome.code, error_message=outcome.message)
+        if isinstance(outcome, Refusal)
         else AlterUserScramCredentialsResult(user=name, error_message=None)
-        for name, one in outcomes.items()
+        for name, outcome in outcomes.items()
     ]
-    records = [one for one in outcomes.values() if isinstance(one, Message)]
+    records = [outcome for outcome in outcomes.values() if isinstance(outcome, Message)]
     deleted = {
-        f"User:{one.name}"
-        for one in records
-        if isinstance(one, RemoveUserScramCredentialRecord)
+        f"User:{record.name}"
+        for record in records
+        if isinstance(record, RemoveUserScramCredentialRecord)
         and not any(
-            scram_credential(context.image, one.name, other) for other in _BY_NUMBER if other != one.mechanism
+            scram_credential(context.image, record.name, other)
+            for other in _BY_NUMBER
+            if other != record.mechanism
         )
     }
     records += token_removals(context.image, deleted)
@@ -86,8 +88,8 @@ def _record(change: CredentialChange, context: ControllerContext) -> Message | R
                 ErrorCode.RESOURCE_NOT_FOUND, "Attempt to delete a user credential that does not exist"
             )
         return RemoveUserScramCredentialRecord(name=change.name, mechanism=change.mechanism)
-    if wrong := _wrong_with(change):
-        return Refusal(ErrorCode.UNACCEPTABLE_CREDENTIAL, wrong)
+    if problem := _wrong_with(change):
+        return Refusal(ErrorCode.UNACCEPTABLE_CREDENTIAL, problem)
     return capability_refusal(SCRAM, context) or credential_record(
         change.name, _BY_NUMBER[change.mechanism], change.salt, change.salted_password, change.iterations
     )
@@ -110,19 +112,21 @@ def describe_user_scram_credentials(
 
     A salt is no secret, since any login is told it. It must be asked for, so other clients get what Kafka answers.
     """
-    known: dict[str, list[CredentialInfo]] = {}
+    credentials: dict[str, list[CredentialInfo]] = {}
     for record in scram_credentials(context.image):
         salt = record.salt if request.with_salts else b""
         info = CredentialInfo(mechanism=record.mechanism, iterations=record.iterations, salt=salt)
-        known.setdefault(record.name, []).append(info)
+        credentials.setdefault(record.name, []).append(info)
     results = []
-    for user, count in Counter([one.name for one in request.users or ()] or list(known)).items():
+    for user, count in Counter(
+        [requested.name for requested in request.users or ()] or list(credentials)
+    ).items():
         result = DescribeUserScramCredentialsResult(user=user)
         if count > 1:
             result.error_code = ErrorCode.DUPLICATE_RESOURCE
             result.error_message = "The request names this user more than once."
-        elif user in known:
-            result.credential_infos = known[user]
+        elif user in credentials:
+            result.credential_infos = credentials[user]
         else:
             result.error_code = ErrorCode.RESOURCE_NOT_FOUND
             result.error_message = "This user has no SCRAM credential."

@@ -1,4 +1,8 @@
-"""The ACLs that a mirror copies. Their ids follow from its name and their content, which tells them from others."""
+"""The ACLs that a mirror copies from its source cluster (see `model.py` for mirrors).
+
+The id of a copied ACL is a hash of the mirror's name and the ACL's content. That is how copies are told apart from
+the ACLs that administrators created.
+"""
 
 from collections.abc import Collection, Iterable
 from hashlib import blake2b
@@ -18,16 +22,21 @@ _KINDS = (ResourceType.TOPIC, ResourceType.GROUP, ResourceType.TRANSACTIONAL_ID)
 
 
 def followed_acls(theirs: Iterable[Acl], mirror: Mirror, image: Image) -> list[Acl]:
-    """Return the source's ACLs that a mirror follows, with this cluster's names.
+    """Return those of the source's ACLs (`theirs`) that a mirror copies, with this cluster's topic names.
 
-    One that is here stays while the source has it, whatever the mirror selects now: clients depend on it.
+    An ACL that already exists here stays while the source has it, even if the mirror no longer selects its
+    resource, because clients depend on it.
     """
     pairs = (
-        (one, _renamed(one, mirror.prefix))
-        for one in theirs
-        if one.resource_type in _KINDS and not prefix_of_principal(one.principal)
+        (source_acl, _renamed(source_acl, mirror.prefix))
+        for source_acl in theirs
+        if source_acl.resource_type in _KINDS and not prefix_of_principal(source_acl.principal)
     )
-    return [own for one, own in pairs if own in image.acls or _is_selected(one, mirror, image)]
+    return [
+        local_acl
+        for source_acl, local_acl in pairs
+        if local_acl in image.acls or _is_selected(source_acl, mirror, image)
+    ]
 
 
 def _renamed(acl: Acl, prefix: str) -> Acl:
@@ -49,29 +58,33 @@ def _is_selected(acl: Acl, mirror: Mirror, image: Image) -> bool:
 
 
 def is_echoed(theirs: Iterable[Acl], mirror: Mirror, image: Image, prefixes: Collection[str]) -> bool:
-    """Return whether the source copies this cluster's ACLs in turn. prefixes: those of its mirrors of this cluster.
+    """Return whether the source copies this cluster's ACLs back.
 
-    Names would then grow without end, and an ACL that one side removes could return from the other.
+    Topic names would then grow without end, and an ACL that one side removes could return from the other.
+    `prefixes` has the topic prefixes of the source's mirrors of this cluster.
     """
-    copies = (one for acl_id, one in image.acls.by_id.items() if acl_id == _id_of(mirror.name, one))
+    copies = (acl for acl_id, acl in image.acls.by_id.items() if acl_id == _id_of(mirror.name, acl))
     echoes = {
-        _renamed(one, at) for one in copies if one.resource_type == ResourceType.TOPIC for at in prefixes
+        _renamed(acl, prefix)
+        for acl in copies
+        if acl.resource_type == ResourceType.TOPIC
+        for prefix in prefixes
     }
     return not echoes.isdisjoint(theirs)
 
 
 def acl_changes(mirror: str, wanted: Iterable[Acl], image: Image) -> list[Message]:
     """Return the records after which a mirror's ACLs are the wanted ones. Those of administrators stay."""
-    by_id = {_id_of(mirror, one): one for one in wanted}
+    by_id = {_id_of(mirror, acl): acl for acl in wanted}
     records: list[Message] = [
-        AccessControlEntryRecord(id=acl_id, **acl_fields(one))
-        for acl_id, one in by_id.items()
-        if one not in image.acls
+        AccessControlEntryRecord(id=acl_id, **acl_fields(acl))
+        for acl_id, acl in by_id.items()
+        if acl not in image.acls
     ]
     return records + [
         RemoveAccessControlEntryRecord(id=acl_id)
-        for acl_id, one in image.acls.by_id.items()
-        if acl_id not in by_id and acl_id == _id_of(mirror, one)
+        for acl_id, acl in image.acls.by_id.items()
+        if acl_id not in by_id and acl_id == _id_of(mirror, acl)
     ]
 
 

@@ -1,7 +1,10 @@
 """AlterMirror: an administrator creates, alters, pauses, resumes, deletes, fails over or rewinds a mirror.
 
-Every change gives the mirror a new revision. An action that has already happened succeeds again, since a request may
-be repeated after its response was lost. Rewinding is the exception: it names offsets, and each time truncates to them.
+A mirror copies topics from another cluster, its source; `model.py` describes its metadata. A failover makes
+mirrored topics writable. A rewind truncates a topic to given offsets, and makes it follow the source from there.
+
+Every change gives the mirror a new revision. An action that has already happened succeeds again, because a request
+may be repeated after its response was lost. A rewind is the exception: it truncates to its offsets each time.
 """
 
 import re
@@ -59,7 +62,7 @@ from rafka.core.types import ZERO_UUID
 
 MIRRORS_MAX: Final = 100
 FAILOVER_EPOCHS: Final = 1_000
-"""A failover skips this many leader epochs. The old source goes on counting, and must not reach the same ones."""
+"""The leader epochs that a failover skips. The old source keeps counting, and must not reach the same epochs."""
 
 
 class _Refused(Exception):
@@ -76,8 +79,10 @@ def alter_mirror(request: AlterMirrorRequest, context: ControllerContext) -> Con
     try:
         records = _decide(request, after, context)
     except _Refused as refused:
-        why = refused.refusal
-        return ControllerResult(AlterMirrorResponse(error_code=why.code, error_message=why.message), [])
+        refusal = refused.refusal
+        return ControllerResult(
+            AlterMirrorResponse(error_code=refusal.code, error_message=refusal.message), []
+        )
     revision = max(context.image.offset, int(before.get(REVISION, 0))) + 1
     if after:
         after[REVISION] = str(revision)
@@ -88,11 +93,11 @@ def alter_mirror(request: AlterMirrorRequest, context: ControllerContext) -> Con
 
 
 def _decide(request: AlterMirrorRequest, own: dict[str, str], context: ControllerContext) -> list[Message]:
-    """Change the mirror's entry `own`, and return the other records. Raises _Refused."""
+    """Change the mirror's `entry` of settings in place, and return the other records. Raises: _Refused."""
     name, image = request.name, context.image
     if not own and request.action != MirrorAction.CREATE:
         raise _Refused(f"There is no mirror {name}.", ErrorCode.RESOURCE_NOT_FOUND)
-    if repeated([one.name for one in request.topics]):
+    if repeated([requested.name for requested in request.topics]):
         raise _Refused("A topic is named twice.")
     match request.action:
         case MirrorAction.CREATE:
@@ -111,10 +116,10 @@ def _decide(request: AlterMirrorRequest, own: dict[str, str], context: Controlle
             return _delete(request, context)
         case MirrorAction.FAILOVER:
             own[STATE] = own[STATE] if request.topics else STOPPED
-            return [one for topic in _failed_over(request, image) for one in _fail_over(topic, image)]
+            return [record for topic in _failed_over(request, image) for record in _fail_over(topic, image)]
         case MirrorAction.REWIND:
             own[STATE] = MIRRORING
-            return [one for wanted in request.topics for one in _rewind(name, wanted, image)]
+            return [record for wanted in request.topics for record in _rewind(name, wanted, image)]
         case _:
             raise _Refused(f"Unknown action {request.action}.")
     return []
@@ -124,14 +129,14 @@ def _decide(request: AlterMirrorRequest, own: dict[str, str], context: Controlle
 
 
 def _create(request: AlterMirrorRequest, own: dict[str, str], context: ControllerContext) -> None:
-    if wrong := wrong_with_mirror(request.name):
-        raise _Refused(wrong)
+    if problem := wrong_with_mirror(request.name):
+        raise _Refused(problem)
     if refusal := capability_refusal(MIRRORS, context):
         raise _Refused(refusal.message or "", refusal.code)
     wanted = _checked(_parsed(request), context) | {STATE: MIRRORING}
     if own:
-        known = {SOURCE_CLUSTER: own.get(SOURCE_CLUSTER), REVISION: own[REVISION]}
-        if known | own != known | wanted:
+        assigned = {SOURCE_CLUSTER: own.get(SOURCE_CLUSTER), REVISION: own[REVISION]}
+        if assigned | own != assigned | wanted:
             raise _Refused(f"The mirror {request.name} exists already.", ErrorCode.DUPLICATE_RESOURCE)
     elif len(context.image.mirror_configs) >= MIRRORS_MAX:
         raise _Refused(f"A cluster has at most {MIRRORS_MAX} mirrors.", ErrorCode.POLICY_VIOLATION)
@@ -139,15 +144,15 @@ def _create(request: AlterMirrorRequest, own: dict[str, str], context: Controlle
 
 
 def _alter(request: AlterMirrorRequest, own: dict[str, str], context: ControllerContext) -> None:
-    before, given = dict(own), _parsed(request)
-    for one in request.settings:
-        own.pop(one.name, None)
-    own |= given
+    before, requested = dict(own), _parsed(request)
+    for setting in request.settings:
+        own.pop(setting.name, None)
+    own |= requested
     for name in (TOPIC_PREFIX, SOURCE_CLUSTER):
         if own.get(name, "") != before.get(name, "") and (name == TOPIC_PREFIX or before.get(name)):
             raise _Refused(f"{name} cannot change: create another mirror.", ErrorCode.INVALID_CONFIG)
     is_rerouted = any(own.get(name) != before.get(name) for name in (SERVERS, *LOGIN_SETTINGS))
-    kept = [name for name in ("sasl.password", "ssl.keystore.key") if name in own and name not in given]
+    kept = [name for name in ("sasl.password", "ssl.keystore.key") if name in own and name not in requested]
     if is_rerouted and kept:  # or whoever may alter a mirror could have its secret sent to any server
         raise _Refused(f"Give {kept[0]} again with a new address or login.", ErrorCode.INVALID_CONFIG)
     _checked(own, context)
@@ -155,23 +160,23 @@ def _alter(request: AlterMirrorRequest, own: dict[str, str], context: Controller
 
 def _parsed(request: AlterMirrorRequest) -> dict[str, str]:
     """Return the canonical values that a request sets."""
-    for one in request.settings:
-        if one.value is None and one.name not in MIRROR_SETTINGS:
-            raise _Refused(f"Unknown mirror config name: {one.name}", ErrorCode.INVALID_CONFIG)
-        if len((one.value or "").encode()) > STRING_LENGTH_MAX:
+    for setting in request.settings:
+        if setting.value is None and setting.name not in MIRROR_SETTINGS:
+            raise _Refused(f"Unknown mirror config name: {setting.name}", ErrorCode.INVALID_CONFIG)
+        if len((setting.value or "").encode()) > STRING_LENGTH_MAX:
             raise _Refused(
-                f"{one.name} may have {STRING_LENGTH_MAX} bytes at most.", ErrorCode.INVALID_CONFIG
+                f"{setting.name} may have {STRING_LENGTH_MAX} bytes at most.", ErrorCode.INVALID_CONFIG
             )
-    given = {one.name: one.value for one in request.settings if one.value is not None}
-    found = parsed(given, MIRROR_SETTINGS, "mirror")
-    if isinstance(found, Refusal):
-        raise _Refused(found.message or "", found.code)
-    return found
+    requested = {setting.name: setting.value for setting in request.settings if setting.value is not None}
+    values = parsed(requested, MIRROR_SETTINGS, "mirror")
+    if isinstance(values, Refusal):
+        raise _Refused(values.message or "", values.code)
+    return values
 
 
 def _checked(own: dict[str, str], context: ControllerContext) -> dict[str, str]:
-    if wrong := _wrong_together(own, context):
-        raise _Refused(wrong, ErrorCode.INVALID_CONFIG)
+    if problem := _wrong_together(own, context):
+        raise _Refused(problem, ErrorCode.INVALID_CONFIG)
     return own
 
 
@@ -190,8 +195,8 @@ def _without_notices(name: str, image: Image) -> list[Message]:
     return [
         record
         for topic in topics_of(image, name, MIRRORING)
-        for one in topic.partitions
-        for record in without_facts(image, topic.name, one.index, *NOTICES)
+        for partition in topic.partitions
+        for record in without_facts(image, topic.name, partition.index, *NOTICES)
     ]
 
 
@@ -206,37 +211,38 @@ def _delete(request: AlterMirrorRequest, context: ControllerContext) -> list[Mes
         )
     if topics and not context.settings.delete_topic_enable:
         raise _Refused("Topic deletion is disabled.", ErrorCode.TOPIC_DELETION_DISABLED)
-    records: list[Message] = [RemoveTopicRecord(topic_id=one.topic_id) for one in topics]
+    records: list[Message] = [RemoveTopicRecord(topic_id=topic.topic_id) for topic in topics]
     is_in_use = bool(topics_of(image, request.name, STOPPED))
     return records if is_in_use else records + acl_changes(request.name, (), image)
 
 
 def _failed_over(request: AlterMirrorRequest, image: Image) -> list[TopicImage]:
-    named = {one.name for one in request.topics}
+    named = {topic.name for topic in request.topics}
     for name in sorted(named):
         if image.own_config(name).get(MIRROR_NAME) != request.name:
             raise _Refused(f"{name} is no topic of the mirror {request.name}.")
-    return [one for one in topics_of(image, request.name, MIRRORING) if not named or one.name in named]
+    return [topic for topic in topics_of(image, request.name, MIRRORING) if not named or topic.name in named]
 
 
 def _fail_over(topic: TopicImage, image: Image) -> list[Message]:
     """Return the records that begin a topic's failover. Its leaders do the rest (`node/mirrors/handover.py`)."""
-    if any(fact(image, topic.name, one.index, MirrorFact.REWIND) for one in topic.partitions):
+    if any(fact(image, topic.name, partition.index, MirrorFact.REWIND) for partition in topic.partitions):
         raise _Refused(f"The replicas of {topic.name} are still being truncated.")
-    epoch = max(one.leader_epoch for one in topic.partitions) + FAILOVER_EPOCHS
+    epoch = max(partition.leader_epoch for partition in topic.partitions) + FAILOVER_EPOCHS
     return [
         *config_changes(TOPIC, topic.name, {}, {MIRROR_STATE: STOPPING}),
         fact_record(topic.name, 0, MirrorFact.EPOCH, [epoch]),
-        *(with_epoch(topic, one, epoch) for one in topic.partitions),
+        *(with_epoch(topic, partition, epoch) for partition in topic.partitions),
     ]
 
 
 def _rewind(mirror: str, wanted: AlteredMirrorTopic, image: Image) -> list[Message]:
-    """Return the records that cut a topic's partitions, and make it follow the source from there.
+    """Return the records that truncate a topic's partitions, and make the topic follow the source from there.
 
-    Their epochs pass the source's at once: a failover back must be the later one, even if the source was never reached.
+    The leader epochs are raised above the source's at once, because a failover back must get the later epoch even
+    if the source was never reached.
     """
-    topic, own = image.topic(wanted.name), image.own_config(wanted.name)
+    topic, overrides = image.topic(wanted.name), image.own_config(wanted.name)
     if topic is None:
         raise _Refused(f"There is no topic {wanted.name}.", ErrorCode.UNKNOWN_TOPIC_OR_PARTITION)
     if len(wanted.offsets) != len(topic.partitions):
@@ -244,38 +250,38 @@ def _rewind(mirror: str, wanted: AlteredMirrorTopic, image: Image) -> list[Messa
     if wanted.source_epoch > EPOCH_MAX:
         raise _Refused(f"The source of {topic.name} has an impossible leader epoch.")
     records: list[Message] = []
-    if own.get(MIRROR_STATE, STOPPED) == STOPPED:
+    if overrides.get(MIRROR_STATE, STOPPED) == STOPPED:
         records += _adopt(mirror, wanted, image)
-    elif (own[MIRROR_NAME], own[MIRROR_STATE]) != (mirror, MIRRORING):
-        raise _Refused(f"{topic.name} is {own[MIRROR_STATE]} in the mirror {own[MIRROR_NAME]}.")
-    for one, offset in zip(topic.partitions, wanted.offsets, strict=True):
+    elif (overrides[MIRROR_NAME], overrides[MIRROR_STATE]) != (mirror, MIRRORING):
+        raise _Refused(f"{topic.name} is {overrides[MIRROR_STATE]} in the mirror {overrides[MIRROR_NAME]}.")
+    for partition, offset in zip(topic.partitions, wanted.offsets, strict=True):
         if offset < 0:
             continue
-        records += without_facts(image, topic.name, one.index, *MirrorFact)
-        records.append(fact_record(topic.name, one.index, MirrorFact.REWIND, [offset]))
+        records += without_facts(image, topic.name, partition.index, *MirrorFact)
+        records.append(fact_record(topic.name, partition.index, MirrorFact.REWIND, [offset]))
         # As after an unclean election, a follower that hears of it late may lose committed records.
         records.append(
             PartitionChangeRecord(
-                topic_id=topic.topic_id, partition_id=one.index, leader_recovery_state=RECOVERING
+                topic_id=topic.topic_id, partition_id=partition.index, leader_recovery_state=RECOVERING
             )
         )
-        records.append(with_epoch(topic, one, max(one.leader_epoch, wanted.source_epoch) + 1))
+        records.append(with_epoch(topic, partition, max(partition.leader_epoch, wanted.source_epoch) + 1))
     return records
 
 
 def _adopt(mirror: str, wanted: AlteredMirrorTopic, image: Image) -> list[Message]:
     """Return the records that turn a topic with records of its own into a mirrored one."""
-    name, own = wanted.name, image.own_config(wanted.name)
-    if name in BROKERS_TOPICS or not may_be_mirrored(own):
+    name, overrides = wanted.name, image.own_config(wanted.name)
+    if name in BROKERS_TOPICS or not may_be_mirrored(overrides):
         raise _Refused(f"{name} is internal or tiered, or has receipts: it cannot be truncated.")
-    if own.get(READ_ONLY) != "true":
+    if overrides.get(READ_ONLY) != "true":
         raise _Refused(f"{name} still takes writes, which would be lost: set {READ_ONLY}=true first.")
     is_named = (
-        all(re.fullmatch(r"[^\s,]{1,255}", one) for one in wanted.origins) and len(wanted.origins) < 100
+        all(re.fullmatch(r"[^\s,]{1,255}", origin) for origin in wanted.origins) and len(wanted.origins) < 100
     )
     if wanted.source_topic_id == ZERO_UUID or min(wanted.offsets) < 0 or not is_named:
         raise _Refused(f"{name} needs a source, and an offset for every partition.")
-    after = {key: text for key, text in own.items() if key != READ_ONLY}
+    after = {key: text for key, text in overrides.items() if key != READ_ONLY}
     return config_changes(
-        TOPIC, name, own, after | topic_marks(mirror, wanted.source_topic_id, wanted.origins)
+        TOPIC, name, overrides, after | topic_marks(mirror, wanted.source_topic_id, wanted.origins)
     )

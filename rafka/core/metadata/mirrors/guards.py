@@ -25,7 +25,7 @@ def refusal_of_settings(topic: str, after: Mapping[str, str], image: Image) -> R
         return Refusal(ErrorCode.INVALID_CONFIG, "A mirrored topic can neither have receipts nor be tiered.")
     for name in mirror.followed_settings:
         if before.get(name) != after.get(name):
-            why = f"{name} follows the source of the mirror {mirror.name}"
+            message = f"{name} follows the source of the mirror {mirror.name}"
             remedy = "change it there, or add it to the mirror's topic.properties.exclude"
-            return Refusal(ErrorCode.POLICY_VIOLATION, f"{why}: {remedy}.")
+            return Refusal(ErrorCode.POLICY_VIOLATION, f"{message}: {remedy}.")
     return None

@@ -1,11 +1,13 @@
-"""What the metadata holds about mirrors. All of it is ConfigRecords, which nodes of every version carry along.
+"""The metadata of mirrors. A mirror copies topics, group offsets and ACLs from another cluster, its source.
+
+All of this metadata is stored as ConfigRecords, which nodes of every version preserve:
 
     a mirror        its settings, state and revision, under the resource type MIRROR
     a topic         the settings `mirror.*`, which only the controller writes
-    a partition     facts: lists of numbers, under names that no table of topic settings has
+    a partition     facts (`MirrorFact`): lists of numbers, under names that are not topic settings
 
-A topic is `mirroring`, `stopping` from a failover until each partition has its CUT, and then `stopped`: an ordinary
-topic that remembers where it came from.
+A mirrored topic is first `mirroring`. After a failover it is `stopping` until each partition has its CUT fact. It
+is then `stopped`: an ordinary, writable topic that remembers where it came from.
 """
 
 from collections.abc import Iterable, Mapping
@@ -44,7 +46,7 @@ PAUSED: Final = "paused"
 STATE: Final = "state"
 REVISION: Final = "revision"
 SAVED_SUFFIX: Final = ".unmirrored"
-"""Ends the name of a topic with the records that a rewind has cut off. Each cluster has its own, unmirrored."""
+"""The suffix of a topic that holds the records that a rewind has cut off. Such topics are never mirrored."""
 UNREVERSED: Final = "the source has taken this topic over: it follows only after `rafka mirror reverse` here"
 GROUPS_UNSURE: Final = (
     "groups whose coordinator is down would be left out unnoticed: "
@@ -103,7 +105,7 @@ NOTICES: Final = (
     MirrorFact.REVIVED,
     MirrorFact.OVERCOMPACTED,
 )
-"""The facts that stop nothing."""
+"""The facts that only inform the operator, and do not stop copying."""
 
 
 @value
@@ -119,14 +121,14 @@ class NameFilter:
 
 
 class Mirror:
-    """A mirror as recorded. given: its entry in `Image.mirror_configs`."""
+    """The parsed settings and state of one mirror. `given` is its entry in `Image.mirror_configs`."""
 
     def __init__(self, name: str, given: Mapping[str, str]) -> None:
         self.name = name
         self.given = dict(given)
         self.state = given.get(STATE, PAUSED)
         self.revision = int(given.get(REVISION, -1))
-        values = {key: one.default or "" for key, one in MIRROR_SETTINGS.items()} | self.given
+        values = {key: setting.default or "" for key, setting in MIRROR_SETTINGS.items()} | self.given
         self.servers = entries(values[SERVERS])
         self.source_cluster_id = values[SOURCE_CLUSTER]
         self.prefix = values[TOPIC_PREFIX]
@@ -142,7 +144,9 @@ class Mirror:
         self.interval_ms = int(values["refresh.interval.ms"])
         excluded = _compiled(values["topic.properties.exclude"])
         self.followed_settings = tuple(
-            one for one in TOPIC_SETTINGS if one.startswith(_FOLLOWED) and not _matches(excluded, one)
+            setting_name
+            for setting_name in TOPIC_SETTINGS
+            if setting_name.startswith(_FOLLOWED) and not _matches(excluded, setting_name)
         )
 
     def selects_topic(self, name: str) -> bool:
@@ -156,7 +160,7 @@ def _compiled(text: str) -> tuple[Pattern, ...]:
 
 
 def _matches(patterns: Iterable[Pattern], name: str) -> bool:
-    return any(one.fullmatch(name) for one in patterns)
+    return any(pattern.fullmatch(name) for pattern in patterns)
 
 
 def mirror_of(image: Image, name: str) -> Mirror | None:
@@ -172,8 +176,8 @@ def topics_of(image: Image, mirror: str, *states: str) -> list[TopicImage]:
     """Return a mirror's topics that are in one of some states."""
     return [
         image.topics[name]
-        for name, own in sorted(image.topic_configs.items())
-        if own.get(MIRROR_NAME) == mirror and own.get(MIRROR_STATE) in states
+        for name, overrides in sorted(image.topic_configs.items())
+        if overrides.get(MIRROR_NAME) == mirror and overrides.get(MIRROR_STATE) in states
     ]
 
 

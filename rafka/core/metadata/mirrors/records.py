@@ -1,4 +1,4 @@
-"""The records that both of the controller's requests about mirrors write."""
+"""Builds the records that both AlterMirror and UpdateMirror write."""
 
 from typing import Final
 

@@ -1,7 +1,8 @@
 """UpdateMirror: a broker tells the controller what it has seen at a mirror's source, or done to a partition.
 
-Topics and ACLs count only under the revision for which they were read. A fact that ends a step counts only from the
-present leader epoch. Whatever is stale is dropped without an error: its sender sees the change and begins again.
+Reported topics and ACLs are accepted only if the mirror still has the revision under which they were read. A fact
+(`MirrorFact`) that ends a step of a failover or a rewind is accepted only from the current leader epoch. A stale
+report is dropped without an error, because its sender sees the change in the metadata and starts again.
 """
 
 from collections.abc import Iterable, Mapping
@@ -50,7 +51,7 @@ from rafka.core.security.acl.wire import acl_of
 from rafka.core.shape import evolve
 
 NUMBERS_MAX: Final = 1_001
-"""Of one fact: it must fit into a record."""
+"""The maximum count of numbers in one fact, which must fit into a record."""
 
 
 def update_mirror(request: UpdateMirrorRequest, context: ControllerContext) -> ControllerResult:
@@ -64,10 +65,10 @@ def update_mirror(request: UpdateMirrorRequest, context: ControllerContext) -> C
     is_current = (mirror.revision, mirror.state) == (request.revision, MIRRORING)
     if not is_current or mirror.source_cluster_id not in ("", request.source_cluster_id):
         return ControllerResult(response, [])
-    known = {SOURCE_CLUSTER: mirror.source_cluster_id}
-    records = config_changes(MIRROR, mirror.name, known, {SOURCE_CLUSTER: request.source_cluster_id})
+    recorded = {SOURCE_CLUSTER: mirror.source_cluster_id}
+    records = config_changes(MIRROR, mirror.name, recorded, {SOURCE_CLUSTER: request.source_cluster_id})
     planned: dict[str, str] = {}
-    for wanted in {one.name: one for one in request.topics}.values():
+    for wanted in {source_topic.name: source_topic for source_topic in request.topics}.values():
         outcome = _follow(mirror, wanted, planned, context)
         if isinstance(outcome, Refusal):
             response.refusals.append(RefusedSourceTopic(name=wanted.name, reason=outcome.message or ""))
@@ -76,7 +77,7 @@ def update_mirror(request: UpdateMirrorRequest, context: ControllerContext) -> C
         if len(records) > PARTITIONS_MAX:  # the broker asks for the rest again
             break
     if request.acls is not None and mirror.copies_acls:
-        acls = [acl_of(one) for one in request.acls]
+        acls = [acl_of(source_acl) for source_acl in request.acls]
         for acl in acls:
             if refusal := refusal_of_acl(acl, context.image, ""):  # a denial must not be left out
                 response.error_message = f"the ACL '{acl}' is invalid here: {refusal.message}"[:1000]
@@ -97,33 +98,33 @@ def _follow(
         return Refusal(
             ErrorCode.INVALID_REQUEST, "It has too many partitions, or an impossible leader epoch."
         )
-    topic, own = image.topic(name), image.own_config(name)
+    topic, overrides = image.topic(name), image.own_config(name)
     if topic is None:
         return [] if wanted.settings is None else _create(mirror, wanted, planned, context)
-    is_followed = (own.get(MIRROR_NAME), own.get(MIRROR_STATE)) == (mirror.name, MIRRORING)
+    is_followed = (overrides.get(MIRROR_NAME), overrides.get(MIRROR_STATE)) == (mirror.name, MIRRORING)
     if not is_followed or source_id(image, name) != wanted.topic_id:
         return []
     records = [
-        with_epoch(topic, one, epoch + EPOCHS_AHEAD)
-        for one, epoch in zip(topic.partitions, wanted.leader_epochs, strict=False)
-        if is_epoch_due(one.leader_epoch, epoch)
+        with_epoch(topic, partition, epoch + EPOCHS_AHEAD)
+        for partition, epoch in zip(topic.partitions, wanted.leader_epochs, strict=False)
+        if is_epoch_due(partition.leader_epoch, epoch)
     ]
     if (missing := len(wanted.leader_epochs) - len(topic.partitions)) > 0:
         first = topic.partitions[0]
         placed = place(missing, len(first.replicas) - len(first.removing_replicas), image, context.entropy)
         if isinstance(placed, Refusal):
             return placed
-        if refusal := refusal_of_racks(placed, own, image):
+        if refusal := refusal_of_racks(placed, overrides, image):
             return refusal
-        added = _ahead(new_partitions(len(topic.partitions), placed, own, context), wanted)
-        records += (partition_record(topic.topic_id, one) for one in added)
+        added = _ahead(new_partitions(len(topic.partitions), placed, overrides, context), wanted)
+        records += (partition_record(topic.topic_id, partition) for partition in added)
     if wanted.settings is not None:
-        kept = {key: text for key, text in own.items() if key not in mirror.followed_settings}
+        kept = {key: text for key, text in overrides.items() if key not in mirror.followed_settings}
         after = checked(name, kept | _followed(mirror, wanted), context)
         if isinstance(after, Refusal):
             return after
-        records += config_changes(TOPIC, name, own, after)
-        if _ends_compaction(own, after, image):
+        records += config_changes(TOPIC, name, overrides, after)
+        if _ends_compaction(overrides, after, image):
             records.append(fact_record(name, 0, MirrorFact.OVERCOMPACTED, [1]))
     return records
 
@@ -131,7 +132,7 @@ def _follow(
 def _ends_compaction(before: Mapping[str, str], after: Mapping[str, str], image: Image) -> bool:
     """Whether a topic's new settings keep records that compaction under the old ones may have removed."""
     default = topic_defaults(image.layers())["cleanup.policy"][0] or ""
-    old, new = (one.get("cleanup.policy", default) for one in (before, after))
+    old, new = (configs.get("cleanup.policy", default) for configs in (before, after))
     return "compact" in old and "compact" not in new
 
 
@@ -139,11 +140,13 @@ def _create(
     mirror: Mirror, wanted: SourceTopic, planned: dict[str, str], context: ControllerContext
 ) -> list[Message] | Refusal:
     name = mirror.prefix + wanted.name
-    alike = max(default_factor(name, context), min(wanted.replication_factor, len(context.image.brokers)))
+    similar_factor = max(
+        default_factor(name, context), min(wanted.replication_factor, len(context.image.brokers))
+    )
     topic = CreatableTopic(
         name=name,
         num_partitions=len(wanted.leader_epochs),
-        replication_factor=mirror.replication_factor or alike,
+        replication_factor=mirror.replication_factor or similar_factor,
         configs=[
             CreatableTopicConfig(name=key, value=text) for key, text in _followed(mirror, wanted).items()
         ],
@@ -158,12 +161,20 @@ def _create(
 
 
 def _followed(mirror: Mirror, wanted: SourceTopic) -> dict[str, str]:
-    return {one.name: one.value for one in wanted.settings or () if one.name in mirror.followed_settings}
+    return {
+        setting.name: setting.value
+        for setting in wanted.settings or ()
+        if setting.name in mirror.followed_settings
+    }
 
 
 def _ahead(partitions: Iterable[PartitionImage], wanted: SourceTopic) -> list[PartitionImage]:
+    """Return new partitions with leader epochs that are EPOCHS_AHEAD above the source's."""
     epochs = wanted.leader_epochs
-    return [evolve(one, leader_epoch=max(epochs[one.index], 0) + EPOCHS_AHEAD) for one in partitions]
+    return [
+        evolve(partition, leader_epoch=max(epochs[partition.index], 0) + EPOCHS_AHEAD)
+        for partition in partitions
+    ]
 
 
 # ---- partitions --------------------------------------------------------------------------------
@@ -171,20 +182,20 @@ def _ahead(partitions: Iterable[PartitionImage], wanted: SourceTopic) -> list[Pa
 
 def _facts(mirror: Mirror, reported: list[ReportedMirrorFact], image: Image) -> list[Message]:
     records: list[Message] = []
-    for topic_id, facts in grouped((one.topic_id, one) for one in reported).items():
+    for topic_id, facts in grouped((report.topic_id, report) for report in reported).items():
         topic = image.topic_by_id(topic_id)
-        own = {} if topic is None else image.own_config(topic.name)
-        if topic is None or own.get(MIRROR_NAME) != mirror.name:
+        overrides = {} if topic is None else image.own_config(topic.name)
+        if topic is None or overrides.get(MIRROR_NAME) != mirror.name:
             continue
         valid = {
-            (one.partition_index, one.kind): one
-            for one in facts
-            if 0 <= one.partition_index < len(topic.partitions) and 0 < len(one.numbers) <= NUMBERS_MAX
+            (report.partition_index, report.kind): report
+            for report in facts
+            if 0 <= report.partition_index < len(topic.partitions) and 0 < len(report.numbers) <= NUMBERS_MAX
         }
-        if own[MIRROR_STATE] == STOPPING:
+        if overrides[MIRROR_STATE] == STOPPING:
             records += _cuts(topic, valid.values(), image)
-        elif own[MIRROR_STATE] == MIRRORING:
-            records += (record for one in valid.values() for record in _finding(topic, one, image))
+        elif overrides[MIRROR_STATE] == MIRRORING:
+            records += (record for report in valid.values() for record in _finding(topic, report, image))
     return records
 
 
@@ -195,13 +206,19 @@ def _is_from_leader(topic: TopicImage, reported: ReportedMirrorFact) -> bool:
 def _cuts(topic: TopicImage, reported: Iterable[ReportedMirrorFact], image: Image) -> list[Message]:
     """Record where partitions were cut. With the last one the topic begins to take writes."""
     missing = {
-        one.index for one in topic.partitions if not fact(image, topic.name, one.index, MirrorFact.CUT)
+        partition.index
+        for partition in topic.partitions
+        if not fact(image, topic.name, partition.index, MirrorFact.CUT)
     }
     records: list[Message] = []
-    for one in reported:
-        if one.kind == MirrorFact.CUT and one.partition_index in missing and _is_from_leader(topic, one):
-            missing.remove(one.partition_index)
-            records.append(fact_record(topic.name, one.partition_index, MirrorFact.CUT, one.numbers))
+    for report in reported:
+        if (
+            report.kind == MirrorFact.CUT
+            and report.partition_index in missing
+            and _is_from_leader(topic, report)
+        ):
+            missing.remove(report.partition_index)
+            records.append(fact_record(topic.name, report.partition_index, MirrorFact.CUT, report.numbers))
     return records if missing else records + config_changes(TOPIC, topic.name, {}, {MIRROR_STATE: STOPPED})
 
 

@@ -24,8 +24,8 @@ class AdvertisedNode:
 def addresses(context: ControllerContext, *, fenced: bool = False) -> list[AdvertisedNode]:
     """Return the brokers that clients may dial, or with `fenced` all of them, by node id."""
     brokers = sorted(context.image.brokers.values(), key=lambda broker: broker.node_id)
-    found = [_address(broker, context) for broker in brokers if fenced or not broker.fenced]
-    return [address for address in found if address is not None]
+    nodes = [_address(broker, context) for broker in brokers if fenced or not broker.fenced]
+    return [address for address in nodes if address is not None]
 
 
 def address_of(node_id: int, context: ControllerContext) -> AdvertisedNode | None:
@@ -36,9 +36,9 @@ def address_of(node_id: int, context: ControllerContext) -> AdvertisedNode | Non
 
 def endpoint_of(broker: BrokerImage, context: ControllerContext) -> Endpoint | None:
     """Return a broker's endpoint for the client's listener, or None."""
-    for one in broker.endpoints:
-        if context.listener in ("", one.name):
-            return one
+    for endpoint in broker.endpoints:
+        if context.listener in ("", endpoint.name):
+            return endpoint
     return None
 
 

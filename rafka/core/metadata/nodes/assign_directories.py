@@ -37,7 +37,7 @@ def assign_replicas_to_dirs(
     if broker is None or broker.epoch != request.broker_epoch:
         return ControllerResult(AssignReplicasToDirsResponse(error_code=ErrorCode.STALE_BROKER_EPOCH), [])
     draft = Draft(context.image)
-    directories = [_directory(one, broker, draft) for one in request.directories]
+    directories = [_directory(directory, broker, draft) for directory in request.directories]
     return ControllerResult(AssignReplicasToDirsResponse(directories=directories), draft.records)
 
 
@@ -49,10 +49,10 @@ def _directory(wanted: DirectoryData, broker: BrokerImage, draft: Draft) -> Dire
 def _topic(wanted: TopicData, directory: Uuid, broker: BrokerImage, draft: Draft) -> TopicResult:
     results = [
         PartitionResult(
-            partition_index=one.partition_index,
-            error_code=_assigned(wanted.topic_id, one.partition_index, directory, broker, draft),
+            partition_index=partition.partition_index,
+            error_code=_assigned(wanted.topic_id, partition.partition_index, directory, broker, draft),
         )
-        for one in wanted.partitions
+        for partition in wanted.partitions
     ]
     return TopicResult(topic_id=wanted.topic_id, partitions=results)
 
@@ -67,7 +67,7 @@ def _assigned(topic_id: Uuid, index: int, directory: Uuid, broker: BrokerImage, 
     partition = draft.partition(topic, index)
     if broker.node_id not in partition.replicas:
         return ErrorCode.NOT_LEADER_OR_FOLLOWER
-    is_gone = all(draft.has_new_disk(one, partition) for one in partition.replicas)
+    is_gone = all(draft.has_new_disk(node_id, partition) for node_id in partition.replicas)
     begins_anew = is_gone and draft.allows_unclean(topic)
     if _has_lost_everything(broker, partition) and not begins_anew:
         return ErrorCode.ELIGIBLE_LEADERS_NOT_AVAILABLE

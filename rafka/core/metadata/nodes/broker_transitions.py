@@ -59,10 +59,12 @@ def unregister(draft: Draft, broker: BrokerImage) -> None:
 
 
 def replace_incarnation(draft: Draft, node_id: int, *, was_clean: bool) -> None:
-    """End the previous incarnation of a registering broker; the caller adds the registration.
+    """End the previous incarnation of a registering broker. The caller adds the new registration.
 
-    was_clean: it shut down with all data synced. Otherwise it may have lost acknowledged records, and leaves
-    all ELRs. It also leaves those where a comparison of logs elects it as surely, since files may have been removed.
+    `was_clean` says that the broker shut down with all data synced. Otherwise it may have lost acknowledged
+    records, and leaves all ELRs. Even after a clean shutdown it leaves the ELRs of partitions with flush=fsync that
+    compare logs: files may have been removed meanwhile, and the comparison elects the broker just as surely if they
+    were not.
     """
     draft.suppose(node_id, None)
     for topic, partition in draft.partitions():
@@ -75,7 +77,7 @@ def replace_incarnation(draft: Draft, node_id: int, *, was_clean: bool) -> None:
 
 
 def erase(draft: Draft, node_id: int) -> None:
-    """Take a broker whose disk is not the same out of the last known ELRs. It has left all ISRs and ELRs."""
+    """Remove a broker whose disk was replaced or reset from all last known ELRs. It has left all ISRs and ELRs."""
     for topic, partition in draft.partitions():
         if node_id in partition.last_known_elr and draft.compares_logs(partition):
             change = change_of(draft, topic, partition)
@@ -86,11 +88,11 @@ def erase(draft: Draft, node_id: int) -> None:
 def replace_disks(draft: Draft, broker: BrokerImage, directories: Collection[Uuid]) -> None:
     """Mark the replicas of a failed disk as empty when a broker returns with other disks.
 
-    They are assigned to the old directory, which no longer exists. Otherwise the last leader would be elected
-    again with an empty log.
-    broker: the previous incarnation; directories: those of the new incarnation, empty if there is none yet.
+    The replicas are assigned to the old directory, which no longer exists. Otherwise the last leader would be
+    elected again with an empty log. `broker` is the previous incarnation. `directories` has the directories of the
+    new incarnation, and is empty if there is none yet.
     """
-    if not broker.directories or any(one in directories for one in broker.directories):
+    if not broker.directories or any(directory in directories for directory in broker.directories):
         return
     for topic, partition in draft.partitions():
         if partition.directory_of(broker.node_id) == LOST:
@@ -100,12 +102,13 @@ def replace_disks(draft: Draft, broker: BrokerImage, directories: Collection[Uui
 
 
 def lose_directories(draft: Draft, broker: BrokerImage, offline: Collection[Uuid]) -> None:
-    """Take the replicas in directories that failed out of all ISRs. broker: as the draft has it.
+    """Take the replicas in failed directories out of all ISRs. `broker` must include the draft's changes.
 
-    A broker without any online directory is fenced by its heartbeat, since no record can hold an empty list.
+    A broker without any online directory is fenced by its heartbeat instead, since no record can hold an empty
+    list.
     """
-    failed = [one for one in broker.directories if one in offline]
-    online = [one for one in broker.directories if one not in failed]
+    failed = [directory for directory in broker.directories if directory in offline]
+    online = [directory for directory in broker.directories if directory not in failed]
     if not failed or not online:
         return
     node_id = broker.node_id
@@ -139,15 +142,16 @@ def change_of(
     leaves: int = NO_LEADER,
     lost: tuple[int, ...] = (),
 ) -> PartitionChange:
-    """Return a partition change with the election type that the topic allows. leaves: a broker leaving the ISR.
+    """Return a partition change with the election type that the topic allows.
 
-    Where logs are compared, an unclean election waits for that.
+    `leaves` is a broker that leaves the ISR, and `lost` has the replicas that may have lost records. If the
+    partition compares logs, an unclean election is left to that comparison.
     """
     change = PartitionChange(draft, topic, partition, lost=lost)
     if draft.allows_unclean(topic) and not draft.compares_logs(partition):
         change.election = ElectionType.UNCLEAN
     if leaves in partition.isr:
-        change.isr = tuple(one for one in partition.isr if one != leaves)
+        change.isr = tuple(node_id for node_id in partition.isr if node_id != leaves)
     return change
 
 

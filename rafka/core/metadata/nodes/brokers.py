@@ -57,10 +57,14 @@ def register_broker(
     request: BrokerRegistrationRequest, context: ControllerContext, heartbeats: Heartbeats, now: Now
 ) -> ControllerResult:
     """Answer a BrokerRegistration."""
-    known = context.image.brokers.get(request.broker_id)
-    is_same = known is not None and known.incarnation_id == request.incarnation_id
+    previous = context.image.brokers.get(request.broker_id)
+    is_same = previous is not None and previous.incarnation_id == request.incarnation_id
     code = _refusal(request, context)
-    if known is not None and not is_same and heartbeats.is_alive((known.node_id, known.epoch), now.mono):
+    if (
+        previous is not None
+        and not is_same
+        and heartbeats.is_alive((previous.node_id, previous.epoch), now.mono)
+    ):
         code = ErrorCode.DUPLICATE_BROKER_REGISTRATION
     if request.cluster_id != context.cluster_id:
         code = ErrorCode.INCONSISTENT_CLUSTER_ID  # takes precedence over a duplicate registration
@@ -68,12 +72,12 @@ def register_broker(
         return ControllerResult(BrokerRegistrationResponse(error_code=code), [])
     draft = Draft(context.image)
     record, is_outdated = _registration(request), False
-    if known is not None and is_same:
-        record.fenced, record.in_controlled_shutdown = known.fenced, known.in_controlled_shutdown
-        record.broker_epoch = known.epoch
-        record.cordoned_log_dirs = None if known.cordoned is None else list(known.cordoned)
+    if previous is not None and is_same:
+        record.fenced, record.in_controlled_shutdown = previous.fenced, previous.in_controlled_shutdown
+        record.broker_epoch = previous.epoch
+        record.cordoned_log_dirs = None if previous.cordoned is None else list(previous.cordoned)
     else:
-        is_outdated = _end_previous(draft, request, known)
+        is_outdated = _end_previous(draft, request, previous)
         record.broker_epoch = context.image.offset + 1
     draft.add(record)
     body = BrokerRegistrationResponse(broker_epoch=record.broker_epoch, is_directory_outdated=is_outdated)
@@ -81,17 +85,21 @@ def register_broker(
 
 
 def _end_previous(draft: Draft, request: BrokerRegistrationRequest, known: BrokerImage | None) -> bool:
-    """End a broker's previous incarnation. Return whether its directory is an emptied or older copy of that one's."""
-    lists_starts = LOG_COMPARISON.is_in(_features(request))
-    if not lists_starts:
+    """End a broker's previous incarnation. Return whether the data directory is an emptied or older copy of its
+    own.
+    """
+    reports_incarnations = LOG_COMPARISON.is_in(_features(request))
+    if not reports_incarnations:
         draft.all_report_logs = False
     if known is None:
         replace_incarnation(draft, request.broker_id, was_clean=False)
         return False
     was_clean = known.epoch == request.previous_broker_epoch
     is_listed = was_clean or known.incarnation_id in request.earlier_incarnations
-    is_outdated = lists_starts and LOG_COMPARISON.is_in(known.features) and not is_listed
-    is_replaced = bool(known.directories) and not any(one in request.log_dirs for one in known.directories)
+    is_outdated = reports_incarnations and LOG_COMPARISON.is_in(known.features) and not is_listed
+    is_replaced = bool(known.directories) and not any(
+        directory in request.log_dirs for directory in known.directories
+    )
     replace_incarnation(draft, known.node_id, was_clean=was_clean)
     if is_outdated or is_replaced:
         erase(draft, known.node_id)
@@ -100,7 +108,10 @@ def _end_previous(draft: Draft, request: BrokerRegistrationRequest, known: Broke
 
 
 def _features(request: BrokerRegistrationRequest) -> dict[str, Range]:
-    return {one.name: (one.min_supported_version, one.max_supported_version) for one in request.features}
+    return {
+        feature.name: (feature.min_supported_version, feature.max_supported_version)
+        for feature in request.features
+    }
 
 
 def _refusal(request: BrokerRegistrationRequest, context: ControllerContext) -> ErrorCode:
@@ -124,11 +135,15 @@ def _refusal(request: BrokerRegistrationRequest, context: ControllerContext) -> 
 
 
 def _has_wrong_directories(request: BrokerRegistrationRequest, image: Image) -> bool:
-    mine = request.log_dirs
-    if not mine or any(is_reserved(one) for one in mine) or len(dict.fromkeys(mine)) != len(mine):
+    directories = request.log_dirs
+    if (
+        not directories
+        or any(is_reserved(directory) for directory in directories)
+        or len(dict.fromkeys(directories)) != len(directories)
+    ):
         return True
     others = [broker for broker in image.brokers.values() if broker.node_id != request.broker_id]
-    return any(one in broker.directories for broker in others for one in mine)
+    return any(directory in broker.directories for broker in others for directory in directories)
 
 
 def _registration(request: BrokerRegistrationRequest) -> RegisterBrokerRecord:
@@ -174,6 +189,7 @@ def broker_heartbeat(
         return ControllerResult(BrokerHeartbeatResponse(error_code=ErrorCode.STALE_BROKER_EPOCH), [])
     incarnation, offset = (broker.node_id, broker.epoch), request.current_metadata_offset
     acls_at = context.image.acls.changed_at if context.settings.authorization.is_enabled else -1
+    # The heartbeat of a broker that lags behind the ACLs does not renew its session, so that the broker is fenced.
     if acls_at < 0 or heartbeats.follows_acls(incarnation, offset, acls_at) or broker.fenced:
         heartbeats.heard(incarnation, offset, now.mono)
     is_caught_up = offset >= max(broker.registered_at, acls_at)
@@ -206,12 +222,14 @@ def _compare_clocks(
     now: Now,
 ) -> None:
     """Report a broker's clock skew against the majority, or against the controller if no majority agrees."""
-    mine, own = reading_of(request.clock_ms, now), reading_of(now.wall, now)
-    heartbeats.read_clock((request.broker_id, request.broker_epoch), mine, own)
-    readings = {controller: own, **heartbeats.clocks(own)}
-    right = agreed(readings.values())
-    body.clocks_agree = right is not None
-    body.clock_ahead_ms = mine - (readings[controller] if right is None else right)
+    broker_reading, controller_reading = reading_of(request.clock_ms, now), reading_of(now.wall, now)
+    heartbeats.read_clock((request.broker_id, request.broker_epoch), broker_reading, controller_reading)
+    readings = {controller: controller_reading, **heartbeats.clocks(controller_reading)}
+    majority_reading = agreed(readings.values())
+    body.clocks_agree = majority_reading is not None
+    body.clock_ahead_ms = broker_reading - (
+        readings[controller] if majority_reading is None else majority_reading
+    )
 
 
 def _state_of(broker: BrokerImage) -> BrokerControlState:
@@ -319,9 +337,9 @@ def unregister_broker(request: UnregisterBrokerRequest, context: ControllerConte
             [],
         )
     if broker.node_id == context.node_id and not context.voters:
-        why = f"Broker ID {request.broker_id} is the whole cluster"  # it registers only at start-up
+        message = f"Broker ID {request.broker_id} is the whole cluster"  # it registers only at start-up
         return ControllerResult(
-            UnregisterBrokerResponse(error_code=ErrorCode.INVALID_REQUEST, error_message=why), []
+            UnregisterBrokerResponse(error_code=ErrorCode.INVALID_REQUEST, error_message=message), []
         )
     draft = Draft(context.image)
     unregister(draft, broker)

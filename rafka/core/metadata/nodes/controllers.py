@@ -55,13 +55,13 @@ def unregister_controller(
     So the registration is written again as `UNREGISTERED`, which other versions take for a restart.
     """
     node_id, image = request.controller_id, context.image
-    if (known := image.controllers.get(node_id)) is None:
-        why = f"Controller ID {node_id} is not currently registered."
+    if (controller := image.controllers.get(node_id)) is None:
+        message = f"Controller ID {node_id} is not currently registered."
         body = UnregisterControllerResponse(
-            error_code=ErrorCode.CONTROLLER_ID_NOT_REGISTERED, error_message=why
+            error_code=ErrorCode.CONTROLLER_ID_NOT_REGISTERED, error_message=message
         )
         return ControllerResult(body, [])
     record: Message = UnregisterControllerRecord(controller_id=node_id)
     if image.features.get(METADATA_FEATURE, 0) < CONTROLLERS_LEAVE_LEVEL:
-        record = controller_record(evolve(known, incarnation_id=Uuid(UNREGISTERED)))
+        record = controller_record(evolve(controller, incarnation_id=Uuid(UNREGISTERED)))
     return ControllerResult(UnregisterControllerResponse(error_message=None), [record])

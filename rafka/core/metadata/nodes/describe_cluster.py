@@ -23,16 +23,16 @@ def describe_cluster(request: DescribeClusterRequest, context: ControllerContext
         return ControllerResult(
             DescribeClusterResponse(error_code=refusal.code, error_message=refusal.message), []
         )
-    found = (
+    nodes = (
         _controllers(context)
         if wanted == _CONTROLLERS
         else addresses(context, fenced=request.include_fenced_brokers)
     )
     brokers = [
         DescribeClusterBroker(
-            broker_id=one.node_id, host=one.host, port=one.port, rack=one.rack, is_fenced=one.fenced
+            broker_id=node.node_id, host=node.host, port=node.port, rack=node.rack, is_fenced=node.fenced
         )
-        for one in found
+        for node in nodes
     ]
     return ControllerResult(
         DescribeClusterResponse(
@@ -55,12 +55,15 @@ def _controllers(context: ControllerContext) -> list[AdvertisedNode]:
     `metadata.max.age.ms`, and its calls time out.
     """
     controllers = sorted(context.image.controllers.values(), key=lambda controller: controller.node_id)
-    found: list[AdvertisedNode] = []
+    nodes: list[AdvertisedNode] = []
     for controller in controllers:
-        endpoint = next((one for one in controller.endpoints if context.listener in ("", one.name)), None)
+        endpoint = next(
+            (candidate for candidate in controller.endpoints if context.listener in ("", candidate.name)),
+            None,
+        )
         if endpoint is not None:
-            found.append(AdvertisedNode(controller.node_id, endpoint.host, endpoint.port, None, fenced=False))
-    return found if any(one.node_id == context.leader_id for one in found) else []
+            nodes.append(AdvertisedNode(controller.node_id, endpoint.host, endpoint.port, None, fenced=False))
+    return nodes if any(node.node_id == context.leader_id for node in nodes) else []
 
 
 def _wrong_endpoint(endpoint_type: int, wanted: int) -> Refusal:

@@ -16,7 +16,7 @@ Incarnation = tuple[int, int]
 
 
 class Heartbeats:
-    """The sessions of brokers. session_timeout_ms: the longest time without a heartbeat."""
+    """The sessions of all brokers. A session expires after `session_timeout_ms` without a heartbeat."""
 
     __slots__ = (
         "_acls_due",
@@ -85,9 +85,10 @@ class Heartbeats:
         self._offsets[incarnation] = metadata_offset
 
     def follows_acls(self, incarnation: Incarnation, metadata_offset: int, changed_at: int) -> bool:
-        """Return whether a broker has the ACLs of its previous heartbeat; if so, expect the current ones next.
+        """Return whether a broker has reached the ACLs that were current at its previous heartbeat.
 
-        Only then does a heartbeat count, so a broker applies a change within two sessions or is fenced.
+        If it has, the ACL change at `changed_at` is expected next. A heartbeat renews the session only in that
+        case, so a broker applies a change of the ACLs within two sessions or is fenced.
         """
         if metadata_offset < self._acls_due.get(incarnation, -1):
             return False
@@ -95,7 +96,7 @@ class Heartbeats:
         return True
 
     def read_clock(self, incarnation: Incarnation, reading: int, own: int) -> None:
-        """Record a broker's clock reading. own: the controller's reading."""
+        """Record a broker's clock reading, together with `own`, the controller's reading at the same time."""
         self._clocks[incarnation] = reading, own
 
     def clocks(self, own: int) -> dict[int, int]:

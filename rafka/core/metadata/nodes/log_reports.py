@@ -21,11 +21,13 @@ UNREADABLE = -1
 
 @mutable
 class _BrokerReports:
-    """One incarnation's logs, each with the time of its first report. since: the time of its first heartbeat."""
+    """The last reports of one incarnation of a broker."""
 
     broker_epoch: int
     since: MonoNs
+    """The time of the incarnation's first heartbeat."""
     logs: dict[TopicIdPartition, tuple[LogEnd, MonoNs]] = field(factory=dict)
+    """Each reported log, with the time of its first report in the current leader epoch."""
 
 
 @mutable
@@ -36,25 +38,25 @@ class LogReports:
 
     def take(self, request: BrokerHeartbeatRequest, now: MonoNs) -> None:
         """Take the reports in a heartbeat of a registered incarnation."""
-        known = self._brokers.get(request.broker_id)
-        if known is None or known.broker_epoch != request.broker_epoch:
-            known = self._brokers[request.broker_id] = _BrokerReports(request.broker_epoch, now)
-        before, known.logs = known.logs, {}
+        reports = self._brokers.get(request.broker_id)
+        if reports is None or reports.broker_epoch != request.broker_epoch:
+            reports = self._brokers[request.broker_id] = _BrokerReports(request.broker_epoch, now)
+        before, reports.logs = reports.logs, {}
         for log in request.log_ends:
             key = log.topic_id, log.partition_index
             former, since = before.get(key, (log, now))
-            known.logs[key] = log, since if former.leader_epoch == log.leader_epoch else now
+            reports.logs[key] = log, since if former.leader_epoch == log.leader_epoch else now
 
     def of(self, image: Image, topic_id: Uuid, partition: PartitionImage) -> dict[int, LogEnd]:
         """Return the reports that hold for a partition, by node id and in the order of its replicas."""
-        found = {}
+        logs = {}
         for node_id in partition.replicas:
-            known, broker = self._brokers.get(node_id), image.brokers.get(node_id)
-            if known is not None and broker is not None and known.broker_epoch == broker.epoch:
-                entry = known.logs.get((topic_id, partition.index))
+            reports, broker = self._brokers.get(node_id), image.brokers.get(node_id)
+            if reports is not None and broker is not None and reports.broker_epoch == broker.epoch:
+                entry = reports.logs.get((topic_id, partition.index))
                 if entry is not None and entry[0].leader_epoch == partition.leader_epoch:
-                    found[node_id] = entry[0]
-        return found
+                    logs[node_id] = entry[0]
+        return logs
 
     def heard_since(self, node_id: int) -> MonoNs:
         """Return when a broker that has a report sent its first heartbeat."""

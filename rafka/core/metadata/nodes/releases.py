@@ -1,8 +1,11 @@
-"""The releases of a cluster's nodes, and the previous release, to which the cluster can go back.
+"""The Rafka releases that a cluster's nodes run, and the previous release, to which the cluster can still return.
 
-The level of `rafka.release` is the oldest release that may run in the cluster. The first upgraded controller sets it to
-that of the other nodes, and finalizing raises it. A cluster that has never been upgraded has none. It is stored as a
-setting, which older nodes carry along: they would stop at a feature record that they do not know.
+The level of `rafka.release` is the oldest release that may run in the cluster. The first upgraded controller sets
+it to the release of the other nodes, and finalizing the upgrade raises it. A cluster that has never been upgraded
+has no level.
+
+The level is stored as a ConfigRecord, which older nodes preserve. They would stop at a feature record that they do
+not know.
 """
 
 from collections.abc import Iterator, Mapping
@@ -15,7 +18,7 @@ from rafka.core.metadata.opaque_records import config_key
 from rafka.core.stored.config_record import ConfigRecord
 
 UPGRADE: Final = 110
-"""The resource type of that setting."""
+"""The resource type of the ConfigRecord that holds the level."""
 
 
 def release_level(image: Image) -> int:
@@ -31,12 +34,15 @@ def release_record(level: int) -> ConfigRecord:
 
 
 def node_releases(image: Image) -> dict[int, int]:
-    """Return the release of each other registered node; 0 for Apache Kafka. Of two registrations the older counts."""
-    found: dict[int, int] = {}
+    """Return the release of each other registered node, or 0 for Apache Kafka.
+
+    If a node is registered as both broker and controller, the older release counts.
+    """
+    releases: dict[int, int] = {}
     for node_id, release in _registered(image):
         if node_id != image.node_id:
-            found[node_id] = min(release, found.get(node_id, release))
-    return found
+            releases[node_id] = min(release, releases.get(node_id, release))
+    return releases
 
 
 def previous_release(image: Image) -> int:

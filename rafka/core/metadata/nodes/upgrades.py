@@ -36,19 +36,23 @@ def describe_upgrade(_request: DescribeUpgradeRequest, context: ControllerContex
     if previous := previous_release(image):
         body.previous_release = previous
         body.obstacles = list(_obstacles(image, previous))
-        body.withheld = [one.subject for one in CAPABILITIES if _is_stored(one) and one.is_withheld(image)]
+        body.withheld = [
+            capability.subject
+            for capability in CAPABILITIES
+            if _is_stored(capability) and capability.is_withheld(image)
+        ]
     return ControllerResult(body, [])
 
 
 def _is_stored(one: Capability) -> bool:
-    """Whether it leaves something in the metadata. Mere requests between nodes work as soon as both know them."""
+    """Whether a capability leaves something in the metadata. Mere requests work as soon as both nodes know them."""
     return one is LOG_COMPARISON or one.is_required is not None or one.is_on_topic is not None
 
 
 def _obstacles(image: Image, previous: int) -> Iterator[str]:
-    for one in CAPABILITIES:
-        if one.release > previous and one.is_used(image):
-            yield f"{one.subject} are in use: {one.undo or _RESTORE}"
+    for capability in CAPABILITIES:
+        if capability.release > previous and capability.is_used(image):
+            yield f"{capability.subject} are in use: {capability.undo or _RESTORE}"
     if previous == FIRST_RELEASE:
         yield from (text for topic, text in _UNKNOWN_TO_THE_FIRST.items() if topic in image.topics)
 

@@ -47,10 +47,10 @@ def alter_partition(request: AlterPartitionRequest, context: ControllerContext) 
 def _topic(wanted: TopicData, leader: int, draft: Draft, context: ControllerContext) -> TopicResult:
     topic = context.image.topic_by_id(wanted.topic_id)
     partitions = [
-        _refused(one, ErrorCode.UNKNOWN_TOPIC_ID)
+        _refused(partition, ErrorCode.UNKNOWN_TOPIC_ID)
         if topic is None
-        else _partition(one, topic, leader, draft, context)
-        for one in wanted.partitions
+        else _partition(partition, topic, leader, draft, context)
+        for partition in wanted.partitions
     ]
     return TopicResult(topic_id=wanted.topic_id, partitions=partitions)
 
@@ -63,7 +63,7 @@ def _partition(
     members = (
         wanted.new_isr_with_epochs
         if context.version >= 3
-        else [BrokerState(broker_id=one, broker_epoch=_ANY_EPOCH) for one in wanted.new_isr]
+        else [BrokerState(broker_id=node_id, broker_epoch=_ANY_EPOCH) for node_id in wanted.new_isr]
     )
     isr = tuple(member.broker_id for member in members)
     before = draft.partition(topic, wanted.partition_index)
@@ -107,7 +107,7 @@ def _outdated(wanted: PartitionData, before: PartitionImage, leader: int) -> Err
 def _impossible(wanted: PartitionData, before: PartitionImage, isr: Sequence[int]) -> ErrorCode:
     """Check that the proposed ISR and recovery state are well-formed."""
     recovery = wanted.leader_recovery_state
-    is_isr = len(dict.fromkeys(isr)) == len(isr) and all(one in before.replicas for one in isr)
+    is_isr = len(dict.fromkeys(isr)) == len(isr) and all(node_id in before.replicas for node_id in isr)
     if not is_isr or before.leader not in isr or recovery not in (RECOVERED, RECOVERING):
         return ErrorCode.INVALID_REQUEST
     if recovery == RECOVERING and (len(isr) > 1 or before.leader_recovery_state == RECOVERED):

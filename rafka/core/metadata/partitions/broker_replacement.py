@@ -35,32 +35,32 @@ INCOMING: Final = 5
 def heal(draft: Draft, away: Collection[int]) -> bool:
     """Move replicas off dead brokers. Return whether more moves may remain.
 
-    away: the brokers that are registered, and have been fenced for too long.
+    `away` has the brokers that are still registered, but have been fenced for too long.
     """
     brokers = draft.image.brokers
-    places = _ReplacementTargets(draft)
-    if places.is_wide_outage():
+    targets = _ReplacementTargets(draft)
+    if targets.is_wide_outage():
         return False
-    dark = _offline_racks(brokers.values())
-    away = [one for one in away if brokers[one].rack not in dark]
-    is_more = False
+    offline_racks = _offline_racks(brokers.values())
+    away = [node_id for node_id in away if brokers[node_id].rack not in offline_racks]
+    has_more = False
     for topic, partition in draft.partitions():
-        lasting = [one for one in partition.replicas if one not in partition.removing_replicas]
-        gone = [one for one in lasting if one in away or one not in brokers]
+        lasting = [node_id for node_id in partition.replicas if node_id not in partition.removing_replicas]
+        gone = [node_id for node_id in lasting if node_id in away or node_id not in brokers]
         if not gone or partition.leader == NO_LEADER or not all_brokers_can_host(topic.name, draft.image):
             continue
-        target = places.instead(lasting, gone)
-        is_more = is_more or target is None
+        target = targets.instead(lasting, gone)
+        has_more = has_more or target is None
         if target is not None and target != tuple(lasting) and draft.spans_racks(topic, target, len(target)):
             move(draft, topic, partition, target)
-    return is_more
+    return has_more
 
 
 def _offline_racks(brokers: Iterable[BrokerImage]) -> set[str]:
     """Return the racks with several brokers that are all fenced."""
     racks: dict[str, list[bool]] = {}
-    for one in brokers:
-        racks.setdefault(one.rack or "", []).append(one.fenced)
+    for broker in brokers:
+        racks.setdefault(broker.rack or "", []).append(broker.fenced)
     return {rack for rack, fenced in racks.items() if rack and len(fenced) > 1 and all(fenced)}
 
 
@@ -69,11 +69,11 @@ class _ReplacementTargets:
 
     def __init__(self, draft: Draft) -> None:
         image = draft.image
-        self._racks = {one.node_id: one.rack for one in image.brokers.values()}
+        self._racks = {broker.node_id: broker.rack for broker in image.brokers.values()}
         self._able = [
-            one.node_id
-            for one in image.brokers.values()
-            if one.is_active and not image.is_cordoned(one.node_id)
+            broker.node_id
+            for broker in image.brokers.values()
+            if broker.is_active and not image.is_cordoned(broker.node_id)
         ]
         self._brokers = image.brokers.values()
         self._held: Counter[int] = Counter()
@@ -85,29 +85,31 @@ class _ReplacementTargets:
 
     def is_wide_outage(self) -> bool:
         """Whether fenced brokers with replicas are at least as many as unfenced brokers."""
-        fenced = sum(one.fenced and self._held[one.node_id] > 0 for one in self._brokers)
-        return fenced >= sum(not one.fenced for one in self._brokers)
+        fenced = sum(broker.fenced and self._held[broker.node_id] > 0 for broker in self._brokers)
+        return fenced >= sum(not broker.fenced for broker in self._brokers)
 
     def instead(self, replicas: list[int], gone: list[int]) -> tuple[int, ...] | None:
-        """Return `replicas` with the dead brokers replaced, as far as candidates exist.
+        """Return `replicas` with the dead brokers in `gone` replaced, as far as candidates exist.
 
-        None: candidates exist, but all are at their INCOMING limit.
+        Returns None if candidates exist but all are at their INCOMING limit.
         """
         target = list(replicas)
         for node_id in gone:
-            others = [one for one in self._able if one not in target]
-            free = [one for one in others if self._incoming[one] < INCOMING]
+            others = [candidate for candidate in self._able if candidate not in target]
+            free = [candidate for candidate in others if self._incoming[candidate] < INCOMING]
             if others and not free:
                 return None
             if not free:
                 break
-            chosen = self._best(free, [one for one in target if one not in gone])
+            chosen = self._best(free, [candidate for candidate in target if candidate not in gone])
             target[target.index(node_id)] = chosen
             self._held[chosen] += 1
             self._incoming[chosen] += 1
         return tuple(target)
 
     def _best(self, free: list[int], others: list[int]) -> int:
-        """Choose the broker for a new replica. others: the partition's remaining replicas."""
-        racks = [self._racks.get(one) for one in others]
-        return min(free, key=lambda one: (self._racks[one] in racks, self._held[one], one))
+        """Choose the broker in `free` for a new replica. `others` has the partition's remaining replicas."""
+        racks = [self._racks.get(candidate) for candidate in others]
+        return min(
+            free, key=lambda candidate: (self._racks[candidate] in racks, self._held[candidate], candidate)
+        )

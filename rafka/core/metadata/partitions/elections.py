@@ -36,7 +36,7 @@ def elect_leaders(request: ElectLeadersRequest, context: ControllerContext) -> C
         return ControllerResult(_unknown_type(request), [])
     draft = Draft(context.image)
     results: list[ReplicaElectionResult] = []
-    every = request.topic_partitions is None
+    is_for_all = request.topic_partitions is None
     for name, indexes in _wanted(request, context):
         outcomes = [
             (index, _elected(name, index, ElectionType(election), draft, context.log_reports))
@@ -45,9 +45,9 @@ def elect_leaders(request: ElectLeadersRequest, context: ControllerContext) -> C
         partitions = [
             _result(index, refusal)
             for index, refusal in outcomes
-            if not (every and refusal is not None and refusal.code is ErrorCode.ELECTION_NOT_NEEDED)
+            if not (is_for_all and refusal is not None and refusal.code is ErrorCode.ELECTION_NOT_NEEDED)
         ]
-        if partitions or not every:
+        if partitions or not is_for_all:
             results.append(ReplicaElectionResult(topic=name, partition_result=partitions))
     return ControllerResult(ElectLeadersResponse(replica_election_results=results), draft.records)
 
@@ -55,8 +55,10 @@ def elect_leaders(request: ElectLeadersRequest, context: ControllerContext) -> C
 def _unknown_type(request: ElectLeadersRequest) -> ElectLeadersResponse:
     refusal = Refusal(ErrorCode.INVALID_REQUEST, f"Unknown election type {request.election_type}")
     results = [
-        ReplicaElectionResult(topic=one.topic, partition_result=[_result(i, refusal) for i in one.partitions])
-        for one in request.topic_partitions or ()
+        ReplicaElectionResult(
+            topic=topic.topic, partition_result=[_result(i, refusal) for i in topic.partitions]
+        )
+        for topic in request.topic_partitions or ()
     ]
     return ElectLeadersResponse(error_code=refusal.code, replica_election_results=results)
 
@@ -64,7 +66,7 @@ def _unknown_type(request: ElectLeadersRequest) -> ElectLeadersResponse:
 def _wanted(request: ElectLeadersRequest, context: ControllerContext) -> list[tuple[str, list[int]]]:
     if request.topic_partitions is None:
         return [(topic.name, list(range(len(topic.partitions)))) for topic in context.image.topics.values()]
-    return [(one.topic, one.partitions) for one in request.topic_partitions]
+    return [(topic.topic, topic.partitions) for topic in request.topic_partitions]
 
 
 def _elected(

@@ -1,7 +1,9 @@
-"""Elects a leader by comparing logs, when neither the ISR nor the ELR has one.
+"""Elects a leader by comparing the replicas' logs, when neither the ISR nor the ELR can provide one.
 
-The candidates are the ELR and the last known ELR: the replicas that had every committed record when they last ran,
-and have not come back with an emptied or older data directory (`partition_change.py`).
+Brokers report the ends of their logs in their heartbeats (`nodes/log_reports.py`). The *candidates* are the ELR and
+the last known ELR: the replicas that had every committed record when they last ran, and have not come back with an
+emptied or older data directory (`partition_change.py`). A log is *shortened* if its broker reports that it has lost
+records.
 
     the election waits for      if                                          and is
     one candidate               flush=fsync, so a crash has lost nothing    clean
@@ -9,8 +11,10 @@ and have not come back with an emptied or older data directory (`partition_chang
     every replica               no candidate is left, or all are shortened  unclean
     one replica                 the topic allows unclean elections          unclean
 
-A loss can go unnoticed, as with a disk image of a running broker. So the election also gives the other replicas a
-moment to report, and takes the longest log. docs/decisions/0066-compare-logs-before-an-election.md has the reasoning.
+A loss can go unnoticed, as with a disk image of a running broker. The election therefore also gives the other
+replicas a moment to report, and takes the longest log. docs/decisions/0066-compare-logs-before-an-election.md has
+the reasoning.
+
 Source: the "balanced" and "aggressive" unclean recovery of KIP-966.
 """
 
@@ -29,7 +33,9 @@ MS = 1_000_000
 
 
 def demote_shortened(draft: Draft, request: BrokerHeartbeatRequest) -> None:
-    """Take a broker's shortened replicas out of the ELR, from which its unfencing would elect them unseen."""
+    """Take a broker's shortened replicas out of the ELR, or unfencing the broker would elect them without a
+    comparison.
+    """
     for topic, partition, reported in _reported(draft, request):
         if reported.is_shortened and request.broker_id in partition.elr:
             PartitionChange(draft, topic, partition, lost=(request.broker_id,)).decide()
@@ -86,36 +92,42 @@ def _awaits_others(
     Brokers that start together get one heartbeat interval to register. One that runs gets a session to open its logs.
     """
     reports, image = context.log_reports, context.image
-    missing = [image.brokers[one] for one in partition.replicas if one not in logs and one in image.brokers]
+    missing = [
+        image.brokers[node_id]
+        for node_id in partition.replicas
+        if node_id not in logs and node_id in image.brokers
+    ]
     if not missing:
         return False
     is_early = now < max(map(reports.heard_since, logs)) + context.settings.broker_heartbeat_interval_ms * MS
-    is_running = any(sessions.is_alive((one.node_id, one.epoch), now) for one in missing)
-    first = min(reports.reported_since(*one) for one in logs.items())
+    is_running = any(sessions.is_alive((broker.node_id, broker.epoch), now) for broker in missing)
+    first = min(reports.reported_since(*report) for report in logs.items())
     return (is_early or is_running) and now < first + sessions.session_timeout_ms * MS
 
 
 def elect_by_logs(
     draft: Draft, topic: TopicImage, partition: PartitionImage, logs: Mapping[int, LogEnd], *, is_forced: bool
 ) -> bool:
-    """Elect the replica with the best of the reported logs, if they suffice. Return whether one was elected.
+    """Elect the replica with the best of the reported logs, if the reports suffice. Return whether one was elected.
 
-    is_forced: even if a replica that is away may have more.
+    With `is_forced`, a leader is elected even if a replica that has not reported may have more records.
     """
     candidates = (*partition.elr, *partition.last_known_elr)
-    if all(one in logs and logs[one].is_shortened for one in candidates):
+    if all(node_id in logs and logs[node_id].is_shortened for node_id in candidates):
         candidates = ()  # any other replica may have more
-    readable = {one: log for one, log in logs.items() if log.end_offset != UNREADABLE}
-    able = [one for one in readable if draft.may_lead(one, partition)]
-    is_clean = any(one in candidates and logs[one].is_synced for one in able)
-    if not (is_clean or is_forced or all(one in logs for one in candidates or partition.replicas)):
+    readable = {node_id: log for node_id, log in logs.items() if log.end_offset != UNREADABLE}
+    electable = [node_id for node_id in readable if draft.may_lead(node_id, partition)]
+    is_clean = any(node_id in candidates and logs[node_id].is_synced for node_id in electable)
+    if not (is_clean or is_forced or all(node_id in logs for node_id in candidates or partition.replicas)):
         return False
-    if not is_forced and candidates and not any(one in readable for one in candidates):
+    if not is_forced and candidates and not any(node_id in readable for node_id in candidates):
         return False
-    compared = able if is_clean or is_forced else list(readable)
+    compared = electable if is_clean or is_forced else list(readable)
     # Another replica's later epoch may be a branch that was never committed. It is only better than nothing.
-    preferred = [one for one in compared if one in candidates and logs[one].end_offset > 0]
-    leader = next((one for one in _longest(logs, preferred or compared) if one in able), NO_LEADER)
+    preferred = [node_id for node_id in compared if node_id in candidates and logs[node_id].end_offset > 0]
+    leader = next(
+        (node_id for node_id in _longest(logs, preferred or compared) if node_id in electable), NO_LEADER
+    )
     return leader != NO_LEADER and PartitionChange(draft, topic, partition).elect(leader, is_clean=is_clean)
 
 
@@ -124,8 +136,9 @@ def _longest(logs: Mapping[int, LogEnd], compared: Collection[int]) -> list[int]
 
     A log whose records were all deleted has no epoch, but beats those that end before its start.
     """
-    start = max((logs[one].start_offset for one in compared), default=0)
+    start = max((logs[node_id].start_offset for node_id in compared), default=0)
     ranks = {
-        one: (logs[one].end_offset >= start, logs[one].last_epoch, logs[one].end_offset) for one in compared
+        node_id: (logs[node_id].end_offset >= start, logs[node_id].last_epoch, logs[node_id].end_offset)
+        for node_id in compared
     }
-    return [one for one, rank in ranks.items() if rank == max(ranks.values())]
+    return [node_id for node_id, rank in ranks.items() if rank == max(ranks.values())]

@@ -70,10 +70,9 @@ class ElectionType(IntEnum):
 
 @mutable
 class PartitionChange:
-    """The target state of a partition. The caller sets the changed fields and calls `decide`.
+    """A change of one partition under construction. The caller sets the fields to change and calls `decide`.
 
-    lost: replicas that may have lost records while they were down. erased: those of them whose disk is not the same.
-    is_confirmed: whether the leader has asked for this ISR.
+    `isr`, `replicas`, `removing`, `adding` and `leader_recovery_state` start as the partition's current values.
     """
 
     draft: Draft
@@ -81,6 +80,7 @@ class PartitionChange:
     partition: PartitionImage
     election: ElectionType = ElectionType.ONLINE
     lost: ReplicaIds = ()
+    """The replicas that may have lost records while they were down."""
     isr: ReplicaIds = ()
     replicas: ReplicaIds = ()
     removing: ReplicaIds = ()
@@ -92,7 +92,9 @@ class PartitionChange:
     _leader: int = UNCHANGED_LEADER
     _is_unclean: bool = False
     erased: ReplicaIds = ()
+    """The replicas whose disk was replaced, emptied or reset to an older copy."""
     is_confirmed: bool = False
+    """Whether the leader has asked for this ISR, with AlterPartition."""
 
     def __attrs_post_init__(self) -> None:
         before = self.partition
@@ -163,7 +165,7 @@ class PartitionChange:
         else:
             holders = _without(holders, self.lost)
         is_enough = self.draft.is_enough(self.topic, isr, len(replicas))
-        if not is_enough and any(one in self.removing for one in holders):
+        if not is_enough and any(node_id in self.removing for node_id in holders):
             return  # a leaving replica holds acknowledged records that too few others have
         self.isr, self.replicas, self.adding, self.removing = isr, replicas, (), ()
 
@@ -186,7 +188,7 @@ class PartitionChange:
             return
         candidates = (*self.partition.elr, *_without(self.partition.isr, self.partition.elr))
         eligible = _without(_without(candidates, self.isr), self.lost)
-        self._elr = tuple(one for one in eligible if one in self.replicas)
+        self._elr = tuple(node_id for node_id in eligible if node_id in self.replicas)
 
     def _elect(self) -> None:
         leader = self._elected()
@@ -229,18 +231,20 @@ class PartitionChange:
 
     def _last_leader(self) -> int:
         """Return the last leader if ISR and ELR are empty and it may lead again."""
-        known = self.partition.last_known_elr
+        last_known = self.partition.last_known_elr
         if (
             not self.draft.has_elr
             or self.isr
             or self._elr
-            or len(known) != 1
-            or self.draft.has_new_disk(known[0], self.partition)
+            or len(last_known) != 1
+            or self.draft.has_new_disk(last_known[0], self.partition)
         ):
             return NO_LEADER
         if self.draft.compares_logs(self.partition):
             return NO_LEADER
-        return known[0] if known[0] in self.replicas and self._may_lead(known[0]) else NO_LEADER
+        return (
+            last_known[0] if last_known[0] in self.replicas and self._may_lead(last_known[0]) else NO_LEADER
+        )
 
     # ---- the record ------------------------------------------------------------------------------
 
@@ -267,32 +271,39 @@ class PartitionChange:
         if self.replicas == self.partition.replicas and not self.directories:
             return self.partition.directories
         before = dict(zip(self.partition.replicas, self.partition.directories, strict=False))
-        known = {**before, **self.directories}
+        directories = {**before, **self.directories}
         return tuple(
-            known[one] if one in known else self.draft.directory_for_new(one) for one in self.replicas
+            directories[node_id] if node_id in directories else self.draft.directory_for_new(node_id)
+            for node_id in self.replicas
         )
 
     def _last_known(self) -> ReplicaIds:
-        """Return last_known_elr. As the last leader, it is set when that is lost and cleared at an election."""
-        known, before = self.partition.last_known_elr, self.partition.leader
+        """Return the new last known ELR.
+
+        Without log comparison it holds the last leader: it is set when the leader is lost, and cleared at an
+        election.
+        """
+        last_known, previous_leader = self.partition.last_known_elr, self.partition.leader
         if self.draft.is_diskless(self.topic):
             return ()
         if self.draft.compares_logs(self.partition):
             return self._complete_elsewhere()
         if not self.draft.has_elr or self.is_confirmed:
             return ()
-        if self._leader == NO_LEADER and not known and before != NO_LEADER:
-            return (before,)
-        if self._leader == UNCHANGED_LEADER and before == NO_LEADER and not (known or self.isr):
+        if self._leader == NO_LEADER and not last_known and previous_leader != NO_LEADER:
+            return (previous_leader,)
+        if self._leader == UNCHANGED_LEADER and previous_leader == NO_LEADER and not (last_known or self.isr):
             return self.partition.isr[:1]  # the last ISR member from before ELR was enabled
         return (
             ()
             if self._leader >= 0
-            else tuple(one for one in known if not self.draft.has_new_disk(one, self.partition))
+            else tuple(
+                node_id for node_id in last_known if not self.draft.has_new_disk(node_id, self.partition)
+            )
         )
 
     def _complete_elsewhere(self) -> ReplicaIds:
-        """Return the replicas outside the ISR and the ELR without which nothing can have been committed."""
+        """Return the replicas outside the ISR and the ELR that had every committed record when they last ran."""
         before = self.partition
         is_led = (before.leader if self._leader == UNCHANGED_LEADER else self._leader) != NO_LEADER
         is_settled = (self.is_confirmed and self._is_enough(self.isr)) or (is_led and len(self.replicas) == 1)
@@ -300,16 +311,17 @@ class PartitionChange:
             return ()
         former = _without((*before.isr, *before.elr, *before.last_known_elr), self.erased)
         return tuple(
-            one
-            for one in _without(self.replicas, (*self.isr, *self._elr))
+            node_id
+            for node_id in _without(self.replicas, (*self.isr, *self._elr))
             # Beside a leader, a failed replica may be deleted and copied again.
-            if one in former and not (is_led and self.directories.get(one, before.directory_of(one)) == LOST)
+            if node_id in former
+            and not (is_led and self.directories.get(node_id, before.directory_of(node_id)) == LOST)
         )
 
 
 def _without(replicas: Iterable[int], others: Iterable[int]) -> ReplicaIds:
     gone = tuple(others)
-    return tuple(one for one in replicas if one not in gone)
+    return tuple(node_id for node_id in replicas if node_id not in gone)
 
 
 def _changed(before: tuple[T, ...], after: tuple[T, ...]) -> list[T] | None:

@@ -18,10 +18,13 @@ def unthrottle(draft: Draft, topic: TopicImage, index: int) -> None:
     for name in (FOLLOWER_REPLICAS, LEADER_REPLICAS):
         text = draft.own_setting(topic, name)
         listed = () if text in (None, ALL) else entries(text)
-        left = [one for one in listed if int(one.partition(":")[0]) != index]
-        if len(left) < len(listed):
+        remaining = [entry for entry in listed if int(entry.partition(":")[0]) != index]
+        if len(remaining) < len(listed):
             draft.add(
                 ConfigRecord(
-                    resource_type=TOPIC, resource_name=topic.name, name=name, value=",".join(left) or None
+                    resource_type=TOPIC,
+                    resource_name=topic.name,
+                    name=name,
+                    value=",".join(remaining) or None,
                 )
             )

@@ -52,7 +52,8 @@ def alter_partition_reassignments(
     topics: list[ReassignableTopicResponse] = []
     for topic in request.topics:
         outcomes = [
-            (one.partition_index, _altered(topic.name, one, draft, may_resize)) for one in topic.partitions
+            (partition.partition_index, _altered(topic.name, partition, draft, may_resize))
+            for partition in topic.partitions
         ]
         topics.append(
             ReassignableTopicResponse(
@@ -94,8 +95,8 @@ def _altered(
     if refusal is None and len(target) > 1 and draft.is_diskless(topic):
         refusal = ONE_REPLICA
     if refusal is None and draft.is_diskless(topic) and not draft.is_active(target[0]):
-        why = f"Broker {target[0]} is not active, and a diskless partition moves at once."
-        refusal = Refusal(ErrorCode.INVALID_REPLICA_ASSIGNMENT, why)
+        message = f"Broker {target[0]} is not active, and a diskless partition moves at once."
+        refusal = Refusal(ErrorCode.INVALID_REPLICA_ASSIGNMENT, message)
     if refusal is None and not may_resize and len(target) != _size(partition):
         refusal = Refusal(
             ErrorCode.INVALID_REPLICATION_FACTOR,
@@ -110,7 +111,9 @@ def _altered(
 def move(draft: Draft, topic: TopicImage, partition: PartitionImage, target: ReplicaIds) -> None:
     """Start a reassignment, replacing any running one."""
     change = PartitionChange(draft, topic, partition)  # no unclean election for a move
-    isr = tuple(one for one in partition.isr if one in target or one not in partition.adding_replicas)
+    isr = tuple(
+        node_id for node_id in partition.isr if node_id in target or node_id not in partition.adding_replicas
+    )
     count = len(_original(partition))
     needed: ReplicaIds = ()
     crashed = partition.last_known_elr if draft.compares_logs(partition) else ()
@@ -123,9 +126,9 @@ def move(draft: Draft, topic: TopicImage, partition: PartitionImage, target: Rep
         needed = holders
     # An unwanted replica of the first move is dropped, unless too few others have its records.
     wanted = (*target, *_original(partition), *needed)
-    replicas = tuple(one for one in partition.replicas if one in wanted)
-    change.removing = tuple(sorted(one for one in replicas if one not in target))
-    change.adding = tuple(sorted(one for one in target if one not in _original(partition)))
+    replicas = tuple(node_id for node_id in partition.replicas if node_id in wanted)
+    change.removing = tuple(sorted(node_id for node_id in replicas if node_id not in target))
+    change.adding = tuple(sorted(node_id for node_id in target if node_id not in _original(partition)))
     change.replicas = (*target, *change.removing)
     change.decide()
 
@@ -135,7 +138,7 @@ def _cancel(topic: TopicImage, partition: PartitionImage, draft: Draft) -> Refus
         return Refusal(ErrorCode.NO_REASSIGNMENT_IN_PROGRESS, "No partition reassignment is in progress.")
     change = PartitionChange(draft, topic, partition)
     change.replicas = _original(partition)
-    change.isr = tuple(one for one in partition.isr if one not in partition.adding_replicas)
+    change.isr = tuple(node_id for node_id in partition.isr if node_id not in partition.adding_replicas)
     change.adding = change.removing = ()
     if draft.allows_unclean(topic):
         change.election = ElectionType.UNCLEAN
@@ -158,12 +161,14 @@ def _must_be_unclean(change: PartitionChange) -> bool:
     before = change.partition
     is_led = before.leader != NO_LEADER
     compared = before.last_known_elr if not is_led and change.draft.compares_logs(before) else ()
-    eligible = [one for one in (*before.elr, *compared) if one in change.replicas]
-    return not change.isr and not any(change.draft.may_lead(one, before) or not is_led for one in eligible)
+    eligible = [node_id for node_id in (*before.elr, *compared) if node_id in change.replicas]
+    return not change.isr and not any(
+        change.draft.may_lead(node_id, before) or not is_led for node_id in eligible
+    )
 
 
 def _has_leader_candidate(change: PartitionChange) -> bool:
-    return any(change.draft.may_lead(one, change.partition) for one in change.replicas)
+    return any(change.draft.may_lead(node_id, change.partition) for node_id in change.replicas)
 
 
 def _is_moving(partition: PartitionImage) -> bool:
@@ -172,13 +177,15 @@ def _is_moving(partition: PartitionImage) -> bool:
 
 def _original(partition: PartitionImage) -> ReplicaIds:
     """Return the replicas that the partition had before it began to move."""
-    return tuple(one for one in partition.replicas if one not in partition.adding_replicas)
+    return tuple(node_id for node_id in partition.replicas if node_id not in partition.adding_replicas)
 
 
 def _kept(partition: PartitionImage, draft: Draft) -> ReplicaIds:
     """Return the original replicas, and the adding replicas on registered brokers."""
     adding = partition.adding_replicas
-    return tuple(one for one in partition.replicas if one not in adding or one in draft.image.brokers)
+    return tuple(
+        node_id for node_id in partition.replicas if node_id not in adding or node_id in draft.image.brokers
+    )
 
 
 def _size(partition: PartitionImage) -> int:
@@ -215,11 +222,11 @@ def _moving(
     chosen = [partitions[index] for index in indexes if 0 <= index < len(partitions)]
     return [
         OngoingPartitionReassignment(
-            partition_index=one.index,
-            replicas=list(one.replicas),
-            adding_replicas=list(one.adding_replicas),
-            removing_replicas=list(one.removing_replicas),
+            partition_index=partition.index,
+            replicas=list(partition.replicas),
+            adding_replicas=list(partition.adding_replicas),
+            removing_replicas=list(partition.removing_replicas),
         )
-        for one in chosen
-        if _is_moving(one)
+        for partition in chosen
+        if _is_moving(partition)
     ]

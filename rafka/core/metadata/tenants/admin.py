@@ -1,4 +1,8 @@
-"""Creates, alters and deletes tenants, for IncrementalAlterConfigs."""
+"""Creates, alters and deletes tenants, for IncrementalAlterConfigs.
+
+A tenant is an isolated namespace in the cluster: the stored names of its topics and groups begin with its prefix.
+`settings.py` describes how a tenant is represented as a config resource.
+"""
 
 from collections.abc import Iterator, Mapping
 
@@ -72,12 +76,14 @@ def _change_settings(
 
 
 def _refusal_of_creation(name: str, context: ControllerContext) -> Refusal | None:
-    if wrong := wrong_with_tenant(name):
-        return Refusal(ErrorCode.INVALID_REQUEST, wrong)
+    if problem := wrong_with_tenant(name):
+        return Refusal(ErrorCode.INVALID_REQUEST, problem)
     image = context.image
     if not image.tenants.last_id and (topic := next(filter(prefix_of, image.topics), None)):
-        why = f"Topic '{topic}' has a name of the form that tenants use: delete it before creating a tenant."
-        return Refusal(ErrorCode.INVALID_REQUEST, why)
+        message = (
+            f"Topic '{topic}' has a name of the form that tenants use: delete it before creating a tenant."
+        )
+        return Refusal(ErrorCode.INVALID_REQUEST, message)
     return capability_refusal(TENANTS, context)
 
 
@@ -92,14 +98,15 @@ def _change_users(name: str, before: str, after: str, context: ControllerContext
                 ErrorCode.INVALID_CONFIG, f"{user} belongs to tenant '{tenants.by_user[user].name}'."
             )
         if user == context.client.principal or user in context.settings.authorization.super_users:
-            why = f"{user} administers the cluster, and could no longer do so from inside a tenant."
-            return Refusal(ErrorCode.INVALID_CONFIG, why)
+            message = f"{user} administers the cluster, and could no longer do so from inside a tenant."
+            return Refusal(ErrorCode.INVALID_CONFIG, message)
         if user in tenants.former_users:
             records.append(tenant_record("", user, None))
     return records
 
 
 def _release_users(before: Mapping[str, str], wanted: Mapping[str, str]) -> list[Message] | Refusal:
+    """Return the records that remove users from the list of former users, the only change that the list allows."""
     if not wanted.items() <= before.items() or wanted.get(LAST_ID) != before.get(LAST_ID):
         return Refusal(ErrorCode.INVALID_REQUEST, wrong_with_tenant(""))
     return [tenant_record("", user, None) for user in before if user not in wanted]

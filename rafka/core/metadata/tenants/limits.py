@@ -15,23 +15,28 @@ ENTRIES_MAX: Final = 10_000
 def refusal_of_long_names(tenant: str, *names: str | None) -> Refusal | None:
     """Bound the names in a tenant's ACL, quota or group settings. They get its prefix, and stay in memory."""
     if tenant and any(len(name.encode()) > NAME_BYTES_MAX for name in names if name):
-        why = f"A name in a tenant's ACLs, quotas and group settings may have {NAME_BYTES_MAX} bytes at most."
-        return Refusal(ErrorCode.INVALID_REQUEST, why)
+        message = (
+            f"A name in a tenant's ACLs, quotas and group settings may have {NAME_BYTES_MAX} bytes at most."
+        )
+        return Refusal(ErrorCode.INVALID_REQUEST, message)
     return None
 
 
 def reserve_entries(
     kind: str, count: int, stored: Callable[[], int], context: ControllerContext
 ) -> Refusal | None:
-    """Count a tenant's new entries for the rest of the request, or refuse them. stored: counts the others."""
+    """Count a tenant's new entries against ENTRIES_MAX for the rest of the request, or refuse them.
+
+    `kind` names the entries, such as "ACLs". `stored` returns how many the tenant has already.
+    """
     if not count or not context.client.tenant:
         return None
     used = context.tenant_entries
     if kind not in used:
         used[kind] = stored()
     if used[kind] + count > ENTRIES_MAX:
-        why = f"A tenant may have {ENTRIES_MAX} {kind} at most: remove some first."
-        return Refusal(ErrorCode.POLICY_VIOLATION, why)
+        message = f"A tenant may have {ENTRIES_MAX} {kind} at most: remove some first."
+        return Refusal(ErrorCode.POLICY_VIOLATION, message)
     used[kind] += count
     return None
 
@@ -42,7 +47,7 @@ def reserve_group_settings(group_id: str, context: ControllerContext) -> Refusal
     return refusal_of_long_names(tenant, visible_name(group_id)) or reserve_entries(
         "groups with settings",
         int(group_id not in configured),
-        lambda: sum(one.startswith(tenant) for one in configured),
+        lambda: sum(configured_id.startswith(tenant) for configured_id in configured),
         context,
     )
 
@@ -61,7 +66,7 @@ def reserve_partitions(topic: str, count: int, context: ControllerContext) -> Re
     used = context.tenant_partitions
     if prefix not in used:
         used[prefix] = sum(
-            len(one.partitions) for one in image.topics.values() if one.name.startswith(prefix)
+            len(existing.partitions) for existing in image.topics.values() if existing.name.startswith(prefix)
         )
     if used[prefix] + count > limit:
         return Refusal(

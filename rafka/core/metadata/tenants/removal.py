@@ -19,7 +19,7 @@ from rafka.core.tenant.image import TENANT, Tenant
 from rafka.core.tenant.names import prefix_of_principal
 
 REMOVALS_MAX: Final = 100
-"""The removals in one batch. One may have names of 64 KiB."""
+"""The maximum number of removals in one batch. A single removal can have names of 64 KiB."""
 
 
 def tenant_record(name: str, key: str, text: str | None) -> Message:
@@ -53,5 +53,7 @@ def _removals(image: Image, is_removed: Callable[[str], bool]) -> Iterator[Messa
                 prefix_of_principal(record.principal)
             ):
                 yield RemoveAccessControlEntryRecord(id=record.id)
-            case ClientQuotaRecord() if any(is_removed(one.entity_name or "") for one in record.entity):
+            case ClientQuotaRecord() if any(
+                is_removed(component.entity_name or "") for component in record.entity
+            ):
                 yield ClientQuotaRecord(entity=record.entity, key=record.key, remove=True)

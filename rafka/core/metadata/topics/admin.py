@@ -54,8 +54,8 @@ THROTTLED = Refusal(
 
 def create_topics(request: CreateTopicsRequest, context: ControllerContext) -> ControllerResult:
     """Answer a CreateTopics."""
-    twice = repeated([topic.name for topic in request.topics])
-    topics = [topic for topic in request.topics if topic.name not in twice]
+    duplicates = repeated([topic.name for topic in request.topics])
+    topics = [topic for topic in request.topics if topic.name not in duplicates]
     results: list[CreatableTopicResult] = []
     records: list[Message] = []
     too_many = sum(max(_partition_count(topic, context), 0) for topic in topics) > PARTITIONS_MAX
@@ -69,12 +69,14 @@ def create_topics(request: CreateTopicsRequest, context: ControllerContext) -> C
             results.append(_created(plan, context))
         else:
             results.append(_not_created(topic.name, plan))
-    results += (_not_created(name, DUPLICATE) for name in twice)
+    results += (_not_created(name, DUPLICATE) for name in duplicates)
     return ControllerResult(CreateTopicsResponse(topics=results), [] if request.validate_only else records)
 
 
 def _partition_count(topic: CreatableTopic, context: ControllerContext) -> int:
-    names = (prefix_of(topic.name) + (one.value or "") for one in topic.configs if one.name == FORK_OF)
+    names = (
+        prefix_of(topic.name) + (config.value or "") for config in topic.configs if config.name == FORK_OF
+    )
     parent = context.image.topic(next(names, ""))
     return partition_count(topic, context) if parent is None else len(parent.partitions)
 
@@ -89,7 +91,7 @@ def _planned(topic: CreatableTopic, context: ControllerContext) -> TopicPlan | R
 
         wanted = extents_topic(context)
         return wanted if isinstance(wanted, Refusal) else plan_topic(wanted, context)
-    if topic.name != AUDIT_TOPIC and any(one.name == FORK_OF for one in topic.configs):
+    if topic.name != AUDIT_TOPIC and any(config.name == FORK_OF for config in topic.configs):
         from rafka.core.metadata.topics.forks import plan_fork
 
         return plan_fork(topic, context)
@@ -217,21 +219,21 @@ def _unknown_topic() -> Refusal:
 
 def create_partitions(request: CreatePartitionsRequest, context: ControllerContext) -> ControllerResult:
     """Answer a CreatePartitions."""
-    twice = repeated([topic.name for topic in request.topics])
-    wanted = [topic for topic in request.topics if topic.name not in twice]
-    results = [_partitions_result(name, DUPLICATE) for name in twice]
+    duplicates = repeated([topic.name for topic in request.topics])
+    wanted = [topic for topic in request.topics if topic.name not in duplicates]
+    results = [_partitions_result(name, DUPLICATE) for name in duplicates]
     records: list[Message] = []
     too_many = sum(_additional(topic, context) for topic in wanted) > PARTITIONS_MAX
-    for more in wanted:
-        added = TOO_MANY if too_many else _added(more, context)
+    for requested in wanted:
+        added = TOO_MANY if too_many else _added(requested, context)
         if not isinstance(added, Refusal) and not context.may_mutate(len(added)):
             added = THROTTLED
         if isinstance(added, Refusal):
-            results.append(_partitions_result(more.name, added))
+            results.append(_partitions_result(requested.name, added))
             continue
-        topic_id = context.image.topics[more.name].topic_id
+        topic_id = context.image.topics[requested.name].topic_id
         records += (partition_record(topic_id, partition) for partition in added)
-        results.append(CreatePartitionsTopicResult(name=more.name))
+        results.append(CreatePartitionsTopicResult(name=requested.name))
     return ControllerResult(
         CreatePartitionsResponse(results=results), [] if request.validate_only else records
     )
@@ -251,27 +253,27 @@ def _added(more: CreatePartitionsTopic, context: ControllerContext) -> list[Part
         return refusal
     if context.image.log_config(topic.name).is_mirrored:
         return Refusal(ErrorCode.POLICY_VIOLATION, "A mirrored topic gets its partitions from its source.")
-    have = len(topic.partitions)
-    if more.count <= have:
-        return Refusal(ErrorCode.INVALID_PARTITIONS, _no_increase(more, have))
-    additional = more.count - have
+    current_count = len(topic.partitions)
+    if more.count <= current_count:
+        return Refusal(ErrorCode.INVALID_PARTITIONS, _no_increase(more, current_count))
+    additional = more.count - current_count
     first = topic.partitions[0] if topic.partitions else None
     # The first partition may have a running reassignment.
     factor = 1 if first is None else len(first.replicas) - len(first.removing_replicas)
     manual = more.assignments is not None
     placed = (
-        _assigned(more, have, factor, context)
+        _assigned(more, current_count, factor, context)
         if manual
         else place(additional, factor, context.image, context.entropy)
     )
     if isinstance(placed, Refusal):
         return placed
-    own = context.image.own_config(more.name)
+    overrides = context.image.own_config(more.name)
     return (
         refusal_of_count(more.name, PARTITIONS, more.count, context.image)
-        or refusal_of_racks(placed, own, context.image)
+        or refusal_of_racks(placed, overrides, context.image)
         or reserve_partitions(more.name, additional, context)
-        or new_partitions(have, placed, own, context)
+        or new_partitions(current_count, placed, overrides, context)
     )
 
 

@@ -45,12 +45,12 @@ def refusal_of_configs(name: str, after: Mapping[str, str], context: ControllerC
     """Refuse settings that could cost the audit topic records."""
     if name != AUDIT_TOPIC:
         return None
-    before, least = context.image.own_config(name), context.settings.number(AUDIT_RETENTION)
+    before, retention_min_ms = context.image.own_config(name), context.settings.number(AUDIT_RETENTION)
     changed = [key for key in (*before, *after) if before.get(key) != after.get(key)]
-    is_too_short = "retention.ms" in changed and 0 <= int(after.get("retention.ms", 0)) < least
+    is_too_short = "retention.ms" in changed and 0 <= int(after.get("retention.ms", 0)) < retention_min_ms
     if is_too_short or any(key not in _ALTERABLE for key in changed):
         return Refusal(
             ErrorCode.POLICY_VIOLATION,
-            f"Only retention.ms of {name} can change: to -1, or to at least {AUDIT_RETENTION}={least}.",
+            f"Only retention.ms of {name} can change: to -1, or to at least {AUDIT_RETENTION}={retention_min_ms}.",
         )
     return None

@@ -36,7 +36,9 @@ _STATE_CONFIGS: Final = {
 
 
 def all_brokers_can_host(name: str, image: Image) -> bool:
-    """Whether every broker replicates a topic. One that lacks a coordinator leaves its topic alone."""
+    """Whether every broker can replicate a topic. A broker that lacks a coordinator ignores that coordinator's
+    topic.
+    """
     feature = _FEATURES.get(name)
     return feature is None or all(feature in broker.features for broker in image.brokers.values())
 

@@ -44,11 +44,13 @@ ONE_REPLICA = Refusal(
 
 @value
 class TopicPlan:
-    """A topic to create. configs: its canonical overrides; marks: other records that belong to it."""
+    """A validated topic that is about to be created."""
 
     topic: TopicImage
     configs: Mapping[str, str]
+    """The topic's overrides, in canonical form."""
     marks: tuple[Message, ...] = ()
+    """Further records that belong to the topic, such as the origin of a fork."""
 
     def records(self) -> list[Message]:
         """Return its records: the topic, its settings, its partitions."""
@@ -74,12 +76,20 @@ def plan_topic(wanted: CreatableTopic, context: ControllerContext) -> TopicPlan 
         return Refusal(
             ErrorCode.INVALID_CONFIG, f"Null value not supported for topic configs: {','.join(nulls)}"
         )
-    given = {config.name: config.value for config in wanted.configs if config.value is not None}
-    configs = checked(wanted.name, given, context)
+    requested = {config.name: config.value for config in wanted.configs if config.value is not None}
+    configs = checked(wanted.name, requested, context)
     if isinstance(configs, Refusal):
         return configs
     if is_diskless(configs):
-        if max([wanted.replication_factor, *(len(one.broker_ids) for one in wanted.assignments)]) > 1:
+        if (
+            max(
+                [
+                    wanted.replication_factor,
+                    *(len(assignment.broker_ids) for assignment in wanted.assignments),
+                ]
+            )
+            > 1
+        ):
             return ONE_REPLICA
         if not wanted.assignments and wanted.replication_factor == USE_DEFAULT:
             wanted = replaced(wanted, replication_factor=1)
@@ -103,9 +113,9 @@ def refusal_of_name(name: str, image: Image) -> Refusal | None:
     """Refuse a topic name that is taken, invalid or colliding."""
     if name in image.topics:
         return Refusal(ErrorCode.TOPIC_ALREADY_EXISTS, f"Topic '{name}' already exists.")
-    wrong = wrong_with(name)
-    if wrong is not None:
-        return Refusal(ErrorCode.INVALID_TOPIC_EXCEPTION, wrong)
+    problem = wrong_with(name)
+    if problem is not None:
+        return Refusal(ErrorCode.INVALID_TOPIC_EXCEPTION, problem)
     key = unified(name)
     if key is not None and key in image.colliding:
         return _collides(name, image.colliding[key][0])
@@ -115,7 +125,7 @@ def refusal_of_name(name: str, image: Image) -> Refusal | None:
 def check_collision(planned: dict[str, str], plan: TopicPlan | Refusal) -> TopicPlan | Refusal:
     """Refuse a plan whose name collides with that of another topic of the same request.
 
-    planned: the request's earlier names by `unified` name; the plan's name is added.
+    `planned` has the request's earlier names, keyed by their `unified` form. The plan's name is added to it.
     """
     key = unified(plan.topic.name) if isinstance(plan, TopicPlan) else None
     if key is None or isinstance(plan, Refusal):
@@ -134,8 +144,8 @@ def refusal_of_replicas(
 ) -> Refusal | None:
     """Validate a partition's manual replica assignment.
 
-    expected: the replication factor of the other partitions; kept: current replicas, which may stay even on a
-    cordoned or unregistered broker.
+    `expected` is the replication factor of the other partitions. `kept` has the current replicas, which may stay
+    even on a cordoned or unregistered broker.
     """
     seen: list[int] = sorted(replicas)
     if not seen:
@@ -170,16 +180,16 @@ def alive_of(replicas: Sequence[int], image: Image) -> ReplicaIds:
 def new_partitions(
     first: int, placed: Sequence[ReplicaIds], own: Mapping[str, str], context: ControllerContext
 ) -> list[PartitionImage]:
-    """Return new partitions, numbered from `first`. own: the topic's overrides.
+    """Return new partitions, numbered from `first`, for a topic with the overrides `own`.
 
-    The active replicas form the ISR. The first of them leads, or the first in preferred.leader.rack.
+    The active replicas form the ISR. The first of them leads, or the first that is in preferred.leader.rack.
     """
     image, distinct = context.image, dict.fromkeys(placed)
     isrs = {replicas: alive_of(replicas, image) for replicas in distinct}
     assert all(isrs.values()), "the caller has checked that a replica is active"
     rack = topic_value(TOPIC_SETTINGS[LEADER_RACK], own, image.layers())[0]
     directories = {
-        replicas: tuple(directory_for_new(image.brokers.get(one)) for one in replicas)
+        replicas: tuple(directory_for_new(image.brokers.get(node_id)) for node_id in replicas)
         for replicas in distinct
     }
     return [
@@ -250,11 +260,11 @@ def default_factor(name: str, context: ControllerContext) -> int:
 
 
 def _manual(wanted: CreatableTopic, image: Image) -> list[ReplicaIds] | Refusal:
-    for field, given in (
+    for field, number in (
         ("replication factor", wanted.replication_factor),
         ("numPartitions", wanted.num_partitions),
     ):
-        if given != USE_DEFAULT:
+        if number != USE_DEFAULT:
             return Refusal(
                 ErrorCode.INVALID_REQUEST,
                 f"A manual partition assignment was specified, but {field} was not set to -1.",

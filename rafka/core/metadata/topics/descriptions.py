@@ -1,7 +1,7 @@
-"""Metadata: topics, partitions and their leaders.
+"""The Metadata request: describes brokers, topics, partitions and their leaders.
 
-Metadata of a missing topic may create it; the answer then waits for the records and shows the topic as it
-will be.
+A request for a missing topic may create it. The response then waits for the records to be committed, and shows the
+new topic.
 
 Source: `KafkaApis.handleTopicMetadataRequest` and `KRaftMetadataCache` of Kafka 4.4; KIP-516 (topic ids).
 """
@@ -32,7 +32,11 @@ LISTENERS_FROM: Final = 6
 """The first Metadata version whose clients understand LISTENER_NOT_FOUND."""
 
 _Firsts = dict[Hashable, MetadataResponsePartition]
-"""The first partition of a response for each state of replicas. Later ones in that state share its lists."""
+"""A cache for one response: the first described partition for each combination of leader, replicas, ISR and
+directories.
+
+Later partitions with the same combination share its lists.
+"""
 
 
 def metadata(request: MetadataRequest, context: ControllerContext) -> ControllerResult:
@@ -44,8 +48,8 @@ def metadata(request: MetadataRequest, context: ControllerContext) -> Controller
             if topic.error_code == ErrorCode.NONE:
                 topic.topic_authorized_operations = ON_TOPIC
     brokers = [
-        MetadataResponseBroker(node_id=one.node_id, host=one.host, port=one.port, rack=one.rack)
-        for one in addresses(context)
+        MetadataResponseBroker(node_id=node.node_id, host=node.host, port=node.port, rack=node.rack)
+        for node in addresses(context)
     ]
     response = MetadataResponse(
         brokers=brokers,
@@ -95,9 +99,9 @@ def _by_id(topic_id: Uuid, context: ControllerContext, firsts: _Firsts) -> Metad
 def _missing(
     name: str | None, context: ControllerContext, records: list[Message] | None, planned: dict[str, str]
 ) -> MetadataResponseTopic:
-    """Describe a missing topic, and create it if `records` is given. name: None is invalid but occurs.
+    """Describe a missing topic, and create it if `records` is given.
 
-    planned: see `creation.check_collision`.
+    A name of None is invalid, but clients send it. `creation.check_collision` explains `planned`.
     """
     if name is None:
         return MetadataResponseTopic(error_code=ErrorCode.UNKNOWN_TOPIC_ID, name=None)
@@ -119,19 +123,22 @@ def _unusable(topic: MetadataRequestTopic) -> MetadataResponseTopic:
 
 
 def _known(topic: TopicImage, context: ControllerContext, firsts: _Firsts) -> MetadataResponseTopic:
-    """Describe a topic. A native session reads the few leaders that it needs from the image."""
+    """Describe an existing topic.
+
+    Partitions are left out for a session of Rafka's native protocol, which reads the leaders from the image itself.
+    """
     described = []
-    for one in () if context.client.listener.is_native else topic.partitions:
-        state = one.leader, one.replicas, one.isr, one.directories
+    for partition in () if context.client.listener.is_native else topic.partitions:
+        state = partition.leader, partition.replicas, partition.isr, partition.directories
         if (alike := firsts.get(state)) is None:
-            described.append(firsts.setdefault(state, _partition(one, context)))
+            described.append(firsts.setdefault(state, _partition(partition, context)))
             continue
         described.append(
             MetadataResponsePartition(
                 error_code=alike.error_code,
-                partition_index=one.index,
+                partition_index=partition.index,
                 leader_id=alike.leader_id,
-                leader_epoch=one.leader_epoch,
+                leader_epoch=partition.leader_epoch,
                 replica_nodes=alike.replica_nodes,
                 isr_nodes=alike.isr_nodes,
                 offline_replicas=alike.offline_replicas,

@@ -1,4 +1,8 @@
-"""EraseRecords: the controller adds erasures to a topic's list (`config/security/erasures.py`)."""
+"""EraseRecords: the controller adds erasures to a topic's list, and to the lists of the topic's forks.
+
+An erasure orders the brokers to remove the records of one key that were written before a given leader epoch. Adding
+one therefore also raises the topic's leader epochs. See `config/security/erasures.py`.
+"""
 
 from collections.abc import Sequence
 from typing import Final
@@ -37,54 +41,60 @@ def erase_records(request: EraseRecordsRequest, context: ControllerContext) -> C
     refusal = _refusal(topic, context) if records else None
     if refusal is not None:
         return _refused(refusal)
-    count = len(erasures_of(image, topic.name)) + sum(isinstance(one, ConfigRecord) for one in records)
+    count = len(erasures_of(image, topic.name)) + sum(isinstance(record, ConfigRecord) for record in records)
     for fork in descendants(image, topic.topic_id):
         passed_on = erasure_records(image, fork, inherited(wanted))
         if passed_on and image.own_config(fork.name).get(LEGAL_HOLD) == "true":
-            why = f"Its fork {fork.name} is under a legal hold. Whoever may lift it sets {LEGAL_HOLD}=false."
-            return _refused(Refusal(ErrorCode.POLICY_VIOLATION, why))
+            message = (
+                f"Its fork {fork.name} is under a legal hold. Whoever may lift it sets {LEGAL_HOLD}=false."
+            )
+            return _refused(Refusal(ErrorCode.POLICY_VIOLATION, message))
         records += passed_on
     return ControllerResult(EraseRecordsResponse(count=count), records)
 
 
 def inherited(erasures: Sequence[Erasure]) -> list[Erasure]:
-    """Return a topic's erasures as they apply to its forks: to all that those have inherited, and to nothing else."""
-    return [one._replace(epoch=FIRST_EPOCH) for one in erasures]
+    """Return a topic's erasures as they apply to its forks: to all inherited records, and to no others."""
+    return [erasure._replace(epoch=FIRST_EPOCH) for erasure in erasures]
 
 
 def numbered(topic: str, erasures: Sequence[Erasure], first: int) -> list[Message]:
     """Return the records that add erasures to a topic's list, from a position on."""
     return [
-        ConfigRecord(resource_type=TOPIC, resource_name=topic, name=f"{ERASURE}{number}", value=one.text)
-        for number, one in enumerate(erasures, first)
+        ConfigRecord(resource_type=TOPIC, resource_name=topic, name=f"{ERASURE}{number}", value=erasure.text)
+        for number, erasure in enumerate(erasures, first)
     ]
 
 
 def erasures_of(image: Image, topic: str) -> Sequence[Erasure]:
     """Return a topic's erasures, oldest first."""
-    known = image.erasures.get(topic)
-    return () if known is None else known.entries
+    existing = image.erasures.get(topic)
+    return () if existing is None else existing.entries
 
 
 def erasure_records(image: Image, topic: TopicImage, wanted: Sequence[Erasure]) -> list[Message]:
     """Return the records that add the erasures which a topic lacks, and begin a leader epoch that none covers."""
-    known = image.erasures.get(topic.name) or Erasures()
-    fitted = (one._replace(partitions=min(one.partitions, len(topic.partitions))) for one in wanted)
-    added = [one for one in dict.fromkeys(fitted) if not known.has(one)]
+    existing = image.erasures.get(topic.name) or Erasures()
+    fitted = (
+        erasure._replace(partitions=min(erasure.partitions, len(topic.partitions))) for erasure in wanted
+    )
+    added = [erasure for erasure in dict.fromkeys(fitted) if not existing.has(erasure)]
     if not added:
         return []
-    epoch = max(one.epoch for one in added)
-    records = numbered(topic.name, added, len(known.entries) + 1)
-    return records + [with_epoch(topic, one, max(epoch, one.leader_epoch + 1)) for one in topic.partitions]
+    epoch = max(erasure.epoch for erasure in added)
+    records = numbered(topic.name, added, len(existing.entries) + 1)
+    return records + [
+        with_epoch(topic, partition, max(epoch, partition.leader_epoch + 1)) for partition in topic.partitions
+    ]
 
 
 def _stored(request: EraseRecordsRequest, topic: TopicImage, image: Image) -> list[Message]:
-    """Return the record of a leader's report, unless it is no news."""
-    known, index, count = image.erasures.get(topic.name), request.stored_partition, request.stored_count
+    """Return the record of a leader's report of its progress with erasures, unless the report has nothing new."""
+    existing, index, count = image.erasures.get(topic.name), request.stored_partition, request.stored_count
     if (
-        known is None
+        existing is None
         or index >= len(topic.partitions)
-        or not known.stored.get(index, 0) < count <= len(known.entries)
+        or not existing.stored.get(index, 0) < count <= len(existing.entries)
     ):
         return []
     name = f"{ERASURE}{STORED}{index}"
@@ -96,22 +106,22 @@ def _wanted(
 ) -> list[Erasure] | Refusal:
     if len(request.key_hashes) + len(request.adopted) > ERASURES_AT_ONCE:
         return Refusal(ErrorCode.INVALID_REQUEST, f"A request may have {ERASURES_AT_ONCE} erasures at most.")
-    own = context.image.own_config(topic.name)
-    if request.key_hashes and own.get(MIRROR_STATE, STOPPED) != STOPPED:
-        mirror = own[MIRROR_NAME]
-        why = (
+    overrides = context.image.own_config(topic.name)
+    if request.key_hashes and overrides.get(MIRROR_STATE, STOPPED) != STOPPED:
+        mirror = overrides[MIRROR_NAME]
+        message = (
             f"The topic follows the mirror {mirror}: erase the key at the source. If that is gone, first run"
         )
-        why += f" `rafka mirror failover {mirror} --topic {topic.name}`."
-        return Refusal(ErrorCode.POLICY_VIOLATION, why)
-    epoch = 1 + max([one.leader_epoch for one in topic.partitions], default=0)
+        message += f" `rafka mirror failover {mirror} --topic {topic.name}`."
+        return Refusal(ErrorCode.POLICY_VIOLATION, message)
+    epoch = 1 + max([partition.leader_epoch for partition in topic.partitions], default=0)
     size, now_ms = len(topic.partitions), max(context.wall_ms, 0)
-    wanted = [Erasure(epoch, size, topic.topic_id, one, now_ms) for one in request.key_hashes]
+    wanted = [Erasure(epoch, size, topic.topic_id, key_hash, now_ms) for key_hash in request.key_hashes]
     for text in request.adopted:
-        found = erasure_in(text)
-        if found is None or found.epoch > EPOCH_MAX:
+        adopted = erasure_in(text)
+        if adopted is None or adopted.epoch > EPOCH_MAX:
             return Refusal(ErrorCode.INVALID_REQUEST, f"This is no erasure: {text}")
-        wanted.append(found)
+        wanted.append(adopted)
     return wanted
 
 
@@ -119,11 +129,11 @@ def _refusal(topic: TopicImage, context: ControllerContext) -> Refusal | None:
     if topic.name in BROKERS_TOPICS:
         return Refusal(ErrorCode.INVALID_REQUEST, "The brokers need all records of this topic.")
     if context.image.log_config(topic.name).is_diskless:
-        why = "Keys cannot be erased from a diskless topic, whose newest records share objects with other topics."
-        return Refusal(ErrorCode.POLICY_VIOLATION, why)
+        message = "Keys cannot be erased from a diskless topic, whose newest records share objects with other topics."
+        return Refusal(ErrorCode.POLICY_VIOLATION, message)
     if context.image.own_config(topic.name).get(LEGAL_HOLD) == "true":
-        why = f"The topic is under a legal hold. Whoever may lift it sets {LEGAL_HOLD}=false."
-        return Refusal(ErrorCode.POLICY_VIOLATION, why)
+        message = f"The topic is under a legal hold. Whoever may lift it sets {LEGAL_HOLD}=false."
+        return Refusal(ErrorCode.POLICY_VIOLATION, message)
     return capability_refusal(ERASURES, context)
 
 

@@ -1,8 +1,12 @@
-"""A cluster's home in the object store: the id of its `__remote_extents`, unless a restore has made that topic.
+"""A cluster's *home*: the id that marks objects in the object store as belonging to this cluster.
 
-All nodes of a restore must compute the same id, so two clusters from one restore point have the same. The first
-controller of each therefore chooses a home. A lone broker leads its partitions before that, and gets its home from the
-restore. The home is a ConfigRecord under a name that no table has, as is the backup from which the lists borrow.
+The home is normally the topic id of `__remote_extents`. That does not work after a restore from a backup: all nodes
+of a restore must compute the same topic id, so two clusters restored from the same point would share it. The first
+controller of a restored cluster therefore chooses a new home. A standalone broker leads its partitions before that
+could happen, so it gets its home from the restore itself.
+
+The chosen home is stored as a ConfigRecord whose name is not a topic setting. So is the *lender*: the backup whose
+objects the restored extent lists refer to.
 """
 
 from hashlib import blake2b
@@ -25,12 +29,12 @@ def home_of(image: Image) -> Uuid:
 
 
 def lender_of(image: Image) -> str:
-    """Return the source of the backup whose objects the first lists have named; "" if they have named none."""
+    """Return the source of the backup whose objects the restored extent lists refer to, or "" if there is none."""
     return _text(image, _LENDER)
 
 
 def lender_record(source: str) -> ConfigRecord:
-    """Return the record with which a restore marks the topic as its own work."""
+    """Return the record with which a restore marks `__remote_extents` as restored from a backup."""
     return _record(_LENDER, source)
 
 
@@ -42,7 +46,7 @@ def home_records(image: Image, now: Now) -> list[Message]:
 
 
 def home_record(unique: bytes) -> ConfigRecord:
-    """Return the record of a home that follows from some bytes."""
+    """Return the record of a home that is the hash of `unique`."""
     return _record(_HOME, blake2b(unique, digest_size=16).hexdigest())
 
 

@@ -1,6 +1,7 @@
-"""Which topics are forks, and of which. The origin is a ConfigRecord under a name that no table has.
+"""Records which topics are forks, and of which parent. A fork starts with its parent's records in the object store.
 
-So it lasts as long as its topic, and no client sees it among the settings, changes it, or copies it to another topic.
+The origin is a ConfigRecord whose name is not a topic setting. It therefore lasts as long as its topic, and no
+client can see it among the settings, change it, or copy it to another topic.
 """
 
 import re
@@ -17,22 +18,23 @@ FIRST_EPOCH: Final = 1
 
 
 class ForkOrigin(NamedTuple):
-    """The parent as it was when the fork was created. Partitions that are added later begin empty.
-
-    ancestors: the ids of the topics that the parent descends from, as far as they still existed.
-    """
+    """The parent of a fork, as it was when the fork was created."""
 
     topic_id: Uuid
     partitions: int
+    """The parent's partition count. Partitions that are added to the fork later begin empty."""
     name: str
     ancestors: tuple[bytes, ...]
+    """The ids of the topics that the parent descends from, as far as they still existed."""
 
 
 def origin_record(image: Image, name: str, parent: TopicImage) -> ConfigRecord:
     """Return the record that makes a new topic a fork."""
-    above = fork_origin(image, parent.name)
-    ancestors = () if above is None else (above.topic_id, *above.ancestors)
-    living = b"".join(one for one in ancestors if image.topic_by_id(Uuid(one)) is not None)
+    parent_origin = fork_origin(image, parent.name)
+    ancestors = () if parent_origin is None else (parent_origin.topic_id, *parent_origin.ancestors)
+    living = b"".join(
+        ancestor_id for ancestor_id in ancestors if image.topic_by_id(Uuid(ancestor_id)) is not None
+    )
     text = f"{parent.topic_id.hex()}:{len(parent.partitions)}:{parent.name}:{living.hex()}"
     return ConfigRecord(resource_type=TOPIC, resource_name=name, name=_ORIGIN, value=text)
 

@@ -1,4 +1,8 @@
-"""Plans a topic with the setting `fork.of`. It gets its parent's shape, settings, keys and erasures."""
+"""Plans a fork: a new topic with the setting `fork.of`, which starts with the records of a tiered parent topic.
+
+The fork gets its parent's partition count, replication factor, settings, encryption keys and erasures. The extent
+coordinator later copies the lists of the parent's objects (`coordinator/extents/forks.py`).
+"""
 
 from collections.abc import Mapping
 from typing import Final
@@ -38,18 +42,26 @@ def plan_fork(wanted: CreatableTopic, context: ControllerContext) -> TopicPlan |
     parent = _parent(wanted, context)
     if isinstance(parent, Refusal):
         return parent
-    own, count, first = context.image.own_config(parent.name), len(parent.partitions), parent.partitions[0]
+    parent_overrides, count, first = (
+        context.image.own_config(parent.name),
+        len(parent.partitions),
+        parent.partitions[0],
+    )
     if (len(wanted.assignments) or wanted.num_partitions) not in (USE_DEFAULT, count):
         return Refusal(ErrorCode.INVALID_PARTITIONS, f"A fork begins with its parent's {count} partition(s).")
     configs = [
-        CreatableTopicConfig(name=key, value=text) for key, text in own.items() if key not in _NOT_INHERITED
+        CreatableTopicConfig(name=key, value=text)
+        for key, text in parent_overrides.items()
+        if key not in _NOT_INHERITED
     ]
-    if is_diskless(own):
+    if is_diskless(parent_overrides):
         configs.append(CreatableTopicConfig(name=IS_TIERED, value="true"))
-    topic = replaced(wanted, configs=[*configs, *(one for one in wanted.configs if one.name != FORK_OF)])
+    topic = replaced(
+        wanted, configs=[*configs, *(config for config in wanted.configs if config.name != FORK_OF)]
+    )
     if not wanted.assignments:
         topic.num_partitions = count
-        if wanted.replication_factor == USE_DEFAULT and not is_diskless(own):
+        if wanted.replication_factor == USE_DEFAULT and not is_diskless(parent_overrides):
             topic.replication_factor = len(first.replicas) - len(first.removing_replicas)
     plan = plan_topic(topic, context)
     if isinstance(plan, Refusal):
@@ -58,30 +70,30 @@ def plan_fork(wanted: CreatableTopic, context: ControllerContext) -> TopicPlan |
         return _invalid(f"A fork is tiered, and cannot have {DISKLESS}=true.")
     if not is_tiered(plan.configs):
         return _invalid(f"A fork needs {IS_TIERED}=true.")
-    keyed = _with_keys(plan.configs, own)
+    keyed = _with_keys(plan.configs, parent_overrides)
     if isinstance(keyed, Refusal):
         return keyed
     image, made = context.image, plan.topic
-    partitions = [evolve(one, leader_epoch=FIRST_EPOCH) for one in made.partitions]
+    partitions = [evolve(partition, leader_epoch=FIRST_EPOCH) for partition in made.partitions]
     erasures = numbered(wanted.name, list(dict.fromkeys(inherited(erasures_of(image, parent.name)))), 1)
     marks = origin_record(image, wanted.name, parent), *erasures
     return TopicPlan(TopicImage(made.name, made.topic_id, partitions), keyed, marks)
 
 
 def _parent(wanted: CreatableTopic, context: ControllerContext) -> TopicImage | Refusal:
-    """The parent is named as the fork's tenant sees it, so no fork leaves a tenant or enters one."""
-    named = [one.value or "" for one in wanted.configs if one.name == FORK_OF]
-    if len(named) > 1 or prefix_of(named[0]):
+    """Return the topic to fork. It is named as the fork's tenant sees it, so no fork leaves or enters a tenant."""
+    names = [config.value or "" for config in wanted.configs if config.name == FORK_OF]
+    if len(names) > 1 or prefix_of(names[0]):
         return _invalid(f"{FORK_OF} takes one name, without a tenant's prefix: a fork stays in its tenant.")
-    parent = context.image.topic(prefix_of(wanted.name) + named[0])
+    parent = context.image.topic(prefix_of(wanted.name) + names[0])
     if parent is None or not parent.partitions:
-        return _invalid(f"There is no topic {named[0]} to fork.")
-    own, name = context.image.own_config(parent.name), visible_name(parent.name)
+        return _invalid(f"There is no topic {names[0]} to fork.")
+    parent_overrides, name = context.image.own_config(parent.name), visible_name(parent.name)
     if (origin := fork_origin(context.image, parent.name)) and len(origin.ancestors) >= ANCESTORS_MAX:
         return _invalid(f"{name} descends from more than {ANCESTORS_MAX} topics: fork one of those.")
-    if not is_tiered(own):
+    if not is_tiered(parent_overrides):
         return _invalid(f"Only a tiered topic can be forked: set {IS_TIERED}=true on {name}.")
-    if own.get(COPY_DISABLE) == "true":
+    if parent_overrides.get(COPY_DISABLE) == "true":
         return _invalid(f"A fork needs the records of {name} in the object store: remove its {COPY_DISABLE}.")
     return parent
 

@@ -27,7 +27,7 @@ _NONE = -1
 
 
 def place(count: int, replication_factor: int, image: Image, entropy: Entropy) -> list[ReplicaIds] | Refusal:
-    """Choose the brokers of `count` new partitions. replication_factor: 1 and up."""
+    """Choose the brokers of `count` new partitions. `replication_factor` must be at least 1."""
     stripes = _RackList(image, entropy)
     if stripes.active == 0:
         return Refusal(
@@ -78,12 +78,15 @@ class _Rack:
         self.active, self.fenced = _BrokerList(), _BrokerList()
 
     def next(self, number: int) -> int:
-        found = self.active.next(number)
-        return self.fenced.next(number) if found == _NONE else found
+        node_id = self.active.next(number)
+        return self.fenced.next(number) if node_id == _NONE else node_id
 
 
 class _RackList:
-    """All racks. size: how many brokers may get replicas; active: how many of those are not fenced."""
+    """A circular list of all racks, which yields the replicas of one partition after another.
+
+    `size` is the number of brokers that may get replicas, and `active` is how many of those are not fenced.
+    """
 
     def __init__(self, image: Image, entropy: Entropy) -> None:
         self._entropy = entropy
@@ -109,17 +112,17 @@ class _RackList:
         assert 0 < replication_factor <= self.size
         if self._since_shuffle == self.active > 1:
             self._shuffle()
-        leads = self._start
-        while (first := self._racks[leads].active.next(self._round)) == _NONE:
-            leads = (leads + 1) % len(self._racks)
+        leader_rack = self._start
+        while (first := self._racks[leader_rack].active.next(self._round)) == _NONE:
+            leader_rack = (leader_rack + 1) % len(self._racks)
         replicas = [first]
-        at, skip = self._start, leads  # the first pass skips the leader's rack
+        position, skip = self._start, leader_rack  # the first pass skips the leader's rack
         while len(replicas) < replication_factor:
-            if at == skip:
+            if position == skip:
                 skip = _NONE
-            elif (found := self._racks[at].next(self._round)) != _NONE:
-                replicas.append(found)
-            at = (at + 1) % len(self._racks)
+            elif (node_id := self._racks[position].next(self._round)) != _NONE:
+                replicas.append(node_id)
+            position = (position + 1) % len(self._racks)
         self._round += 1
         self._since_shuffle += 1
         self._start = (self._start + 1) % len(self._racks)
