@@ -137,13 +137,15 @@ def delete_acls(request: DeleteAclsRequest, context: ControllerContext) -> Contr
 
 
 def _own_acls(context: ControllerContext) -> AclIndex:
-    """Return the ACLs of the client's tenant, or those outside all tenants if the client has none."""
+    """Return the ACLs of the client's tenant, or all ACLs if the client has no tenant."""
     return context.image.acls.of_tenant(context.client.tenant)
 
 
 def _matches(filters: list[AclFilter], index: AclIndex) -> list[dict[Uuid, Acl]] | Refusal:
     """Return the ACLs that match each filter, or a refusal if that exceeds the limits of one request."""
-    matches, compared, matched = [], 0, 0
+    matches = []
+    compared = 0
+    matched = 0
     for wanted in filters:
         candidates = _candidates(wanted, index)
         matches.append({acl_id: acl for acl_id, acl in candidates.items() if wanted.matches(acl)})

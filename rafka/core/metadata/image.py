@@ -573,7 +573,7 @@ def changed_partition(partition: PartitionImage, record: PartitionChangeRecord) 
         removing_replicas=partition.removing_replicas if removing is None else tuple(removing),
         adding_replicas=partition.adding_replicas if adding is None else tuple(adding),
         leader=record.leader if is_led_anew else partition.leader,
-        leader_epoch=partition.leader_epoch + is_led_anew,
+        leader_epoch=partition.leader_epoch + 1 if is_led_anew else partition.leader_epoch,
         partition_epoch=partition.partition_epoch + 1,
         directories=partition.directories if directories is None else _shared(tuple(directories)),
         leader_recovery_state=partition.leader_recovery_state

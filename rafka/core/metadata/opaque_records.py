@@ -35,21 +35,18 @@ def apply_opaque(carried: OpaqueRecords, record: Message) -> None:
     fields: Any = record
     record_type: int = fields.API_KEY
     if record_type == CONFIG:
-        key, is_gone = (
-            config_key(fields.resource_type, fields.resource_name, fields.name),
-            fields.value is None,
-        )
+        key = config_key(fields.resource_type, fields.resource_name, fields.name)
+        is_gone = fields.value is None
     elif record_type == QUOTA:
         entity = {component.entity_type: component.entity_name for component in fields.entity}
-        key, is_gone = quota_key(entity, fields.key), fields.remove
+        key = quota_key(entity, fields.key)
+        is_gone = fields.remove
     else:
         entity_type = _REMOVED_TYPES.get(record_type, record_type)
         if entity_type not in _KEY_FIELDS:
             return
-        key, is_gone = (
-            (entity_type, *(getattr(fields, name) for name in _KEY_FIELDS[entity_type])),
-            entity_type != record_type,
-        )
+        key = (entity_type, *(getattr(fields, name) for name in _KEY_FIELDS[entity_type]))
+        is_gone = entity_type != record_type
     if is_gone:
         carried.pop(key, None)
     else:

@@ -119,13 +119,13 @@ def _refusal(update: FeatureUpdateKey, upgrade_type: int, context: ControllerCon
     )
 
 
-def _downgrade_error(now: int, level: int, upgrade_type: int) -> str:
+def _downgrade_error(current_level: int, level: int, upgrade_type: int) -> str:
     reason = (
         "Unsafe metadata downgrade is not supported in this version."
         if upgrade_type == UpgradeType.UNSAFE_DOWNGRADE
         else "Refusing to perform the requested downgrade because it might delete metadata information."
     )
-    return f"Unsupported metadata.version downgrade from {now} to {level}. {reason}"
+    return f"Unsupported metadata.version downgrade from {current_level} to {level}. {reason}"
 
 
 def _missing_support(name: str, level: int, context: ControllerContext) -> str | None:

@@ -366,10 +366,12 @@ def _checked(
 
 
 def _broker_checked(
-    resource: Resource, wanted: Mapping[str, str], own: Mapping[str, str], context: ControllerContext
+    resource: Resource, wanted: Mapping[str, str], current: Mapping[str, str], context: ControllerContext
 ) -> dict[str, str] | Refusal:
     """Validate a dynamic broker layer and return its canonical values."""
-    fixed = [n for n in wanted if n not in own and not (n in STORED_SETTINGS and STORED_SETTINGS[n].dynamic)]
+    fixed = [
+        n for n in wanted if n not in current and not (n in STORED_SETTINGS and STORED_SETTINGS[n].dynamic)
+    ]
     if fixed:
         return _bad(
             f"Cannot update these configs dynamically: {', '.join(map(_explained, fixed[:_NAMED_MAX]))}"
@@ -397,11 +399,11 @@ def _broker_checked(
         check_together({}, effective({}, after))
         _check_reachable(layer)
         # An unchanged value may name a directory that has since moved. Only a broker knows its own paths.
-        if layer.get(CORDONED) != own.get(CORDONED) and not is_other:
+        if layer.get(CORDONED) != current.get(CORDONED) and not is_other:
             _check_cordon(layer.get(CORDONED, ""), context)
     except ConfigError as error:
         return _bad(refused(error).message or "")
-    if names_racks(layer) and not names_racks(own) and (refusal := capability_refusal(RACKS, context)):
+    if names_racks(layer) and not names_racks(current) and (refusal := capability_refusal(RACKS, context)):
         return refusal
     refusal = backup_refusal(layer, context) if not resource[1] else None
     return refusal or refusal_of_bounds(layers.merged(), after.merged(), context) or layer

@@ -51,7 +51,11 @@ def alter_client_quotas(request: AlterClientQuotasRequest, context: ControllerCo
     outcomes: dict[QuotaEntity, tuple[Alteration, list[Message] | Refusal]] = {}
     for entry in request.entries:
         entity = entity_of((component.entity_type, component.entity_name) for component in entry.entity)
-        refusal = _TOO_MANY if is_too_large else _REPEATED if entity in outcomes else None
+        refusal: Refusal | None = None
+        if is_too_large:
+            refusal = _TOO_MANY
+        elif entity in outcomes:
+            refusal = _REPEATED
         outcomes[entity] = entry, refusal or _records(entity, entry, context)
     response = altered.AlterClientQuotasResponse()
     records: list[Message] = []

@@ -85,15 +85,15 @@ class _TopicEntries:
             self._arrays[choice] = entries
         return self._arrays[choice]
 
-    def _add(self, name: str, own: Mapping[str, str]) -> tuple[_Entry, bytes | None]:
+    def _add(self, name: str, overrides: Mapping[str, str]) -> tuple[_Entry, bytes | None]:
         setting, layers = TOPIC_SETTINGS[name], self.context.image.layers()
-        value, origins = topic_value(setting, own, layers)[0], topic_origins(setting, own, layers)
+        value, origins = topic_value(setting, overrides, layers)[0], topic_origins(setting, overrides, layers)
         entry = _entry(setting, value, origins, TOPIC, self.request)
         try:
             data = encode(entry, self.context.version)
         except LocalProtocolError:  # a value that is too long for the version: the session deals with that
             data = None
-        self._entries[name, own.get(name), is_diskless(own)] = entry, data
+        self._entries[name, overrides.get(name), is_diskless(overrides)] = entry, data
         return entry, data
 
 
@@ -235,9 +235,11 @@ def list_config_resources(
     return ControllerResult(ListConfigResourcesResponse(config_resources=resources), [])
 
 
-def _names(kind: int, context: ControllerContext) -> Iterable[str]:
-    if kind == TOPIC:
+def _names(resource_type: int, context: ControllerContext) -> Iterable[str]:
+    if resource_type == TOPIC:
         return context.image.topics
-    if kind in (BROKER, BROKER_LOGGER):
+    if resource_type in (BROKER, BROKER_LOGGER):
         return [str(node_id) for node_id in sorted(context.image.brokers)]
-    return context.image.tenants.by_name if kind == TENANT else context.image.configs()[kind]
+    return (
+        context.image.tenants.by_name if resource_type == TENANT else context.image.configs()[resource_type]
+    )

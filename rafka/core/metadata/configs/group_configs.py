@@ -27,8 +27,8 @@ def group_config(image: Image, group_id: str) -> GroupConfig:
 
 
 @lru_cache(maxsize=256)
-def _cached(own: tuple[tuple[str, str], ...], broker: tuple[tuple[str, str], ...]) -> GroupConfig:
-    return group_config_of(dict(own), dict(broker))
+def _cached(overrides: tuple[tuple[str, str], ...], broker: tuple[tuple[str, str], ...]) -> GroupConfig:
+    return group_config_of(dict(overrides), dict(broker))
 
 
 def group_checked(given: Mapping[str, str], image: Image) -> dict[str, str] | Refusal:

@@ -116,7 +116,7 @@ def describe_tokens(request: DescribeDelegationTokenRequest, context: Controller
     """Describe the tokens that the named principals own, have requested or may renew; all if `owners` is null."""
     if code := _access_error(context):
         return ControllerResult(DescribeDelegationTokenResponse(error_code=code), [])
-    named = {f"{one.principal_type}:{one.principal_name}" for one in request.owners or ()}
+    named = {f"{owner.principal_type}:{owner.principal_name}" for owner in request.owners or ()}
     tokens = [
         _described(token, context)
         for token in delegation_tokens(context.image)

@@ -92,33 +92,33 @@ def alter_mirror(request: AlterMirrorRequest, context: ControllerContext) -> Con
     )
 
 
-def _decide(request: AlterMirrorRequest, own: dict[str, str], context: ControllerContext) -> list[Message]:
+def _decide(request: AlterMirrorRequest, entry: dict[str, str], context: ControllerContext) -> list[Message]:
     """Change the mirror's `entry` of settings in place, and return the other records. Raises: _Refused."""
     name, image = request.name, context.image
-    if not own and request.action != MirrorAction.CREATE:
+    if not entry and request.action != MirrorAction.CREATE:
         raise _Refused(f"There is no mirror {name}.", ErrorCode.RESOURCE_NOT_FOUND)
     if repeated([requested.name for requested in request.topics]):
         raise _Refused("A topic is named twice.")
     match request.action:
         case MirrorAction.CREATE:
-            _create(request, own, context)
+            _create(request, entry, context)
         case MirrorAction.ALTER:
-            _alter(request, own, context)
-        case MirrorAction.PAUSE | MirrorAction.RESUME if own[STATE] == STOPPED:
+            _alter(request, entry, context)
+        case MirrorAction.PAUSE | MirrorAction.RESUME if entry[STATE] == STOPPED:
             raise _Refused(f"The mirror {name} has failed over: its topics take writes of their own.")
         case MirrorAction.PAUSE:
-            own[STATE] = PAUSED
+            entry[STATE] = PAUSED
         case MirrorAction.RESUME:
-            own[STATE] = MIRRORING
+            entry[STATE] = MIRRORING
             return _without_notices(name, image)
         case MirrorAction.DELETE | MirrorAction.DELETE_WITH_TOPICS:
-            own.clear()
+            entry.clear()
             return _delete(request, context)
         case MirrorAction.FAILOVER:
-            own[STATE] = own[STATE] if request.topics else STOPPED
+            entry[STATE] = entry[STATE] if request.topics else STOPPED
             return [record for topic in _failed_over(request, image) for record in _fail_over(topic, image)]
         case MirrorAction.REWIND:
-            own[STATE] = MIRRORING
+            entry[STATE] = MIRRORING
             return [record for wanted in request.topics for record in _rewind(name, wanted, image)]
         case _:
             raise _Refused(f"Unknown action {request.action}.")
@@ -128,34 +128,34 @@ def _decide(request: AlterMirrorRequest, own: dict[str, str], context: Controlle
 # ---- settings ----------------------------------------------------------------------------------
 
 
-def _create(request: AlterMirrorRequest, own: dict[str, str], context: ControllerContext) -> None:
+def _create(request: AlterMirrorRequest, entry: dict[str, str], context: ControllerContext) -> None:
     if problem := wrong_with_mirror(request.name):
         raise _Refused(problem)
     if refusal := capability_refusal(MIRRORS, context):
         raise _Refused(refusal.message or "", refusal.code)
     wanted = _checked(_parsed(request), context) | {STATE: MIRRORING}
-    if own:
-        assigned = {SOURCE_CLUSTER: own.get(SOURCE_CLUSTER), REVISION: own[REVISION]}
-        if assigned | own != assigned | wanted:
+    if entry:
+        assigned = {SOURCE_CLUSTER: entry.get(SOURCE_CLUSTER), REVISION: entry[REVISION]}
+        if assigned | entry != assigned | wanted:
             raise _Refused(f"The mirror {request.name} exists already.", ErrorCode.DUPLICATE_RESOURCE)
     elif len(context.image.mirror_configs) >= MIRRORS_MAX:
         raise _Refused(f"A cluster has at most {MIRRORS_MAX} mirrors.", ErrorCode.POLICY_VIOLATION)
-    own |= wanted
+    entry |= wanted
 
 
-def _alter(request: AlterMirrorRequest, own: dict[str, str], context: ControllerContext) -> None:
-    before, requested = dict(own), _parsed(request)
+def _alter(request: AlterMirrorRequest, entry: dict[str, str], context: ControllerContext) -> None:
+    before, requested = dict(entry), _parsed(request)
     for setting in request.settings:
-        own.pop(setting.name, None)
-    own |= requested
+        entry.pop(setting.name, None)
+    entry |= requested
     for name in (TOPIC_PREFIX, SOURCE_CLUSTER):
-        if own.get(name, "") != before.get(name, "") and (name == TOPIC_PREFIX or before.get(name)):
+        if entry.get(name, "") != before.get(name, "") and (name == TOPIC_PREFIX or before.get(name)):
             raise _Refused(f"{name} cannot change: create another mirror.", ErrorCode.INVALID_CONFIG)
-    is_rerouted = any(own.get(name) != before.get(name) for name in (SERVERS, *LOGIN_SETTINGS))
-    kept = [name for name in ("sasl.password", "ssl.keystore.key") if name in own and name not in requested]
+    is_rerouted = any(entry.get(name) != before.get(name) for name in (SERVERS, *LOGIN_SETTINGS))
+    kept = [name for name in ("sasl.password", "ssl.keystore.key") if name in entry and name not in requested]
     if is_rerouted and kept:  # or whoever may alter a mirror could have its secret sent to any server
         raise _Refused(f"Give {kept[0]} again with a new address or login.", ErrorCode.INVALID_CONFIG)
-    _checked(own, context)
+    _checked(entry, context)
 
 
 def _parsed(request: AlterMirrorRequest) -> dict[str, str]:
@@ -174,18 +174,18 @@ def _parsed(request: AlterMirrorRequest) -> dict[str, str]:
     return values
 
 
-def _checked(own: dict[str, str], context: ControllerContext) -> dict[str, str]:
-    if problem := _wrong_together(own, context):
+def _checked(entry: dict[str, str], context: ControllerContext) -> dict[str, str]:
+    if problem := _wrong_together(entry, context):
         raise _Refused(problem, ErrorCode.INVALID_CONFIG)
-    return own
+    return entry
 
 
-def _wrong_together(own: Mapping[str, str], context: ControllerContext) -> str | None:
-    if own.get(SOURCE_CLUSTER) == context.cluster_id:
+def _wrong_together(entry: Mapping[str, str], context: ControllerContext) -> str | None:
+    if entry.get(SOURCE_CLUSTER) == context.cluster_id:
         return "The source has this cluster's id."
-    if own.get(COPIES_ACLS) == "true" and not context.settings.authorization.is_enabled:
+    if entry.get(COPIES_ACLS) == "true" and not context.settings.authorization.is_enabled:
         return f"{COPIES_ACLS} needs an authorizer in this cluster."
-    return wrong_with_source(own)
+    return wrong_with_source(entry)
 
 
 # ---- topics ------------------------------------------------------------------------------------

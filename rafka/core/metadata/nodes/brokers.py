@@ -71,7 +71,8 @@ def register_broker(
     if code is not ErrorCode.NONE:
         return ControllerResult(BrokerRegistrationResponse(error_code=code), [])
     draft = Draft(context.image)
-    record, is_outdated = _registration(request), False
+    record = _registration(request)
+    is_outdated = False
     if previous is not None and is_same:
         record.fenced, record.in_controlled_shutdown = previous.fenced, previous.in_controlled_shutdown
         record.broker_epoch = previous.epoch
@@ -84,26 +85,26 @@ def register_broker(
     return ControllerResult(body, draft.records)
 
 
-def _end_previous(draft: Draft, request: BrokerRegistrationRequest, known: BrokerImage | None) -> bool:
+def _end_previous(draft: Draft, request: BrokerRegistrationRequest, previous: BrokerImage | None) -> bool:
     """End a broker's previous incarnation. Return whether the data directory is an emptied or older copy of its
     own.
     """
     reports_incarnations = LOG_COMPARISON.is_in(_features(request))
     if not reports_incarnations:
         draft.all_report_logs = False
-    if known is None:
+    if previous is None:
         replace_incarnation(draft, request.broker_id, was_clean=False)
         return False
-    was_clean = known.epoch == request.previous_broker_epoch
-    is_listed = was_clean or known.incarnation_id in request.earlier_incarnations
-    is_outdated = reports_incarnations and LOG_COMPARISON.is_in(known.features) and not is_listed
-    is_replaced = bool(known.directories) and not any(
-        directory in request.log_dirs for directory in known.directories
+    was_clean = previous.epoch == request.previous_broker_epoch
+    is_listed = was_clean or previous.incarnation_id in request.earlier_incarnations
+    is_outdated = reports_incarnations and LOG_COMPARISON.is_in(previous.features) and not is_listed
+    is_replaced = bool(previous.directories) and not any(
+        directory in request.log_dirs for directory in previous.directories
     )
-    replace_incarnation(draft, known.node_id, was_clean=was_clean)
+    replace_incarnation(draft, previous.node_id, was_clean=was_clean)
     if is_outdated or is_replaced:
-        erase(draft, known.node_id)
-    replace_disks(draft, known, request.log_dirs)
+        erase(draft, previous.node_id)
+    replace_disks(draft, previous, request.log_dirs)
     return is_outdated and not is_replaced
 
 
@@ -187,7 +188,8 @@ def broker_heartbeat(
     broker = context.image.brokers.get(request.broker_id)
     if broker is None or broker.epoch != request.broker_epoch:
         return ControllerResult(BrokerHeartbeatResponse(error_code=ErrorCode.STALE_BROKER_EPOCH), [])
-    incarnation, offset = (broker.node_id, broker.epoch), request.current_metadata_offset
+    incarnation = broker.node_id, broker.epoch
+    offset = request.current_metadata_offset
     acls_at = context.image.acls.changed_at if context.settings.authorization.is_enabled else -1
     # The heartbeat of a broker that lags behind the ACLs does not renew its session, so that the broker is fenced.
     if acls_at < 0 or heartbeats.follows_acls(incarnation, offset, acls_at) or broker.fenced:

@@ -44,9 +44,13 @@ def describe_upgrade(_request: DescribeUpgradeRequest, context: ControllerContex
     return ControllerResult(body, [])
 
 
-def _is_stored(one: Capability) -> bool:
+def _is_stored(capability: Capability) -> bool:
     """Whether a capability leaves something in the metadata. Mere requests work as soon as both nodes know them."""
-    return one is LOG_COMPARISON or one.is_required is not None or one.is_on_topic is not None
+    return (
+        capability is LOG_COMPARISON
+        or capability.is_required is not None
+        or capability.is_on_topic is not None
+    )
 
 
 def _obstacles(image: Image, previous: int) -> Iterator[str]:

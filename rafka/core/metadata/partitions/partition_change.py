@@ -111,7 +111,7 @@ class PartitionChange:
             self._choose_eligible()
             self._elect()
         if self._leader == UNCHANGED_LEADER and _without(self.partition.replicas, self.replicas):
-            self._leader = self.partition.leader  # 4: the same leader, in a new epoch
+            self._leader = self.partition.leader  # step 4: the same leader, in a new epoch
         record = self._record()
         if record is None:
             return False
@@ -283,7 +283,8 @@ class PartitionChange:
         Without log comparison it holds the last leader: it is set when the leader is lost, and cleared at an
         election.
         """
-        last_known, previous_leader = self.partition.last_known_elr, self.partition.leader
+        last_known = self.partition.last_known_elr
+        previous_leader = self.partition.leader
         if self.draft.is_diskless(self.topic):
             return ()
         if self.draft.compares_logs(self.partition):

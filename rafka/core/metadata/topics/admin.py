@@ -239,14 +239,14 @@ def create_partitions(request: CreatePartitionsRequest, context: ControllerConte
     )
 
 
-def _additional(more: CreatePartitionsTopic, context: ControllerContext) -> int:
-    topic = context.image.topic(more.name)
-    return 0 if topic is None else max(more.count - len(topic.partitions), 0)
+def _additional(requested: CreatePartitionsTopic, context: ControllerContext) -> int:
+    topic = context.image.topic(requested.name)
+    return 0 if topic is None else max(requested.count - len(topic.partitions), 0)
 
 
-def _added(more: CreatePartitionsTopic, context: ControllerContext) -> list[PartitionImage] | Refusal:
+def _added(requested: CreatePartitionsTopic, context: ControllerContext) -> list[PartitionImage] | Refusal:
     """Return the new partitions of a topic."""
-    topic = context.image.topic(more.name)
+    topic = context.image.topic(requested.name)
     if topic is None:
         return _unknown_topic()
     if refusal := _refusal_of_growth(topic):
@@ -254,25 +254,25 @@ def _added(more: CreatePartitionsTopic, context: ControllerContext) -> list[Part
     if context.image.log_config(topic.name).is_mirrored:
         return Refusal(ErrorCode.POLICY_VIOLATION, "A mirrored topic gets its partitions from its source.")
     current_count = len(topic.partitions)
-    if more.count <= current_count:
-        return Refusal(ErrorCode.INVALID_PARTITIONS, _no_increase(more, current_count))
-    additional = more.count - current_count
+    if requested.count <= current_count:
+        return Refusal(ErrorCode.INVALID_PARTITIONS, _no_increase(requested, current_count))
+    additional = requested.count - current_count
     first = topic.partitions[0] if topic.partitions else None
     # The first partition may have a running reassignment.
     factor = 1 if first is None else len(first.replicas) - len(first.removing_replicas)
-    manual = more.assignments is not None
+    manual = requested.assignments is not None
     placed = (
-        _assigned(more, current_count, factor, context)
+        _assigned(requested, current_count, factor, context)
         if manual
         else place(additional, factor, context.image, context.entropy)
     )
     if isinstance(placed, Refusal):
         return placed
-    overrides = context.image.own_config(more.name)
+    overrides = context.image.own_config(requested.name)
     return (
-        refusal_of_count(more.name, PARTITIONS, more.count, context.image)
+        refusal_of_count(requested.name, PARTITIONS, requested.count, context.image)
         or refusal_of_racks(placed, overrides, context.image)
-        or reserve_partitions(more.name, additional, context)
+        or reserve_partitions(requested.name, additional, context)
         or new_partitions(current_count, placed, overrides, context)
     )
 
@@ -293,28 +293,31 @@ def _refusal_of_growth(topic: TopicImage) -> Refusal | None:
     return None
 
 
-def _no_increase(more: CreatePartitionsTopic, have: int) -> str:
-    if more.count == have:
-        return f"Topic already has {have} partition(s)."
-    return f"The topic {more.name} currently has {have} partition(s); {more.count} would not be an increase."
+def _no_increase(requested: CreatePartitionsTopic, current_count: int) -> str:
+    if requested.count == current_count:
+        return f"Topic already has {current_count} partition(s)."
+    return (
+        f"The topic {requested.name} currently has {current_count} partition(s); "
+        f"{requested.count} would not be an increase."
+    )
 
 
 def _assigned(
-    more: CreatePartitionsTopic, have: int, factor: int, context: ControllerContext
+    requested: CreatePartitionsTopic, current_count: int, factor: int, context: ControllerContext
 ) -> list[tuple[int, ...]] | Refusal:
     """Check the replicas that the request gives each new partition."""
-    assert more.assignments is not None
-    additional = more.count - have
-    if len(more.assignments) != additional:
+    assert requested.assignments is not None
+    additional = requested.count - current_count
+    if len(requested.assignments) != additional:
         return Refusal(
             ErrorCode.INVALID_REPLICA_ASSIGNMENT,
-            f"Attempted to add {additional} additional partition(s), but only {len(more.assignments)} "
+            f"Attempted to add {additional} additional partition(s), but only {len(requested.assignments)} "
             "assignment(s) were specified.",
         )
     placed: list[tuple[int, ...]] = []
-    for number, assignment in enumerate(more.assignments):
+    for number, assignment in enumerate(requested.assignments):
         refusal = refusal_of_replicas(assignment.broker_ids, factor, context.image)
-        refusal = refusal or refusal_of_fenced(assignment.broker_ids, have + number, context.image)
+        refusal = refusal or refusal_of_fenced(assignment.broker_ids, current_count + number, context.image)
         if refusal is not None:
             return refusal
         placed.append(tuple(assignment.broker_ids))

@@ -70,8 +70,9 @@ def _chosen(
     topics = request.topics
     firsts: _Firsts = {}
     if topics is None or (not topics and context.version == 0):
-        prefix, known = context.client.tenant, context.image.topics.values()
-        return [_known(one, context, firsts) for one in known if one.name.startswith(prefix)]
+        prefix = context.client.tenant
+        existing = context.image.topics.values()
+        return [_known(topic, context, firsts) for topic in existing if topic.name.startswith(prefix)]
     if 10 <= context.version < 12 and any(t.name is None or t.topic_id != ZERO_UUID for t in topics):
         return [_unusable(topic) for topic in topics]
     ids = dict.fromkeys([topic.topic_id for topic in topics if topic.topic_id != ZERO_UUID])

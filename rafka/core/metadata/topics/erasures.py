@@ -115,7 +115,8 @@ def _wanted(
         message += f" `rafka mirror failover {mirror} --topic {topic.name}`."
         return Refusal(ErrorCode.POLICY_VIOLATION, message)
     epoch = 1 + max([partition.leader_epoch for partition in topic.partitions], default=0)
-    size, now_ms = len(topic.partitions), max(context.wall_ms, 0)
+    size = len(topic.partitions)
+    now_ms = max(context.wall_ms, 0)
     wanted = [Erasure(epoch, size, topic.topic_id, key_hash, now_ms) for key_hash in request.key_hashes]
     for text in request.adopted:
         adopted = erasure_in(text)

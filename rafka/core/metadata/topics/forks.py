@@ -42,11 +42,9 @@ def plan_fork(wanted: CreatableTopic, context: ControllerContext) -> TopicPlan |
     parent = _parent(wanted, context)
     if isinstance(parent, Refusal):
         return parent
-    parent_overrides, count, first = (
-        context.image.own_config(parent.name),
-        len(parent.partitions),
-        parent.partitions[0],
-    )
+    parent_overrides = context.image.own_config(parent.name)
+    count = len(parent.partitions)
+    first = parent.partitions[0]
     if (len(wanted.assignments) or wanted.num_partitions) not in (USE_DEFAULT, count):
         return Refusal(ErrorCode.INVALID_PARTITIONS, f"A fork begins with its parent's {count} partition(s).")
     configs = [

@@ -97,9 +97,12 @@ class _RackList:
             if is_leaving or image.is_cordoned(broker.node_id):
                 continue
             rack = racks.setdefault("" if broker.rack is None else f" {broker.rack}", _Rack())
-            (rack.fenced if broker.fenced else rack.active).brokers.append(broker.node_id)
+            if broker.fenced:
+                rack.fenced.brokers.append(broker.node_id)
+            else:
+                rack.active.brokers.append(broker.node_id)
+                self.active += 1
             self.size += 1
-            self.active += not broker.fenced
         self._racks = [racks[name] for name in sorted(racks)]
         for rack in self._racks:
             rack.fenced.begin(entropy)
