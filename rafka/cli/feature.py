@@ -47,7 +47,7 @@ _LEFT_BEHIND = {
 """By feature: the topic that its first use creates, and what that means at level 0."""
 
 _dry_run = click.option(
-    "--dry-run", is_flag=True, help="Check that every node allows the change, and make none."
+    "--dry-run", is_flag=True, help="Check that every node allows the change, without making it."
 )
 
 
@@ -57,7 +57,7 @@ _dry_run = click.option(
     examples=["rafka feature list", "rafka feature upgrade"],
 )
 def feature() -> None:
-    """Show and change the feature levels, which decide the records that a cluster may write."""
+    """Show and change the feature levels, which determine the record formats that a cluster may write."""
 
 
 @feature.command("list", short_help="Show the level of each feature.", examples=["rafka feature list"])
@@ -104,7 +104,7 @@ def upgrade(*, pairs: tuple[str, ...], dry_run: bool, bootstrap: str, as_json: b
 def downgrade(*, pairs: tuple[str, ...], dry_run: bool, bootstrap: str, as_json: bool) -> None:
     """Lower feature levels. Clients that need a lowered feature fail, and its records stay in the logs.
 
-    Warns of records that are in the way of a return to a version without the feature.
+    The command warns about records that would prevent a rollback to a version without the feature.
     """
     wanted = _parsed(pairs)
     warnings = _left_behind(bootstrap, wanted)

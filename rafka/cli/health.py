@@ -43,7 +43,8 @@ def health(ctx: click.Context, *, wait_s: float, bootstrap: str, as_json: bool) 
     """Check the controllers, brokers, disks and transactions, and that every partition is replicated and served.
 
     A healthy cluster prints one line and exits with 0. Otherwise each problem is printed with a remedy, and the exit
-    code is 1. Nothing is written. What the user lacks the rights to check is named, and is no problem.
+    code is 1. Nothing is written. Checks for which the user lacks permissions are listed, and do not count as
+    problems.
     """
     timer = RetryTimer(wait_s)
     while True:

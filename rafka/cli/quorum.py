@@ -89,8 +89,9 @@ def describe(*, bootstrap: str, as_json: bool) -> None:
 def add(*, nodes: tuple[int, ...], address: str | None, bootstrap: str, as_json: bool) -> None:
     """Add running controllers to the quorum as voters.
 
-    The leader first asks each at its address. The command waits up to 30 seconds for one that is still starting.
-    Of several nodes it skips those that vote already, so an interrupted command can be run again.
+    The leader first contacts each controller at its address. The command waits up to 30 seconds for one that is still
+    starting. If several nodes are given, it skips those that are voters already, so an interrupted command can be run
+    again.
     """
     if address is not None and len(nodes) > 1:
         raise click.UsageError("--address needs exactly one node")

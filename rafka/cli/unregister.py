@@ -35,7 +35,7 @@ FENCING_S = 10.0
 @click.argument("nodes", nargs=-1, required=True, type=click.IntRange(min=0), metavar="NODE...")
 @with_broker
 def unregister(*, nodes: tuple[int, ...], bootstrap: str, as_json: bool) -> None:
-    """Unregister brokers and controllers that are stopped, hold no replicas and no vote, and will not return."""
+    """Unregister stopped brokers and controllers that will not return. They must hold no replicas and not be voters."""
     with BrokerConnection(bootstrap) as wire:
         for node in nodes:
             check_empty(wire, node)

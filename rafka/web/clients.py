@@ -218,7 +218,7 @@ class CallerPool:
         try:
             access = self._access if login is None else self._access.as_user(login)
         except ConfigError:
-            raise HttpError(401, "The login has characters that SASL does not allow.") from None
+            raise HttpError(401, "The credentials have characters that SASL does not allow.") from None
         async with nullcontext() if login is None else _holding(self._trial_places):
             caller = Caller(access, self._client_id, login)
             await caller.open()
@@ -237,7 +237,7 @@ class CallerPool:
             if _has_expired(login, caller) or (len(self._callers) >= CALLERS_MAX and not caller.requests):
                 self._close_if_idle(self._callers.pop(login))
         if len(self._callers) >= CALLERS_MAX:
-            raise HttpError(503, f"The server is busy with {CALLERS_MAX} logins: try again.")
+            raise HttpError(503, f"The server is busy with {CALLERS_MAX} authenticated clients: try again.")
 
     def _close_if_idle(self, caller: Caller) -> None:
         if not caller.requests:
@@ -252,7 +252,9 @@ async def _holding(gate: asyncio.Lock | asyncio.Semaphore) -> AsyncIterator[None
         async with asyncio.timeout(TIMEOUT_MS / 1000):
             await gate.acquire()
     except TimeoutError:
-        raise HttpError(503, "The brokers do not answer logins in time: try again.") from None
+        raise HttpError(
+            503, "The brokers do not answer authentication requests in time: try again."
+        ) from None
     try:
         yield
     finally:

@@ -108,5 +108,5 @@ class CallerRights:
 
     async def _call(self, request: Message, response: type[R], timeout_ms: int | None = None) -> R:
         return await self._admin.run(
-            persist(lambda: call(request, response)), "asking for rights", timeout_ms
+            persist(lambda: call(request, response)), "checking permissions", timeout_ms
         )

@@ -132,7 +132,7 @@ def check_the_way_back(cluster, directory):
     until(
         lambda: upgrade("check", cluster.bootstrap)["next"] == "finalize", "all nodes have registered again"
     )
-    assert "way back to 0.1.0: open" in command_of(ROOT, "upgrade", "check", "--wait", 60, *at)
+    assert "rollback to 0.1.0: possible" in command_of(ROOT, "upgrade", "check", "--wait", 60, *at)
     assert "only a backup leads back" in refusal_of("upgrade", "finalize", "--wait", 60, *at)
     assert [*directory.glob("*/journal"), *directory.glob("*/*/journal")] == []
     until(lambda: not in_process("user", "revoke", "b", *at).returncode, "the controller knows all nodes")

@@ -62,10 +62,19 @@ def _with_action(*, required: bool) -> Callable[[F], F]:
             "resources", nargs=-1, required=required, metavar="RESOURCE..." if required else "[RESOURCE]..."
         ),
         click.option(
-            "-g", "--group", "groups", multiple=True, metavar="ID", help="Also: be a member of this group."
+            "-g",
+            "--group",
+            "groups",
+            multiple=True,
+            metavar="ID",
+            help="Also allow membership of this group.",
         ),
         click.option(
-            "--transactional-id", "ids", multiple=True, metavar="ID", help="Also: use this transactional id."
+            "--transactional-id",
+            "ids",
+            multiple=True,
+            metavar="ID",
+            help="Also allow the use of this transactional id.",
         ),
     )
 
@@ -124,7 +133,7 @@ def add(
     as_json: bool,
     **words: Any,
 ) -> None:
-    """Add ACLs, and show them once the brokers have them. Those that exist already stay as they are.
+    """Add ACLs, and show them once the brokers have applied them. Existing ACLs are not changed.
 
     ACTION is produce, consume, all, or operations with commas between them: read, write, create, delete, alter,
     describe, describe-configs, alter-configs, cluster-action, idempotent-write, create-tokens, describe-tokens,
@@ -153,13 +162,13 @@ def add(
     "list", short_help="Show ACLs.", examples=["rafka acl list", "rafka acl list orders --for alice"]
 )
 @click.argument("resource", required=False)
-@click.option("--for", "user", metavar="USER", help="Only those that apply to this user.")
+@click.option("--for", "user", metavar="USER", help="Show only the ACLs that apply to this user.")
 @with_tenant
 @with_broker
 def list_(
     *, resource: str | None, user: str | None, tenant: str | None, bootstrap: str, as_json: bool
 ) -> None:
-    """Show all ACLs, or those that apply to a resource or a user, also by a prefix or by '*'."""
+    """Show all ACLs, or those that apply to a resource or a user, including prefixed and '*' ACLs."""
     kind, name = (ResourceType.ANY, None) if resource is None else resource_of(resource)
     principals = [None] if user is None else list(dict.fromkeys(map(principal_in, (user, WILDCARD))))
     filters = [AclFilter(one, AclOperation.ANY, kind, name, PatternType.MATCH) for one in principals]
@@ -178,8 +187,8 @@ def list_(
 @_for_users
 @_with_action(required=False)
 @_with_scope
-@click.option("--all", "everything", is_flag=True, help="Remove every ACL of the user, denials too.")
-@click.option("--dry-run", is_flag=True, help="Show the ACLs, and remove none.")
+@click.option("--all", "everything", is_flag=True, help="Remove every ACL of the user, including deny rules.")
+@click.option("--dry-run", is_flag=True, help="Show the ACLs without removing them.")
 @with_tenant
 @with_broker
 def remove(  # noqa: PLR0913 – the command's options
@@ -195,7 +204,7 @@ def remove(  # noqa: PLR0913 – the command's options
     as_json: bool,
     **words: Any,
 ) -> None:
-    """Remove the ACLs that `rafka acl add` makes of the same words, and show them.
+    """Remove the ACLs that `rafka acl add` creates from the same arguments, and show them.
 
     If one of them does not exist, the others are removed and the exit code is 1.
     """
@@ -244,7 +253,7 @@ def remove(  # noqa: PLR0913 – the command's options
 def explain(
     *, host: str | None, member_of: Words, tenant: str | None, bootstrap: str, as_json: bool, **words: Any
 ) -> None:
-    """Show the rule that decides each right that an action needs. The exit code is 1 if one is denied.
+    """Show the rule that decides each permission that an action needs. The exit code is 1 if one is denied.
 
     ACTION and RESOURCE are those of `rafka acl add`.
     """
@@ -275,7 +284,7 @@ def explain(
 
 
 @acl.command(
-    short_help="Derive the least rights that cover what a user has done.",
+    short_help="Derive minimal permissions from what a user has done.",
     examples=["rafka acl learn --for app1", "rafka acl learn --for app1 --since 7d --apply"],
 )
 @click.option("--for", "user", required=True, metavar="USER", help="A user's name, or a principal.")
@@ -286,7 +295,7 @@ def explain(
     help="Only from this ISO 8601 time, or an age such as 7d.",
 )
 @click.option("--denied", is_flag=True, help="Also cover the attempts that were denied.")
-@click.option("--apply", "applies", is_flag=True, help="Add the ACLs. None is removed.")
+@click.option("--apply", "applies", is_flag=True, help="Add the ACLs. Existing ACLs are kept.")
 @with_tenant
 @with_broker
 def learn(
@@ -299,9 +308,9 @@ def learn(
     bootstrap: str,
     as_json: bool,
 ) -> None:
-    """Show the fewest ACLs that allow exactly what the audit log has of a user.
+    """Show the fewest ACLs that allow exactly what a user has done, according to the audit log.
 
-    The log has each right once an hour, so --since reaches back to the full hour.
+    The audit log records each permission once an hour, so --since is rounded down to the full hour.
     """
     from rafka.cli.acl.learning import least_rights
     from rafka.cli.audit.reader import read_entries

@@ -63,7 +63,7 @@ def broker_settings(admin: Admin) -> AuthorizationSettings | None:
 def check_principal(scope: AclScope, principal: str) -> None:
     """Refuse a principal that Rafka's brokers would match with nobody; warn at others. Raises a usage error."""
     if has_other_type(principal):
-        why = f"no login has the type {principal.partition(':')[0]}: for a user, write User:{principal}"
+        why = f"no principal has the type {principal.partition(':')[0]}: for a user, write User:{principal}"
     elif principal.startswith(USER_GROUP) and (node := scope.broker_without_groups()) is not None:
         why = f"broker {node} does not read groups from tokens: that needs Rafka 0.2.0 or later"
     else:
@@ -114,11 +114,14 @@ def explain_right(
     )
     whole = read if asked.operation is AclOperation.READ else write
     if read.allowed and whole.allowed:
-        decided, notes = whole, [f"this right on {topic} covers every subject"]
+        decided, notes = whole, [f"this permission on {topic} covers every subject"]
     elif found.allowed and not describe.allowed:
-        decided, notes = describe, [f"a right on a subject needs Describe on {topic}", *describe.notes]
+        decided, notes = describe, [f"a permission on a subject needs Describe on {topic}", *describe.notes]
     else:
-        decided, notes = found, [*found.notes, "rights on subjects count in a server with --subject-acls"]
+        decided, notes = (
+            found,
+            [*found.notes, "permissions on subjects apply only in a server with --subject-acls"],
+        )
     return AccessExplanation(
         found.principal, found.operation, found.resource, decided.allowed, decided.rule, notes
     )
@@ -152,7 +155,7 @@ def _explain_one(
         )
         if broad.allowed:
             return AccessExplanation(
-                *right, broad.allowed, broad.rule, ["this right on the cluster covers every topic"]
+                *right, broad.allowed, broad.rule, ["this permission on the cluster covers every topic"]
             )
     notes = list(_notes(asked, host, groups, acls, rule))
     if rule is DefaultRule.NOT_ALLOWED:

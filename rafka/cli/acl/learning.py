@@ -25,7 +25,7 @@ def least_rights(
         if entry.event == LOST or (
             entry.event in events and entry.result == UNLISTED and entry.principal in ("", principal)
         ):
-            warnings.add("the audit log has gaps in this time, so rights may be missing")
+            warnings.add("the audit log has gaps in this time, so permissions may be missing")
         elif entry.event in events and entry.principal == principal and entry.operation:
             operation, kind = _OPERATIONS.get(entry.operation), _KINDS.get(entry.resource_type)
             # A client may ask for a group that is named *, but an ACL of that name would cover every group.

@@ -31,7 +31,10 @@ _PLAIN = re.compile(r"[\w.:/@*-]+", re.ASCII)
     examples=["rafka audit show --event denied --since 1h", "rafka audit verify"],
 )
 def audit() -> None:
-    """Show who did what, and verify that the log is whole. Both need Read on the topic __rafka_audit."""
+    """Show who did what, and verify that the log is intact.
+
+    Both commands need the Read permission on the topic __rafka_audit.
+    """
 
 
 @audit.command(
@@ -49,9 +52,11 @@ def audit() -> None:
     metavar="EVENT",
     help=f"Only these: {', '.join(EVENTS)}. Repeatable.",
 )
-@click.option("--user", metavar="NAME", help="Only this user's.")
-@click.option("--resource", metavar="NAME", help="Only those that name this topic, group or other resource.")
-@click.option("--tenant", metavar="NAME", help="Only this tenant's.")
+@click.option("--user", metavar="NAME", help="Show only the entries of this user.")
+@click.option(
+    "--resource", metavar="NAME", help="Show only the entries that name this topic, group or other resource."
+)
+@click.option("--tenant", metavar="NAME", help="Show only the entries of this tenant.")
 @click.option("-f", "--follow", is_flag=True, help="Wait for new entries.")
 @with_broker
 def show(
@@ -80,14 +85,14 @@ def show(
     "heads",
     multiple=True,
     metavar="OFFSET:HASH",
-    help="An earlier head that the log must contain. Repeatable.",
+    help="A head printed by an earlier check, which the log must contain. Repeatable.",
 )
 @with_broker
 def verify(*, heads: tuple[str, ...], bootstrap: str, as_json: bool) -> None:
-    """Check the hash chain, and print its head. The exit code is 1 if the log was changed or cut.
+    """Check the hash chain, and print its head. The exit code is 1 if the log was changed or truncated.
 
-    Keep the head outside the cluster, and pass it to the next check: only that shows a log that was cut at its end, or
-    replaced as a whole. The topic's leader also prints heads in its log output.
+    Keep the head outside the cluster, and pass it to the next check: without an earlier head, a log that was
+    truncated or replaced entirely cannot be detected. The topic's leader also writes heads to its broker logs.
     """
     verifier = AuditVerifier()
     for head in heads:

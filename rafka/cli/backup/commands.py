@@ -41,33 +41,36 @@ _ALL_BROKERS: Final = ConfigTarget(BROKER, "")
     examples=["rafka backup enable", "rafka backup status", "rafka backup list --store /mnt/store"],
 )
 def backup() -> None:
-    """Back up a running cluster to the object store of remote.storage.url. `rafka restore` brings it back."""
+    """Back up a running cluster to the object store of remote.storage.url. `rafka restore` restores it."""
 
 
 @backup.command(
-    short_help="Begin the backup, or change its times.",
+    short_help="Enable the backup, or change its schedule.",
     examples=["rafka backup enable", "rafka backup enable --every 1m --keep 30d --full-every 7d"],
 )
 @click.option(
     "--every",
     callback=read_duration,
     metavar="DURATION",
-    help="Make a restore point this often. [at first: 10s]",
+    help="The interval between restore points. [initially: 10s]",
 )
 @click.option(
-    "--keep", callback=read_duration, metavar="DURATION", help="Keep restore points this long. [at first: 7d]"
+    "--keep",
+    callback=read_duration,
+    metavar="DURATION",
+    help="How long restore points are kept. [initially: 7d]",
 )
 @click.option(
     "--full-every",
     callback=read_duration,
     metavar="DURATION",
-    help="Copy all records anew this often. [at first: 1d]",
+    help="The interval between full backups. [initially: 1d]",
 )
 @click.option(
     "--segments/--no-segments",
     default=None,
-    help="Store large topics so that `rafka restore --as-tiered` needs no download; new records are then uploaded "
-    "up to twice. [at first: no]",
+    help="Store large topics so that `rafka restore --as-tiered` needs no download; new records are then "
+    "uploaded up to twice. [initially: no]",
 )
 @with_broker
 def enable(
@@ -79,7 +82,7 @@ def enable(
     bootstrap: str,
     as_json: bool,
 ) -> None:
-    """Begin to back up the cluster: first all its records, and from then on what is new.
+    """Start backing up the cluster: a full backup first, and incremental backups from then on.
 
     Every node needs the same remote.storage.url.
     """
@@ -122,7 +125,7 @@ def disable(*, bootstrap: str, as_json: bool) -> None:
     type=Seconds(),
     default=0,
     metavar="SECONDS",
-    help="Wait this long for a restore point that has all that is acknowledged by now.",
+    help="Wait this long for a restore point that includes every record acknowledged so far.",
 )
 @with_broker
 @click.pass_context
@@ -185,7 +188,7 @@ def list_(
 
 
 @backup.command(
-    short_help="Read and check all that a restore would need.",
+    short_help="Download and check everything that a restore would need.",
     examples=[
         "rafka backup verify --store /mnt/store",
         "rafka backup verify --config server.properties --at 2d",

@@ -88,13 +88,13 @@ def _read_brokers(_ctx: click.Context, _param: click.Parameter, text: str | None
 @click.option(
     "--initial-controllers",
     metavar="ID@HOST:PORT:DIRECTORY-ID,…",
-    help="The first voters, as for `rafka format`; the same on each of them.",
+    help="The initial voters, as for `rafka format`. Give each voter the same list.",
 )
 @click.option(
     "--no-initial-controllers",
     "joins",
     is_flag=True,
-    help="This node is a controller, and none of the first voters.",
+    help="This node is a controller, but not one of the initial voters.",
 )
 @click.option(
     "--topic",
@@ -112,8 +112,8 @@ def _read_brokers(_ctx: click.Context, _param: click.Parameter, text: str | None
     "--as-tiered",
     multiple=True,
     metavar="PATTERN",
-    help="Bring the large topics that match, such as '*', back as tiered ones, without their download. It needs a "
-    "backup with --segments. Repeatable; the same on each node.",
+    help="Restore the large topics that match a pattern, such as '*', as tiered topics without downloading "
+    "them. Needs a backup with --segments. Repeatable; the same on each node.",
 )
 @click.option(
     "--keep-expired",
@@ -146,10 +146,10 @@ def restore(  # noqa: PLR0913 – one parameter for each option
 ) -> None:
     """Fill a new data directory from a backup. `rafka run` then starts a new cluster with the old one's contents.
 
-    For several nodes, run it on each in place of `rafka format`, with the same --at and --brokers. It only reads the
-    store, and the old cluster may keep running.
+    For several nodes, run this command on each node instead of `rafka format`, with the same --at and --brokers. It
+    only reads the store, and the old cluster may keep running.
 
-    With --topic it writes that topic's committed records into a running cluster instead, at new offsets.
+    With --topic, the command writes that topic's committed records into a running cluster instead, at new offsets.
     """
     given, own_store = settings_and_store(url, sources, pairs)
     if topics:

@@ -37,7 +37,7 @@ def with_store(command: F) -> F:
     source = click.option(
         "--source",
         metavar="ID",
-        help="Which backup, if the store has several; `rafka backup list` names them.",
+        help="The backup to use, if the store has several; `rafka backup list` shows them.",
     )
     settings = with_settings("One broker setting, such as a key of the store; wins over --config.")
     return url(with_config(settings(source(command))))

@@ -81,7 +81,7 @@ class Rate(click.ParamType[int]):
     "rate",
     type=Rate(),
     metavar="MB/S",
-    help="Replication throttle per broker, or `none`. By default that of ongoing reassignments, or 30.",
+    help="Replication throttle per broker, or `none`. The default is the throttle of ongoing reassignments, or 30.",
 )
 @click.option("--dry-run", is_flag=True, help="Only show the plan.")
 @click.option("--simulate", is_flag=True, help="First carry the plan out in the simulator, under faults.")

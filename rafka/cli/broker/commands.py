@@ -106,7 +106,13 @@ def config(
 )
 @with_broker_id
 @click.option("--set", "pairs", multiple=True, metavar="LOGGER=LEVEL", help="Set a level. Repeatable.")
-@click.option("--delete", "keys", multiple=True, metavar="LOGGER", help="Use the root's level. Repeatable.")
+@click.option(
+    "--delete",
+    "keys",
+    multiple=True,
+    metavar="LOGGER",
+    help="Reset a logger to the root logger's level. Repeatable.",
+)
 @with_broker
 def loggers(
     *, node: int | None, pairs: tuple[str, ...], keys: tuple[str, ...], bootstrap: str, as_json: bool

@@ -116,7 +116,7 @@ class BundleCollector:
             )
 
     def _find_node(self, cluster_id: str, node: int, disks: dict[str, object]) -> None:
-        name = f"the log output of node {node}"
+        name = f"the logs of node {node}"
         for data_dir in disks:
             self.start(
                 name, partial(_local_node, data_dir, (cluster_id, node)), partial(self._take_node, name)
@@ -147,7 +147,7 @@ def log_tail(path: str) -> str:
             data = (data + more)[-LOG_BYTES_MAX:]
     text = data.decode(encoding, errors="replace").replace("\0", "").removeprefix("\ufeff")
     if re.fullmatch(r"[0-9a-fA-F]{64}\s*", text):
-        raise OSError(f"{path} is a key, not log output")
+        raise OSError(f"{path} is a key, not a log file")
     return text.partition("\n")[2] if len(data) == LOG_BYTES_MAX else text
 
 
@@ -169,7 +169,7 @@ def _page(url: str, timeout_s: float, login: str = "") -> str:
     opener.add_handler(HTTPSHandler())
     opener.addheaders += [("Authorization", basic_authorization(login))] if login else []
     if not url.startswith(("http://", "https://")) or "@" in url:
-        raise RafkaError("--metrics takes host:port, or an HTTP URL without a login")
+        raise RafkaError("--metrics takes host:port, or an HTTP URL without credentials")
     try:
         with opener.open(url, timeout=timeout_s) as response:
             data: bytes = response.read(METRICS_BYTES_MAX + 1)

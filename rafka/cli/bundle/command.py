@@ -41,7 +41,7 @@ _DIRECTORY = click.Path(exists=True, file_okay=False)
     multiple=True,
     help="Also ask the node that runs on this directory, such as a controller or a hung broker.",
 )
-@click.option("--log", "logs", type=_FILE, multiple=True, help="Add the last MiB of this log output.")
+@click.option("--log", "logs", type=_FILE, multiple=True, help="Add the last MiB of this broker log file.")
 @click.option("--config", "configs", type=_FILE, multiple=True, help="Add the settings of this file.")
 @click.option("--metrics", multiple=True, metavar="URL", help="Add the metrics at this URL or host:port.")
 @click.option("--record", "records", type=_DIRECTORY, multiple=True, help="Add this flight recording.")
@@ -76,10 +76,11 @@ def bundle(  # noqa: PLR0913 – one parameter for each option
     bootstrap: str,
     as_json: bool,
 ) -> None:
-    """Write a cluster's settings, state, metrics, log output and flight recordings to one ZIP file.
+    """Write a cluster's settings, state, metrics, broker logs and flight recordings to one ZIP file.
 
-    Secrets are masked, recordings are encrypted, and no key is included. Brokers on this machine supply their log
-    output and recordings. For others, and after a crash, name the files; those options can be repeated.
+    Secrets are masked, recordings are encrypted, and no key is included. Brokers on this machine supply their logs
+    and recordings. For other brokers, and after a crash, name the files with --log and --record, which can be
+    repeated.
     """
     from rafka.cli.bundle.collector import BundleCollector, log_tail
     from rafka.cli.bundle.masking import SecretMask

@@ -181,7 +181,7 @@ class LocalCluster:
 
     def _last_words(self, node: NodeProcess) -> str:
         lines = (self.directory / f"node-{node.id}.log").read_text("utf-8", "replace").strip().splitlines()
-        return lines[-1] if lines else "its log output is empty"
+        return lines[-1] if lines else "its log file is empty"
 
 
 @contextlib.contextmanager

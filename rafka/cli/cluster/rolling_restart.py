@@ -71,7 +71,7 @@ def _wait_for_step(
                 return None if step is None else found.node(step.node), facts
             why = step.reason
         if not timer.wait(why):
-            raise RafkaError(f"{why}, after {IN_SYNC_S:.0f} s: see the log output in {found.directory}")
+            raise RafkaError(f"{why}, after {IN_SYNC_S:.0f} s: see the broker logs in {found.directory}")
 
 
 def _warn(facts: ClusterFacts) -> None:

@@ -71,7 +71,7 @@ def upgrade() -> None:
 @_wait
 @with_broker
 def check(*, wait_s: float, bootstrap: str, as_json: bool) -> None:
-    """Show each node's version, whether the way back is open, and the next step. Nothing is changed.
+    """Show each node's version, whether a rollback is possible, and the next step. Nothing is changed.
 
     The exit code is 1 if that step is not safe now.
     """
@@ -80,14 +80,14 @@ def check(*, wait_s: float, bootstrap: str, as_json: bool) -> None:
 
 
 @upgrade.command(
-    short_help="Give up the way back, and allow the new features.",
+    short_help="Enable the new features, which rules out a rollback.",
     examples=["rafka upgrade finalize", "rafka upgrade finalize --yes --wait 60"],
 )
 @click.option("-y", "--yes", is_flag=True, help="Do not ask for confirmation.")
 @_wait
 @with_broker
 def finalize(*, yes: bool, wait_s: float, bootstrap: str, as_json: bool) -> None:
-    """Allow what the previous version cannot read. Only a backup leads back to that version afterwards.
+    """Allow data that the previous version cannot read. Afterwards, returning to that version needs a backup.
 
     All nodes must run this version, and be up and in sync.
     """
@@ -113,16 +113,17 @@ def finalize(*, yes: bool, wait_s: float, bootstrap: str, as_json: bool) -> None
 
 
 @upgrade.command(
-    short_help="Prepare the way back, and name the next node.",
+    short_help="Prepare a rollback, and show which node to restart next.",
     examples=["rafka upgrade rollback", "rafka upgrade rollback --dry-run"],
 )
-@click.option("--dry-run", is_flag=True, help="Lower no feature level.")
+@click.option("--dry-run", is_flag=True, help="Do not lower any feature level.")
 @_wait
 @with_broker
 def rollback(*, dry_run: bool, wait_s: float, bootstrap: str, as_json: bool) -> None:
     """Lower the feature levels that the previous version lacks, and name the next node to restart with it.
 
-    Run it again after each restart. It refuses while the cluster uses something that the previous version lacks.
+    Run this command again after each restart. It fails while the cluster uses something that the previous version
+    lacks.
     """
     facts, step = _awaited(bootstrap, wait_s, is_rollback=True)
     if not facts.previous:
@@ -211,7 +212,7 @@ def _report(facts: UpgradeFacts, step: _NextStep, *, as_json: bool) -> None:
         )
     else:
         show_rows([{"node": node, "version": _version(own)} for node, own in sorted(facts.releases.items())])
-        click.echo("\n".join(["", *_way_back(facts), f"next step: {step.text}"]))
+        click.echo("\n".join(["", *_rollback_lines(facts), f"next step: {step.text}"]))
         for hint in _if_gone(facts.dispensable):
             click.echo(f"warning: {hint}", err=True)
         if scarce:
@@ -228,13 +229,13 @@ def _if_gone(nodes: Iterable[int]) -> list[str]:
     ]
 
 
-def _way_back(facts: UpgradeFacts) -> list[str]:
+def _rollback_lines(facts: UpgradeFacts) -> list[str]:
     if not facts.previous:
-        return ["way back: only by a backup"]
-    state = "blocked" if facts.obstacles else "open"
-    lines = [f"way back to {_version(facts.previous)}: {state}", *(f"  {one}" for one in facts.obstacles)]
+        return ["rollback: only by restoring a backup"]
+    state = "blocked" if facts.obstacles else "possible"
+    lines = [f"rollback to {_version(facts.previous)}: {state}", *(f"  {one}" for one in facts.obstacles)]
     if facts.previous == FIRST_RELEASE and not facts.obstacles:
-        lines.append("  the first transaction or encrypted topic closes it")
+        lines.append("  the first transaction or encrypted topic rules it out")
     withheld = [*facts.withheld] if allows_journal(facts.previous) else ["journal", *facts.withheld]
     if facts.upgraded and withheld:
         lines.append(f"until finalize: no {', no '.join(withheld)}")

@@ -29,11 +29,11 @@ PROBE_S = 3.0
 
 @click.group(
     cls=CommandGroup,
-    short_help="Carry records between topics and other systems.",
+    short_help="Move records between topics and other systems.",
     examples=["rafka connect list", "rafka connect run orders.toml"],
 )
 def connect() -> None:
-    """Carry records between topics and other systems."""
+    """Move records between topics and other systems."""
 
 
 def _pipelines(files: Sequence[Path]) -> "list[ConnectPipeline]":
@@ -126,19 +126,21 @@ def supervise(
     ],
 )
 @FILES
-@click.option("--once", is_flag=True, help="End a pipeline that reads topics when it has reached their end.")
+@click.option(
+    "--once", is_flag=True, help="Stop a pipeline that reads topics once it has read all their records."
+)
 @with_metrics
 @click.option(
     "--instance",
     type=click.IntRange(min=0),
     default=0,
-    help="Runs with different numbers share the partitions that a pipeline reads; 0 by default.",
+    help="Processes with different instance numbers share the partitions that a pipeline reads; 0 by default.",
 )
 @with_bootstrap
 def run(
     files: Sequence[Path], once: bool, metrics_listen: tuple[str, int] | None, instance: int, bootstrap: str
 ) -> None:
-    """Run pipeline files, or all in a folder, until they end or Ctrl-C.
+    """Run pipeline files, or all pipeline files in a folder, until they end or Ctrl-C.
 
     Each connector has a process of its own. The exit code is 1 if one has failed.
     """
@@ -161,7 +163,10 @@ def run(
 )
 @FILES
 @click.option(
-    "--connect", "connects", is_flag=True, help="Also try each connector's system, without changing it."
+    "--connect",
+    "connects",
+    is_flag=True,
+    help="Also connect to each connector's external system, without changing it.",
 )
 @with_bootstrap
 @with_json
@@ -203,14 +208,16 @@ def validate(files: Sequence[Path], connects: bool, bootstrap: str, as_json: boo
 @click.option(
     "--input", "sample", type=FILE, help="Take these JSON documents instead of the source's records."
 )
-@click.option("--expect", type=FILE, help="Fail unless the result is this, as an earlier test printed it.")
+@click.option(
+    "--expect", type=FILE, help="Fail unless the result equals this file, saved from an earlier test."
+)
 @click.option(
     "-n",
     "--count",
     type=click.IntRange(min=1),
     help=f"Records to take; by default {LIVE_RECORDS}, or all of --input.",
 )
-@click.option("--json", is_flag=True, expose_value=False, help="Print JSON, as it does anyway.")
+@click.option("--json", is_flag=True, expose_value=False, help="Print JSON, which is also the default.")
 @with_bootstrap
 def test(file: Path, sample: Path | None, expect: Path | None, count: int | None, bootstrap: str) -> None:
     """Print the records that a pipeline would write, and write nothing."""

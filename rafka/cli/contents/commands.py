@@ -51,17 +51,17 @@ def _with_files(command: CommandFunction) -> CommandFunction:
     path = click.Path(exists=True, allow_dash=True, path_type=Path)
     options = [
         click.argument("paths", nargs=-1, required=True, type=path, metavar="PATH..."),
-        click.option("--prune", is_flag=True, help="Also take away what the files do not declare."),
+        click.option("--prune", is_flag=True, help="Also delete what the files do not declare."),
         click.option(
             "--prefix",
             "prefixes",
             multiple=True,
             metavar="TEXT",
             callback=_read_prefixes,
-            help="The files own all names that begin so. Repeatable.",
+            help="The files manage all names with this prefix. Repeatable.",
         ),
         click.option(
-            "--set-passwords", is_flag=True, help="Also set the secrets of users and mirrors that exist."
+            "--set-passwords", is_flag=True, help="Also set the secrets of existing users and mirrors."
         ),
     ]
     command = with_registry(with_broker(command))
@@ -79,7 +79,7 @@ def _with_files(command: CommandFunction) -> CommandFunction:
 def plan(**options: Unpack[ContentsOptions]) -> None:
     """Show what `rafka apply` would do, and change nothing.
 
-    A PATH is a file in TOML, one with Strimzi's KafkaTopic and KafkaUser resources, a directory of these, or - for
+    A PATH is a TOML file, a file with Strimzi's KafkaTopic and KafkaUser resources, a directory of these, or - for
     standard input. The exit code is 0 without a difference, 3 with one, and 1 if something cannot be applied.
     """
     from rafka.contents.planner import plan_contents
@@ -103,7 +103,8 @@ def plan(**options: Unpack[ContentsOptions]) -> None:
 def apply(**options: Unpack[ContentsOptions]) -> None:
     """Create and change topics, settings, users, ACLs, quotas, tenants, schemas and mirrors as files declare them.
 
-    A PATH is as for `rafka plan`. Nothing is taken away without --prune, or after a failure. It is safe to repeat.
+    A PATH is as for `rafka plan`. Nothing is deleted without --prune, or after a failure. The command is safe to
+    repeat.
     """
     with _opened(options) as (declared, session, observed):
         found = session.apply(observed, (lambda _: None) if options["as_json"] else _show)
@@ -118,7 +119,11 @@ def apply(**options: Unpack[ContentsOptions]) -> None:
     examples=["rafka export", "rafka export --prefix shop. --registry http://localhost:8081"],
 )
 @click.option(
-    "--prefix", "prefixes", multiple=True, metavar="TEXT", help="Only the names that begin so. Repeatable."
+    "--prefix",
+    "prefixes",
+    multiple=True,
+    metavar="TEXT",
+    help="Export only the names with this prefix. Repeatable.",
 )
 @with_registry
 @with_broker

@@ -28,7 +28,9 @@ _Row = dict[str, float | None]
     examples=["rafka cost prices.toml", "rafka cost prices.toml --by tenant --measure 1h"],
 )
 @click.argument("file", metavar="PRICES", type=click.Path(exists=True, dir_okay=False, path_type=Path))
-@click.option("--by", type=click.Choice(["topic", "tenant"]), default="topic", help="What a row stands for.")
+@click.option(
+    "--by", type=click.Choice(["topic", "tenant"]), default="topic", help="What to group the costs by."
+)
 @click.option(
     "--measure",
     "measure_s",
@@ -36,7 +38,7 @@ _Row = dict[str, float | None]
     default=10,
     show_default=True,
     metavar="SECONDS",
-    help="How long to watch the traffic. The month is assumed to be like that time.",
+    help="How long to watch the traffic. The monthly figures are extrapolated from this sample.",
 )
 @click.option(
     "--local-retention",
@@ -49,10 +51,12 @@ _Row = dict[str, float | None]
 )
 @with_broker
 def cost(*, file: Path, by: str, measure_s: float, local_s: float, bootstrap: str, as_json: bool) -> None:
-    """Show the monthly cost of disks, object store, its requests and traffic between zones, also if tiered or diskless.
+    """Estimate the monthly cost of disks, object storage, object store requests and traffic between zones.
+
+    The output also shows what the same data would cost in tiered or diskless topics.
 
     PRICES is a TOML file with the numbers disk_gib_month, store_gib_month, thousand_puts, thousand_gets and
-    cross_zone_gib. Machines are not counted. The exit code is 1 if the figures lack a broker's part.
+    cross_zone_gib. Machines are not counted. The exit code is 1 if a broker's figures are missing.
     """
     from rafka.cli.cost.prices import read_prices
 

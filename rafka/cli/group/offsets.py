@@ -37,7 +37,7 @@ def with_topics(command: F) -> F:
 @with_topics
 @with_broker
 def export_offsets(*, name: str, topics: tuple[str, ...], bootstrap: str, as_json: bool) -> None:
-    """Print the committed offsets of the group NAME as lines of topic,partition,offset. It may have members.
+    """Print the committed offsets of the group NAME as lines of topic,partition,offset. The group may be active.
 
     `reset-offsets --from-file` reads them, and so does kafka-consumer-groups.
     """

@@ -64,14 +64,18 @@ GOALS = "--to-earliest, --to-latest, --to-offset, --shift-by, --to-datetime, --t
     metavar="TIME",
     help="Reset to the first record at or after TIME: ISO 8601 (UTC without a zone), or an age such as 15m.",
 )
-@click.option("--to-current", is_flag=True, help="Keep the offsets; a partition without one gets its end.")
+@click.option(
+    "--to-current",
+    is_flag=True,
+    help="Keep the committed offsets; a partition without one gets its end offset.",
+)
 @click.option(
     "--to-group", metavar="GROUP", help="Copy the offsets of this group.", shell_complete=suggested("groups")
 )
 @click.option(
     "--from-file",
     type=click.File("rb"),
-    help="Restore the offsets in a file of `export-offsets`, of Kafka's --export, or for rpk's --to-file.",
+    help="Restore the offsets from a file in the format of `export-offsets`, Kafka's --export or rpk's --to-file.",
 )
 @click.option("--execute", is_flag=True, help="Commit the new offsets.")
 @click.option("--dry-run", is_flag=True, help="Only show the new offsets.  [default]")

@@ -37,7 +37,11 @@ FIRST_ROUND_POLLS = 200
 
 with_name = click.argument("name")
 with_topics = click.option(
-    "--topic", "topics", multiple=True, metavar="TOPIC", help="Only this topic, by its name here. Repeatable."
+    "--topic",
+    "topics",
+    multiple=True,
+    metavar="TOPIC",
+    help="Only this topic, by its name in the local cluster. Repeatable.",
 )
 with_timeout = click.option(
     "--timeout", type=Seconds(), default=120, show_default=True, metavar="SECONDS", help="How long to wait."
@@ -47,7 +51,7 @@ with_timeout = click.option(
 def with_mirror_settings(command: F) -> F:
     """Give a command `--rate`, and `--set KEY=VALUE` as `pairs`."""
     rate = click.option(
-        "--rate", metavar="SIZE", help="The most bytes a second, such as 20MiB; 0 for no limit."
+        "--rate", metavar="SIZE", help="The maximum bytes per second, such as 20MiB; 0 for no limit."
     )
     pairs = click.option(
         "--set", "pairs", multiple=True, metavar="KEY=VALUE", help="A mirror's setting. Repeatable."
@@ -105,7 +109,7 @@ def _unmatched(status: MirrorStatus) -> list[str]:
         return []
     names = [one.name.removeprefix(status.settings.get(TOPIC_PREFIX, "")) for one in status.topics]
     return [
-        f"{pattern} selects no topic yet. It must match a whole name; the source hides topics that the login "
+        f"{pattern} selects no topic yet. It must match a whole name; the source hides topics that the mirror's user "
         "may not describe; topics that came from this cluster need `rafka mirror reverse`; and with a prefix, "
         f"those that the source mirrors itself need {COPIES_MIRRORED}=true"
         for pattern in entries(status.settings.get("topics.include", ".*"))
@@ -141,7 +145,7 @@ def mirror() -> None:
 
 
 @mirror.command(
-    short_help="Begin to mirror another cluster.",
+    short_help="Start mirroring another cluster.",
     examples=[
         "rafka mirror create east --from east-1:9092",
         "rafka mirror create east --from east-1:9092 --topic 'orders.*' --prefix east. --rate 20MiB",
@@ -152,7 +156,7 @@ def mirror() -> None:
 @click.option(
     "--topic", "topics", multiple=True, metavar="REGEX", help="Topics to mirror; by default all. Repeatable."
 )
-@click.option("--prefix", metavar="TEXT", help="Put this before each topic's name.")
+@click.option("--prefix", metavar="TEXT", help="Add this prefix to each topic's name.")
 @click.option("--acls", is_flag=True, help="Copy the ACLs of topics, groups and transactional ids.")
 @with_mirror_settings
 @with_broker
@@ -170,7 +174,8 @@ def create(  # noqa: PLR0913 – options
 ) -> None:
     """Create the mirror NAME. The brokers copy the source's topics, their settings and the offsets of its groups.
 
-    The brokers keep the login in their metadata. It needs Read and DescribeConfigs on topics, and Describe on groups.
+    The brokers store the credentials for the source in their metadata. That user needs the permissions Read and
+    DescribeConfigs on topics, and Describe on groups.
     """
     given = {"topics.include": ",".join(topics), TOPIC_PREFIX: prefix, COPIES_ACLS: "true" if acls else None}
     settings = (
@@ -183,7 +188,7 @@ def create(  # noqa: PLR0913 – options
 
 
 @mirror.command(
-    short_help="Change a mirror's settings or login.", examples=["rafka mirror alter east --rate 50MiB"]
+    short_help="Change a mirror's settings or credentials.", examples=["rafka mirror alter east --rate 50MiB"]
 )
 @with_name
 @with_source
@@ -200,14 +205,14 @@ def alter(
     bootstrap: str,
     as_json: bool,
 ) -> None:
-    """Change the settings of the mirror NAME. The options for the other cluster replace its whole login."""
+    """Change the settings of the mirror NAME. The options for the other cluster replace all its credentials."""
     settings = dict.fromkeys(deleted) | _settings(rate, pairs)
     with clusters_of(bootstrap) as clusters:
         if source.is_given:
             servers = source.servers or clusters.run(status_of(name)).settings.get(SERVERS, "")
             settings |= source_settings(source._replace(servers=servers))
         if not settings:
-            raise click.UsageError("nothing to change: give --set, --delete, --rate or another login")
+            raise click.UsageError("nothing to change: give --set, --delete, --rate or new credentials")
         status = clusters.run(_change(name, MirrorAction.ALTER, settings, is_tried=True))
     _report(status, "altered", as_json=as_json)
     warn(_unmatched(status) if "topics.include" in settings else ())
@@ -216,7 +221,7 @@ def alter(
 @mirror.command("list", short_help="List the mirrors, with their lag.", examples=["rafka mirror list"])
 @with_broker
 def list_(*, bootstrap: str, as_json: bool) -> None:
-    """List the mirrors. The lag is in offsets, and in seconds since the slowest partition last had everything."""
+    """List the mirrors. The lag is shown in offsets, and in seconds since the slowest partition last caught up."""
     with clusters_of(bootstrap) as clusters:
         found = clusters.run(at(MirrorSide.TARGET, describe_mirrors))
     show_mirrors([one for one in found if one.revision >= 0], as_json=as_json)
@@ -228,7 +233,7 @@ def list_(*, bootstrap: str, as_json: bool) -> None:
 @with_name
 @with_broker
 def describe(*, name: str, bootstrap: str, as_json: bool) -> None:
-    """Show the settings of the mirror NAME, the lag of each partition, and all that keeps records from arriving."""
+    """Show the settings of the mirror NAME, the lag of each partition, and any problems that stop the copying."""
     with clusters_of(bootstrap) as clusters:
         show_mirror(clusters.run(status_of(name)), as_json=as_json)
 
@@ -243,10 +248,10 @@ def pause(*, name: str, bootstrap: str, as_json: bool) -> None:
 
 
 @mirror.command(
-    short_help="Go on copying.", examples=["rafka mirror resume east", "rafka mirror resume east --truncate"]
+    short_help="Resume copying.", examples=["rafka mirror resume east", "rafka mirror resume east --truncate"]
 )
 @with_name
-@click.option("--truncate", is_flag=True, help="Save and cut off the records that the source has lost.")
+@click.option("--truncate", is_flag=True, help="Save and then truncate the records that the source has lost.")
 @with_timeout
 @with_broker
 def resume(*, name: str, truncate: bool, timeout: float, bootstrap: str, as_json: bool) -> None:
@@ -267,11 +272,11 @@ def resume(*, name: str, truncate: bool, timeout: float, bootstrap: str, as_json
 )
 @with_name
 @click.option(
-    "--with-topics", "has_topics", is_flag=True, help="Delete the topics that are still mirrored too."
+    "--with-topics", "has_topics", is_flag=True, help="Also delete the topics that are still mirrored."
 )
 @with_broker
 def delete(*, name: str, has_topics: bool, bootstrap: str, as_json: bool) -> None:
-    """Delete the mirror NAME and its login. Topics that were promoted or failed over stay."""
+    """Delete the mirror NAME and its credentials. Topics that were promoted or failed over stay."""
     action = MirrorAction.DELETE_WITH_TOPICS if has_topics else MirrorAction.DELETE
     with clusters_of(bootstrap) as clusters:
         clusters.run(at(MirrorSide.TARGET, alter_mirror, name, action))
@@ -282,7 +287,7 @@ def delete(*, name: str, has_topics: bool, bootstrap: str, as_json: bool) -> Non
 
 
 @mirror.command(
-    short_help="Move the writes here, without a loss.",
+    short_help="Switch writes to this cluster, without data loss.",
     examples=["rafka mirror promote east", "rafka mirror promote east --topic orders"],
 )
 @with_name
@@ -294,7 +299,7 @@ def delete(*, name: str, has_topics: bool, bootstrap: str, as_json: bool) -> Non
     default=5,
     show_default=True,
     metavar="SECONDS",
-    help="How long the topics of Apache Kafka must take no writes.",
+    help="How long the topics of an Apache Kafka source must receive no writes.",
 )
 @click.option(
     "--force",
@@ -320,7 +325,7 @@ def promote(  # noqa: PLR0913 – the options of a command
     bootstrap: str,
     as_json: bool,
 ) -> None:
-    """Make the source's topics read-only, wait until NAME has copied everything, and let its topics take writes.
+    """Make the source's topics read-only, wait until NAME has copied everything, and make its topics writable.
 
     Apache Kafka has no read-only topics: stop its producers first. If the command gives up, it undoes its work.
     """
@@ -344,15 +349,17 @@ def promote(  # noqa: PLR0913 – the options of a command
         raise RafkaError(f"the source has taken writes meanwhile, which are not here: {places}")
 
 
-@mirror.command(short_help="Take writes now: the source is gone.", examples=["rafka mirror failover east"])
+@mirror.command(
+    short_help="Accept writes at once, after the source is lost.", examples=["rafka mirror failover east"]
+)
 @with_name
 @with_topics
 @with_timeout
 @with_broker
 def failover(*, name: str, topics: tuple[str, ...], timeout: float, bootstrap: str, as_json: bool) -> None:
-    """Stop the mirror NAME, abort the transactions that are open in its topics, and let them take writes.
+    """Stop the mirror NAME, abort the transactions that are open in its topics, and make them writable.
 
-    Records that were not copied yet stay at the source, until `rafka mirror reverse` there saves them.
+    Records that were not copied yet stay at the source, until you run `rafka mirror reverse` there, which saves them.
     """
     with clusters_of(bootstrap) as clusters:
         before = clusters.run(status_of(name))
@@ -392,9 +399,10 @@ def reverse(  # noqa: PLR0913 – the options of a command
     bootstrap: str,
     as_json: bool,
 ) -> None:
-    """At the former source of the mirror NAME: follow the topics that the other cluster has taken over.
+    """Make the former source of the mirror NAME follow the topics that the other cluster has taken over.
 
-    Records that never reached that cluster are saved in TOPIC.unmirrored, and then cut off. To fail back, promote.
+    Run this command against the former source. Records that never reached the other cluster are saved in
+    TOPIC.unmirrored, and then truncated. To fail back, run `rafka mirror promote`.
     """
     settings = source_settings(source) | _settings(rate, pairs)
     with clusters_of(bootstrap, source) as clusters:
@@ -414,7 +422,8 @@ def verify(
 ) -> None:
     """Read the topics of the mirror NAME at both clusters, and name the first difference in each partition.
 
-    The exit code is 1 if there is one. Records that the source has after a topic's cut count as one.
+    The exit code is 1 if there is a difference. Records that the source has beyond the point where a topic was
+    promoted or failed over count as a difference.
     """
     with clusters_of(bootstrap, source) as clusters:
         find_source(clusters, name)

@@ -37,7 +37,7 @@ COLUMNS = ("topic", "partitions", "records_per_second", "lag_now", "lost")
     default=0,
     show_default=True,
     metavar="SECONDS",
-    help="How long the source takes writes without its link, before it is lost.",
+    help="How long the source keeps accepting writes after the link fails, before the source is lost.",
 )
 @click.option(
     "--sample-for",
@@ -61,7 +61,8 @@ def rehearse(
 ) -> None:
     """Simulate the loss of the source of the mirror NAME, and show what is lost and how long each command takes.
 
-    The simulated clusters have the real ones' brokers, partitions, replicas and rates. The real ones are only read.
+    The simulated clusters have the same brokers, partitions, replicas and rates as the real clusters, which are not
+    changed.
     """
     from rafka.sim.mirrors import rehearsal
 

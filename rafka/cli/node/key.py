@@ -17,11 +17,11 @@ from rafka.core.record.encryption import Keyring, fingerprint_in, fingerprint_of
 
 @click.group(
     cls=CommandGroup,
-    short_help="Make and inspect keys for encryption at rest.",
+    short_help="Create and inspect keys for encryption at rest.",
     examples=["rafka key create main --key-file rafka.keys"],
 )
 def key() -> None:
-    """Make and inspect the keys that encrypt topics on disk. These commands need no broker."""
+    """Create and inspect the keys that encrypt topics on disk. These commands need no broker."""
 
 
 @key.command(
@@ -83,7 +83,7 @@ def list_keys(*, key_file: str | None, key_provider: str | None, as_json: bool) 
 @KEY_PROVIDER
 @with_json
 def usage(*, paths: tuple[Path, ...], key_file: str | None, key_provider: str | None, as_json: bool) -> None:
-    """Count the records in partition or data directories by their key; those without one are plain.
+    """Count the records in partition or data directories by encryption key. Unencrypted records count as plain.
 
     Keys that are not given are shown by their fingerprints. Damage makes the counts incomplete, and gives exit code 1.
     """

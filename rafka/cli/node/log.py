@@ -161,10 +161,10 @@ def repair(path: Path, *, cut: bool, keep_in: Path | None, as_json: bool) -> Non
     """Recover a partition directory as a starting broker does: truncate a torn tail and rebuild missing indexes.
 
     Damage in acknowledged records is removed only by --cut, which loses every record from there on. If only the
-    oldest segments are missing, it lets the log begin at the first one that is left.
+    oldest segments are missing, --cut makes the log start at the first remaining segment.
 
-    After a crash, acknowledged records that their segments lack are written there first. If PATH is a data directory,
-    that is all: Apache Kafka and older versions can then open it.
+    After a crash, the command first writes any acknowledged records that are missing from their segments. If PATH is
+    a data directory, it does nothing else: Apache Kafka and older Rafka versions can then open the directory.
     """
     from rafka.io.storage.datadir import META
 

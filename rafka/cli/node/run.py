@@ -102,9 +102,13 @@ def with_add_scram(purpose: str) -> Callable[[Callable[..., None]], Callable[...
 @click.option(
     "--native",
     metavar="[HOST:]PORT",
-    help="Also speak the native protocol here, with the security of --listen.",
+    help="Also serve the native protocol here, with the security of --listen.",
 )
-@click.option("--websocket", metavar="[HOST:]PORT", help="The same, inside a WebSocket for browsers.")
+@click.option(
+    "--websocket",
+    metavar="[HOST:]PORT",
+    help="Also serve the native protocol over a WebSocket here, for browsers.",
+)
 @click.option(
     "--secure",
     is_flag=True,
@@ -118,13 +122,14 @@ def with_add_scram(purpose: str) -> Callable[[Callable[..., None]], Callable[...
 @click.option(
     "--testing",
     is_flag=True,
-    help="Run a broker for tests, with temporary data, and serve its faults, clock, waits and reset over HTTP.",
+    help="Run a broker for tests, with temporary data, and serve HTTP controls that inject faults, move its "
+    "clock, wait for events and reset it.",
 )
 @click.option(
     "--testing-listen",
     default="127.0.0.1:0",
     metavar="[HOST:]PORT",
-    help="The loopback address of these controls; by default a free port.",
+    help="The loopback address of the controls of --testing; by default a free port.",
 )
 @click.option("--node-id", type=click.IntRange(min=0), help="The id of this node in its cluster.")
 @with_config
@@ -150,7 +155,7 @@ def with_add_scram(purpose: str) -> Callable[[Callable[..., None]], Callable[...
     "--log-level",
     type=click.Choice(["debug", "info", "warning", "error"]),
     default="info",
-    help="The lowest level in the log output.",
+    help="The lowest level that the broker logs.",
     show_default=True,
 )
 @click.option(
@@ -158,7 +163,7 @@ def with_add_scram(purpose: str) -> Callable[[Callable[..., None]], Callable[...
     type=click.Choice(["text", "json"]),
     default="text",
     show_default=True,
-    help="The format of the log output.",
+    help="The format of the broker logs.",
 )
 @click.option("--workers", type=click.IntRange(1, 64), default=1, help="Run N brokers, one per core.")
 @click.option("--record", type=click.Path(), help="A directory for a flight recording; see `rafka replay`.")

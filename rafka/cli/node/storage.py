@@ -47,13 +47,14 @@ DEFAULT_DATA_DIR = "./data"
 )
 @click.option("--node-id", type=click.IntRange(min=0), help="The id of this node. [default: node.id]")
 @click.option(
-    "--cluster-id", help="The id that all nodes share. [default: cluster.id, or a new one for a first voter]"
+    "--cluster-id",
+    help="The id that all nodes share. [default: cluster.id, or a new one for an initial voter]",
 )
 @click.option("--standalone", is_flag=True, help="Make this node the only voter of a new cluster.")
 @click.option(
     "--initial-controllers",
     metavar="ID@HOST:PORT:DIRECTORY-ID,…",
-    help="The first voters, this node among them; the same text on each of them.",
+    help="The initial voters, including this node. Give each voter the same list.",
 )
 @click.option("--no-initial-controllers", is_flag=True, help="Join a cluster that already has voters.")
 @click.option(
@@ -75,7 +76,7 @@ def format_(  # noqa: PLR0913 – one parameter for each option
     add_scram: tuple[str, ...],
     as_json: bool,
 ) -> None:
-    """Format an empty data directory for a node of a cluster, and set the first voters.
+    """Format an empty data directory for a node of a cluster, and set the initial voters.
 
     A controller needs one of --standalone, --initial-controllers and --no-initial-controllers; a broker needs none.
     A single node needs no formatting: `rafka run` does it at the first start.

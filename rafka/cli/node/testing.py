@@ -59,5 +59,5 @@ def _loopback_address(text: str) -> tuple[str, int]:
         if host == "localhost" or ip_address(host).is_loopback:
             return host, port
     raise click.BadParameter(
-        "the controls ask for no login, so they listen only on loopback", param_hint="--testing-listen"
+        "the controls have no authentication, so they listen only on loopback", param_hint="--testing-listen"
     )

@@ -9,13 +9,13 @@ from rafka.cli.terminal.output import show_json, show_plain
 _BROKER_COMMENT = "# The listener of --listen is named PLAINTEXT. This map gives it the protocol SSL.\n"
 
 
-@click.group(cls=CommandGroup, short_help="Make certificates for development.", examples=["rafka tls init"])
+@click.group(cls=CommandGroup, short_help="Create certificates for development.", examples=["rafka tls init"])
 def tls() -> None:
-    """Make certificates for development and tests."""
+    """Create certificates for development and tests."""
 
 
 @tls.command(
-    short_help="Make an authority, and server and client certificates.",
+    short_help="Create a CA, and server and client certificates.",
     examples=["rafka tls init", "rafka tls init certs --host kafka.test --client alice --client bob"],
 )
 @click.argument("directory", type=click.Path(file_okay=False), default="tls")
@@ -32,7 +32,7 @@ def tls() -> None:
     multiple=True,
     default=["client"],
     metavar="NAME",
-    help="Make a certificate for User:CN=NAME. Repeatable.",
+    help="Create a certificate for User:CN=NAME. Repeatable.",
     show_default=True,
 )
 @click.option(
@@ -48,10 +48,10 @@ def tls() -> None:
 def init(
     *, directory: str, hosts: tuple[str, ...], clients: tuple[str, ...], days: int, renew: bool, as_json: bool
 ) -> None:
-    """Write an authority, certificates and settings files to DIRECTORY, by default ./tls.
+    """Write a CA, certificates and settings files to DIRECTORY, by default ./tls.
 
-    Run it again to add hosts or clients. The authority and the settings files stay, and a certificate that is
-    revoked or expires within 30 days is replaced.
+    Run it again to add hosts or clients. The CA and the settings files are kept, and a certificate that is revoked or
+    expires within 30 days is replaced.
     """
     import shlex
     from pathlib import Path
@@ -61,8 +61,8 @@ def init(
 
     files = init_directory(directory, hosts, clients, days, renew=renew)
     roles = {
-        files.ca: "the authority's certificate, for everyone to trust",
-        files.ca_key: "the authority's key: keep it private",
+        files.ca: "the CA's certificate, for everyone to trust",
+        files.ca_key: "the CA's key: keep it private",
         files.server: "the brokers' key and certificate",
     } | {files.client(name): f"the key and certificate of User:CN={name}" for name in clients}
     broker = {
@@ -99,7 +99,7 @@ def init(
 
 
 @tls.command(
-    short_help="Revoke certificates of that authority.",
+    short_help="Revoke certificates of the development CA.",
     examples=[
         "rafka tls revoke",
         "rafka tls revoke tls/alice.pem",
@@ -117,7 +117,7 @@ def init(
 )
 @with_json
 def revoke(*, certificates: tuple[str, ...], directory: str, as_json: bool) -> None:
-    """Add the certificate in each FILE to the authority's revocation list, crl.pem.
+    """Add the certificate in each FILE to the CA's revocation list, crl.pem.
 
     Without a FILE it only writes the list, so that nodes can start with it as their ssl.crl.location.
     """

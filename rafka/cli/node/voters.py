@@ -66,12 +66,13 @@ def _read_voters(_ctx: click.Context, _param: click.Parameter, text: str | None)
 def rewrite(*, data_dir: str, voters: Addresses | None, yes: bool, as_json: bool) -> None:
     """Rewrite the voters that a stopped node has stored, when there is no leader to change them.
 
-    With all voters, the node dials them at the new addresses. Do this on every node; nothing is lost.
+    If --voters lists all voters, the node connects to them at the new addresses. Do this on every node; nothing is
+    lost.
 
-    With this node alone, it becomes the only voter, and metadata that only the others had is lost. Do this on one
-    node, and only if a majority of the voters will never return.
+    If --voters lists only this node, it becomes the only voter, and metadata that only the other voters had is lost.
+    Do this on one node, and only if a majority of the voters will never return.
 
-    The command shows its plan and asks for confirmation. It exits with 1 if there is none.
+    The command shows its plan and asks for confirmation. The exit code is 1 if you do not confirm.
     """
     from rafka.core.node.quorum import rewrite as offline
     from rafka.io.storage.datadir import META, open_data_dir

@@ -20,18 +20,18 @@ SERVICE_ACCOUNT = "/var/run/secrets/kubernetes.io/serviceaccount"
 @click.option(
     "--definitions", "is_printing", is_flag=True, help="Only print the resource definitions, as JSON."
 )
-@click.option("--server", metavar="URL", help="The API server. [default: that of the pod]")
+@click.option("--server", metavar="URL", help="The API server. [default: the pod's API server]")
 @click.option(
     "--account",
     type=click.Path(path_type=Path),
     default=SERVICE_ACCOUNT,
     metavar="DIR",
-    help="Has the files token, ca.crt and namespace. [default: the pod's service account]",
+    help="The directory with the files token, ca.crt and namespace. [default: the pod's service account]",
 )
 def operator(*, is_printing: bool, server: str | None, account: Path) -> None:
-    """Keep the RafkaCluster, RafkaTopic, RafkaUser and RafkaMirror resources of one namespace, until stopped.
+    """Reconcile the RafkaCluster, RafkaTopic, RafkaUser and RafkaMirror resources of one namespace, until stopped.
 
-    It runs in a pod, which the Helm chart provides. It keeps no state, so it may be killed at any time.
+    The operator runs in a pod, which the Helm chart provides. It keeps no state, so it may be killed at any time.
     """
     if is_printing:
         from rafka.operator.definitions import definitions

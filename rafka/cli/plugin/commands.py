@@ -27,7 +27,7 @@ def plugin() -> None:
     short_help="Write the package of a plug-in.", examples=["rafka plugin new shout --kind transform"]
 )
 @click.argument("folder", type=click.Path(file_okay=False, path_type=Path))
-@click.option("--kind", required=True, type=click.Choice(KINDS), help="What it adds.")
+@click.option("--kind", required=True, type=click.Choice(KINDS), help="The kind of plug-in.")
 @with_json
 def new(folder: Path, kind: str, as_json: bool) -> None:
     """Write the package of a working plug-in, which is named after FOLDER."""
@@ -83,7 +83,7 @@ def list_(as_json: bool) -> None:
 @click.argument("file", default="examples.toml", type=click.Path(exists=True, dir_okay=False, path_type=Path))
 @with_json
 def test(file: Path, as_json: bool) -> None:
-    """Hold installed plug-ins to the contracts of their kinds, with injected faults.
+    """Test installed plug-ins against the contracts of their kinds, with injected faults.
 
     FILE, by default examples.toml, has a table [KIND.NAME] for each, with the settings and the data to try.
     """

@@ -308,9 +308,13 @@ class StoreContract:
                 return _failure(lambda: store.put(f"{at}/a", chunks(number), 1, is_exclusive=True))
 
             failures = list(pool.map(race, range(RACERS)))
-            assert failures.count(None) == 1, f"{failures.count(None)} of {RACERS} puts succeeded"
-            assert set(failures) == {None, StoreFailure.EXISTS}, "a put that lost did not fail with EXISTS"
-            assert other.get(f"{at}/a", 0, 1) == b"%d" % failures.index(None), "a put that lost was stored"
+            assert failures.count(None) == 1, f"{failures.count(None)} of {RACERS} uploads succeeded"
+            assert set(failures) == {None, StoreFailure.EXISTS}, (
+                "an upload that lost the race did not fail with EXISTS"
+            )
+            assert other.get(f"{at}/a", 0, 1) == b"%d" % failures.index(None), (
+                "an upload that lost the race was stored"
+            )
 
     @contextmanager
     def _clients(self, name: str) -> Iterator[tuple[ObjectStore, ObjectStore, str]]:

@@ -14,7 +14,7 @@ from rafka.core.errors import RafkaError
 
 @click.group(
     cls=CommandGroup,
-    short_help="Name clusters and choose one.",
+    short_help="Save connection profiles, and switch between them.",
     examples=[
         "rafka profile add prod --bootstrap broker-1:9092,broker-2:9092",
         "rafka topic list --profile prod",
@@ -22,7 +22,7 @@ from rafka.core.errors import RafkaError
     ],
 )
 def profile() -> None:
-    """Name clusters, and choose the one that commands talk to.
+    """Save the connection settings of clusters as profiles, and choose the profile that commands use.
 
     The first of these applies: --bootstrap, --profile, --command-config, RAFKA_BOOTSTRAP, RAFKA_COMMAND_CONFIG,
     RAFKA_PROFILE, the profile in use.

@@ -75,7 +75,7 @@ def list_(*, bootstrap: str, as_json: bool, **options: str | bool | None) -> Non
 )
 @click.argument("pairs", nargs=-1, required=True, metavar="KEY=VALUE...")
 @_with_entity
-@click.option("--dry-run", is_flag=True, help="Check the change, and make none.")
+@click.option("--dry-run", is_flag=True, help="Check the change without making it.")
 @with_broker
 def set_(
     *, pairs: tuple[str, ...], dry_run: bool, bootstrap: str, as_json: bool, **options: str | bool | None
@@ -134,7 +134,7 @@ def remove(*, keys: tuple[str, ...], bootstrap: str, as_json: bool, **options: s
 def explain(*, user: str, client_id: str, tenant: str | None, bootstrap: str, as_json: bool) -> None:
     """Show each quota of a client, the entity that sets it, and the clients that share it.
 
-    A client of a tenant can have three of each kind, which all apply.
+    A client of a tenant can have three quotas of each kind, and all three apply.
     """
     names = {USER: user.removeprefix("User:"), CLIENT_ID: client_id}
     inside = chosen_tenant(bootstrap, tenant, f"User:{names[USER]}")

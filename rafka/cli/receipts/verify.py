@@ -54,7 +54,7 @@ def _read_keys(_ctx: click.Context, _param: click.Parameter, keys: tuple[str, ..
     "--tenant-id",
     type=click.IntRange(0),
     metavar="N",
-    help="Accept only this tenant's topics; 0: no tenant's. By default, that of --keys.",
+    help="Accept only this tenant's topics; 0 means topics outside any tenant. The default is the tenant of --keys.",
 )
 @with_json
 def verify(
@@ -69,7 +69,7 @@ def verify(
 ) -> None:
     """Check a receipt, a head or a consistency proof, as `rafka receipt` prints them. FILE may be -.
 
-    Exit codes: 0 it is valid, 1 it is not, 2 usage error, 3 it is sound but its key is not trusted.
+    Exit codes: 0 it is valid, 1 it is not, 2 usage error, 3 it is otherwise valid but its key is not trusted.
     """
     document = read_document(file)
     heads = [head_in(document, file)]

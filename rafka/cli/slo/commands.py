@@ -51,7 +51,7 @@ with_tenants = click.option(
     examples=["rafka slo probe", "rafka slo report --month last"],
 )
 def slo() -> None:
-    """Measure a cluster as its clients feel it, and hold the measurements against objectives."""
+    """Measure a cluster as its clients experience it, and compare the measurements with service-level objectives."""
 
 
 @slo.command(
@@ -119,7 +119,7 @@ def report(
     bootstrap: str,
     as_json: bool,
 ) -> None:
-    """Report on the cluster and each tenant. A time without measurements is unknown, and never available."""
+    """Report on the cluster and each tenant. Time without measurements counts as unknown, not as available."""
     from rafka.cli.network.admin import admin_of
     from rafka.cli.slo.objectives import read_objectives
     from rafka.cli.slo.output import show_levels

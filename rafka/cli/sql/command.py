@@ -62,7 +62,7 @@ def read_memory(_ctx: click.Context, _param: click.Parameter, text: str) -> int:
     "--format",
     "form",
     type=click.Choice(["table", "json", "csv", "parquet"], case_sensitive=False),
-    help="By default that of the output's suffix, or a table.",
+    help="The output format. The default follows from the suffix of --output, or is a table.",
 )
 @click.option("-o", "--output", type=click.Path(dir_okay=False, path_type=Path), help="Write this file.")
 @click.option(
@@ -71,7 +71,7 @@ def read_memory(_ctx: click.Context, _param: click.Parameter, text: str) -> int:
     show_default=True,
     callback=read_memory,
     metavar="SIZE",
-    help="DuckDB's memory; beyond it, temporary files are used.",
+    help="DuckDB's memory limit; beyond it, temporary files are used.",
 )
 @click.option(
     "--key-format",
@@ -91,7 +91,7 @@ def read_memory(_ctx: click.Context, _param: click.Parameter, text: str) -> int:
     "--keep",
     callback=read_duration,
     metavar="DURATION",
-    help="For a new continuous query: records leave its tables at this age, which bounds its state.",
+    help="For a new continuous query: records leave its tables at this age, which limits the size of its state.",
 )
 @click.option(
     "--run", is_flag=True, help="After any QUERY, keep all continuous queries running until Ctrl-C."

@@ -23,7 +23,7 @@ def _with_target(command: F) -> F:
         metavar="NAME",
         envvar="RAFKA_STREAMS_NAME",
         show_envvar=True,
-        help="The application's name, which is that of its group; by default that of the file.",
+        help="The name of the application and of its consumer group; by default the file's name.",
     )
     return click.argument("target", metavar="FILE.py:TOPOLOGY")(name(command))
 
@@ -63,7 +63,8 @@ def streams() -> None:
 @click.option(
     "--http",
     metavar="[HOST:]PORT",
-    help="Answer queries of state; further workers take the next ports. A HOST beyond loopback needs a token.",
+    help="Serve state queries at this address; further workers use the next ports. A HOST beyond loopback "
+    "needs a token.",
 )
 @click.option(
     "--http-host", metavar="HOST", help="The name by which instances on other machines reach this one."
@@ -73,14 +74,14 @@ def streams() -> None:
     metavar="TOKEN",
     envvar="RAFKA_STREAMS_HTTP_TOKEN",
     show_envvar=True,
-    help="The bearer token that queries must show.",
+    help="The bearer token that queries must send.",
 )
 @click.option(
     "--set", "pairs", multiple=True, metavar="KEY=VALUE", help="A setting of the engine. Repeatable."
 )
 @with_bootstrap
 def run(*, target: str, name: str | None, pairs: tuple[str, ...], bootstrap: str, **options: Any) -> None:
-    """Run a topology, exactly once. All instances of one name share its tasks, on any number of machines."""
+    """Run a topology with exactly-once processing. Instances with the same name share its tasks, on any machines."""
     _, name = _load(target, name)
     from rafka.client.settings import NUMBERS
     from rafka.streams.runtime.engine.settings import STREAMS_OPTIONS
@@ -120,7 +121,7 @@ def describe(*, target: str, name: str | None, mermaid: bool, as_json: bool) -> 
 
 
 @streams.command(
-    short_help="Start an application anew.",
+    short_help="Reset an application's offsets and state.",
     examples=["rafka streams reset app.py:topology", "rafka streams reset app.py:topology --execute"],
 )
 @_with_target
@@ -159,7 +160,7 @@ def reset(
 @with_bootstrap
 @with_json
 def upgrade(*, target: str, name: str | None, execute: bool, bootstrap: str, as_json: bool) -> None:
-    """Show which stores a changed topology keeps. With --execute, let it take over these and the offsets."""
+    """Show which stores a changed topology keeps. With --execute, hand these stores and the offsets over to it."""
     topology, name = _load(target, name)
     import attrs
 

@@ -93,7 +93,7 @@ def tenant() -> None:
 )
 @with_name
 @with_lifetime_and_users
-@with_settings("A limit, a quota, a bound on topics or encryption.key. Repeatable.", "tenant_settings")
+@with_settings("A limit, a quota, a topic policy or encryption.key. Repeatable.", "tenant_settings")
 @click.option("--if-not-exists", is_flag=True, help="Succeed, and change nothing, if the tenant exists.")
 @with_broker
 def create(
@@ -226,7 +226,7 @@ def delete(*, name: str, if_exists: bool, bootstrap: str, as_json: bool) -> None
 @click.argument("users", nargs=-1, required=True, metavar="USER...", callback=_read_users)
 @with_broker
 def release(*, users: list[str], bootstrap: str, as_json: bool) -> None:
-    """End the lock-out of users that have lost their tenant. Only ACLs then keep them from all tenants' data."""
+    """Unlock users that no longer have a tenant. Afterwards, only ACLs keep them from the data of all tenants."""
     with BrokerConnection(bootstrap) as wire:
         locked = [one.name for one in configs.describe(wire, configs.ConfigTarget(TENANT, ""), users)]
     for user in users:

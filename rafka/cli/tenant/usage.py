@@ -22,7 +22,7 @@ NEVER_WRITTEN = "no tenant has existed for tenant.usage.interval.ms, or that set
 
 @click.command(
     cls=Command,
-    short_help="Export what tenants have used, for a bill.",
+    short_help="Export what tenants have used, for billing.",
     examples=["rafka tenant usage", "rafka tenant usage --month last --daily --csv"],
 )
 @with_period
@@ -41,7 +41,9 @@ def usage(
     bootstrap: str,
     as_json: bool,
 ) -> None:
-    """Show the bytes, requests, storage, partitions and connections of each tenant in a period, also of deleted ones.
+    """Show the bytes, requests, storage, partitions and connections of each tenant in a period.
+
+    Deleted tenants are included.
 
     The exit code is 1 if retention or compaction has deleted records of the period.
     """

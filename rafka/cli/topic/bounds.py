@@ -33,14 +33,15 @@ _TOPIC_COLUMNS = ["topic", "value", *_BOUND_COLUMNS]
 
 @click.command(
     cls=Command,
-    short_help="Show the bounds on topic settings, and topics outside them.",
+    short_help="Show the topic policy, and the topics that violate it.",
     examples=["rafka topic bounds"],
 )
 @with_broker
 def bounds(*, bootstrap: str, as_json: bool) -> None:
-    """Show topic.ceilings and topic.floors of the cluster and its tenants, and each topic that is outside of one.
+    """Show the topic policy of the cluster and its tenants, and each topic that violates it.
 
-    A topic that is older than a bound keeps its value until it is changed.
+    The policy consists of the maximums in topic.ceilings and the minimums in topic.floors. A topic that was created
+    before a limit was set keeps its value until that value is changed.
     """
     with ConnectionPool(bootstrap) as cluster:
         shared = _cluster_bounds(cluster)
@@ -61,14 +62,14 @@ def bounds(*, bootstrap: str, as_json: bool) -> None:
             }
         )
     elif not listed:
-        click.echo(f"no bounds: set {' or '.join(BOUND_SETTINGS)}")
+        click.echo(f"no topic policy: set {' or '.join(BOUND_SETTINGS)}")
     else:
         show_table(_BOUND_COLUMNS, listed)
         click.echo()
         if outside:
             show_table(_TOPIC_COLUMNS, outside)
         else:
-            click.echo("all topics are within their bounds")
+            click.echo("all topics comply with the topic policy")
 
 
 def _cluster_bounds(cluster: ConnectionPool) -> list[TopicBound]:
@@ -79,14 +80,17 @@ def _cluster_bounds(cluster: ConnectionPool) -> list[TopicBound]:
             broker = configs.ConfigTarget(configs.BROKER, str(node))
             settings = configs.describe(cluster.node(node), broker, list(BOUND_SETTINGS))
         except Unavailable as error:
-            click.echo(f"warning: the bounds of broker {node} are left out: {error}", err=True)
+            click.echo(f"warning: the topic policy of broker {node} is left out: {error}", err=True)
         else:
             found[node] = bounds_in({one.name: one.value or "" for one in settings})
     distinct = {str(one): one for some in found.values() for one in some}
     if all(len(some) == len(distinct) for some in found.values()):
         return list(distinct.values())
     remedy = "set them for all with `rafka broker config`"
-    click.echo(f"warning: the brokers' bounds differ, and the active controller's apply: {remedy}", err=True)
+    click.echo(
+        f"warning: the brokers' topic policies differ, and the active controller's applies: {remedy}",
+        err=True,
+    )
     return [
         evolve(one, source=f"{one.source}, on broker {node}") for node, some in found.items() for one in some
     ]

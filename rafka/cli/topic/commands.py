@@ -168,10 +168,10 @@ def list_topics(
 ) -> None:
     """List topics with their partition count, replication factor, records and bytes.
 
-    With a NAME, which may be a pattern such as 'orders-*', only the topics that match.
+    With a NAME, which may be a pattern such as 'orders-*', only matching topics are listed.
 
     `records` counts offsets, so a compacted or transactional topic holds fewer. `bytes` is the size of one replica,
-    with what only the object store has. Both are `-` while a partition of the topic is offline.
+    including data that is only in the object store. Both are `-` while a partition of the topic is offline.
     """
     wanted = TopicPatterns(names or ["*"], is_regex=regex and bool(names))
     with ConnectionPool(bootstrap) as cluster:
@@ -202,8 +202,8 @@ def describe(*, names: tuple[str, ...], regex: bool, bootstrap: str, as_json: bo
     NAME may be a pattern such as 'orders-*'.
 
     `start` is the first offset, and `end` the offset after the last committed record. `records` is their difference,
-    so a compacted or transactional topic holds fewer. `bytes` is the size on the leader, with what only the object
-    store has.
+    so a compacted or transactional topic holds fewer. `bytes` is the size on the leader, including data that is only
+    in the object store.
 
     An unhealthy partition also shows its `trouble`, and `eligible` replicas that may lead without being in sync.
     """

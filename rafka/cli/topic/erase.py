@@ -49,7 +49,7 @@ def _read_wait(_ctx: click.Context, _param: click.Parameter, text: str | None) -
 @click.argument("topic", shell_complete=suggested("topics"))
 @click.option("-k", "--key", "keys", multiple=True, help="Erase the records with this key. Repeatable.")
 @click.option("--base64", "is_base64", is_flag=True, help="Decode the keys from base64.")
-@click.option("--status", "is_status", is_flag=True, help="Only report how far the topic's erasures are.")
+@click.option("--status", "is_status", is_flag=True, help="Only report the progress of the topic's erasures.")
 @click.option(
     "--export", "is_export", is_flag=True, help="Print the list of erasures, to keep beside backups."
 )
@@ -80,10 +80,11 @@ def erase(  # noqa: PLR0913 – one parameter for each option
     bootstrap: str,
     as_json: bool,
 ) -> None:
-    """Remove the records that TOPIC has with a key, in all partitions. This cannot be undone.
+    """Remove the records with a given key from all partitions of TOPIC. This cannot be undone.
 
-    Offsets stay, and so do later records of the key. A key that no record had is named on standard error. The brokers
-    go on if the command ends. The exit code is 0 if every copy is done, and 3 while one is pending.
+    Offsets do not change, and records that are written later with the key are kept. A key that matches no record is
+    reported on standard error. The brokers continue erasing if the command ends. The exit code is 0 if every copy is
+    done, and 3 while one is pending.
     """
     if bool(keys) + is_status + is_export + (saved is not None) != 1:
         raise click.UsageError("give exactly one of --key, --status, --export and --import")

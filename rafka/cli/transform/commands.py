@@ -51,8 +51,10 @@ def _with_module(command: F) -> F:
             help="A topic to write. The first is the default, and the module may name the others.",
         ),
         click.option("--var", "env", metavar="KEY=VALUE", multiple=True, help="An environment variable."),
-        click.option("--fuel", type=int, help="The instructions for one record; 200 million at first."),
-        click.option("--memory", metavar="SIZE", callback=_size, help="The module's memory; 64MiB at first."),
+        click.option("--fuel", type=int, help="The instruction limit for one record; initially 200 million."),
+        click.option(
+            "--memory", metavar="SIZE", callback=_size, help="The module's memory; initially 64MiB."
+        ),
     ]
     for option in reversed(options):
         command = option(command)
@@ -103,7 +105,13 @@ def _unknown(name: str, catalog: "TransformCatalog") -> RafkaError:
     examples=["rafka transform init shout --language rust"],
 )
 @click.argument("folder", type=click.Path(file_okay=False, path_type=Path))
-@click.option("-l", "--language", required=True, type=click.Choice(["rust", "go"]), help="Its language.")
+@click.option(
+    "-l",
+    "--language",
+    required=True,
+    type=click.Choice(["rust", "go"]),
+    help="The project's programming language.",
+)
 @with_json
 def init(folder: Path, language: str, as_json: bool) -> None:
     """Write a project that builds a transform, which is named after FOLDER."""
@@ -125,12 +133,12 @@ def init(folder: Path, language: str, as_json: bool) -> None:
     "--input", "sample", type=connect.FILE, help="Take these JSON documents; this needs no cluster."
 )
 @click.option(
-    "--expect", type=connect.FILE, help="Fail unless the result is this, as an earlier test printed it."
+    "--expect", type=connect.FILE, help="Fail unless the result equals this file, saved from an earlier test."
 )
 @click.option(
     "-n", "--count", type=click.IntRange(min=1), help="Records to take; by default 10, or all of --input."
 )
-@click.option("--json", is_flag=True, expose_value=False, help="Print JSON, as it does anyway.")
+@click.option("--json", is_flag=True, expose_value=False, help="Print JSON, which is also the default.")
 @with_bootstrap
 def test(
     file: Path, sample: Path | None, expect: Path | None, count: int | None, bootstrap: str, **given: Any
@@ -155,10 +163,12 @@ def test(
     ],
 )
 @_with_module
-@click.option("--name", help="The transform's name; by default that of the file.")
-@click.option("--dead-letters", metavar="TOPIC", help="The topic for rejected records; NAME.dlq at first.")
+@click.option("--name", help="The transform's name; by default the file's name.")
+@click.option("--dead-letters", metavar="TOPIC", help="The topic for rejected records; initially NAME.dlq.")
 @click.option(
-    "--from-beginning", is_flag=True, help="Let a new transform read the records that are there already."
+    "--from-beginning",
+    is_flag=True,
+    help="Let a new transform read the records that are already in the topic.",
 )
 @with_bootstrap
 @with_json
@@ -167,7 +177,8 @@ def deploy(
 ) -> None:
     """Store a transform in the cluster, where `rafka transform run` finds it.
 
-    One of the same name is replaced while it runs. It keeps its offsets, and the options that are not given again.
+    An existing transform with the same name is replaced while it runs. It keeps its offsets, and any options that you
+    do not give again.
     """
     import attrs
 
@@ -281,7 +292,7 @@ def logs(name: str, follow: bool, tail: int | None, bootstrap: str, as_json: boo
 @with_bootstrap
 @with_json
 def delete(name: str, bootstrap: str, as_json: bool) -> None:
-    """Stop and remove a transform. Its topics stay, and a later one of its name starts anew."""
+    """Stop and remove a transform. Its topics are kept, and a new transform with the same name starts afresh."""
     from rafka.cli.terminal.output import show_json
 
     with _catalog(bootstrap) as catalog:
@@ -304,7 +315,7 @@ def delete(name: str, bootstrap: str, as_json: bool) -> None:
     "--instance",
     type=click.IntRange(min=0),
     default=0,
-    help="Runs with different numbers share the partitions; 0 by default.",
+    help="Processes with different instance numbers share the partitions; 0 by default.",
 )
 @with_bootstrap
 def run(once: bool, metrics_listen: tuple[str, int] | None, instance: int, bootstrap: str) -> None:

@@ -37,7 +37,7 @@ with_topics = click.option(
     examples=["rafka txn list --open", "rafka txn describe billing-1", "rafka txn abort --hanging"],
 )
 def txn() -> None:
-    """List, describe and abort transactions. An open one holds up the read_committed consumers of its partitions."""
+    """List, describe and abort transactions. An open transaction blocks read_committed consumers of its partitions."""
 
 
 @txn.command(

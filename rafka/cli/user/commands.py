@@ -93,7 +93,7 @@ def with_password(command: F) -> F:
     examples=["rafka user create alice", "rafka user list", "rafka user token create"],
 )
 def user() -> None:
-    """Manage the users that log in with SCRAM. `rafka acl` gives them rights."""
+    """Manage the users that authenticate with SCRAM. `rafka acl` gives them permissions."""
 
 
 @user.command(

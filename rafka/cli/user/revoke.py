@@ -25,13 +25,15 @@ T = TypeVar("T")
     examples=["rafka user revoke alice", "rafka user revoke 'CN=billing,O=Example'"],
 )
 @click.argument("name")
-@click.option("--forget", is_flag=True, help="Instead, accept its older bearer tokens again.")
+@click.option(
+    "--forget", is_flag=True, help="Undo a revocation: accept the user's older bearer tokens again."
+)
 @with_broker
 def revoke(*, name: str, forget: bool, bootstrap: str, as_json: bool) -> None:
     """Close all connections of the user NAME, remove its delegation tokens, and refuse its present bearer tokens.
 
-    NAME may have logged in by any mechanism or by a certificate. It can log in again with a credential that still
-    holds, so change or delete that first.
+    This works for every SASL mechanism and for certificates. The user can authenticate again with credentials that
+    are still valid, so change or delete them first.
     """
     try:
         principal = user_principal(name, forget=forget)

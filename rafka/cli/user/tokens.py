@@ -55,7 +55,10 @@ def token() -> None:
     "--renewer", "renewers", multiple=True, metavar="USER", help="Another user that may renew it. Repeatable."
 )
 @click.option(
-    "--lifetime", callback=read_duration, metavar="TIME", help="The limit of all renewals, such as 8h."
+    "--lifetime",
+    callback=read_duration,
+    metavar="TIME",
+    help="The maximum lifetime, including renewals, such as 8h.",
 )
 @click.option(
     "-o",
@@ -73,7 +76,11 @@ def create(
     bootstrap: str,
     as_json: bool,
 ) -> None:
-    """Create a token. A client logs in by SCRAM with its id as the name, its HMAC as the password, and tokenauth."""
+    """Create a delegation token.
+
+    A client authenticates with SCRAM, using the token's id as the user name, its HMAC as the password, and
+    tokenauth=true.
+    """
     request = CreateDelegationTokenRequest(
         renewers=[
             CreatableRenewers(principal_type="User", principal_name=one.removeprefix("User:"))
@@ -124,7 +131,7 @@ def list_tokens(*, bootstrap: str, as_json: bool) -> None:
     "period",
     callback=read_duration,
     metavar="TIME",
-    help="From now; by default the brokers' period.",
+    help="The time from now until the token expires; by default the brokers' renewal period.",
 )
 @with_broker
 def renew(*, token_id: str, period: int | None, bootstrap: str, as_json: bool) -> None:

@@ -16,7 +16,7 @@ if TYPE_CHECKING:
 with_subject_acls = click.option(
     "--subject-acls",
     is_flag=True,
-    help="Serve each user by the ACLs of subjects, with this command's own login.",
+    help="Authorize each user by subject ACLs, and access the topic with this command's own credentials.",
 )
 
 
@@ -72,7 +72,7 @@ def registry(
 @options.with_listener("127.0.0.1:8082")
 @options.with_anonymous
 @options.with_registry
-@click.option("--forward-login", is_flag=True, help="Use the registry with each caller's login.")
+@click.option("--forward-login", is_flag=True, help="Use the registry with each caller's credentials.")
 @with_subject_acls
 @with_bootstrap
 def http(

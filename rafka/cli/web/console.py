@@ -226,20 +226,20 @@ def _with_cluster_options(command: options.CommandFunction) -> options.CommandFu
             help="Hide the fields and headers of this name; TOPIC may have *. Repeatable.",
         ),
         options.with_registry,
-        click.option("--forward-login", is_flag=True, help="Use the registry with each person's login."),
+        click.option("--forward-login", is_flag=True, help="Use the registry with each user's credentials."),
         url_option(
             "--connect", envvar="RAFKA_CONNECT", show_envvar=True, help="The REST API of Kafka Connect."
         ),
-        file_option("--connect-ca", help="The CA of its certificate."),
-        url_option("--oidc-issuer", help="Offer login at this OpenID provider."),
-        file_option("--oidc-ca", help="The CA of its certificate."),
-        url_option("--oidc-proxy", help="Reach it through this HTTP proxy."),
+        file_option("--connect-ca", help="The CA of Kafka Connect's certificate."),
+        url_option("--oidc-issuer", help="Offer single sign-on with this OpenID provider."),
+        file_option("--oidc-ca", help="The CA of the OpenID provider's certificate."),
+        url_option("--oidc-proxy", help="Reach the OpenID provider through this HTTP proxy."),
         click.option(
             "--oidc-client-id",
             default="rafka-console",
             show_default=True,
             metavar="ID",
-            help="The console's id there. Its secret, if any, is RAFKA_OIDC_CLIENT_SECRET.",
+            help="The console's client id at the OpenID provider. Its secret, if any, is RAFKA_OIDC_CLIENT_SECRET.",
         ),
         click.option("--oidc-scope", default="openid", show_default=True, help="The scopes to ask for."),
     ]
@@ -261,9 +261,7 @@ def _with_cluster_options(command: options.CommandFunction) -> options.CommandFu
 @with_console_options
 @options.with_services
 @with_subject_acls
-@click.option(
-    "--log-file", type=click.Path(exists=True, dir_okay=False), help="A broker's log output to show."
-)
+@click.option("--log-file", type=click.Path(exists=True, dir_okay=False), help="A broker's log file to show.")
 @click.option(
     "--cluster",
     "clusters",

@@ -109,9 +109,11 @@ def with_listener(default: str) -> Callable[[CommandFunction], CommandFunction]:
             help="A DNS name of this server; * matches any text. Repeatable.",
         )
         @click.option("--tls-cert", type=_FILE, help="Serve HTTPS with this PEM certificate.")
-        @click.option("--tls-key", type=_FILE, help="Its key, if that is in another file.")
+        @click.option(
+            "--tls-key", type=_FILE, help="The certificate's private key, if it is in a separate file."
+        )
         @click.option("--tls-client-ca", type=_FILE, help="Serve only clients with a certificate of this CA.")
-        @click.option("--tls-crl", type=_FILE, help="The revocation lists for their certificates.")
+        @click.option("--tls-crl", type=_FILE, help="The revocation lists for client certificates.")
         @wraps(command)
         def with_value(
             *args: Any,
@@ -139,7 +141,7 @@ def with_listener(default: str) -> Callable[[CommandFunction], CommandFunction]:
 
 def with_anonymous(command: CommandFunction) -> CommandFunction:
     """Give a command --anonymous."""
-    what = "Serve requests without a login, with this command's own permissions."
+    what = "Serve requests without authentication, with this command's own permissions."
     return click.option("--anonymous", is_flag=True, help=what)(command)
 
 
@@ -151,7 +153,7 @@ def with_registry(command: CommandFunction) -> CommandFunction:
         envvar="RAFKA_REGISTRY",
         show_envvar=True,
         metavar="URL",
-        help="A schema registry. Its login is user:password@ in the URL, or RAFKA_REGISTRY_TOKEN.",
+        help="A schema registry. Give its credentials as user:password@ in the URL, or in RAFKA_REGISTRY_TOKEN.",
     )
     return url(
         click.option("--registry-ca", type=_FILE, help="The CA of the registry's certificate.")(command)

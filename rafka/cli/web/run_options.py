@@ -78,7 +78,7 @@ def _checked(
     chosen.check(addresses, needs_login=needs_login)
     if needs_login and chosen.anonymous:
         raise click.UsageError(
-            "with SASL the broker's console always asks for a login: leave --anonymous out"
+            "with SASL the broker's console always requires authentication: leave --anonymous out"
         )
     if any(host not in ("localhost", "127.0.0.1", "::1") for host, _ in addresses.values()):
         if not (needs_login or chosen.anonymous):

@@ -37,7 +37,7 @@ async def request_json(
         check = (
             "Check its URL and the proxy's, and that both run" if proxy else "Check its URL, and that it runs"
         )
-        advice = f"Name its authority with {ca_option}" if is_distrusted else check
+        advice = f"Name its CA with {ca_option}" if is_distrusted else check
         raise PageError(f"{service} does not answer: {why}. {advice}.", 503) from error
     try:
         body = response.json() if response.content else None

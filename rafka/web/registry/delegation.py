@@ -101,7 +101,7 @@ def _as_own_failure() -> Iterator[None]:
         yield
     except (NotAuthorized, AuthenticationFailed) as error:
         raise RegistryError(
-            RegistryCode.UNREACHABLE, f"A login was refused while the registry used its own: {error}"
+            RegistryCode.UNREACHABLE, f"The brokers refused the registry's own credentials: {error}"
         ) from error
 
 

@@ -94,7 +94,12 @@ def test_a_new_plugin_is_listed_and_keeps_its_contract(install, kind):
         ("serde", 'data.decode("utf-16-be")', 'data.decode("utf-16-be").lower().title()', "came back as"),
         ("serde", 'data.decode("utf-16-be")', '[data][len(data) % 2].decode("utf-16-be")', "IndexError"),
         ("serde", "not isinstance(value, str)", "False", "AttributeError"),
-        ("store", '"INSERT" if is_exclusive else', '"REPLACE" if is_exclusive else', "8 of 8 puts succeeded"),
+        (
+            "store",
+            '"INSERT" if is_exclusive else',
+            '"REPLACE" if is_exclusive else',
+            "8 of 8 uploads succeeded",
+        ),
         (
             "store",
             "        verb = ",

@@ -5,7 +5,7 @@ from tests.cli.command import CommandLine
 
 
 def test_the_topics_outside_the_bounds_of_the_cluster_and_of_tenants_are_listed(cli):
-    assert cli("topic bounds").stdout.startswith("no bounds")
+    assert cli("topic bounds").stdout.startswith("no topic policy")
     cli("tenant create acme")
     own = cli.json("tenant describe acme")["prefix"] + "wide"
     cli("topic create forever --config retention.ms=-1")
@@ -20,7 +20,7 @@ def test_the_topics_outside_the_bounds_of_the_cluster_and_of_tenants_are_listed(
         ["forever", "-1", "retention.ms", "ceiling", "999999999", "topic.ceilings of the cluster"],
     ]
     cli(f"topic delete forever {own}")
-    assert cli("topic bounds").stdout.endswith("all topics are within their bounds\n")
+    assert cli("topic bounds").stdout.endswith("all topics comply with the topic policy\n")
 
 
 def test_bounds_that_differ_between_the_brokers_files_are_shown_for_each():
@@ -29,7 +29,7 @@ def test_bounds_that_differ_between_the_brokers_files_are_shown_for_each():
         assert not cli("topic bounds").stderr
         cluster._settings["topic.ceilings"] = "partitions:8"
         cluster.nodes[1].restart()
-        assert "the brokers' bounds differ" in cli("topic bounds").stderr
+        assert "the brokers' topic policies differ" in cli("topic bounds").stderr
         assert [one["from"] for one in cli.json("topic bounds")["bounds"]] == [
             "topic.floors of the cluster, on broker 1",
             "topic.ceilings of the cluster, on broker 2",

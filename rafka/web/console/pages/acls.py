@@ -51,7 +51,9 @@ async def create(page: PageRequest) -> Response:
     """Add an ACL. A principal without a type is a user."""
     acl = _acl(page)
     if has_other_type(typed := acl.principal.strip()):
-        raise PageError(f"No login has the type {typed.partition(':')[0]}: for a user, write User:{typed}.")
+        raise PageError(
+            f"No principal has the type {typed.partition(':')[0]}: for a user, write User:{typed}."
+        )
     if why := why_unmatched(principal_of(typed)):
         raise PageError(f"The rule would apply to nobody: {why}.")
     acl = acl._replace(

@@ -28,7 +28,7 @@ from rafka.web.console.services import request_json
 from rafka.web.console.sessions import SessionGrant
 from rafka.web.console.settings import OidcSettings
 
-SERVICE = "The login provider"
+SERVICE = "The OpenID provider"
 LOGIN_S = 600
 DISCOVERY_S = 300
 
