@@ -1,6 +1,14 @@
 """Connectors carry records between topics and other systems. The manual is docs/connect/.
 
-These names are all that the author of a connector needs; `rafka.connect.testing` tests the result.
+The names exported here are all that the author of a connector needs; `rafka.connect.testing` tests the result.
+
+A pipeline is a TOML file with a source, optional transforms and a sink (`pipeline/`). It is carried out by one
+task, or by two if neither end is a topic. The supervisor (`supervisor/`) runs each task in a process of its own,
+where the worker (`worker/`) drives the connector (`connectors/`):
+
+  source connector -> transforms -> topic                                one task
+  topic -> transforms -> sink connector, or another topic                one task
+  source connector -> transforms -> link topic -> sink connector         two tasks
 """
 
 from rafka.connect.connector import ConnectorContext, SinkConnector, SourceConnector

@@ -18,13 +18,15 @@ PACKAGE = "rafka.connect.connectors"
 
 
 class ConnectorType(NamedTuple):
-    """A row of the catalogue. target: "module:Class"; extra: the one of Rafka's extras that has its libraries."""
+    """An entry of the catalogue: a type name that a pipeline file can use, and the class behind it."""
 
     name: str
     role: ConnectorRole
     target: str
+    """The connector's class, as "module:Class". It is empty for the type "topic"."""
     summary: str
     extra: str = ""
+    """The optional extra of the Rafka package that installs the connector's libraries, if it needs any."""
 
 
 BUILT_IN = (
@@ -77,51 +79,53 @@ OTHER_NAMES = {
     "mariadb": "mysql",
     "webhook": "http",
 }
-"""Words that people try for a type, and that no likeness of spelling would lead to it."""
+"""Names that people try for a type, mapped to the real name. A suggestion based on spelling would miss them."""
 
 
 def connector_types(role: ConnectorRole) -> dict[str, ConnectorType]:
     """Return the built-in types, and those of the entry points `rafka.sources` or `rafka.sinks`."""
     installed = {
-        one.name: ConnectorType(one.name, role, one.target, f"from {one.package}")
-        for one in installed_plugins(role)[0]
+        plugin.name: ConnectorType(plugin.name, role, plugin.target, f"from {plugin.package}")
+        for plugin in installed_plugins(role)[0]
     }
     return installed | built_in(role)
 
 
 def built_in(role: ConnectorRole) -> dict[str, ConnectorType]:
     """Return Rafka's own types, by name."""
-    return {one.name: one for one in BUILT_IN if one.role == role}
+    return {entry.name: entry for entry in BUILT_IN if entry.role == role}
 
 
 def find_connector(name: str, role: ConnectorRole, folder: Path) -> type[ConnectorBase]:
     """Return the class of a type, or of "file.py:Class" or "module:Class". Raises SettingError."""
-    known = built_in(role)
-    if ":" not in name and name not in known:
-        known = connector_types(role)  # it reads the metadata of every installed package
-    if ":" not in name and name not in known:
+    types = built_in(role)
+    if ":" not in name and name not in types:
+        types = connector_types(role)  # it reads the metadata of every installed package
+    if ":" not in name and name not in types:
         if name in connector_types("sink" if role == "source" else "source"):
             raise SettingError("type", f"{name} cannot be a {role}")
-        hint = suggestion(OTHER_NAMES.get(name.lower(), name), known)
+        hint = suggestion(OTHER_NAMES.get(name.lower(), name), types)
         raise SettingError("type", f"there is no {role} of this type; {hint}")
-    row = known.get(name) or ConnectorType(name, role, name, "")
+    entry = types.get(name) or ConnectorType(name, role, name, "")
     is_installed = ":" not in name and name not in built_in(role)
-    found = installed_type(role, name) if is_installed else load_object("type", row.target, folder, row.extra)
+    connector_class = (
+        installed_type(role, name) if is_installed else load_object("type", entry.target, folder, entry.extra)
+    )
     base = SourceConnector if role == "source" else SinkConnector
-    if not (isinstance(found, type) and issubclass(found, base)):
-        raise SettingError("type", f"{row.target} does not derive from rafka.connect.{base.__name__}")
-    if missing := sorted(getattr(found, "__abstractmethods__", ())):
-        raise SettingError("type", f"{row.target} lacks the method {missing[0]}")
-    return found
+    if not (isinstance(connector_class, type) and issubclass(connector_class, base)):
+        raise SettingError("type", f"{entry.target} does not derive from rafka.connect.{base.__name__}")
+    if missing := sorted(getattr(connector_class, "__abstractmethods__", ())):
+        raise SettingError("type", f"{entry.target} lacks the method {missing[0]}")
+    return connector_class
 
 
 def installed_type(kind: str, name: str) -> type[Any] | None:
     """Return the class of a plug-in; None if there is none of that name. Raises SettingError."""
     try:
-        found: type[Any] | None = load_plugin(kind, name, type)
+        plugin_class: type[Any] | None = load_plugin(kind, name, type)
     except PluginError as error:
         raise SettingError("type", str(error)) from error
-    return found
+    return plugin_class
 
 
 def settings_class(kind: type[ConnectorBase]) -> type[Any]:
@@ -132,20 +136,24 @@ def settings_class(kind: type[ConnectorBase]) -> type[Any]:
 
 def load_object(setting: str, target: str, folder: Path, extra: str = "") -> object:
     """Import what "module:name" or "file.py:name" names. Raises SettingError."""
-    place, _, name = target.rpartition(":")
-    if not place or not name:
+    location, _, name = target.rpartition(":")
+    if not location or not name:
         raise SettingError(setting, 'expected "file.py:name" or "module:name"')
     try:
-        module = _run_file(folder / place) if place.endswith(".py") else import_module(place)
+        module = _run_file(folder / location) if location.endswith(".py") else import_module(location)
     except Exception as error:
         if extra and isinstance(error, ImportError):
             from rafka.hosting.extras import missing_extra
 
             raise SettingError(setting, missing_extra(error, extra)) from error
-        raise SettingError(setting, f"cannot load {place}: {type(error).__name__}: {error}") from error
+        raise SettingError(setting, f"cannot load {location}: {type(error).__name__}: {error}") from error
     if not hasattr(module, name):
-        public = [one for one, content in vars(module).items() if callable(content) and one[0] != "_"]
-        raise SettingError(setting, f"{place} has no {name}; {suggestion(name, public)}")
+        public = [
+            attribute
+            for attribute, content in vars(module).items()
+            if callable(content) and attribute[0] != "_"
+        ]
+        raise SettingError(setting, f"{location} has no {name}; {suggestion(name, public)}")
     return getattr(module, name)
 
 

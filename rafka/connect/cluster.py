@@ -1,4 +1,4 @@
-"""The way to a cluster, and the clients that use it."""
+"""The connection settings of a pipeline's cluster, and helpers that create the topics a pipeline needs."""
 
 from collections.abc import Mapping
 from typing import Any
@@ -16,7 +16,7 @@ OPERATION_TIMEOUT_MS = 20_000
 
 @attrs.frozen
 class ConnectCluster:
-    """Addresses and credentials. The methods take the options of the clients that they return."""
+    """A factory for clients of one cluster. Each method passes its keyword options on to the client it creates."""
 
     bootstrap: str
     security: ClientSecurity | None = None
@@ -61,7 +61,10 @@ def ensure_topic(admin: Admin, name: str, partitions: int, configs: Mapping[str,
 
 
 def ensure_state_topic(admin: Admin, name: str, configs: Mapping[str, str]) -> None:
-    """Create a topic for the connectors' own state. Its sizes and times give way to an operator's bounds."""
+    """Create a topic with one partition for the connectors' own state, unless it exists.
+
+    If the cluster's topic policy refuses `configs`, the topic is created with only their cleanup policy.
+    """
     try:
         ensure_topic(admin, name, 1, configs)
     except BrokerError as error:

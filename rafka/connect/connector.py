@@ -36,8 +36,9 @@ class ConnectorContext:
     ledger: OffsetLedger = attrs.field(factory=OffsetLedger, kw_only=True)
     """Tells a sink that keeps offsets what to store."""
     on_gap: Callable[[], None] = attrs.field(default=lambda: None, kw_only=True)
+    """Called by `report_gap`, so that the worker counts the gap."""
     on_wait: Callable[[str], None] = attrs.field(default=lambda _: None, kw_only=True)
-    """The worker's part of `report_gap` and `wait`."""
+    """Called by `wait`, so that the worker shows the reason in the status and stays in its consumer group."""
 
     def report_gap(self, what: str) -> None:
         """Log and count that records were gone before they were read, or that their source was replaced."""
@@ -45,7 +46,10 @@ class ConnectorContext:
         self.on_gap()
 
     def wait(self, reason: str, seconds: float) -> None:
-        """Pause within `write`, before the refused part of a batch is sent again. Raises RetriableError to end it."""
+        """Pause within `write`, before the refused part of a batch is sent again.
+
+        Raises RetriableError if the write should be abandoned, because of a shutdown or a rebalance.
+        """
         self.on_wait(reason)
         if self.stopping.wait(seconds):
             raise RetriableError(reason)
@@ -64,7 +68,7 @@ class ConnectorBase:
 
     settings: Any
     retriable: ClassVar[tuple[type[Exception], ...]] = (ConnectionError, TimeoutError)
-    """The exceptions that mean the same as RetriableError. Any other ends the process, for a few more tries."""
+    """The exceptions that are treated like RetriableError. After any other, the whole process is restarted."""
 
     def __init__(self, settings: Any, context: ConnectorContext) -> None:
         self.settings = settings
@@ -82,18 +86,24 @@ class ConnectorBase:
 
 
 class SourceConnector(ConnectorBase, ABC):
-    """Reads another system.
+    """The base class of connectors that read another system.
 
-    One that can be read again from a position is delivered exactly once. A queue has no positions: it is
-    acknowledged after the commit, and delivered at least once.
+    If the system can be read again from a stored position, its records are delivered exactly once. A queue has no
+    positions: its messages are acknowledged after the commit, and so are delivered at least once.
     """
 
     writes_topics: ClassVar[bool] = False
-    """Whether it writes its records by itself, as a mirror must. Its batches then have only positions and `written`."""
+    """Whether the connector produces its records itself, as a mirror does.
+
+    Its batches then carry only positions and the count `written`.
+    """
     counts_deliveries: ClassVar[bool] = False
-    """Whether the server drops a message that was returned too often. One that stops the pipeline is then saved."""
+    """Whether the server drops a message after too many redeliveries.
+
+    If such a message stops a pipeline that has no dead-letter topic, the worker first saves a copy of it.
+    """
     needs_dead_letters: ClassVar[bool] = False
-    """Whether a pipeline must have them, because any stray sender could stop it otherwise."""
+    """Whether the pipeline must have a dead-letter topic, because any stray sender could stop it otherwise."""
 
     def open(self, positions: SourcePositions) -> None:
         """Connect, and go to the committed positions. At the first start there are none."""
@@ -106,7 +116,7 @@ class SourceConnector(ConnectorBase, ABC):
         """
 
     def note_rejection(self, batch: SourceBatch, record: ConnectRecord, reason: str) -> None:
-        """Hear before the commit that a transform or the sink has made a dead letter of a record."""
+        """Called before the commit for each record that a transform or the topic's format has rejected."""
 
     def acknowledge(self, batch: SourceBatch) -> None:
         """Tell the other system that a batch is committed. A crash may come between the commit and this call."""
@@ -142,11 +152,11 @@ class SinkConnector(ConnectorBase, ABC):
     def stored_offsets(
         self, partitions: Sequence[TopicPartition]
     ) -> Mapping[TopicPartition, SinkOffset | int] | None:
-        """Return the next offset to read for the partitions that have one; None leaves offsets to the group.
+        """Return the next offset to read for each partition that has one stored; None to use the group's offsets.
 
-        It is called whenever partitions are assigned. A sink that keeps offsets stores, atomically with the records,
-        what `context.ledger.advanced` returns for each range of `batch.offsets`. A bare number says nothing of its
-        topic, so that one which was made anew may go unnoticed.
+        This is called whenever partitions are assigned. A sink that keeps its own offsets stores, atomically with
+        the records, what `context.ledger.advanced` returns for each range of `batch.offsets`. A plain number does
+        not identify its topic, so a topic that was deleted and recreated may then go unnoticed.
         """
         del partitions
         return None

@@ -1,7 +1,7 @@
 """The errors by which a connector tells the worker what to do next.
 
-Only what is known to pass is a RetriableError, and only what is known to last is a FatalError or a RejectedRecord.
-The rest is an UnexplainedError.
+A failure that is known to be temporary is a RetriableError. One that is known to be permanent is a FatalError, or a
+RejectedRecord if it concerns a single record. Any other failure is an UnexplainedError.
 """
 
 from rafka.core.errors import RafkaError
@@ -22,7 +22,7 @@ class RetriableError(RafkaError):
 
 
 class UnexplainedError(RetriableError):
-    """An error that may or may not pass. It is tried again, but if it stays, the connector fails."""
+    """A failure that may or may not be temporary. It is retried a limited number of times; then the task fails."""
 
 
 class ConnectionBroken(UnexplainedError):

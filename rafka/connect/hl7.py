@@ -1,4 +1,7 @@
-"""Reads messages of HL7 version 2: their character set, segments, fields and escapes. It knows no kinds of message.
+"""A parser for HL7 version 2 messages: their character set, segments, fields and escapes.
+
+It does not interpret message types. "Marks" are the delimiters that each message declares in MSH-1 and MSH-2: for
+fields, components, repetitions, escapes and subcomponents, in that order.
 
 No error quotes a patient's data, since reasons go to logs and to senders.
 """
@@ -27,20 +30,25 @@ CHARSETS: Final = {
 }
 """Python's codecs by the names of MSH-18."""
 _MISNAMED: Final = re.compile(r"UTF-?8|(US-)?ASCII|ISO[-_]?8859-\d\d?|(WINDOWS-|CP)125\d|SHIFT_JIS")
-"""What senders write there in their platform's words."""
+"""Character set names that are not HL7's, but that senders write into MSH-18 all the same."""
 _MARKS: Final = re.compile(rb"[!-/:-@\[-`{-~]{5,6}")
 _SEGMENT: Final = re.compile(r"[A-Z][A-Z0-9]{2}")
 _LEADING: Final = b"\xef\xbb\xbf \t\r\n"
 
 
 class Hl7Segment:
-    """name: such as "PID". fields: as they were sent, by the standard's numbers, which count from 1."""
+    """One segment (line) of a message.
+
+    `name` is its first three characters, such as "PID". `fields` holds the fields as they were sent, indexed by the
+    standard's numbers, which count from 1.
+    """
 
     def __init__(self, line: str, marks: str, encoding: str) -> None:
         self.name, self._marks, self._encoding = line[:3], marks, encoding
         self.fields = line.split(marks[0])
         self._split: dict[int, list[str]] = {}
         if self.name == "MSH":
+            # The standard counts the field separator itself as MSH-1.
             self.fields.insert(1, marks[0])
 
     def repeats(self, field: int) -> int:
@@ -72,18 +80,20 @@ class Hl7Segment:
         return "" if text == '""' else text
 
     def _unescaped(self, sequence: re.Match[str]) -> str:
-        known = dict(zip("FSRETP", self._marks, strict=False)) | {".br": "\n", "H": "", "N": ""}
+        replacements = dict(zip("FSRETP", self._marks, strict=False)) | {".br": "\n", "H": "", "N": ""}
         if (code := sequence[1]).startswith("X"):
             with suppress(ValueError):
                 return bytes.fromhex(code[1:]).decode(self._encoding)
-        return known.get(code, sequence[0])
+        return replacements.get(code, sequence[0])
 
 
 class Hl7Message:
-    """One message. encoding: for one without MSH-18; afterwards, the one that it has. Raises RejectedRecord.
+    """A parsed HL7 message. The constructor raises RejectedRecord if the data is malformed.
 
-    Segments may end with CR, LF or both. A line that begins with no segment's name continues the field before it,
-    and so does a mere name above such a line.
+    The argument `encoding` applies if MSH-18 is empty; the attribute `encoding` is the one that was used.
+
+    Segments may end with CR, LF or both. A line that does not begin with a segment's name continues the preceding
+    field, and so does a line that has only a name and is followed by such a line.
     """
 
     def __init__(self, data: bytes, encoding: str = "utf-8") -> None:
@@ -103,12 +113,12 @@ class Hl7Message:
 
     def all(self, name: str) -> list[Hl7Segment]:
         """Return the segments of a name."""
-        return [one for one in self.segments if one.name == name]
+        return [segment for segment in self.segments if segment.name == name]
 
     def get(self, segment: str, field: int, component: int = 1, subcomponent: int = 1) -> str:
         """Return a value of the first segment of a name; "" if it is absent."""
-        found = next((one for one in self.segments if one.name == segment), None)
-        return "" if found is None else found.get(field, component, subcomponent)
+        first = next((candidate for candidate in self.segments if candidate.name == segment), None)
+        return "" if first is None else first.get(field, component, subcomponent)
 
 
 def marks_of(data: bytes) -> str:
@@ -125,7 +135,11 @@ def marks_of(data: bytes) -> str:
 
 
 def _encoding_of(header: bytes, marks: str) -> str | None:
-    """In some character sets a letter's second byte may be a mark, so MSH-18 is also sought as they would read it."""
+    """Return the codec that MSH-18 names, or None if the field is empty. Raises RejectedRecord.
+
+    In some multi-byte character sets, a character's second byte can equal a delimiter, which would shift the
+    fields. So a header that is not plain ASCII is first parsed in each of those sets.
+    """
 
     def named(codec: str) -> str:
         segment = Hl7Segment(header.decode(codec, "replace"), marks, codec)

@@ -1,7 +1,10 @@
-"""A position says what it is a position in, so that a source that was made anew is never taken for the old one.
+"""Stored positions and offsets that carry the identity of what they point into.
 
-A source stores `position_in(identity, at)`, and resumes by `resumed`. A sink with offsets of its own stores what its
-context's `ledger` gives it. A position without an identity is taken on trust, and gets one when it next moves.
+A table, stream or topic can be deleted and recreated under the same name. A plain offset from the old one would
+then skip records of the new one. So a source stores `position_in(identity, at)`, and resumes with `resumed`. A sink
+that keeps its own offsets stores what the `ledger` of its context returns.
+
+A position without an identity is trusted, and gets an identity when it next advances.
 """
 
 from collections.abc import Callable
@@ -13,12 +16,15 @@ from rafka.connect.errors import FatalError, RetriableError
 
 
 def position_in(identity: Any, at: Any) -> dict[str, Any]:
-    """Return a position to store. identity: what changes if the source is replaced. Both are values of JSON."""
+    """Return a position to store. Both arguments must be JSON values.
+
+    `identity` is something that changes if the source is replaced, and `at` says how far the source has been read.
+    """
     return {"identity": identity, "at": at}
 
 
 def split_position(stored: Any) -> tuple[Any, Any]:
-    """Return a stored position's identity, or None if it has none, and its place."""
+    """Return the `identity` and the `at` of a stored position. The identity is None if the position has none."""
     if isinstance(stored, dict) and stored.keys() == {"identity", "at"}:
         return stored["identity"], stored["at"]
     return None, stored
@@ -27,9 +33,10 @@ def split_position(stored: Any) -> tuple[Any, Any]:
 def resumed(
     stored: Any, is_same: Callable[[Any], bool], name: str, report_gap: Callable[[str], None] | None
 ) -> Any:
-    """Return the place at which to go on; None for the beginning. is_same: judges the stored identity.
+    """Return where to resume reading, or None to start at the beginning.
 
-    A replaced source is reported, and read from its beginning. Without `report_gap` it raises FatalError instead.
+    `is_same` is called with the stored identity, and says whether the source is still the same. A replaced source
+    is reported to `report_gap` and read from its beginning; if `report_gap` is None, FatalError is raised instead.
     """
     identity, at = split_position(stored)
     if identity is None or is_same(identity):
@@ -43,18 +50,21 @@ def resumed(
 
 
 class SinkOffset(NamedTuple):
-    """The next offset to read, and a number of 63 bits for its topic's id; 0 if that is unknown."""
+    """An offset that a sink stores in its own system, together with the records."""
 
     next: int
+    """The next offset to read."""
     topic_tag: int = 0
+    """A 63-bit hash of the topic's id, or 0 if the id is unknown."""
 
 
 class OffsetLedger:
-    """Ties a sink's stored offsets to the topics that the worker reads."""
+    """Checks a sink's stored offsets against the ids of the topics that the worker reads, and computes new ones."""
 
     def __init__(self) -> None:
         self._tags: dict[str, int] = {}
         self._stale: dict[TopicPartition, SinkOffset] = {}
+        """The stored offsets that belong to a deleted topic of the same name, and so may be overwritten."""
 
     def identify(self, topic: str, topic_id: bytes) -> None:
         """For the worker: note a topic's id, which is all zeros on a cluster that has none."""
@@ -77,9 +87,10 @@ class OffsetLedger:
         return None
 
     def advanced(self, place: TopicPartition, covered: range, stored: SinkOffset | None) -> SinkOffset:
-        """Return what to store with a batch, in place of `stored`, which was read under the sink's lock.
+        """Return the offset to store with a batch that covers the offsets `covered` of a partition.
 
-        Raises RetriableError if another worker was faster.
+        `stored` is the current entry, which the sink must have read under its lock. Raises RetriableError if
+        another worker has already written part of the batch.
         """
         if stored == self._stale.get(place):
             stored = None

@@ -25,7 +25,10 @@ UPDATE_HEADER = ("__op", b"u")
 
 @attrs.frozen
 class ConnectRecord:
-    """A record on its way. value, key: bytes, text, or what JSON can hold; a value of None is a tombstone."""
+    """A record as connectors and transforms see it. Its key and value are bytes, text, or what JSON can hold.
+
+    A value of None is a tombstone.
+    """
 
     value: Any
     key: Any = None
@@ -45,7 +48,7 @@ class ConnectRecord:
 
 _UNFROZEN = {name: getattr(object, name) for name in ("__init__", "__setattr__", "__delattr__")}
 _UnfrozenRecord = type("_UnfrozenRecord", (ConnectRecord,), {"__slots__": (), **_UNFROZEN})
-"""A record while it is made: frozen fields take several times as long to set."""
+"""A mutable subclass for `untyped_records`. Setting the fields of a frozen class takes several times as long."""
 
 
 def untyped_records(
@@ -85,14 +88,14 @@ class SourceBatch:
 
 @attrs.frozen
 class SinkBatch:
-    """Records to write, in the order of each partition.
-
-    offsets: for each partition, those that the batch covers; `stop` is the next to read. Filters and dead letters
-    leave gaps, so there may be offsets without any record.
-    """
+    """The records for one `write` of a sink, in the order of each partition."""
 
     records: list[ConnectRecord]
     offsets: Mapping[TopicPartition, range]
+    """The range of offsets that the batch covers in each partition; its `stop` is the next offset to read.
+
+    Filters and dead letters leave gaps, so a range may include offsets that have no record.
+    """
     reject: Callable[[ConnectRecord, str], None]
     """Call it with a record that can never be written, and the reason; then go on without that record.
 
@@ -143,17 +146,18 @@ def from_json(data: bytes | str) -> Any:
 
 
 def from_json_each(documents: Sequence[bytes]) -> list[Any]:
-    """Like `from_json` of each, but as one array, whose objects share their names. Raises RejectedRecord.
+    """Parse many JSON documents as `from_json` would, but faster. Raises RejectedRecord.
 
-    A NaN parts the documents, behind a line break, which no string can span. If every second item is one, and there
-    is no other, then each document is exactly one value.
+    The documents are joined into one array, which lets their objects share the strings of their keys. The separator
+    is a line break and a NaN; no JSON string can span a line break. If every second item of the array is such a NaN
+    and no other NaN occurs, each document was exactly one value. Otherwise they are parsed one by one.
     """
-    gaps = len(documents) - 1
-    marks = repeat(..., gaps + 1)  # one is left, unless a document has a NaN or an Infinity
+    separators = len(documents) - 1
+    marks = repeat(..., separators + 1)  # one is left, unless a document has a NaN or an Infinity
     with suppress(ValueError, ArithmeticError, RecursionError):
         text = (b"[%b]" % b"\n,NaN,".join(documents)).decode()
         items: list[Any] = json.loads(text, parse_constant=partial(next, marks), parse_float=exact_number)
-        if len(items) == 2 * gaps + 1 and items[1::2].count(...) == gaps and any(marks):
+        if len(items) == 2 * separators + 1 and items[1::2].count(...) == separators and any(marks):
             return items[::2]
     return list(map(from_json, documents))
 

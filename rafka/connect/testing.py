@@ -51,11 +51,13 @@ class _Enough(BaseException):
 
 @attrs.define
 class _Killer:
-    """Ends the worker at one step. victim: its number, from 1; struck: its name, once it was reached."""
+    """Simulates a crash of the worker. It is called at each step at which a worker can die, and raises at one."""
 
     victim: int = 0
+    """The number of the step at which to crash, counted from 1; 0 for none."""
     steps: int = 0
     struck: str = ""
+    """The name of that step, once it has been reached."""
 
     @property
     def when(self) -> str:
@@ -87,9 +89,14 @@ class _WatchedRun(TaskRun):
 
 def _task(kind: type[ConnectorBase], settings: SettingsTable, pipeline: str, **ends: Any) -> ConnectTask:
     reader = SettingsReader(takes_plain_secrets=True)
-    given = reader.read(settings_class(kind), settings)
+    parsed_settings = reader.read(settings_class(kind), settings)
     return ConnectTask(
-        pipeline=pipeline, connector=kind, settings=given, dead_letters=LETTERS, scrub=reader.scrub, **ends
+        pipeline=pipeline,
+        connector=kind,
+        settings=parsed_settings,
+        dead_letters=LETTERS,
+        scrub=reader.scrub,
+        **ends,
     )
 
 
@@ -133,12 +140,15 @@ class SourceHarness(_Harness):
     @property
     def records(self) -> list[EncodedRecord]:
         """The committed records, with key and value as bytes. Those without a topic of their own have "records"."""
-        kept = (one for one in self.output.records if one.topic != LETTERS)
-        return [one._replace(topic="records") if one.topic == self._task.pipeline else one for one in kept]
+        kept = (record for record in self.output.records if record.topic != LETTERS)
+        return [
+            record._replace(topic="records") if record.topic == self._task.pipeline else record
+            for record in kept
+        ]
 
     @property
     def dead_letters(self) -> list[EncodedRecord]:
-        return [one for one in self.output.records if one.topic == LETTERS]
+        return [record for record in self.output.records if record.topic == LETTERS]
 
     def read(
         self, until: int | Callable[[], bool] | None = None, timeout_s: float = TIMEOUT_S
@@ -189,14 +199,20 @@ class SinkHarness(_Harness):
 
     def write(self, records: Iterable[object], timeout_s: float = TIMEOUT_S) -> None:
         """Append ConnectRecords or bare values to the topic "records", or their own; run the sink until it is done."""
-        for given in records:
-            one = given if isinstance(given, ConnectRecord) else ConnectRecord(given)
-            place = (one.topic or "records", one.partition or 0)
-            key, value = to_bytes(one.key), to_bytes(one.value)
-            self._log.append(
-                RecordOrigin(*place, self._ends[place], one.timestamp or 0, key, value, one.headers)
+        for record_or_value in records:
+            record = (
+                record_or_value
+                if isinstance(record_or_value, ConnectRecord)
+                else ConnectRecord(record_or_value)
             )
-            self._ends[place] += 1
+            partition = (record.topic or "records", record.partition or 0)
+            key, value = to_bytes(record.key), to_bytes(record.value)
+            self._log.append(
+                RecordOrigin(
+                    *partition, self._ends[partition], record.timestamp or 0, key, value, record.headers
+                )
+            )
+            self._ends[partition] += 1
         run = _WatchedRun(self._task, self._context(), deadline=time.monotonic() + timeout_s)
         run.draining.set()
         _persist(run, lambda: run_sink(run, self.input))
@@ -211,21 +227,21 @@ def check_source(
 ) -> list[EncodedRecord]:
     """Assert that a source gives the same topics, keys and values wherever its worker dies; return the records.
 
-    count: the number of records to wait for; None waits until the source ends. at_least_once: allows repeats.
+    `count` is the number of records to wait for; None waits until the source ends. `at_least_once` allows repeats.
     """
 
     def attempt(killer: _Killer, wanted: set[object]) -> list[EncodedRecord]:
         harness = SourceHarness(kind, settings() if callable(settings) else settings)
         harness.output.step = killer
         if wanted and at_least_once and count is not None:
-            return harness.read(lambda: wanted <= {one[:3] for one in harness.records})
+            return harness.read(lambda: wanted <= {record[:3] for record in harness.records})
         return harness.read(count)
 
     expected = attempt(_Killer(), set())
-    wanted: list[object] = [one[:3] for one in expected]
+    wanted: list[object] = [record[:3] for record in expected]
     for victim in count_from(1):
-        found = attempt(killer := _Killer(victim), set(wanted))
-        _compare(wanted, [one[:3] for one in found], killer.when, at_least_once)
+        actual = attempt(killer := _Killer(victim), set(wanted))
+        _compare(wanted, [record[:3] for record in actual], killer.when, at_least_once)
         if not killer.struck:
             break
     return expected
@@ -239,9 +255,10 @@ def check_sink(
     *,
     at_least_once: bool = False,
 ) -> list[Any]:
-    """Assert that a sink leaves the same contents wherever its worker dies; return them.
+    """Assert that a sink leaves the same contents wherever its worker dies; return those contents.
 
-    contents: reads what the other system holds, given the settings. The batches have other bounds after a restart.
+    `contents` is called with the settings, and returns what the other system holds. After the simulated crash the
+    batch size changes, so a sink cannot rely on getting the same batches again.
     """
 
     def attempt(killer: _Killer) -> list[Any]:
@@ -259,8 +276,8 @@ def check_sink(
 
     expected = attempt(_Killer())
     for victim in count_from(1):
-        found = attempt(killer := _Killer(victim))
-        _compare(expected, found, killer.when, at_least_once)
+        actual = attempt(killer := _Killer(victim))
+        _compare(expected, actual, killer.when, at_least_once)
         if not killer.struck:
             break
     return expected
@@ -292,27 +309,28 @@ def check_sink_topics(
 def check_source_replaced(
     kind: type[SourceConnector], settings: SettingsTable, count: int, replace: Callable[[], int]
 ) -> list[EncodedRecord]:
-    """Assert that a source whose system is made anew after `count` records reads all of it, and says so, or fails.
+    """Assert that a source notices when its system is replaced after `count` records.
 
-    replace: makes it anew, and returns the number of its records. Returns the records that were read afterwards.
+    The source must either fail with FatalError, or report the replacement and read all the new records. `replace`
+    recreates the system and returns its number of records. The result is the records read after the replacement.
     """
     harness = SourceHarness(kind, settings)
     harness.read(count)
     harness.log.clear()
     wanted = replace()
     try:
-        found = harness.read(count + wanted)[count:]
+        actual = harness.read(count + wanted)[count:]
     except FatalError:
         return []
-    assert len(found) == wanted, f"the connector read {len(found)} of the new source's {wanted} records"
+    assert len(actual) == wanted, f"the connector read {len(actual)} of the new source's {wanted} records"
     assert harness.log, "the connector did not report that its source was replaced"
-    return found
+    return actual
 
 
 def _compare(expected: list[Any], found: list[Any], when: str, at_least_once: bool) -> None:
     wanted, got = Counter(map(repr, expected)), Counter(map(repr, found))
     lost = list(wanted - got)
     assert not lost, f"{when}, the connector lost {len(lost)} of {len(expected)} records, such as {lost[0]}"
-    extra = [one for one in got - wanted if not (at_least_once and one in wanted)]
+    extra = [record for record in got - wanted if not (at_least_once and record in wanted)]
     assert not extra, f"{when}, the connector repeated or invented {len(extra)} records, such as {extra[0]}"
     assert at_least_once or found == expected, f"{when}, the connector changed the order of the records"

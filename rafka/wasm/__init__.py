@@ -1,10 +1,11 @@
-"""WebAssembly modules that transform records, with the interface of Redpanda's data transforms.
+"""Runs WebAssembly modules that transform records, with the interface of Redpanda's data transforms.
 
-    module.py     compiles and checks a module
-    adapter.wat   its imports, in Wasm: a call into Python would cost more than a record
-    layout.py     the memory that the adapter shares with Python
-    instance.py   one life of a module, in a thread, since the module owns its main loop
-    sandbox.py    `WasmSandbox`: hands records to instances, and finds the record that makes one fail
+ module.py     compiles and checks a user's module
+ adapter.wat   implements the module's imports in Wasm, since a call into Python costs more than a record
+ layout.py     the layout of the memory that the adapter shares with Python
+ instance.py   runs one instance of a module in a thread, since the module owns its main loop
+ sandbox.py    `WasmSandbox` hands records to instances, and finds the record that makes one fail
 
-A record crosses as its tail: its key, value and headers as a batch encodes them. That is the interface's own format.
+A record is passed as its "tail": its key, value and headers as a Kafka batch encodes them, which is also the format
+of Redpanda's interface. A "stride" is a group of records that a module processes without returning to Python.
 """

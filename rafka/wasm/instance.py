@@ -1,4 +1,8 @@
-"""One life of a module. It runs in a thread, and takes turns with its caller: only one of them is ever awake."""
+"""One running instance of a WebAssembly module.
+
+The module owns its main loop, so it runs in a thread. That thread and the caller take turns, and only one of them
+is ever awake. The caller puts a stride (a group of records) into shared memory, and calls `resume`.
+"""
 
 import re
 import threading
@@ -31,7 +35,7 @@ _CALLBACKS = threading.RLock()
 
 
 class WasmInstance:
-    """shared: the memory of `layout`. failure: why the instance has ended; it can then only be read and closed."""
+    """An instance of a module, together with its adapter and its thread."""
 
     def __init__(self, module: WasmModule, settings: WasmSettings) -> None:
         """Run the module until it asks for records, or fails."""
@@ -39,7 +43,9 @@ class WasmInstance:
         self._store = store = Store(shared_engine())
         self._memory = Memory(store, MemoryType(Limits(layout.PAGES, layout.PAGES)))
         self.shared = memoryview(self._memory.get_buffer_ptr(store)).cast("B")
+        """The memory that is shared with the adapter. `layout.py` has its addresses."""
         self.failure = ""
+        """Why the instance has ended, or "" while it runs. An ended instance can only be read and closed."""
         self.fuel_used = 0
         self._is_closing = False
         self._module_turn, self._caller_turn = threading.Lock(), threading.Lock()
@@ -51,6 +57,7 @@ class WasmInstance:
         self._caller_turn.acquire()
 
     def number(self, address: int) -> int:
+        """Return the unsigned 32-bit number at an address of the shared memory."""
         return int(unpack_from("<I", self.shared, address)[0])
 
     def put(self, address: int, data: bytes) -> None:
@@ -77,6 +84,7 @@ class WasmInstance:
             self._store.close()
 
     def _describe(self) -> None:
+        """Write the environment variables and the names of the outputs to the shared memory."""
         outputs, environment = self._settings.outputs, self._settings.environment()
         pack_into("<III", self.shared, layout.OUTPUTS, len(outputs), environment.count(0), len(environment))
         self.put(layout.VARIABLE_DATA, environment)
@@ -113,7 +121,11 @@ class WasmInstance:
         return exports["_start"]
 
     def _wait(self) -> int:
-        """The adapter's import. It must not raise: wasmtime would pass the error on through a global."""
+        """Give the turn to the caller, and wait for the next stride. Return 0 if the instance is being closed.
+
+        The adapter imports this function. It must not raise, because wasmtime passes such errors on through a
+        global.
+        """
         self.fuel_used = self._settings.fuel - self._store.get_fuel()
         self._caller_turn.release()
         if not self._is_closing:
@@ -131,5 +143,5 @@ class WasmInstance:
 
 def _panic_in(printed: str) -> str:
     """Return the message with which Rust's or Go's runtime has given up, without the stack."""
-    found = re.search(r"(panic|fatal error|memory allocation).*?(?=\n\n|\nnote:|\Z)", printed, re.DOTALL)
-    return f": {' '.join(found[0].split())[:500]}" if found else ""
+    match = re.search(r"(panic|fatal error|memory allocation).*?(?=\n\n|\nnote:|\Z)", printed, re.DOTALL)
+    return f": {' '.join(match[0].split())[:500]}" if match else ""

@@ -6,7 +6,7 @@
 from typing import Final
 
 STRIDE_MAX: Final = 4096
-"""The records that a module gets as one batch."""
+"""The most records that a module gets at once. Such a group of records is called a stride."""
 WRITES_MAX: Final = 1 << 20
 DATA_MAX: Final = 64 << 20
 """The bytes of a stride's records, and of its results."""

@@ -1,7 +1,8 @@
-"""A module, compiled and checked.
+"""Compiles a user's WebAssembly module, and checks its imports and exports.
 
-The adapter imports the module's memory, and the module the adapter's functions. A third module breaks that cycle: it
-has one function for each import, which jumps through a table that is filled last.
+The adapter (`adapter.wat`) implements the functions that the module imports, but itself imports the module's
+memory. A generated third module, `jumps`, breaks that cycle: it has one function for each import, which calls
+through a table that is filled in after the other two are instantiated.
 """
 
 import re
@@ -65,7 +66,7 @@ def _signature(kind: FuncType) -> str:
 
 
 class WasmModule:
-    """code: binary, or WebAssembly's text format. Raises UnusableModule."""
+    """A compiled and validated module. `code` is in the binary or the text format. Raises UnusableModule."""
 
     def __init__(self, code: bytes) -> None:
         if len(code) > MODULE_BYTES_MAX:
@@ -82,7 +83,7 @@ class WasmModule:
         self.jumps = Module(
             shared_engine(), f'(module (table (export "table") 1000 funcref) {self._jumps()})'
         )
-        exports = {one.name: one.type for one in self.compiled.exports}
+        exports = {export.name: export.type for export in self.compiled.exports}
         start = exports.get("_start")
         if not (
             isinstance(start, FuncType) and not start.params and isinstance(exports.get("memory"), MemoryType)
@@ -98,23 +99,23 @@ class WasmModule:
     def _jumps(self) -> str:
         """Return a function for each import, exported under its number."""
         offered = {
-            one.name: _signature(one.type)
-            for one in compiled_adapter().exports
-            if isinstance(one.type, FuncType)
+            export.name: _signature(export.type)
+            for export in compiled_adapter().exports
+            if isinstance(export.type, FuncType)
         }
         functions = []
-        for number, one in enumerate(self.compiled.imports):
-            kind, name = one.type, one.name or ""
-            is_known = one.module in (INTERFACE, WASI) and name in offered
-            if not isinstance(kind, FuncType) or not (is_known or one.module == WASI):
-                raise UnusableModule(f"it imports {one.module}.{name}, which Rafka does not offer")
-            signature = _signature(kind)
+        for number, imported in enumerate(self.compiled.imports):
+            import_type, name = imported.type, imported.name or ""
+            is_known = imported.module in (INTERFACE, WASI) and name in offered
+            if not isinstance(import_type, FuncType) or not (is_known or imported.module == WASI):
+                raise UnusableModule(f"it imports {imported.module}.{name}, which Rafka does not offer")
+            signature = _signature(import_type)
             if not (signature == offered[name] if is_known else signature.endswith("(result i32)")):
-                raise UnusableModule(f"it imports {one.module}.{name} with the wrong type")
+                raise UnusableModule(f"it imports {imported.module}.{name} with the wrong type")
             body = f"i32.const {NOT_SUPPORTED}"
             if is_known:
                 self.adapted += [] if name in self.adapted else [name]
-                arguments = " ".join(f"local.get {index}" for index in range(len(kind.params)))
+                arguments = " ".join(f"local.get {index}" for index in range(len(import_type.params)))
                 body = f"{arguments} i32.const {self.adapted.index(name)} call_indirect {signature}"
             functions.append(f'(func (export "{number}") {signature} {body})')
         return "\n".join(functions)

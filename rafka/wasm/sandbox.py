@@ -1,8 +1,11 @@
-"""Hands records to a module, a stride at a time, and finds the record that makes it fail.
+"""Feeds records to a WebAssembly module, and finds the record that makes the module fail.
 
-Refuelling needs Python, so a whole stride gets the fuel of one record, and strides are kept short enough for that. A
-record is rejected only if it fails alone in a new instance. So the verdict depends neither on its neighbours, nor on
-what earlier records have left in the module's memory.
+Fuel is wasmtime's count of executed instructions, and each record has a limit. Refuelling needs a call into Python,
+which is slow. So records are passed in groups, called strides: a whole stride gets the fuel of one record, and
+strides are kept short enough for that.
+
+A record is rejected only if it fails alone in a new instance. So the verdict depends neither on its neighbours, nor
+on what earlier records have left in the module's memory.
 """
 
 import os
@@ -26,27 +29,34 @@ from rafka.wasm.settings import ModuleFailed, UnusableModule, WasmSettings
 
 STRIDE_BYTES = 4 << 20
 GROWTH = 8
+"""The most by which the length of a stride is multiplied from one stride to the next."""
 MARGIN = 4
-"""A stride is planned to need this share of the fuel."""
+"""A stride is planned to use only 1/MARGIN of its fuel."""
 LINES_PER_S, LINE_MAX = 200, 2000
 
 
 class WasmResults(NamedTuple):
-    """What became of the first `taken` records. failure: why the one record that was taken is rejected.
-
-    The columns have, for each result: its tail, its record's index, its output's index, and its key's hash or -1.
-    """
+    """The outcome of one `WasmSandbox.run`. The four sequences have one entry for each record the module wrote."""
 
     taken: int
+    """How many input records were processed."""
     failure: str = ""
+    """Why the input record was rejected, or "". After a rejection, `taken` is 1."""
     tails: Sequence[bytes] = ()
+    """Each result's key, value and headers, as a batch encodes them."""
     sources: Sequence[int] = ()
+    """The index of each result's input record, counted from the first record of this run."""
     outputs: Sequence[int] = ()
+    """The index of each result's output topic."""
     hashes: Sequence[int] = ()
+    """The hash of each result's key, or -1 if it has no key."""
 
 
 class WasmSandbox:
-    """A module with its present instance. log: takes the lines that it prints."""
+    """Runs records through a module, and replaces the module's instance after a failure.
+
+    `log` is called with each line that the module prints.
+    """
 
     def __init__(self, module: WasmModule, settings: WasmSettings, log: Callable[[str], object]) -> None:
         self.settings = settings
@@ -69,9 +79,9 @@ class WasmSandbox:
     __del__ = close
 
     def run(self, records: RecordTails, start: int, place: str) -> WasmResults:
-        """Transform at least the record at `start`. place: the partition, which seeds random numbers.
+        """Transform the record at index `start`, and as many following records as fit into one stride.
 
-        Raises UnusableModule.
+        `place` names the records' partition, and seeds the module's random numbers. Raises UnusableModule.
         """
         if len(records.tails[start]) > layout.DATA_MAX:
             return WasmResults(1, f"a module takes records of at most {layout.DATA_MAX >> 20} MiB")
@@ -87,6 +97,8 @@ class WasmSandbox:
                 return results
             self.close()
             if results.taken:
+                # Keep the results before the failed record. The next call tries that record alone in a new
+                # instance.
                 return results._replace(failure="")
             if is_new:
                 return WasmResults(1, f"the module failed: {results.failure}")
@@ -111,7 +123,7 @@ class WasmSandbox:
         return instance
 
     def _turn(self, instance: WasmInstance, records: RecordTails, start: int, place: str) -> WasmResults:
-        """Run one stride. After a failure, `taken` counts the records before the one at hand."""
+        """Run one stride, and choose the length of the next. After a failure, `taken` excludes the failed record."""
         tails = records.tails[start : start + self._stride]
         sizes = list(map(len, tails))
         if sum(sizes) > STRIDE_BYTES:
@@ -164,6 +176,7 @@ class _LimitedLog:
     def __init__(self, log: Callable[[str], object]) -> None:
         self._log = log
         self._room = 0
+        """The lines that may still be logged in this second; negative once the omission has been reported."""
         self._renewal = 0.0
 
     def take(self, instance: WasmInstance) -> None:

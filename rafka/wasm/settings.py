@@ -1,4 +1,4 @@
-"""What a module is given and allowed. This needs no wasmtime."""
+"""The settings and limits of a WebAssembly module. This module can be imported without wasmtime."""
 
 from collections.abc import Mapping
 from os import PathLike
@@ -9,7 +9,7 @@ from rafka.core.errors import RafkaError
 from rafka.wasm.layout import OUTPUTS_MAX, VARIABLES_MAX
 
 FUEL = 200_000_000
-"""About a fifth of a second."""
+"""The default number of instructions for one record, which take about a fifth of a second."""
 FUEL_MAX = 10_000_000_000
 """A record must end well within its transaction's time."""
 MEMORY_BYTES, MEMORY_BYTES_MAX = 64 << 20, 2 << 30
@@ -27,12 +27,14 @@ class ModuleFailed(Exception):
 
 @attrs.frozen(kw_only=True)
 class WasmSettings:
-    """outputs: the topics that the module may name; fuel: for each record. Raises UnusableModule."""
+    """The environment and the resource limits of a module. The constructor raises UnusableModule."""
 
     input: str = ""
     outputs: tuple[str, ...] = ()
+    """The topics that the module may write to."""
     variables: Mapping[str, str] = attrs.field(factory=dict)
     fuel: int = FUEL
+    """The number of instructions that the module may run for each record."""
     memory_bytes: int = MEMORY_BYTES
 
     def __attrs_post_init__(self) -> None:

@@ -1,4 +1,7 @@
-"""A pipeline's records as its sink would get them. Nothing is written, committed or acknowledged."""
+"""Dry runs for `rafka connect test`: they show a pipeline's records as its sink would get them.
+
+Nothing is written, committed or acknowledged.
+"""
 
 import time
 from collections.abc import Callable, Generator, Iterable, Iterator
@@ -70,16 +73,16 @@ def _topic_records(task: ConnectTask, cluster: ConnectCluster) -> Iterator[Conne
     decode = task.decoder()
     with cluster.consumer(*task.reads.topic, auto_offset_reset="earliest") as consumer:
         ends = consumer.end_offsets(consumer.assignment())
-        while any(consumer.position(place) < end for place, end in ends.items()):
-            for read in consumer.poll(POLL_S):
+        while any(consumer.position(partition) < end for partition, end in ends.items()):
+            for consumed in consumer.poll(POLL_S):
                 try:
-                    yield decode(read)
+                    yield decode(consumed)
                 except RejectedRecord as error:
                     yield error
 
 
 class WatchedTransform:
-    """A transform that notes which of the fields that it names no record has: they may be misspelt."""
+    """Wraps a transform, and detects field names in its settings that no record has, since they may be misspelt."""
 
     def __init__(self, transform: RecordTransform) -> None:
         self._transform = transform
@@ -95,7 +98,7 @@ class WatchedTransform:
         return self._transform(record)
 
     def doubts(self) -> list[str]:
-        """Return a sentence for each such field."""
+        """Return a warning for each field that the transform names and that no record has had so far."""
         return [
             f"no record had the field {name}; {suggestion(name, self._others)}"
             for name in self._unseen
@@ -107,15 +110,15 @@ def outcomes(task: ConnectTask, record: ConnectRecord | RejectedRecord) -> list[
     """Return the topic, key and value of all that becomes of a record, or the reason for its rejection."""
     if isinstance(record, RejectedRecord):
         return [{"rejected": str(record)}]
-    fixed = "{topic}" if task.writes is None or task.is_linked else task.writes.topic
+    topic_template = "{topic}" if task.writes is None or task.is_linked else task.writes.topic
     try:
         return [
             {
-                "topic": fixed.replace("{topic}", one.topic or task.pipeline),
-                "key": _shown(one.key),
-                "value": _shown(one.value),
+                "topic": topic_template.replace("{topic}", result.topic or task.pipeline),
+                "key": _shown(result.key),
+                "value": _shown(result.value),
             }
-            for one in task.transformed(record)
+            for result in task.transformed(record)
         ]
     except RejectedRecord as error:
         return [{"rejected": str(error)}]

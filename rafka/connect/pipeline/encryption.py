@@ -24,6 +24,8 @@ if TYPE_CHECKING:
 
 @attrs.define(kw_only=True, slots=False)
 class _WithKeys:
+    """The settings and the key store that `encrypt` and `decrypt` share."""
+
     fields: tuple[str, ...]
     master_keys: Secret
     """The content of a file of `rafka key create`. Its last key wraps the keys of new persons."""

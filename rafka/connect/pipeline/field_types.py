@@ -1,6 +1,6 @@
-"""A record's types follow its fields through the transforms.
+"""Keeps a record's declared types in step with its fields as transforms change them.
 
-A struct's type is unfolded into nested dicts, so that the function that moves the fields can move their types too.
+A struct type is unfolded into nested dicts, so the same function that moves the fields can also move their types.
 """
 
 from collections.abc import Callable, Mapping
@@ -16,19 +16,28 @@ from rafka.connect.typed.conversions import JSON, SCHEMAS_MAX
 from rafka.formats.datatypes import DataType, struct_type
 
 TypeChange: TypeAlias = Callable[[DataType | None], DataType | None]
+"""Maps the type of a value before a transform to its type afterwards. None means that the type is unknown."""
 _Tree: TypeAlias = dict[str, Any]
 
 
 def _unfolded(declared: DataType) -> _Tree:
-    return {name: _unfolded(one) if one.kind == "struct" else one for name, one in declared.fields}
+    return {
+        name: _unfolded(field_type) if field_type.kind == "struct" else field_type
+        for name, field_type in declared.fields
+    }
 
 
 def _folded(tree: _Tree) -> DataType:
-    return struct_type({name: _folded(one) if isinstance(one, dict) else one for name, one in tree.items()})
+    return struct_type(
+        {
+            name: _folded(field_type) if isinstance(field_type, dict) else field_type
+            for name, field_type in tree.items()
+        }
+    )
 
 
 def type_change(change: Callable[[_Tree], _Tree]) -> TypeChange:
-    """Return a change of fields as that of their struct's type, which is computed once for each."""
+    """Turn a function that changes fields into one that changes their struct type. Results are cached per type."""
 
     @lru_cache(SCHEMAS_MAX)
     def changed(declared: DataType | None) -> DataType | None:
@@ -42,10 +51,18 @@ def type_change(change: Callable[[_Tree], _Tree]) -> TypeChange:
 
 
 def _with_type(tree: _Tree, name: str, new: DataType | None) -> _Tree:
-    """A map or a union that is changed within is no longer what it was, and JSON holds anything."""
+    """Return the tree with the type of the field `name` replaced, or removed if `new` is None.
+
+    If a dotted name leads into something other than a struct, such as a map or a union, the declared type no longer
+    describes that value. It becomes JSON, which can hold anything.
+    """
     first, dot, rest = name.partition(".")
     if not dot or name in tree or first not in tree:
-        return tree | {name: new} if new else {other: one for other, one in tree.items() if other != name}
+        return (
+            tree | {name: new}
+            if new
+            else {other: field_type for other, field_type in tree.items() if other != name}
+        )
     if isinstance(inner := tree[first], dict):
         return tree | {first: _with_type(inner, rest, new)}
     return tree if inner.kind == "json" else tree | {first: JSON}
@@ -70,20 +87,23 @@ def without_wrappers(record: ConnectRecord) -> ConnectRecord:
 
 
 def _is_unchanged(old: Any, new: Any) -> bool:
-    """For Python, 1 equals true, and 1.10 equals 1.1."""
+    """Compare strictly: `==` alone would treat 1 as equal to True, and 1.10 as equal to 1.1."""
     plain = all_opened(old)
     return type(plain) is type(new) and plain == new and (plain is new or to_json(plain) == to_json(new))
 
 
 def restored(old: Any, declared: DataType | None, new: Any) -> tuple[Any, DataType | None]:
-    """Return what a user's function has made of a key or value. Whatever it has left alone is as it was, and typed."""
+    """Return the key or value that a user's function produced, with its type.
+
+    The parts that the function left unchanged get back their original objects and declared types.
+    """
     if _is_unchanged(old, new):
         return old, declared
     if not (declared and declared.kind == "struct" and isinstance(old, dict) and isinstance(new, dict)):
         return new, None
     fields = {
-        name: restored(old[name], declared.by_name.get(name), one) if name in old else (one, None)
-        for name, one in new.items()
+        name: restored(old[name], declared.by_name.get(name), content) if name in old else (content, None)
+        for name, content in new.items()
     }
-    types = {name: found for name, (_, found) in fields.items() if found}
-    return {name: one for name, (one, _) in fields.items()}, struct_type(types)
+    types = {name: field_type for name, (_, field_type) in fields.items() if field_type}
+    return {name: content for name, (content, _) in fields.items()}, struct_type(types)

@@ -1,4 +1,8 @@
-"""Fields by name. A dot leads into an object, unless a field has that very name. Nothing is changed in place."""
+"""Reads, sets and casts the fields of a record by name, for the transforms.
+
+A dotted name such as "a.b" addresses a nested field, unless a field has exactly that name. The functions return
+copies and never modify their arguments.
+"""
 
 import math
 import re
@@ -12,6 +16,7 @@ from rafka.formats.datatypes import DataType, UnionValue
 from rafka.formats.strict_json import JsonText
 
 ABSENT: Final[Any] = object()
+"""Stands for a field that does not exist, as opposed to one that is null."""
 NUMBER = re.compile(r"[-+]?(?:\d+(?:\.\d*)?|\.\d+)(?:[eE][-+]?\d{1,3})?", re.ASCII)
 TRUTHS = dict.fromkeys(("true", "yes", "t", "y", "1"), True) | dict.fromkeys(
     ("false", "no", "f", "n", "0"), False
@@ -19,7 +24,7 @@ TRUTHS = dict.fromkeys(("true", "yes", "t", "y", "1"), True) | dict.fromkeys(
 
 
 def opened(content: Any) -> Any:
-    """Return JSON text as what it says, and a union as its value. Raises RejectedRecord."""
+    """Unwrap a value: parse a JsonText, and take the content of a UnionValue. Raises RejectedRecord."""
     if isinstance(content, UnionValue):
         return opened(content.value)
     return from_json(content.data) if isinstance(content, JsonText) else content
@@ -50,7 +55,7 @@ def field_at(content: Any, name: str) -> Any:
 
 
 def with_field(fields: dict[str, Any], name: str, content: Any) -> dict[str, Any]:
-    """Return fields with one set, or removed if its content is ABSENT. A null object stays null."""
+    """Return a copy with the field `name` set, or removed if `content` is ABSENT. A null parent stays null."""
     first, dot, rest = name.partition(".")
     if dot and name not in fields and first in fields:
         if (inner := opened(fields[first])) is None:
@@ -61,7 +66,7 @@ def with_field(fields: dict[str, Any], name: str, content: Any) -> dict[str, Any
                 first: UnionValue(old.branch, changed) if isinstance(old, UnionValue) else changed
             }
     if content is ABSENT:
-        return {other: one for other, one in fields.items() if other != name}
+        return {other: value for other, value in fields.items() if other != name}
     return fields | {name: content}
 
 

@@ -1,4 +1,8 @@
-"""A pipeline file, read and checked, as the one or two tasks that carry it out."""
+"""Parses and validates a pipeline file, and turns it into the tasks that carry it out.
+
+A pipeline that has a topic at either end is one task. A pipeline between two connectors is two tasks, joined by the
+link topic `connect-<name>-records`.
+"""
 
 import re
 from collections.abc import Iterator, Mapping
@@ -36,6 +40,8 @@ class PipelineError(RafkaError):
 
 @attrs.frozen(kw_only=True)
 class _TopLevel:
+    """The top-level keys of a pipeline file."""
+
     source: dict[str, Any]
     sink: dict[str, Any]
     transform: tuple[dict[str, Any], ...] = ()
@@ -53,10 +59,11 @@ class _TopLevel:
 
 @attrs.frozen
 class ConnectPipeline:
-    """text: the file as it was read, from which a connector's process makes the same tasks."""
+    """A validated pipeline file with its tasks."""
 
     path: Path
     text: str
+    """The file's content as it was read. Each worker process parses this text to get the same tasks."""
     name: str
     memory_bytes: int
     tasks: tuple[ConnectTask, ...]
@@ -78,9 +85,9 @@ def parse_pipeline(path: Path, text: str) -> ConnectPipeline:
     """Check the text of a file, resolve its secrets and import its connectors. Raises PipelineError."""
     reader = SettingsReader(path.absolute().parent)
     try:
-        top = reader.read(_TopLevel, read_toml(text))
-        name = _checked_name(path.stem if top.name is None else top.name)
-        return ConnectPipeline(path, text, name, top.memory, _tasks(top, name, reader))
+        top_level = reader.read(_TopLevel, read_toml(text))
+        name = _checked_name(path.stem if top_level.name is None else top_level.name)
+        return ConnectPipeline(path, text, name, top_level.memory, _tasks(top_level, name, reader))
     except MalformedFile as error:
         raise PipelineError(error.in_file(path)) from None
     except RecursionError:
@@ -98,6 +105,7 @@ def _checked_name(name: str) -> str:
 
 @contextmanager
 def _within(*tables: str | int) -> Iterator[None]:
+    """Prefix the path of any SettingError in the block with the tables in which the setting stands."""
     try:
         yield
     except SettingError as error:
@@ -111,6 +119,7 @@ def _within(*tables: str | int) -> Iterator[None]:
 
 
 def _type_of(table: Mapping[str, Any]) -> tuple[str, dict[str, Any]]:
+    """Split a table into its `type` and its other settings. Raises SettingError."""
     rest = dict(table)
     if not isinstance(name := rest.pop("type", None), str):
         for other in rest:
@@ -121,7 +130,7 @@ def _type_of(table: Mapping[str, Any]) -> tuple[str, dict[str, Any]]:
 
 
 def _end(role: ConnectorRole, table: Mapping[str, Any], reader: SettingsReader) -> dict[str, Any]:
-    """Return the fields of a task that its source or its sink decides."""
+    """Return the ConnectTask arguments that come from the table [source] or [sink]."""
     with _within(role):
         name, rest = _type_of(table)
         if name == TOPIC and role == "source":

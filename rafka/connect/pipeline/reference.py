@@ -1,4 +1,8 @@
-"""The settings of a type, as `rafka connect list TYPE` shows them: read from its class and its docstrings."""
+"""Builds the tables that `rafka connect list` prints.
+
+The description of a setting is the docstring under its field, which is read from the source of the settings class.
+The summary of a built-in transform is its class docstring.
+"""
 
 import ast
 import inspect
@@ -24,13 +28,13 @@ ROLES: tuple[ConnectorRole, ...] = ("source", "sink")
 def type_rows() -> list[tuple[str, str, str]]:
     """Return the name, the role and the summary of each type, without importing any."""
     sources, sinks = (
-        [(one.name, role, one.summary) for one in connector_types(role).values()] for role in ROLES
+        [(entry.name, role, entry.summary) for entry in connector_types(role).values()] for role in ROLES
     )
     transforms = [(name, "transform", _summary(kind)) for name, kind in TRANSFORMS.items()]
     transforms += [
-        (one.name, one.kind, f"from {one.package}")
-        for one in installed_plugins("transform")[0]
-        if one.name not in TRANSFORMS
+        (plugin.name, plugin.kind, f"from {plugin.package}")
+        for plugin in installed_plugins("transform")[0]
+        if plugin.name not in TRANSFORMS
     ]
     return [*sorted(sources), *sorted(transforms), *sorted(sinks)]
 
@@ -38,18 +42,18 @@ def type_rows() -> list[tuple[str, str, str]]:
 def settings_of_type(name: str) -> list[tuple[str, ...]]:
     """Return the role, name, default and meaning of a type's settings. Raises SettingError."""
     is_transform = name in TRANSFORMS or name in plugin_names("transform")
-    kinds: dict[str, type[Any]] = {"transform": find_transform(name)} if is_transform else {}
+    settings_classes: dict[str, type[Any]] = {"transform": find_transform(name)} if is_transform else {}
     if name == TOPIC:
-        kinds = {"source": TopicSourceSettings, "sink": TopicSinkSettings}
+        settings_classes = {"source": TopicSourceSettings, "sink": TopicSinkSettings}
     else:
         for role in ROLES:
             if name in connector_types(role):
-                kinds[role] = settings_class(find_connector(name, role, Path()))
-    if not kinds:
+                settings_classes[role] = settings_class(find_connector(name, role, Path()))
+    if not settings_classes:
         raise SettingError(
             (), f"there is no type {name}; {suggestion(name, (row[0] for row in type_rows()))}"
         )
-    return [(role, *row) for role, kind in kinds.items() for row in _setting_rows(kind)]
+    return [(role, *row) for role, kind in settings_classes.items() for row in _setting_rows(kind)]
 
 
 def _setting_rows(kind: type[Any]) -> list[tuple[str, str, str]]:
@@ -58,10 +62,10 @@ def _setting_rows(kind: type[Any]) -> list[tuple[str, str, str]]:
     rows = []
     for name, parameter in inspect.signature(kind).parameters.items():
         text, hint = texts.get(name, ""), hints[name]
-        for one in (hint, *get_args(hint)):
-            if get_origin(one) is Literal:
-                text += f" One of: {', '.join(map(str, get_args(one)))}."
-            elif one is Secret:
+        for alternative in (hint, *get_args(hint)):
+            if get_origin(alternative) is Literal:
+                text += f" One of: {', '.join(map(str, get_args(alternative)))}."
+            elif alternative is Secret:
                 text += " A secret."
         rows.append(
             (
@@ -89,6 +93,7 @@ def _shown(default: object) -> str:
 
 
 def _docstrings(kind: type[Any]) -> dict[str, str]:
+    """Return the docstring under each field of a class and its bases. Python does not keep these at run time."""
     texts = {}
     for base in reversed(kind.__mro__):
         with suppress(OSError, TypeError):  # a class without source

@@ -1,4 +1,4 @@
-"""Avro, Protobuf and JSON Schema in a pipeline's topics, by a schema registry."""
+"""The setting `registry` of a topic source or sink: the schema registry for Avro, Protobuf and JSON Schema."""
 
 from importlib import import_module
 from urllib.parse import quote
@@ -13,6 +13,8 @@ REGISTRY_FORMATS = ("registry", "avro", "json-schema")
 
 @attrs.frozen(kw_only=True)
 class RegistrySettings:
+    """The address of a schema registry, and the credentials for it."""
+
     url: str
     user: str | None = None
     password: Secret | None = None
@@ -38,7 +40,7 @@ class RegistrySettings:
 
 def check_registry(registry: RegistrySettings | None, *formats: str | None) -> None:
     """Raise SettingError unless a registry and one of its formats are named together."""
-    if (registry is None) == any(one in REGISTRY_FORMATS for one in formats):
+    if (registry is None) == any(format_name in REGISTRY_FORMATS for format_name in formats):
         raise SettingError(
             "registry", 'this setting and the format "registry", "avro" or "json-schema" go together'
         )

@@ -1,4 +1,7 @@
-"""Keys and values in a registry's wire format. Only a pipeline that names a registry imports this."""
+"""Reads and writes keys and values in the schema registry's wire format: a schema id, then the encoded data.
+
+This module needs optional libraries, so it is imported only for a pipeline that names a registry.
+"""
 
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager, suppress
@@ -27,11 +30,12 @@ from rafka.serdes.lookup import SchemaLookup
 from rafka.serdes.schema_data import reader_of, value_of_message
 
 PATIENCE_S = 2.0
-"""The worker does the rest of the waiting, where it shows in the status."""
+"""How long a request to the registry is retried here. The worker waits longer, and shows that in the status."""
 
 
 @contextmanager
 def _asking() -> Iterator[None]:
+    """Translate the errors of a registry request into the errors that the worker acts on."""
     try:
         yield
     except RegistryUnavailable as error:
@@ -41,7 +45,11 @@ def _asking() -> Iterator[None]:
 
 
 class RegistryFormat:
-    """Only a record's own fault rejects it: a registry that is away is waited for, and one that refuses is fatal."""
+    """Decodes and encodes data with the schemas of one registry, and caches the compiled schemas.
+
+    A record is rejected only if its own data is at fault. An unreachable registry raises RetriableError, and one
+    that refuses a request raises FatalError.
+    """
 
     def __init__(self, settings: RegistrySettings, *, types_protobuf: bool = False) -> None:
         self._types_protobuf = types_protobuf
@@ -52,7 +60,9 @@ class RegistryFormat:
         self._by_type = lru_cache(SCHEMAS_MAX)(self._new_by_type)
 
     def read(self, side: str, data: bytes, origin: RecordOrigin) -> tuple[Any, DataType | None]:
-        """Return a "key" or "value" by the schema that it names, and its type."""
+        """Decode data with the schema that it refers to; return the content and its type. `side` is "key" or
+        "value".
+        """
         if (named := schema_data(data, origin.headers, origin.topic, side)) is None:
             raise RejectedRecord("the bytes do not start with a zero and the id of a schema")
         try:
@@ -80,7 +90,11 @@ class RegistryFormat:
         return lambda data: (read(data), reading)
 
     def write(self, form: str, content: Any, declared: DataType | None, subject: str) -> bytes:
-        """Write by the subject's latest schema, or for any format but "registry" by one that is made of the type."""
+        """Encode a key or value for a subject.
+
+        The format "registry" uses the subject's latest schema. "avro" and "json-schema" derive a schema from the
+        content's type, and register it.
+        """
         write = (
             self._by_latest(subject)
             if form == "registry"
@@ -127,7 +141,7 @@ def _typed_message(schema: ProtobufSchema, data: bytes) -> tuple[Any, TypedReadi
 
 
 def _avro_by_branches(prefix: bytes, schema: AvroSchema, content: Any) -> bytes:
-    """A union keeps its branch if the schema has it."""
+    """Encode with each union's explicit branch; if the schema does not accept that, encode the plain values."""
     with suppress(ValueError, TypeError):
         return prefix + schema.encode(content, None)
     return prefix + schema.encode(all_opened(content), None)

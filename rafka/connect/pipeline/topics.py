@@ -43,6 +43,8 @@ _PartReader: TypeAlias = Callable[[bytes, RecordOrigin], tuple[Any, DataType | N
 
 @attrs.frozen(kw_only=True)
 class TopicSourceSettings:
+    """The settings of a [source] whose type is "topic"."""
+
     topic: tuple[str, ...]
     """A topic, or a list of them."""
     start: Literal["earliest", "latest"] = "earliest"
@@ -62,6 +64,8 @@ class TopicSourceSettings:
 
 @attrs.frozen(kw_only=True)
 class TopicSinkSettings:
+    """The settings of a [sink] whose type is "topic"."""
+
     topic: str = PLACEHOLDER
     """The topic. {topic} in it stands for the name that the source or a route gives each record."""
     format: DataFormat = "auto"
@@ -93,7 +97,7 @@ def _text(data: bytes) -> str:
 
 
 def likeliest(data: bytes) -> Any:
-    """Read a JSON object as that, other text as text, and the rest as bytes."""
+    """Guess the format of data: return a JSON object as a dict, other UTF-8 as text, and anything else as bytes."""
     if data[:1] == b"{":
         with suppress(RejectedRecord):
             return from_json(data)
@@ -113,16 +117,19 @@ READERS: dict[str, Callable[[bytes], Any]] = {
 
 def _read_each(form: str, parts: list[Any]) -> list[Any]:
     """Read keys or values, of which some may be None. Raises RejectedRecord."""
-    present = [one for one in parts if one is not None]
-    found = from_json_each(present) if form == "json" else list(map(READERS[form], present))
-    if len(found) == len(parts):
-        return found
-    rest = iter(found)
-    return [None if one is None else next(rest) for one in parts]
+    present = [part for part in parts if part is not None]
+    decoded = from_json_each(present) if form == "json" else list(map(READERS[form], present))
+    if len(decoded) == len(parts):
+        return decoded
+    remaining = iter(decoded)
+    return [None if part is None else next(remaining) for part in parts]
 
 
 class UnchangedFields(dict[str, Any]):
-    """An object with the bytes that it was read from. Whatever changes it makes a plain dict."""
+    """A decoded JSON object that remembers its original bytes, so that it can be written again byte for byte.
+
+    A transform that changes the object returns a plain dict, which is encoded anew.
+    """
 
     __slots__ = ("data",)
     data: bytes
@@ -146,10 +153,11 @@ def _registry_format(
 
 
 class TopicDecoder:
-    """Makes records of what a consumer has read.
+    """Decodes the records that a consumer has read into ConnectRecords.
 
-    preferred: the sink's format. is_link: see `typed/link.py`. is_copy: whether the records go on to a topic.
-    types_protobuf: whether Protobuf's messages get their types.
+    `preferred` is the sink's format, which applies unless the settings name one. `is_link` says that the topic
+    joins two connectors (see `typed/link.py`), and `is_copy` that the records go on to another topic. With
+    `types_protobuf`, Protobuf messages get a `value_schema`.
     """
 
     def __init__(
@@ -163,7 +171,7 @@ class TopicDecoder:
     ) -> None:
         registry = _registry_format(settings.registry, types_protobuf=types_protobuf)
         self._id_headers: list[str] = []
-        """They describe the bytes that are read, and would override the schema of those that are written."""
+        """The schema id headers to drop. They describe the bytes that are read, not those that will be written."""
 
         def reader(form: str, side: str) -> _PartReader:
             if registry and form in REGISTRY_FORMATS:
@@ -181,22 +189,27 @@ class TopicDecoder:
         self._is_untyped = not (is_link or is_copy) and {self._format, self._key_format} <= READERS.keys()
 
     def at_once(self, polled: Sequence[RecordOrigin]) -> list[ConnectRecord] | None:
-        """Return what a call for each would, but faster; None if any is rejected, or may have a type."""
+        """Decode many records in one go, which is faster than one call for each.
+
+        Returns None if any record is rejected or may have a type. The caller then decodes them one by one.
+        """
         if not self._is_untyped:
             return None
         try:
-            keys = _read_each(self._key_format, [one.key for one in polled])
-            return untyped_records(polled, keys, _read_each(self._format, [one.value for one in polled]))
+            keys = _read_each(self._key_format, [consumed.key for consumed in polled])
+            return untyped_records(
+                polled, keys, _read_each(self._format, [consumed.value for consumed in polled])
+            )
         except RejectedRecord:
             return None
 
     def __call__(self, read: RecordOrigin) -> ConnectRecord:
-        """Raises RejectedRecord."""
+        """Decode one record. Raises RejectedRecord."""
         topic, headers = read.topic, read.headers
         key, key_type = (None, None) if read.key is None else self._key(read.key, read)
         value, value_type = (None, None) if read.value is None else self._value(read.value, read)
         if self._id_headers and headers:
-            headers = tuple(one for one in headers if one[0] not in self._id_headers)
+            headers = tuple(header for header in headers if header[0] not in self._id_headers)
         if self._is_link and headers and (link := link_reading(headers[-1])):
             topic, headers = link.stream, headers[:-1]
             if isinstance(key, dict):
@@ -217,9 +230,10 @@ class TopicDecoder:
 
 
 class TopicEncoder:
-    """Makes records ready for a producer.
+    """Encodes ConnectRecords for a producer, and chooses their topics.
 
-    fallback: the `topic` of a record that has none. is_link, has_types: see `typed/link.py`.
+    `fallback` stands in for the `topic` of a record that has none. `is_link` says that the topic joins two
+    connectors, and `has_types` that it also carries the records' types (see `typed/link.py`).
     """
 
     def __init__(
@@ -260,7 +274,7 @@ class TopicEncoder:
         return self._registry.write(form, content, declared, f"{topic}-{side}")
 
     def __call__(self, record: ConnectRecord) -> EncodedRecord:
-        """Raises RejectedRecord."""
+        """Encode one record. Raises RejectedRecord."""
         settings, key, value, headers = self._settings, record.key, record.value, record.headers
         topic = self.topic_of(stream := record.topic or self._fallback)
         if self._is_link:
@@ -278,6 +292,7 @@ class TopicEncoder:
         value = self._bytes(value, record.value_schema, settings.format, topic, "value")
         size = len(key or b"") + len(value or b"")
         for name, content in headers:
+            # An upper bound: a character has at most 4 bytes in UTF-8, and each of the two lengths at most 5.
             size += 4 * len(name) + len(content or b"") + 10
         if size > settings.max_record:
             raise RejectedRecord(f"its {size:,} bytes are more than max_record ({settings.max_record:,})")

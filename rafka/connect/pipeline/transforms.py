@@ -1,7 +1,10 @@
-"""The types of `[[transform]]`. Each class is its own settings, and returns what becomes of one record.
+"""The built-in transforms, which a pipeline file names in its `[[transform]]` tables.
 
-Tombstones pass every filter, and keys that are objects follow renames, casts and masks, so that a deletion still
-finds its row. Types follow their fields.
+The fields of each class are its settings. Calling an instance returns the records that one record becomes. `rafka
+connect list` shows the docstrings of these classes and fields to users.
+
+Tombstones pass every filter, and renames, casts and masks also apply to keys that are objects, so that a deletion
+still finds its row. A record's declared types are changed together with its fields.
 """
 
 import hmac
@@ -40,8 +43,9 @@ from rafka.formats.datatypes import DataType
 from rafka.plugins import plugin_names
 
 PLACE = re.compile(r"\{([^{}]+)\}")
+"""Matches a placeholder such as {name} in a route's topic."""
 ENVELOPE_PART = re.compile(r"^(?:before|after)\.")
-"""The key of Debezium's envelope has a row's fields without it."""
+"""The prefix of a row's fields in a Debezium envelope. The record's key has the same fields without it."""
 TEXT = DataType("string")
 CONDITIONS = ("equals", "one_of", "matches", "above", "below", "exists")
 
@@ -60,11 +64,11 @@ def _changed(
 def _required(record: ConnectRecord, name: str) -> Any:
     """Return a field of the value; of a tombstone, that of its key."""
     fields = record.key if record.value is None else fields_of(record)
-    if (found := field_at(fields, name)) is ABSENT or opened(found) is None:
+    if (content := field_at(fields, name)) is ABSENT or opened(content) is None:
         raise RejectedRecord(
             f"{'the key of a tombstone' if record.value is None else 'it'} has no field {name}"
         )
-    return found
+    return content
 
 
 @attrs.frozen(kw_only=True)
@@ -111,7 +115,7 @@ class _Filter:
         return (
             self.exists is not False
             and (self.equals is None or _is_same(content, self.equals))
-            and (self.one_of is None or any(_is_same(content, one) for one in self.one_of))
+            and (self.one_of is None or any(_is_same(content, choice) for choice in self.one_of))
             and (self.matches is None or re.search(self.matches, text) is not None)
         )
 
@@ -143,10 +147,13 @@ class _Select:
     def _select(self, fields: dict[str, Any]) -> dict[str, Any]:
         for name in self.without:
             fields = with_field(fields, name, ABSENT)
-        found = {n if n in fields else n.rpartition(".")[2]: field_at(fields, n) for n in self.fields}
-        if len(found) < len(set(self.fields)):
+        selected = {
+            name if name in fields else name.rpartition(".")[2]: field_at(fields, name)
+            for name in self.fields
+        }
+        if len(selected) < len(set(self.fields)):
             raise RejectedRecord("two selected fields would get the same name: rename one first")
-        return {name: one for name, one in (found or fields).items() if one is not ABSENT}
+        return {name: content for name, content in (selected or fields).items() if content is not ABSENT}
 
 
 @attrs.frozen(kw_only=True)
@@ -243,7 +250,7 @@ class _Mask:
             return self.plain_keys == "hash"
         if record.value is not None:
             contents = (field_at(fields_of(record), name) for name in self.fields)
-            return any(one is not ABSENT and text_of_field(one) == key for one in contents)
+            return any(content is not ABSENT and text_of_field(content) == key for content in contents)
         if self.hash_key is not None:
             raise FatalError('a tombstone\'s key may be a masked field: set plain_keys to "hash" or "keep"')
         return False
@@ -309,7 +316,9 @@ class _Key:
     @cached_property
     def _types(self) -> TypeChange:
         return type_change(
-            lambda tree: {n: one for n in self.fields if (one := field_at(tree, n)) is not ABSENT}
+            lambda tree: {
+                name: field_type for name in self.fields if (field_type := field_at(tree, name)) is not ABSENT
+            }
         )
 
 
@@ -351,10 +360,11 @@ class _Unwrap:
             return [evolve(record, key=key, value=None, key_schema=key_type, value_schema=None)]
         if not isinstance(envelope, dict) or "op" not in envelope:
             raise RejectedRecord("it is no envelope: it has no field op")
+        # Debezium's truncate events and logical messages have no row.
         if envelope["op"] in ("t", "m"):
             return []
         if isinstance(row := envelope.get("after"), dict):
-            row = {name: one for name, one in row.items() if not is_placeholder(one)}
+            row = {name: content for name, content in row.items() if not is_placeholder(content)}
         row_type = declared.by_name.get("after") if declared else None
         if key is None and envelope["op"] == "u":
             record = evolve(record, headers=(*record.headers, UPDATE_HEADER))
@@ -378,9 +388,9 @@ class _Python:
             if isinstance(value, bytes) and value.startswith(b"{"):
                 with suppress(RejectedRecord):
                     value = fields_of(record)
-            given = evolve(record, value=all_opened(value), key=all_opened(record.key))
+            argument = evolve(record, value=all_opened(value), key=all_opened(record.key))
             try:
-                result = function(given)
+                result = function(argument)
                 results = (
                     [result] if isinstance(result, ConnectRecord | dict | str | bytes) else list(result or ())
                 )
@@ -392,16 +402,21 @@ class _Python:
                 raise RejectedRecord(f"{self.function} raised {type(error).__name__}: {error}") from error
             return [
                 _after_function(
-                    record, value, one if isinstance(one, ConnectRecord) else evolve(given, value=one)
+                    record,
+                    value,
+                    output if isinstance(output, ConnectRecord) else evolve(argument, value=output),
                 )
-                for one in results
+                for output in results
             ]
 
         return transform
 
 
 def _after_function(old: ConnectRecord, old_value: Any, new: ConnectRecord) -> ConnectRecord:
-    """old_value: the value as it was parsed for the function. A type that the function has set stays."""
+    """Give a record that a user's function returned its origin, and the types of its unchanged parts.
+
+    `old_value` is the value as it was parsed for the function. A type that the function has set itself is kept.
+    """
     (value, value_type), (key, key_type) = (new.value, new.value_schema), (new.key, new.key_schema)
     with suppress(RejectedRecord):  # it has made something that cannot be compared as JSON
         if value_type in (None, old.value_schema):
@@ -420,11 +435,13 @@ TRANSFORMS: Mapping[str, type[Any]] = {
 
 @attrs.frozen
 class _Scope:
+    """The setting `only`, which every transform accepts."""
+
     only: tuple[str, ...] = ()
 
 
 def sought_fields(transform: RecordTransform) -> Iterable[str]:
-    """Return the fields that a transform looks for, and whose absence it passes over in silence."""
+    """Return the fields that a transform names, and that it silently ignores if a record lacks them."""
     match transform:
         case _Filter(exists=None):
             return [transform.field]
@@ -440,19 +457,19 @@ def find_transform(name: str) -> type[Any]:
     """Return the class of a type: one of Rafka's own, or a plug-in. Raises SettingError."""
     if name in TRANSFORMS:
         return TRANSFORMS[name]
-    if (kind := installed_type("transform", name)) is None:
-        known = [*TRANSFORMS, *plugin_names("transform")]
-        raise SettingError("type", f"there is no such transform; {suggestion(name, known)}")
-    if not issubclass(kind, Callable):  # type: ignore[arg-type]  # it is a class at run time
+    if (transform_class := installed_type("transform", name)) is None:
+        names = [*TRANSFORMS, *plugin_names("transform")]
+        raise SettingError("type", f"there is no such transform; {suggestion(name, names)}")
+    if not issubclass(transform_class, Callable):  # type: ignore[arg-type]  # it is a class at run time
         raise SettingError("type", f"the transform {name} lacks the method __call__")
-    return kind
+    return transform_class
 
 
 def read_transform(name: str, table: dict[str, Any], reader: SettingsReader) -> RecordTransform:
     """Return a transform. Its setting `only` limits it to some topics, by patterns. Raises SettingError."""
-    kind = find_transform(name)
+    transform_class = find_transform(name)
     only = reader.read(_Scope, {"only": table.pop("only", ())}).only
-    settings = reader.read(kind, table)
+    settings = reader.read(transform_class, table)
     transform: RecordTransform = (
         settings.load(reader) if isinstance(settings, _Python | WasmStepSettings) else settings
     )

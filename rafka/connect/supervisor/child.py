@@ -24,7 +24,7 @@ from rafka.hosting.python_process import start_python
 from rafka.hosting.supervisor import STEADY_S, SupervisedChild
 
 IDLE_STOP_S = 3.0
-"""The time to end for a connector that is not running, and so has no batch to finish."""
+"""The seconds that a connector gets to stop if it is not running, and so has no batch to finish."""
 LINE_BYTES_MAX = 1 << 20
 WORKING = ("running", "rejecting")
 COUNTS = ("read", "written", "rejected", "retries", "gaps")
@@ -40,7 +40,10 @@ class RunSettings:
 
 
 class ConnectorProcess(SupervisedChild[Popen[bytes]]):
-    """status: the state of the present process, and the counts of all."""
+    """The supervisor's handle on the process of one task. `worker/process.py` is the other side.
+
+    `status` has the state of the current process, and counters that are summed over all restarts.
+    """
 
     pauses_s: ClassVar[tuple[float, float]] = 0.5, 60.0
 
@@ -52,16 +55,18 @@ class ConnectorProcess(SupervisedChild[Popen[bytes]]):
         self.status = ConnectorStatus(pipeline.name, self.task.role, self.task.type_name, settings.instance)
         self._index, self._settings, self._selector = index, settings, selector
         self._pipes: dict[int, tuple[bytearray, Callable[[str], None]]] = {}
+        """For each open pipe from the process: its incomplete last line, and the handler of its lines."""
         self._earlier = dict.fromkeys(COUNTS, 0)
+        """The totals of the counters when the previous process ended."""
         self._last_report: dict[str, Any] = {}
         self._kill_reason = ""
         self._is_draining = False
         self._launched_at = 0.0
         self._vain_lives = 0
-        """The processes in a row that died young, without having committed a record."""
+        """How many processes in a row have crashed soon after their start, without committing a record."""
 
     def tend(self) -> None:
-        """Also enforce the limit on memory."""
+        """Do the periodic supervision, and kill the process if it exceeds its memory limit."""
         super().tend()
         if self.process is not None:
             self.status.memory_bytes = _resident_bytes(self.process.pid)
@@ -84,18 +89,18 @@ class ConnectorProcess(SupervisedChild[Popen[bytes]]):
             self.stop(0 if at_once else STOP_S if self.status.state in WORKING else IDLE_STOP_S)
 
     def launch(self) -> Popen[bytes]:
-        reports, their_end = os.pipe()
+        reports, write_end = os.pipe()
         command = ["-u", "-m", "rafka.connect.worker.process", self.pipeline.name, self.task.role]
         try:
-            process = start_python(command, stdin=PIPE, stdout=PIPE, stderr=STDOUT, pass_fds=[their_end])
+            process = start_python(command, stdin=PIPE, stdout=PIPE, stderr=STDOUT, pass_fds=[write_end])
         finally:
-            os.close(their_end)
+            os.close(write_end)
         assert process.stdout is not None
         with process.stdout:
             self._watch(os.dup(process.stdout.fileno()), self._log)
         self._watch(reports, self._take_report)
         self._last_report, self._kill_reason, self._launched_at = {}, "", time.monotonic()
-        _tell(process, json.dumps(self._orders() | {"reports": their_end}))
+        _tell(process, json.dumps(self._orders() | {"reports": write_end}))
         if self._is_draining:
             _tell(process, "drain")
         return process
@@ -114,25 +119,30 @@ class ConnectorProcess(SupervisedChild[Popen[bytes]]):
         assert process.stdin is not None
         with suppress(BrokenPipeError):
             process.stdin.close()
-        status, last = self.status, self._last_report
+        status, last_report = self.status, self._last_report
         self._earlier = {name: getattr(status, name) for name in COUNTS}
         status.memory_bytes = 0
-        if last.get("state") == "failed":
-            status.state, status.error = "failed", last["error"]
+        if last_report.get("state") == "failed":
+            status.state, status.error = "failed", last_report["error"]
             self._log(f"failed: {status.error}")
-        elif last.get("state") == "finished" or self.is_stopping:
-            status.state, status.error = "finished" if last.get("state") == "finished" else "stopped", ""
+        elif last_report.get("state") == "finished" or self.is_stopping:
+            status.state, status.error = (
+                "finished" if last_report.get("state") == "finished" else "stopped",
+                "",
+            )
             rejected = f", {status.rejected:,} rejected" if status.rejected else ""
             self._log(f"{status.state}: {counted(status.written, 'record')} written{rejected}")
         else:
-            own = last["error"] if last.get("state") == "restarting" else ""
-            self._note_crash(self._kill_reason or own or _exit_text(code))
+            reported_error = last_report["error"] if last_report.get("state") == "restarting" else ""
+            self._note_crash(self._kill_reason or reported_error or _exit_text(code))
         return status.state not in ENDED
 
     def _note_crash(self, error: str) -> None:
         status = self.status
-        is_vain = not self._last_report.get("read") and time.monotonic() - self._launched_at < STEADY_S
-        self._vain_lives = self._vain_lives + 1 if is_vain else 0
+        made_no_progress = (
+            not self._last_report.get("read") and time.monotonic() - self._launched_at < STEADY_S
+        )
+        self._vain_lives = self._vain_lives + 1 if made_no_progress else 0
         if self._vain_lives >= ATTEMPTS_MAX:
             status.state, status.error = "failed", f"{ATTEMPTS_MAX} starts in a row have failed: {error}"
             self._log(f"failed: {status.error}")
@@ -142,6 +152,7 @@ class ConnectorProcess(SupervisedChild[Popen[bytes]]):
             self._log(f"{error}; starting again in {self.pause_s:g} s")
 
     def _orders(self) -> dict[str, object]:
+        """Return what the worker process needs to run its task. It is sent as the first line of standard input."""
         cluster = self._settings.cluster
         return {
             "path": str(self.pipeline.path),
@@ -160,19 +171,19 @@ class ConnectorProcess(SupervisedChild[Popen[bytes]]):
 
     def _read(self, pipe: int, *, is_last: bool = False) -> None:
         """Take the whole lines that a pipe has, and close it at its end."""
-        held, take = self._pipes[pipe]
+        buffer, handle_line = self._pipes[pipe]
         data = b""
         with suppress(BlockingIOError):
             data = os.read(pipe, LINE_BYTES_MAX)
             is_last = is_last or not data
-        held += data
-        *lines, rest = held.split(b"\n")
-        held[:] = rest
+        buffer += data
+        *lines, rest = buffer.split(b"\n")
+        buffer[:] = rest
         if rest and (is_last or len(rest) > LINE_BYTES_MAX):
             lines.append(rest)
-            held.clear()
+            buffer.clear()
         for line in lines:
-            take(line.decode(errors="replace"))
+            handle_line(line.decode(errors="replace"))
         if is_last:
             self._selector.unregister(pipe)
             os.close(pipe)

@@ -1,4 +1,4 @@
-"""The thread that publishes the connectors' statuses. Its troubles never reach a connector."""
+"""The thread that writes the connectors' statuses to the status topic. Its failures never affect a connector."""
 
 import threading
 import time
@@ -14,6 +14,7 @@ from rafka.connect.cluster import ConnectCluster, ensure_state_topic
 LOOK_S = 1.0
 RETRY_S = 10.0
 LAST_WORD_S = 5.0
+"""How long `close` waits for the final statuses to be written."""
 CONFIGS = {
     "cleanup.policy": "compact,delete",
     "retention.ms": str(7 * 86_400_000),
@@ -23,9 +24,9 @@ CONFIGS = {
 
 
 class StatusPublisher:
-    """Publishes each status when it has changed, or is due to be repeated, and once more at `close`.
+    """Publishes each status when it has changed or is due to be repeated, and once more at `close`.
 
-    One that leaves `statuses` gets a tombstone.
+    A status that is removed from the sequence `statuses` gets a tombstone.
     """
 
     def __init__(
@@ -60,17 +61,19 @@ class StatusPublisher:
 
     def _publish(self, producer: Producer) -> None:
         now_ms, statuses = time.time_ns() // 1_000_000, list(self._statuses)
-        for key in self._sent.keys() - {one.key for one in statuses}:
+        for key in self._sent.keys() - {status.key for status in statuses}:
             producer.confirmed(producer.enqueue(STATUS_TOPIC, None, key=key, partition=0))
             del self._sent[key]
         due = [
-            attrs.evolve(one, reported_ms=now_ms)
-            for one in statuses
-            if (last := self._sent.get(one.key)) is None
-            or last != one
+            attrs.evolve(status, reported_ms=now_ms)
+            for status in statuses
+            if (last := self._sent.get(status.key)) is None
+            or last != status
             or abs(now_ms - last.reported_ms) > REPEAT_MS
         ]
-        deliveries = [producer.enqueue(STATUS_TOPIC, one.encode(), key=one.key, partition=0) for one in due]
+        deliveries = [
+            producer.enqueue(STATUS_TOPIC, status.encode(), key=status.key, partition=0) for status in due
+        ]
         for status, delivery in zip(due, deliveries, strict=True):
             producer.confirmed(delivery)
             self._sent[status.key] = status

@@ -10,14 +10,21 @@ from rafka.hosting.supervisor import TURN_S, Supervisor
 
 
 class ConnectSupervisor(Supervisor):
-    """At the first signal the connectors finish their batches, and at the second they are killed."""
+    """Runs the tasks of some pipelines, each in a process of its own.
+
+    At the first signal the connectors finish their current batches, and at the second they are killed. With `once`,
+    connectors that read topics end when they have reached the end of those topics.
+    """
 
     def __init__(self, pipelines: Sequence[ConnectPipeline], settings: RunSettings, *, once: bool) -> None:
         self._once = once
         self._selector = selectors.DefaultSelector()
         self._pipelines = [
-            [ConnectorProcess(one, index, settings, self._selector) for index in range(len(one.tasks))]
-            for one in pipelines
+            [
+                ConnectorProcess(pipeline, index, settings, self._selector)
+                for index in range(len(pipeline.tasks))
+            ]
+            for pipeline in pipelines
         ]
         super().__init__([child for pipeline in self._pipelines for child in pipeline])
 
@@ -37,6 +44,7 @@ class ConnectSupervisor(Supervisor):
                 self.tend()
 
     def _direct(self, first: ConnectorProcess, last: ConnectorProcess) -> None:
+        """Stop or drain the processes of one pipeline where that is due. With one task, `first` is `last`."""
         if self.stop_requests:
             first.finish(at_once=self.stop_requests > 1)
             last.finish(at_once=self.stop_requests > 1)
@@ -46,6 +54,7 @@ class ConnectSupervisor(Supervisor):
         elif first.status.state == "failed" and last.status.state == "waiting":
             last.finish()
         elif first.has_ended:
+            # The source has ended, so the sink only has to write what is left in the link topic.
             last.drain()
         elif last.has_ended and self._once:
             first.finish()

@@ -1,4 +1,7 @@
-"""Types as Avro schemas. What Avro has no type for is a string, and its note says what that means."""
+"""Converts between Avro schemas and Rafka's DataType. `conversions.py` defines readings, writings and notes.
+
+A type that Avro lacks is written as a string, and the schema's note says which type it was.
+"""
 
 import re
 from collections.abc import Callable, Mapping
@@ -30,7 +33,7 @@ from rafka.schemas.avro.logical import logical_type
 from rafka.schemas.avro.types import AvroType
 
 OWN_NAME = "rafka.name"
-"""The attribute of a field whose name Avro forbids."""
+"""The schema attribute that keeps a field's real name, if Avro does not allow that name."""
 KINDS: Mapping[str, TypeKind] = {
     "boolean": "boolean",
     "int": "int32",
@@ -45,7 +48,7 @@ DIGITS = {"millis": 3, "micros": 6, "nanos": 9}
 
 
 def _if_count(convert: Callable[[int], str], content: Any) -> Any:
-    """The reader gives a count where Python's classes end."""
+    """Format a date or time that the Avro reader left as a number, because Python's classes cannot hold it."""
     return convert(content) if isinstance(content, int) else content
 
 
@@ -73,18 +76,22 @@ def _union_reading(branches: Mapping[str, TypedReading]) -> TypedReading:
         step = branches[union.branch].convert
         return union if step is None else UnionValue(union.branch, step(union.value))
 
-    fields = tuple((name, one.type or JSON) for name, one in branches.items())
+    fields = tuple((name, reading.type or JSON) for name, reading in branches.items())
     return TypedReading(DataType("union", fields=fields), convert)
 
 
 def _renamed(names: Mapping[str, str]) -> Conversion:
     if all(old == new for old, new in names.items()):
         return None
-    return lambda fields: {names[name]: one for name, one in fields.items()}
+    return lambda fields: {names[name]: content for name, content in fields.items()}
 
 
 def avro_reading(one: AvroType, around: tuple[AvroType, ...] = ()) -> TypedReading:
-    """Return the reading of what the style `typed` gives. A record within itself is JSON."""
+    """Return the reading for the values that an Avro reader of the style "typed" produces.
+
+    `one` is the Avro type, and `around` the records that enclose it. A record that contains itself is typed as
+    JSON.
+    """
     if one in around:
         return TypedReading(JSON)
     if one.kind == "union":
@@ -97,23 +104,23 @@ def avro_reading(one: AvroType, around: tuple[AvroType, ...] = ()) -> TypedReadi
             else next(iter(branches.values()), TypedReading(None))
         )
     if logical_type(one):
-        found = _logical_reading(one)
+        reading = _logical_reading(one)
     elif named := logical.logical_reading(one.props.get("connect.name"), one.props.get("connect.parameters")):
-        found = named
+        reading = named
     elif one.kind == "record":
         names = {field.name: str(field.props.get(OWN_NAME, field.name)) for field in one.fields}
-        found = struct_reading(
+        reading = struct_reading(
             {names[field.name]: avro_reading(field.type, (*around, one)) for field in one.fields}
         )
-        found = found._replace(convert=then(_renamed(names), found.convert))
+        reading = reading._replace(convert=then(_renamed(names), reading.convert))
     elif one.kind == "array":
-        found = logical.array_with_placeholder(array_reading(avro_reading(one.item, around)))
+        reading = logical.array_with_placeholder(array_reading(avro_reading(one.item, around)))
     elif one.kind == "map":
-        found = map_reading(avro_reading(one.item, around))
+        reading = map_reading(avro_reading(one.item, around))
     else:
         kind = KINDS.get({"enum": "string", "fixed": "bytes"}.get(one.kind, one.kind))
-        found = TypedReading(kind and DataType(kind))
-    return noted(found, one.props.get(NOTE))
+        reading = TypedReading(kind and DataType(kind))
+    return noted(reading, one.props.get(NOTE))
 
 
 def _avro_names(names: list[str]) -> dict[str, str]:
@@ -128,20 +135,23 @@ def _avro_names(names: list[str]) -> dict[str, str]:
 
 
 def _record(declared: DataType, path: str) -> TypedWriting:
-    """Every field may be null, so that a table's new and dropped columns are compatible changes."""
+    """Write a struct or union as a record. All fields are nullable, so adding or dropping one is compatible."""
     names = _avro_names(list(declared.by_name))
-    fields = {name: avro_writing(one, f"{path}.{names[name]}_") for name, one in declared.fields}
+    fields = {
+        name: avro_writing(field_type, f"{path}.{names[name]}_") for name, field_type in declared.fields
+    }
     listed = [
-        {"name": names[name], "type": ["null", one.schema], "default": None}
+        {"name": names[name], "type": ["null", writing.schema], "default": None}
         | ({} if names[name] == name else {OWN_NAME: name})
-        for name, one in fields.items()
+        for name, writing in fields.items()
     ]
-    convert = then(each_field({name: one.convert for name, one in fields.items()}), _renamed(names))
+    convert = then(each_field({name: writing.convert for name, writing in fields.items()}), _renamed(names))
     first = union_fields if declared.kind == "union" else None
     return TypedWriting({"type": "record", "name": path, "fields": listed}, then(first, convert))
 
 
 def _bare_writing(declared: DataType, path: str) -> TypedWriting:
+    """Return a type's writing, without the note."""
     precision, scale = declared.precision, declared.scale
     digits, unit = (9, "nanos") if (precision or 0) > 6 else (6, "micros")
     match declared.kind:
@@ -179,6 +189,6 @@ def _bare_writing(declared: DataType, path: str) -> TypedWriting:
 
 
 def avro_writing(declared: DataType, path: str) -> TypedWriting:
-    """Return a type's schema, and the conversion of its values. path: the full name that a record gets."""
+    """Return a type's Avro schema, and the conversion of its values. `path` is the full name for a record."""
     schema, convert = _bare_writing(declared, path)
     return TypedWriting(schema | {NOTE: note_of(declared)}, convert)

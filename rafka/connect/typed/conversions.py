@@ -1,4 +1,14 @@
-"""What the formats with types share. A schema is compiled once, into a function that visits only what it changes."""
+"""What the typed formats (Avro, Protobuf, JSON Schema, and Kafka Connect's JSON) have in common.
+
+Inside a pipeline, types are DataTypes. Each format's module translates in both directions:
+
+- A reading is compiled from a schema. It has the DataType, and converts decoded values into Rafka's form.
+- A writing is compiled from a DataType. It has the schema, and converts values into the format's form.
+- A note is an extra attribute in a written schema. It records what the schema language cannot express, so that
+  reading the schema gives the original DataType back.
+
+A schema is compiled once, into a function that visits only the fields that need converting.
+"""
 
 from collections.abc import Callable, Mapping
 from functools import lru_cache
@@ -19,8 +29,9 @@ from rafka.formats.datatypes import (
 from rafka.formats.strict_json import JsonText, dump_json
 
 Conversion: TypeAlias = Callable[[Any], Any] | None
-"""It never gets null, and None changes nothing. It may raise any of MISFITS."""
+"""A function that converts a non-null value, or None if nothing needs converting. It may raise any of MISFITS."""
 MISFITS = (ValueError, TypeError, LookupError, ArithmeticError, AttributeError, RecursionError)
+"""The exceptions that mean that a value does not fit its schema."""
 NOTE = "rafka.type"
 """The attribute of a schema that says what its own language cannot."""
 SCHEMAS_MAX = 4096
@@ -29,13 +40,16 @@ JSON = DataType("json")
 
 
 class TypedReading(NamedTuple):
-    """type: None if the schema says nothing that the model can hold."""
+    """How to read the values of one schema."""
 
     type: DataType | None
+    """The values' type; None if the schema says nothing that a DataType can express."""
     convert: Conversion = None
 
 
 class TypedWriting(NamedTuple):
+    """How to write the values of one type: the schema to write them with, and their conversion."""
+
     schema: Any
     convert: Conversion = None
 
@@ -50,7 +64,7 @@ def converted(convert: Conversion, content: Any) -> Any:
 
 def each_field(conversions: Mapping[str, Conversion]) -> Conversion:
     """Return the conversion of a struct."""
-    steps = [(name, one) for name, one in conversions.items() if one is not None]
+    steps = [(name, conversion) for name, conversion in conversions.items() if conversion is not None]
 
     def convert(fields: dict[str, Any]) -> dict[str, Any]:
         result = fields.copy()
@@ -75,8 +89,12 @@ def each_item(step: Conversion, item: DataType | None) -> Conversion:
         if not isinstance(items, list):
             return items
         return [
-            None if one is None else convert(one) if isinstance(one, list) and not is_flat else step(one)
-            for one in items
+            None
+            if element is None
+            else convert(element)
+            if isinstance(element, list) and not is_flat
+            else step(element)
+            for element in items
         ]
 
     return convert
@@ -86,7 +104,7 @@ def each_value(step: Conversion) -> Conversion:
     """Return the conversion of a map."""
     if step is None:
         return None
-    return lambda entries: {name: None if one is None else step(one) for name, one in entries.items()}
+    return lambda entries: {name: None if value is None else step(value) for name, value in entries.items()}
 
 
 def then(first: Conversion, second: Conversion) -> Conversion:
@@ -98,8 +116,10 @@ def then(first: Conversion, second: Conversion) -> Conversion:
 
 def struct_reading(fields: Mapping[str, TypedReading]) -> TypedReading:
     """Return the reading of a struct. A field without a type stays out of the struct's."""
-    types = {name: one.type for name, one in fields.items() if one.type is not None}
-    return TypedReading(struct_type(types), each_field({name: one.convert for name, one in fields.items()}))
+    types = {name: reading.type for name, reading in fields.items() if reading.type is not None}
+    return TypedReading(
+        struct_type(types), each_field({name: reading.convert for name, reading in fields.items()})
+    )
 
 
 def array_reading(item: TypedReading) -> TypedReading:
@@ -123,20 +143,20 @@ def union_fields(union: UnionValue) -> dict[str, Any]:
 
 
 def _union_of(fields: dict[str, Any]) -> UnionValue | None:
-    return next((UnionValue(name, one) for name, one in fields.items() if one is not None), None)
+    return next((UnionValue(name, value) for name, value in fields.items() if value is not None), None)
 
 
 def note_of(declared: DataType) -> dict[str, Any]:
-    """Return the attribute NOTE."""
+    """Return the note that describes a type, to be stored in a schema's attribute NOTE."""
     note = {"kind": declared.kind, "precision": declared.precision, "scale": declared.scale}
     flags = {"zone": declared.has_zone, "required": not declared.is_optional, "native": declared.native}
-    return {name: one for name, one in note.items() if one is not None} | {
-        n: f for n, f in flags.items() if f
+    return {name: value for name, value in note.items() if value is not None} | {
+        name: flag for name, flag in flags.items() if flag
     }
 
 
 def noted(reading: TypedReading, note: Any) -> TypedReading:
-    """Return a reading with what its NOTE adds. Raises ValueError."""
+    """Refine a reading with the note of its schema, if there is one. Raises ValueError if the note is invalid."""
     if note is None or reading.type is None:
         return reading
     kind, precision, scale, native = map(note.get, ("kind", "precision", "scale", "native"))
@@ -160,23 +180,28 @@ def noted(reading: TypedReading, note: Any) -> TypedReading:
 
 @lru_cache(SCHEMAS_MAX)
 def _structs_in(declared: DataType) -> list[tuple[str, DataType]]:
-    return [(name, one) for name, one in declared.fields if one.kind == "struct"]
+    return [(name, field_type) for name, field_type in declared.fields if field_type.kind == "struct"]
 
 
 def fitted(declared: DataType | None, content: Any) -> DataType:
-    """Return the type of exactly the fields that a value has, since in Avro a missing one would become null.
+    """Return a type that has exactly the fields of this value, since Avro would turn a missing field into null.
 
-    Those of which nothing is declared are typed by their values.
+    The type of an undeclared field is inferred from its value.
     """
     if not isinstance(content, dict) or (declared is not None and declared.kind != "struct"):
         return declared or type_of_values([content])
-    known = declared.by_name if declared else {}
+    declared_fields = declared.by_name if declared else {}
     changed = {
         name: inner
-        for name, one in (_structs_in(declared) if declared else ())
-        if (inner := fitted(one, content.get(name))) is not one
+        for name, field_type in (_structs_in(declared) if declared else ())
+        if (inner := fitted(field_type, content.get(name))) is not field_type
     }
-    if declared and not changed and content.keys() == known.keys():
+    if declared and not changed and content.keys() == declared_fields.keys():
         return declared
-    present = {name: changed.get(name, one) for name, one in known.items() if name in content}
-    return struct_type(present | {n: type_of_values([one]) for n, one in content.items() if n not in known})
+    present = {
+        name: changed.get(name, field_type) for name, field_type in declared_fields.items() if name in content
+    }
+    return struct_type(
+        present
+        | {name: type_of_values([value]) for name, value in content.items() if name not in declared_fields}
+    )

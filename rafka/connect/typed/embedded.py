@@ -1,4 +1,7 @@
-"""The format of Kafka Connect's JSON converter: {"schema": …, "payload": …} in every key and value."""
+"""The format of Kafka Connect's JSON converter: {"schema": …, "payload": …} in every key and value.
+
+`conversions.py` defines readings, writings and notes.
+"""
 
 from collections.abc import Mapping
 from contextlib import suppress
@@ -54,26 +57,26 @@ HEAD, MIDDLE = b'{"schema":', b',"payload":'
 
 def _reading(schema: dict[str, Any]) -> TypedReading:
     parameters, kind = schema.get("parameters") or {}, schema["type"]
-    if found := logical.logical_reading(schema.get("name"), parameters):
+    if reading := logical.logical_reading(schema.get("name"), parameters):
         pass
     elif kind == "struct":
-        found = struct_reading({one["field"]: _reading(one) for one in schema.get("fields", ())})
+        reading = struct_reading({field["field"]: _reading(field) for field in schema.get("fields", ())})
     elif kind == "array":
-        found = logical.array_with_placeholder(array_reading(_reading(schema["items"])))
+        reading = logical.array_with_placeholder(array_reading(_reading(schema["items"])))
     elif kind == "map":
-        found = map_reading(_reading(schema["values"]))
-        found = found._replace(
-            convert=then(partial(_entries, _reading(schema["keys"]).convert), found.convert)
+        reading = map_reading(_reading(schema["values"]))
+        reading = reading._replace(
+            convert=then(partial(_entries, _reading(schema["keys"]).convert), reading.convert)
         )
     else:
-        found = TypedReading(DataType(KINDS[kind]), logical.raw_bytes if kind == "bytes" else None)
-    return noted(found, from_json(parameters[NOTE]) if NOTE in parameters else None)
+        reading = TypedReading(DataType(KINDS[kind]), logical.raw_bytes if kind == "bytes" else None)
+    return noted(reading, from_json(parameters[NOTE]) if NOTE in parameters else None)
 
 
 def _entries(convert_key: Conversion, content: Any) -> dict[str, Any]:
     """A map whose keys are not text is written as pairs."""
     pairs = content.items() if isinstance(content, dict) else content
-    return {text_of_field(converted(convert_key, key)): one for key, one in pairs}
+    return {text_of_field(converted(convert_key, key)): value for key, value in pairs}
 
 
 @lru_cache(SCHEMAS_MAX)
@@ -112,22 +115,22 @@ def _decimal(declared: DataType) -> TypedWriting:
         fields = [{"type": "int32", "field": "scale"}, {"type": "bytes", "field": "value"}]
         schema = {"type": "struct", "fields": fields, "name": f"{DATA}VariableScaleDecimal"}
         return TypedWriting(
-            schema, lambda one: dict(zip(("value", "scale"), logical.unscaled(one, None), strict=True))
+            schema, lambda number: dict(zip(("value", "scale"), logical.unscaled(number, None), strict=True))
         )
     parameters = {"scale": str(scale)} | (
         {logical.PRECISION: str(declared.precision)} if declared.precision else {}
     )
     named = {"type": "bytes", "name": f"{CONNECT}Decimal", "parameters": parameters}
-    return TypedWriting(named, lambda one: logical.unscaled(one, scale)[0])
+    return TypedWriting(named, lambda number: logical.unscaled(number, scale)[0])
 
 
 def _bare_writing(declared: DataType) -> TypedWriting:
     digits, unit = (9, "Nano") if (declared.precision or 0) > 6 else (6, "Micro")
     match declared.kind:
         case "struct" | "union":
-            fields = {name: _writing(one) for name, one in declared.fields}
-            listed = [one.schema | {"field": name} for name, one in fields.items()]
-            convert = each_field({name: one.convert for name, one in fields.items()})
+            fields = {name: _writing(field_type) for name, field_type in declared.fields}
+            listed = [writing.schema | {"field": name} for name, writing in fields.items()]
+            convert = each_field({name: writing.convert for name, writing in fields.items()})
             first = union_fields if declared.kind == "union" else None
             return TypedWriting({"type": "struct", "fields": listed}, then(first, convert))
         case "array":
@@ -156,8 +159,9 @@ def _bare_writing(declared: DataType) -> TypedWriting:
 
 
 def _flat(item: DataType, content: Any) -> Any:
+    """Return an array unchanged. Raises ValueError if this format cannot hold it."""
     if not isinstance(content, list) or (
-        item.kind != "array" and any(isinstance(one, list) for one in content)
+        item.kind != "array" and any(isinstance(element, list) for element in content)
     ):
         raise ValueError("the format has no arrays of several dimensions, or with bounds")
     return content
@@ -172,6 +176,7 @@ def _writing(declared: DataType) -> TypedWriting:
 
 @lru_cache(SCHEMAS_MAX)
 def _head(declared: DataType) -> TypedWriting:
+    """Return a writing whose schema is the start of the JSON text, up to where the payload begins."""
     schema, convert = _writing(declared)
     return TypedWriting(f'{{"schema":{to_json(schema)},"payload":', convert)
 

@@ -1,4 +1,7 @@
-"""Types as JSON Schema. Its values are plain JSON, but a document is a string, so it holds every value of the model."""
+"""Converts between JSON Schema and Rafka's DataType. `conversions.py` defines readings, writings and notes.
+
+Values are written as plain JSON. A field of the type "json" is written as a string, which preserves its exact text.
+"""
 
 from collections.abc import Mapping
 from functools import lru_cache
@@ -43,32 +46,41 @@ def json_reading(schema: Any) -> TypedReading:
     if not isinstance(schema, dict):
         return TypedReading(None)
     choices = schema.get("oneOf") or schema.get("anyOf") or ()
-    if len(others := [one for one in choices if one != {"type": "null"}]) == 1 and "type" not in schema:
+    if (
+        len(others := [choice for choice in choices if choice != {"type": "null"}]) == 1
+        and "type" not in schema
+    ):
         return json_reading(others[0])
-    given, note = schema.get("type"), schema.get(NOTE)
-    kinds = [one for one in (given if isinstance(given, list) else [given]) if one != "null"]
+    type_names, note = schema.get("type"), schema.get(NOTE)
+    kinds = [
+        type_name
+        for type_name in (type_names if isinstance(type_names, list) else [type_names])
+        if type_name != "null"
+    ]
     kind = kinds[0] if len(kinds) == 1 or (kinds and note) else None
-    if found := logical.logical_reading(schema.get("title"), schema.get("connect.parameters")):
-        return found
+    if reading := logical.logical_reading(schema.get("title"), schema.get("connect.parameters")):
+        return reading
     if kind == "object" and "properties" in schema:
-        found = struct_reading({name: json_reading(one) for name, one in schema["properties"].items()})
+        reading = struct_reading(
+            {name: json_reading(field_schema) for name, field_schema in schema["properties"].items()}
+        )
     elif kind == "object":
-        found = map_reading(json_reading(schema.get("additionalProperties")))
+        reading = map_reading(json_reading(schema.get("additionalProperties")))
     elif kind == "array":
-        found = array_reading(json_reading(schema.get("items")))
+        reading = array_reading(json_reading(schema.get("items")))
     elif note and note["kind"] == "bytes":
-        found = TypedReading(DataType("bytes"), logical.raw_bytes)
+        reading = TypedReading(DataType("bytes"), logical.raw_bytes)
     else:
-        found = TypedReading(SCALARS.get((kind, schema.get("format"))) or SCALARS.get((kind, None)))
-    return noted(found, note)
+        reading = TypedReading(SCALARS.get((kind, schema.get("format"))) or SCALARS.get((kind, None)))
+    return noted(reading, note)
 
 
 def _bare_writing(declared: DataType) -> TypedWriting:
     match declared.kind:
         case "struct" | "union":
-            fields = {name: _writing(one) for name, one in declared.fields}
-            properties = {name: one.schema for name, one in fields.items()}
-            convert = each_field({name: one.convert for name, one in fields.items()})
+            fields = {name: _writing(field_type) for name, field_type in declared.fields}
+            properties = {name: writing.schema for name, writing in fields.items()}
+            convert = each_field({name: writing.convert for name, writing in fields.items()})
             return TypedWriting(
                 {"type": ["object"], "properties": properties, "additionalProperties": False},
                 then(union_fields if declared.kind == "union" else None, convert),
@@ -115,5 +127,8 @@ def with_earlier_fields(schema: Any, earlier: Any) -> Any:
     if not (isinstance(earlier, dict) and "properties" in schema and "properties" in earlier):
         return schema
     old = earlier["properties"]
-    new = {name: with_earlier_fields(one, old.get(name)) for name, one in schema["properties"].items()}
+    new = {
+        name: with_earlier_fields(field_schema, old.get(name))
+        for name, field_schema in schema["properties"].items()
+    }
     return schema | {"properties": old | new}

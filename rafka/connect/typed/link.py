@@ -1,4 +1,8 @@
-"""The topic between two connectors. A record's last header has its `topic`, and any types that the sink takes."""
+"""The record format of a link topic, which joins the source and the sink of a pipeline between two connectors.
+
+All records share that one topic, so each record's last header carries its own `topic`, here called its stream. If
+the sink takes types, the header also carries the types of the key and the value.
+"""
 
 import zlib
 from base64 import b64decode, b64encode
@@ -19,12 +23,16 @@ SCHEMA_BYTES_MAX = 8 << 20
 
 
 class LinkWriting(NamedTuple):
+    """How to write a record to a link topic: the header to append, and the conversions of key and value."""
+
     header: tuple[str, bytes]
     key: Conversion = None
     value: Conversion = None
 
 
 class LinkReading(NamedTuple):
+    """What a record's link header says: its stream, and how to read its key and value."""
+
     stream: str
     key: TypedReading = TypedReading(None)
     value: TypedReading = TypedReading(None)
@@ -32,9 +40,12 @@ class LinkReading(NamedTuple):
 
 @lru_cache(SCHEMAS_MAX)
 def link_writing(stream: str, key: DataType | None, value: DataType | None) -> LinkWriting:
-    """Return how such records are written. Only a struct has its type: anything else keeps the format `auto`."""
+    """Return how to write the records of one stream and type. Only the types of structs are carried."""
     name = stream.encode(errors="replace")
-    parts = [json_writing(one) if one and one.kind == "struct" else (None, None) for one in (key, value)]
+    parts = [
+        json_writing(declared) if declared and declared.kind == "struct" else (None, None)
+        for declared in (key, value)
+    ]
     if not any(schemas := [schema for schema, _ in parts]):
         return LinkWriting((STREAM_HEADER, name))
     types = b64encode(zlib.compress(dump_json(schemas), 9))
@@ -43,7 +54,7 @@ def link_writing(stream: str, key: DataType | None, value: DataType | None) -> L
 
 @lru_cache(SCHEMAS_MAX)
 def link_reading(header: tuple[str, bytes | None]) -> LinkReading | None:
-    """Return what a record's last header says; None if it is another's. Raises RejectedRecord."""
+    """Decode a record's last header; return None if it is not a link header. Raises RejectedRecord."""
     name, content = header[0], header[1] or b""
     if name != TYPED_HEADER:
         return LinkReading(content.decode(errors="replace")) if name == STREAM_HEADER else None

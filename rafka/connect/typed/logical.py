@@ -1,4 +1,8 @@
-"""The logical types of Kafka Connect and Debezium, which Connect's schemas, Avro and JSON Schema all name."""
+"""The logical types of Kafka Connect and Debezium, which can appear in Connect, Avro and JSON schemas.
+
+These formats store dates and times as numbers, and Rafka carries them as ISO 8601 text. A tick is a unit of
+10**-digits seconds. The placeholder is what Debezium sends instead of a large value that an update did not change.
+"""
 
 from base64 import b64decode, b64encode
 from collections.abc import Mapping
@@ -37,7 +41,10 @@ _check_json = json_reader(str)
 
 
 def is_placeholder(content: Any) -> bool:
-    """Whether a field stands for a large value that has not changed. An array of numbers has one for each byte."""
+    """Return whether a field holds Debezium's placeholder, in any of its encodings.
+
+    In an array of numbers, the placeholder is encoded as one number for each of its bytes.
+    """
     if not isinstance(content, list):
         return content in _PLACEHOLDERS
     if len(content) == 1:
@@ -75,34 +82,36 @@ def unscaled(content: Any, scale: int | None) -> tuple[bytes, int]:
 
 
 def date_of_days(days: int) -> str:
-    """Return the text of a count."""
-    return next((text for text, one in INFINITE_DAYS.items() if one == days), "") or temporal.date_text(days)
+    """Return the date that lies a number of days after 1970-01-01, as text."""
+    return next(
+        (text for text, infinite_days in INFINITE_DAYS.items() if infinite_days == days), ""
+    ) or temporal.date_text(days)
 
 
 def time_of_ticks(digits: int, ticks: int) -> str:
-    """Return the text of a count. MySQL's times may be negative."""
+    """Return the time that lies a number of ticks after midnight, as text. MySQL's times may be negative."""
     return "-" * (ticks < 0) + temporal.time_text(abs(ticks), digits)
 
 
 def timestamp_of_ticks(digits: int, has_zone: bool, ticks: int) -> str:
-    """Return the text of a count."""
+    """Return the timestamp that lies a number of ticks after the Unix epoch, as text."""
     if ticks in INFINITE_TICKS.values():
         return "infinity" if ticks > 0 else "-infinity"
     return temporal.timestamp_text(ticks, digits, has_zone=has_zone)
 
 
 def days_of_date(content: Any) -> int:
-    """Return the count of a value."""
+    """Return a date as the number of days since 1970-01-01."""
     return INFINITE_DAYS.get(text := text_of_field(content)) or temporal.date_days(text)
 
 
 def ticks_of_time(digits: int, content: Any) -> int:
-    """Return the count of a value."""
+    """Return a time of day as the number of ticks since midnight."""
     return temporal.time_ticks(text_of_field(content), digits)
 
 
 def signed_ticks_of_time(digits: int, content: Any) -> int:
-    """Return the count of a value that may be negative or have hundreds of hours, as MySQL's do."""
+    """Return a time as ticks. It may be negative or have hundreds of hours, as MySQL's times do."""
     hours, _, rest = (text := text_of_field(content)).removeprefix("-").partition(":")
     if not (hours.isdecimal() and len(hours) in (2, 3)):
         raise ValueError("it is no time in ISO 8601")
@@ -111,7 +120,7 @@ def signed_ticks_of_time(digits: int, content: Any) -> int:
 
 
 def ticks_of_timestamp(digits: int, content: Any) -> int:
-    """Return the count of a value."""
+    """Return a timestamp as the number of ticks since the Unix epoch."""
     ticks = INFINITE_TICKS.get(text := text_of_field(content)) or temporal.timestamp_ticks(text, digits)
     if abs(ticks) >> 63:
         raise ValueError("its year is too far from 1970 for 64 bits")
@@ -126,7 +135,7 @@ def _json(text: str) -> JsonText | str:
 
 
 def _bits(length: int, content: Any) -> str:
-    """Without a length of its own, a bit string has 2**31 - 1."""
+    """Return a bit string as zeros and ones. One of unlimited length declares 2**31 - 1 bits, and is not padded."""
     if (data := raw_bytes(content)) == _MARK:
         return PLACEHOLDER
     return f"{int.from_bytes(data, 'little'):0{length if length <= 8 * len(data) + 64 else 1}b}"
@@ -178,17 +187,17 @@ _FIXED: Mapping[str, TypedReading] = {
 
 def logical_reading(name: object, parameters: Mapping[str, Any] | None) -> TypedReading | None:
     """Return the reading of a logical type; None for any other name."""
-    given = parameters or {}
+    options = parameters or {}
     if name == f"{CONNECT}Decimal":
-        scale, precision = int(given.get("scale", 0)), int(given.get(PRECISION, 0)) or None
+        scale, precision = int(options.get("scale", 0)), int(options.get(PRECISION, 0)) or None
         return TypedReading(DataType("decimal", precision=precision, scale=scale), partial(_decimal, scale))
     if name == f"{DATA}Bits":
-        return TypedReading(DataType("string"), partial(_bits, int(given.get("length", 1))))
+        return TypedReading(DataType("string"), partial(_bits, int(options.get("length", 1))))
     return _FIXED.get(str(name))
 
 
 def array_with_placeholder(array: TypedReading) -> TypedReading:
-    """Return the reading of an array that does not take the numbers of a placeholder for times."""
+    """Wrap an array's reading, so that the numbers of a placeholder are not converted as if they were elements."""
     if (convert := array.convert) is None:
         return array
     return array._replace(convert=lambda items: PLACEHOLDER if items == list(_MARK) else convert(items))

@@ -1,4 +1,4 @@
-"""The types of Protobuf's messages, for the values that `serdes/schema_data.py` makes of them."""
+"""Derives DataTypes from Protobuf descriptors, for the values that `serdes/schema_data.py` makes of messages."""
 
 from collections.abc import Mapping
 from functools import lru_cache
@@ -38,20 +38,23 @@ WELL_KNOWN = {
 
 @lru_cache(SCHEMAS_MAX)
 def protobuf_reading(message: Any, around: tuple[Any, ...] = ()) -> TypedReading:
-    """Return the reading of a message, given its descriptor. A message within itself is JSON."""
+    """Return the reading of a message descriptor.
+
+    `around` has the enclosing messages. A message that contains itself is typed as JSON.
+    """
     if message.full_name in WELL_KNOWN:
         return TypedReading(WELL_KNOWN[message.full_name])
     if message.file.name == "google/protobuf/wrappers.proto":
         return _item_reading(message.fields[0], around)
     if message in around or message.full_name.startswith("google.protobuf."):
         return TypedReading(JSON, lambda content: JsonText(dump_json(content, plain_json)))
-    return struct_reading({one.name: _field_reading(one, (*around, message)) for one in message.fields})
+    return struct_reading({field.name: _field_reading(field, (*around, message)) for field in message.fields})
 
 
 def _field_reading(field: Any, around: tuple[Any, ...]) -> TypedReading:
     if (values := map_value(field)) is not None:
-        found = map_reading(_item_reading(values, around))
-        return found._replace(convert=then(_with_text_keys, found.convert))
+        reading = map_reading(_item_reading(values, around))
+        return reading._replace(convert=then(_with_text_keys, reading.convert))
     item = _item_reading(field, around)
     return array_reading(item) if field.is_repeated else item
 
@@ -65,4 +68,4 @@ def _item_reading(field: Any, around: tuple[Any, ...]) -> TypedReading:
 
 
 def _with_text_keys(entries: dict[Any, Any]) -> dict[str, Any]:
-    return {key if isinstance(key, str) else str(key).lower(): one for key, one in entries.items()}
+    return {key if isinstance(key, str) else str(key).lower(): value for key, value in entries.items()}

@@ -1,7 +1,10 @@
-"""The worker's loop for a module between topics. Records stay encoded, and move as columns.
+"""The worker's fast loop for a pipeline whose only transform is a WebAssembly module between topics.
 
-A key chooses a result's partition as it does in a producer. A result without one goes to the partition that has its
-record's number, which keeps their order.
+Records are never decoded into objects. They move as tails: a record's key, value and headers, as a batch encodes
+them.
+
+A result with a key is partitioned as a producer would do it. A result without a key goes to the partition with the
+same number as its input's (modulo the partition count), which preserves the order.
 """
 
 import time
@@ -26,10 +29,11 @@ from rafka.wasm.sandbox import WasmResults
 from rafka.wasm.settings import UnusableModule
 
 TRANSACTION_S, TRANSACTION_BYTES = 0.5, 16 << 20
-"""After this much work or output, the rest of a poll is left for the next."""
+"""A transaction ends after this much time or output. The rest of its poll is fetched again."""
 READ_BYTES = 1 << 20
 """Batches are decoded together until they have this size."""
 TERMS_S = 10.0
+"""How long an output topic's partition count and limits are cached."""
 NO_KEY = NO_TIME = -1
 
 
@@ -38,22 +42,28 @@ def run_batches(run: TaskRun, topics: KafkaInput, step: WasmStep) -> None:
     targets = _Targets(run, topics, step.sandbox.settings.outputs)
     topics.join(lambda _: None, run.new_context())
     while not run.context.stopping.is_set():
-        batches, work = topics.poll_batches(loops.POLL_S), _Transaction(run, step, targets)
+        batches, transaction = topics.poll_batches(loops.POLL_S), _Transaction(run, step, targets)
         if batches:
             try:
-                unread = work.take(batches)
+                unread = transaction.take(batches)
             except UnusableModule as error:
                 raise FatalError(str(error)) from None
-            topics.forward_tails(work.runs, work.letters, unread)
-            if work.letters:
-                run.context.log(f"{counted(len(work.letters), 'record')} rejected; {work.rejection}")
-        run.count(work.read, sum(len(one.tails) for one in work.runs), len(work.letters))
+            topics.forward_tails(transaction.runs, transaction.letters, unread)
+            if transaction.letters:
+                run.context.log(
+                    f"{counted(len(transaction.letters), 'record')} rejected; {transaction.rejection}"
+                )
+        run.count(
+            transaction.read,
+            sum(len(tail_run.tails) for tail_run in transaction.runs),
+            len(transaction.letters),
+        )
         if loops.is_drained(run, topics, 0, has_read=bool(batches)):
             return
 
 
 class _Targets:
-    """The topics behind a module's outputs."""
+    """Maps a module's outputs to topics, and caches each topic's partition count and limits."""
 
     def __init__(self, run: TaskRun, topics: KafkaInput, outputs: Sequence[str]) -> None:
         assert run.task.reads is not None
@@ -75,7 +85,7 @@ class _Targets:
 
 
 class _Transaction:
-    """What one poll leads to."""
+    """Runs the module on the records of one poll, and collects the results and dead letters to commit."""
 
     def __init__(self, run: TaskRun, step: WasmStep, targets: _Targets) -> None:
         self._task, self._sandbox, self._targets = run.task, step.sandbox, targets
@@ -87,24 +97,24 @@ class _Transaction:
         """Where the last dead letter is from, and why."""
 
     def take(self, batches: list[ConsumerBatch]) -> dict[TopicPartition, int]:
-        """Transform records until it is time to commit. Return the first offsets of the others."""
+        """Transform records until it is time to commit. Return the first unprocessed offset of each partition."""
         unread: dict[TopicPartition, int] = {}
-        for some in _joined(batches):
-            place = some[0].place
+        for adjacent in _joined(batches):
+            partition = adjacent[0].place
             if self._is_full():
-                unread.setdefault(place, some[0].start)
+                unread.setdefault(partition, adjacent[0].start)
                 continue
-            records, at = _decoded(some), 0
-            while at < len(records.tails) and not self._is_full():
-                results = self._sandbox.run(records, at, f"{place.topic}-{place.partition}")
+            records, index = _decoded(adjacent), 0
+            while index < len(records.tails) and not self._is_full():
+                results = self._sandbox.run(records, index, f"{partition.topic}-{partition.partition}")
                 if results.failure:
-                    self._reject(place, records, at, results.failure)
+                    self._reject(partition, records, index, results.failure)
                 elif results.tails:
-                    self._distribute(place, records, at, results)
-                at += results.taken
+                    self._distribute(partition, records, index, results)
+                index += results.taken
                 self.read += results.taken
-            if at < len(records.tails):
-                unread[place] = records.offsets[at]
+            if index < len(records.tails):
+                unread[partition] = records.offsets[index]
         return unread
 
     def _is_full(self) -> bool:
@@ -131,31 +141,39 @@ class _Transaction:
         sizes, has_keyless = list(map(len, tails)), NO_KEY in hashes
         self._size_bytes += sum(sizes)
         refused: dict[int, str] = {}
-        own_times, now_ms = records.times[start : start + results.taken], time.time_ns() // 1_000_000
-        worst = [(max(sizes), NO_KEY if has_keyless else 0, one(own_times)) for one in (min, max)]
-        if any(_refusal(*target, *one, now_ms) for target in targets.values() for one in worst):
+        input_times, now_ms = records.times[start : start + results.taken], time.time_ns() // 1_000_000
+        # Test the extreme size and timestamps first, to avoid checking every result in the usual case.
+        extremes = [
+            (max(sizes), NO_KEY if has_keyless else 0, extreme(input_times)) for extreme in (min, max)
+        ]
+        if any(_refusal(*target, *extreme, now_ms) for target in targets.values() for extreme in extremes):
             for source, size, output, key in zip(sources, sizes, outputs, hashes, strict=True):
-                if reason := _refusal(*targets[output], size, key, own_times[source], now_ms):
+                if reason := _refusal(*targets[output], size, key, input_times[source], now_ms):
                     refused.setdefault(source, reason)
         for source, reason in refused.items():
             self._reject(place, records, start + source, reason)
-        lanes: dict[tuple[str, int], list[int]] = defaultdict(list)
+        indices_by_partition: dict[tuple[str, int], list[int]] = defaultdict(list)
         (topic, terms), *others = targets.values()
         if not (others or refused) and (terms.partitions == 1 or max(hashes) == NO_KEY):
-            lanes[topic, place.partition % terms.partitions] = list(range(len(tails)))
+            indices_by_partition[topic, place.partition % terms.partitions] = list(range(len(tails)))
         else:
-            ways = {output: (topic, terms.partitions) for output, (topic, terms) in targets.items()}
+            destinations = {output: (topic, terms.partitions) for output, (topic, terms) in targets.items()}
             for index, (source, output, key) in enumerate(zip(sources, outputs, hashes, strict=True)):
                 if source not in refused:
-                    topic, count = ways[output]
-                    lanes[topic, (place.partition if key == NO_KEY else key) % count].append(index)
-        times = list(map(own_times.__getitem__, sources))
-        for lane, indices in lanes.items():
-            some = EncodedTails(map(tails.__getitem__, indices))
-            self.runs.append(TailRun(TopicPartition(*lane), some, list(map(times.__getitem__, indices))))
+                    topic, count = destinations[output]
+                    indices_by_partition[topic, (place.partition if key == NO_KEY else key) % count].append(
+                        index
+                    )
+        times = list(map(input_times.__getitem__, sources))
+        for lane, indices in indices_by_partition.items():
+            lane_tails = EncodedTails(map(tails.__getitem__, indices))
+            self.runs.append(
+                TailRun(TopicPartition(*lane), lane_tails, list(map(times.__getitem__, indices)))
+            )
 
 
 def _refusal(topic: str, terms: TopicTerms, size_bytes: int, key_hash: int, time_ms: int, now_ms: int) -> str:
+    """Return why a topic would refuse a result, or "" if it would accept it."""
     if size_bytes > terms.record_bytes:
         return f"a result has {size_bytes:,} bytes, and {topic} takes {terms.record_bytes:,}"
     if terms.needs_keys and key_hash == NO_KEY:
@@ -168,21 +186,21 @@ def _refusal(topic: str, terms: TopicTerms, size_bytes: int, key_hash: int, time
 
 def _joined(batches: list[ConsumerBatch]) -> Iterator[list[ConsumerBatch]]:
     """Yield neighbouring batches of one partition, since a producer may have sent each record by itself."""
-    for _, same in groupby(batches, attrgetter("place")):
-        some, size_bytes = list[ConsumerBatch](), 0
-        for batch in same:
+    for _, partition_batches in groupby(batches, attrgetter("place")):
+        adjacent, size_bytes = list[ConsumerBatch](), 0
+        for batch in partition_batches:
             if size_bytes >= READ_BYTES:
-                yield some
-                some, size_bytes = [], 0
-            some.append(batch)
+                yield adjacent
+                adjacent, size_bytes = [], 0
+            adjacent.append(batch)
             size_bytes += batch.size_bytes
-        yield some
+        yield adjacent
 
 
 def _decoded(batches: list[ConsumerBatch]) -> RecordTails:
     records = RecordTails([], [], [])
-    for one in map(ConsumerBatch.tails, batches):
-        records.tails.extend(one.tails)
-        records.times.extend(one.times)
-        records.offsets.extend(one.offsets)
+    for batch_records in map(ConsumerBatch.tails, batches):
+        records.tails.extend(batch_records.tails)
+        records.times.extend(batch_records.times)
+        records.offsets.extend(batch_records.offsets)
     return records

@@ -46,7 +46,7 @@ def _new_id() -> str:
 
 @attrs.frozen(kw_only=True)
 class TransformDefinition:
-    """lineage: stays until the transform is deleted, and so do its offsets; version: new with each deployment."""
+    """The settings of a deployed transform, as they are stored in the catalogue."""
 
     name: str
     input: str
@@ -56,7 +56,9 @@ class TransformDefinition:
     fuel: int = FUEL
     memory: int = MEMORY_BYTES
     lineage: str = attrs.field(factory=_new_id)
+    """A random id that survives redeployments. It is part of the group's name, so the offsets survive too."""
     version: str = attrs.field(factory=_new_id)
+    """A random id that is new with each deployment."""
     sha256: str = ""
     deployed_ms: int = 0
 
@@ -102,20 +104,25 @@ def _toml(content: str | tuple[str, ...]) -> str:
 
 
 class _PlainReader(SettingsReader):
-    """Whoever may write the topic must not get at the files and variables of the machine that reads it."""
+    """A settings reader that refuses references to files and environment variables.
+
+    Otherwise, anyone who may write the topic could read those of the machine that runs the transforms.
+    """
 
     def _referenced(self, reference: object) -> str:
         raise SettingError((), f"expected a value, not {reference!r:.40}")
 
 
 class TransformCatalog:
-    """definitions, unreadable: by name, as of the last `refresh`. All methods raise RafkaError."""
+    """Reads and changes a cluster's deployed transforms. All methods raise RafkaError."""
 
     def __init__(self, cluster: ConnectCluster, admin: Admin) -> None:
         self._cluster, self._admin = cluster, admin
         self._records = LatestRecords(TRANSFORMS_TOPIC, CATALOG_BYTES_MAX)
         self.definitions: dict[str, TransformDefinition] = {}
+        """The transforms by name, as of the last `refresh`."""
         self.unreadable: dict[str, str] = {}
+        """The reason, by name, for each definition that the last `refresh` could not read."""
 
     def refresh(self) -> None:
         try:
@@ -156,13 +163,14 @@ class TransformCatalog:
             deployed_ms=time.time_ns() // 1_000_000,
         )
         self._check_circle(new)
-        places, *_ = map(self._places, (new.input, *new.outputs))
+        # Describing the outputs too makes the deployment fail if any topic is missing.
+        partitions, *_ = map(self._places, (new.input, *new.outputs))
         ensure_state_topic(admin, TRANSFORMS_TOPIC, CONFIGS)
         if old is None and not from_beginning:
             with self._cluster.consumer() as consumer:
-                admin.alter_group_offsets(new.group, consumer.end_offsets(places))
+                admin.alter_group_offsets(new.group, consumer.end_offsets(partitions))
         packed = zlib.compress(code)
-        pieces = [packed[at : at + PIECE_BYTES] for at in range(0, len(packed), PIECE_BYTES)]
+        pieces = [packed[start : start + PIECE_BYTES] for start in range(0, len(packed), PIECE_BYTES)]
         self._write({_piece_key(new, index): piece for index, piece in enumerate(pieces)})
         self._write({new.name.encode(): json.dumps(attrs.asdict(new)).encode()})
         if old is not None:
@@ -170,39 +178,51 @@ class TransformCatalog:
         return new
 
     def delete(self, name: str) -> None:
-        """Remove a transform. Its group stays: a worker that has yet to hear of this would begin anew without it."""
+        """Remove a transform. Its group is kept, or a worker that is still running would start from the beginning."""
         self._write({name.encode(): None})
         self._write(dict.fromkeys(self._keys(f"{name}/")))
 
     def statuses(self) -> list[ConnectorStatus]:
         """Return the last reports of the transforms' workers, but none from before a transform's last deployment."""
-        since = {one.pipeline: one.deployed_ms for one in self.definitions.values()}
-        found = self._admin.perform(lambda net: connector_statuses(net.topology, Compression()), STATUS_TOPIC)
-        return [one for one in found if one.pipeline in since and one.reported_ms >= since[one.pipeline]]
+        since = {definition.pipeline: definition.deployed_ms for definition in self.definitions.values()}
+        statuses = self._admin.perform(
+            lambda net: connector_statuses(net.topology, Compression()), STATUS_TOPIC
+        )
+        return [
+            status
+            for status in statuses
+            if status.pipeline in since and status.reported_ms >= since[status.pipeline]
+        ]
 
     def lag(self, definition: TransformDefinition) -> int | None:
         """Return the offsets that a transform has yet to commit; None if its topic is missing or hidden."""
         with suppress(NotThere, NotAuthorized):
-            places = self._places(definition.input)
-            done = self._admin.group_offsets(definition.group)
-            firsts, ends = (self._admin.list_offsets(dict.fromkeys(places, at)) for at in (EARLIEST, LATEST))
-            return sum(max(0, ends[one].offset - max(firsts[one].offset, done.get(one, 0))) for one in places)
+            partitions = self._places(definition.input)
+            committed = self._admin.group_offsets(definition.group)
+            firsts, ends = (
+                self._admin.list_offsets(dict.fromkeys(partitions, timestamp))
+                for timestamp in (EARLIEST, LATEST)
+            )
+            return sum(
+                max(0, ends[partition].offset - max(firsts[partition].offset, committed.get(partition, 0)))
+                for partition in partitions
+            )
         return None
 
     def logs(self, name: str) -> Generator[tuple[int, str] | None, None, None]:
         """Yield the time and text of a transform's lines for ever, and None whenever all so far have come."""
-        while not (places := self._log_places()):
+        while not (partitions := self._log_places()):
             yield None
             time.sleep(LOOK_S)
         with self._cluster.consumer(auto_offset_reset="earliest") as consumer:
-            consumer.assign(places)
-            ends = consumer.end_offsets(places)
+            consumer.assign(partitions)
+            ends = consumer.end_offsets(partitions)
             while True:
-                if all(consumer.position(place) >= end for place, end in ends.items()):
+                if all(consumer.position(partition) >= end for partition, end in ends.items()):
                     yield None
-                for one in consumer.poll(LOOK_S):
-                    if one.key == name.encode(errors="surrogateescape"):
-                        yield one.timestamp, (one.value or b"").decode(errors="replace")
+                for record in consumer.poll(LOOK_S):
+                    if record.key == name.encode(errors="surrogateescape"):
+                        yield record.timestamp, (record.value or b"").decode(errors="replace")
 
     def _log_places(self) -> list[TopicPartition]:
         with suppress(NotThere):
@@ -214,15 +234,15 @@ class TransformCatalog:
 
     def _check_circle(self, new: TransformDefinition) -> None:
         """Refuse a transform whose records would come back to it by way of others."""
-        others = [one for one in self.definitions.values() if one.name != new.name]
+        others = [transform for transform in self.definitions.values() if transform.name != new.name]
         reached = {*new.outputs, new.dead_letters}
-        while following := [one for one in others if one.input in reached]:
-            for one in following:
-                others.remove(one)
-                reached |= {*one.outputs, one.dead_letters}
+        while following := [transform for transform in others if transform.input in reached]:
+            for transform in following:
+                others.remove(transform)
+                reached |= {*transform.outputs, transform.dead_letters}
                 if new.input in reached:
                     raise RafkaError(
-                        f"{new.name}'s records would come back to {new.input} through {one.name}"
+                        f"{new.name}'s records would come back to {new.input} through {transform.name}"
                     )
 
     def _keys(self, prefix: str) -> list[bytes]:

@@ -36,13 +36,15 @@ LOGS_CONFIGS = {
 
 
 class _Follower:
-    """Reads the catalogue into a folder. wanted: None until it has been read; refusal: what makes it give up."""
+    """A thread that polls the catalogue, and saves each deployed module as a file in a folder."""
 
     def __init__(self, cluster: ConnectCluster, folder: Path, log: Callable[[str], None]) -> None:
         self._cluster, self._folder, self._log = cluster, folder, log
         self._complaints: set[str] = set()
         self.wanted: dict[str, TransformDefinition] | None = None
+        """The transforms that should be running, by name; None until the catalogue has been read once."""
         self.refusal: ClientError | None = None
+        """The authentication or authorization error that prevented the first read, and ended the thread."""
         self.closing = threading.Event()
         self.thread = threading.Thread(target=self._follow, daemon=True)
         self.thread.start()
@@ -66,7 +68,7 @@ class _Follower:
                 self.closing.wait(RETRY_S)
 
     def _look(self, catalog: TransformCatalog) -> None:
-        """A transform whose new definition cannot be used goes on as it was."""
+        """Read the catalogue. A transform whose new definition is unusable keeps its previous definition."""
         catalog.refresh()
         before, wanted, problems = self.wanted or {}, {}, dict(catalog.unreadable)
         for name, definition in catalog.definitions.items():
@@ -119,7 +121,10 @@ class _LogPublisher:
 
 
 class TransformHost(Supervisor):
-    """folder: an empty one, for the modules. statuses: kept up to date, for other threads to read."""
+    """The supervisor of the workers of all deployed transforms. `folder` is an empty folder for their modules.
+
+    It keeps `statuses` up to date, for other threads to read.
+    """
 
     def __init__(self, settings: RunSettings, folder: Path, *, once: bool) -> None:
         super().__init__([])
@@ -152,18 +157,20 @@ class TransformHost(Supervisor):
         if self._follower.refusal is not None:
             raise self._follower.refusal
         wanted = self._follower.wanted
-        is_done = self._once and wanted == {name: one for name, (one, _) in self._workers.items()}
+        is_done = self._once and wanted == {
+            name: definition for name, (definition, _) in self._workers.items()
+        }
         return (is_done or self.stop_requests > 0) and all(child.has_ended for child in self.children)
 
     def _direct(self, wanted: dict[str, TransformDefinition]) -> None:
-        """A successor starts only when its predecessor has ended, and goes on at the committed offsets."""
+        """Stop and start workers to match `wanted`. A worker's replacement starts only after the worker has ended."""
         for name, (definition, worker) in list(self._workers.items()):
             if self.stop_requests or wanted.get(name) != definition:
                 worker.finish(at_once=self.stop_requests > 1)
                 if worker.has_ended and not self.stop_requests:
                     del self._workers[name]
                     if name not in wanted or wanted[name].pipeline != definition.pipeline:
-                        self.statuses[:] = [one for one in self.statuses if one is not worker.status]
+                        self.statuses[:] = [status for status in self.statuses if status is not worker.status]
                     if name not in wanted or wanted[name].version != definition.version:
                         self._follower.file_of(definition).unlink(missing_ok=True)
             elif self._once:
@@ -174,7 +181,9 @@ class TransformHost(Supervisor):
         self.children = [worker for _, worker in self._workers.values()]
 
     def _worker(self, definition: TransformDefinition) -> ConnectorProcess:
-        """Only the worker reads its pipeline, so that no module is compiled or run in this process."""
+        """Create a transform's worker. Only the worker parses the pipeline, so this process never compiles a
+        module.
+        """
         module, name = self._follower.file_of(definition), definition.pipeline
         task = ConnectTask(
             pipeline=name, type_name="wasm", reads=TopicSourceSettings(topic=(definition.input,))
@@ -183,7 +192,7 @@ class TransformHost(Supervisor):
         pipeline = ConnectPipeline(module, text, name, memory_bytes, (task,))
         log = partial(self._note, definition.name, f"{name} {task.role}: ")
         worker = ConnectorProcess(pipeline, 0, attrs.evolve(self._settings, log=log), self._selector)
-        self.statuses[:] = [*(one for one in self.statuses if one.pipeline != name), worker.status]
+        self.statuses[:] = [*(status for status in self.statuses if status.pipeline != name), worker.status]
         log(f"starting with module {definition.sha256[:12]}")
         return worker
 

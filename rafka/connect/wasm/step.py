@@ -41,7 +41,9 @@ class WasmStepSettings:
     def load(self, reader: SettingsReader) -> "WasmStep":
         if not all(map(TOPIC_NAME.fullmatch, self.outputs)):
             raise SettingError("outputs", NAME_RULE)
-        variables = {name: one.reveal() if isinstance(one, Secret) else one for name, one in self.env.items()}
+        variables = {
+            name: value.reveal() if isinstance(value, Secret) else value for name, value in self.env.items()
+        }
         try:
             from rafka.wasm.module import load_module
             from rafka.wasm.sandbox import WasmSandbox
@@ -61,6 +63,8 @@ class WasmStepSettings:
 
 
 def _printer(scrub: Callable[[str], str]) -> Callable[[str], None]:
+    """Return a function that prints a module's output line, with secrets removed and control characters escaped."""
+
     def show(line: str) -> None:
         text = scrub(line)
         sys.stderr.write(f"{text if text.isprintable() else repr(text.expandtabs())[1:-1]}\n")
@@ -70,7 +74,7 @@ def _printer(scrub: Callable[[str], str]) -> Callable[[str], None]:
 
 @attrs.frozen
 class WasmStep:
-    """A RecordTransform. A key or value that the module leaves as it was keeps its form and its type."""
+    """A RecordTransform that runs a module. A key or value that the module does not change keeps its type."""
 
     sandbox: "WasmSandbox"
 
@@ -109,7 +113,10 @@ def _like(old: Any, data: bytes | None) -> Any:
 
 
 def lone_step(task: ConnectTask) -> WasmStep | None:
-    """Return a task's only step, if that is a module between topics whose bytes need no conversion."""
+    """Return a task's module if the fast loop of `batches.py` can run it, and otherwise None.
+
+    The module must be the only transform, between topics whose bytes need no conversion.
+    """
     reads, writes = task.reads, task.writes
     match task.transforms:
         case [WasmStep() as step] if reads and writes:

@@ -1,8 +1,8 @@
-"""The worker's ports on a real cluster.
+"""Implements the worker's interfaces to the cluster (`ports.py`) with Rafka's Kafka clients.
 
 A source's positions are stored as Kafka Connect does for an exactly-once source (KIP-618): as JSON in a compacted
-topic of the connector's own, written by the transactional producer that writes the records. A sink is a static member
-of the group `connect-<pipeline>`, so a restarted worker takes over at once, and its predecessor is fenced.
+topic of the connector's own, written by the transactional producer that writes the records. A sink is a static
+member of the group `connect-<pipeline>`, so a restarted worker takes over at once, and its predecessor is fenced.
 """
 
 import json
@@ -47,24 +47,25 @@ FETCH_WAIT_MS = 200
 HEARTBEAT_MS = 1000
 """A sink learns this soon that another instance wants a share of its partitions."""
 METADATA_AGE_MS = 10_000
-"""And this soon that a topic has more partitions."""
+"""A sink learns this soon that a topic has more partitions."""
 
 
 class TopicTerms(NamedTuple):
-    """What a topic takes. record_bytes: the most for a record's key, value and headers.
-
-    past_ms, future_ms: how far a record's time may be from the present.
-    """
+    """A topic's partition count, and the limits on the records that it accepts."""
 
     partitions: int
     record_bytes: int
+    """The largest total size of a record's key, value and headers."""
     needs_keys: bool
+    """Whether the topic is compacted, and so refuses records without a key."""
     past_ms: float = inf
+    """How far a record's timestamp may lie in the past."""
     future_ms: float = inf
+    """How far a record's timestamp may lie in the future."""
 
 
 class TailRun(NamedTuple):
-    """Encoded records for one partition, with their timestamps."""
+    """Records for one partition, as tails (key, value and headers in a batch's encoding) and their timestamps."""
 
     place: TopicPartition
     tails: EncodedTails
@@ -102,20 +103,24 @@ def _position_records(pipeline: str, positions: SourcePositions) -> list[Encoded
 
 def stored_positions(cluster: ConnectCluster, admin: Admin, context: ConnectorContext) -> SourcePositions:
     """Return a pipeline's committed positions. Their topic must exist."""
-    place = _positions_place(context.pipeline)
-    end = admin.list_offsets({place: LATEST})[place].offset  # past the stable offset, if markers are late
+    partition = _positions_place(context.pipeline)
+    end = admin.list_offsets({partition: LATEST})[
+        partition
+    ].offset  # past the stable offset, if markers are late
     stored: dict[bytes | None, bytes | None] = {}
     with cluster.consumer(auto_offset_reset="earliest", fetch_max_wait_ms=50) as consumer:
-        consumer.assign([place])
-        while consumer.position(place) < end:
+        consumer.assign([partition])
+        while consumer.position(partition) < end:
             if context.stopping.is_set():
                 raise RetriableError("stopped while reading the positions")
-            stored.update((one.key, one.value) for one in consumer.poll(0.05))
+            stored.update((record.key, record.value) for record in consumer.poll(0.05))
     try:
-        return {json.loads(key)[1]["stream"]: json.loads(one) for key, one in stored.items() if key and one}
+        return {
+            json.loads(key)[1]["stream"]: json.loads(value) for key, value in stored.items() if key and value
+        }
     except (ValueError, LookupError, TypeError) as error:
         raise FatalError(
-            f"{place.topic} has a record that is no position: write a tombstone for it"
+            f"{partition.topic} has a record that is no position: write a tombstone for it"
         ) from error
 
 
@@ -178,14 +183,16 @@ class _TopicWriter:
                     keys=keys,
                     headers=headers if any(headers) else None,
                     partition=partition,
-                    timestamps=[now_ms if one is None else one for one in times] if is_timed else now_ms,
+                    timestamps=[now_ms if timestamp is None else timestamp for timestamp in times]
+                    if is_timed
+                    else now_ms,
                 )
                 deliveries.append(delivery)
         return deliveries
 
 
 class KafkaOutput:
-    """A SourceOutput."""
+    """The SourceOutput of a real cluster: it commits records and positions with a transactional producer."""
 
     def __init__(self, cluster: ConnectCluster, task: ConnectTask, context: ConnectorContext) -> None:
         self._cluster, self._context = cluster, context
@@ -212,13 +219,17 @@ class KafkaOutput:
 
 
 class KafkaInput:
-    """A SinkInput. instance: tells apart the workers that share a pipeline's partitions."""
+    """The SinkInput of a real cluster: a consumer in the pipeline's group, and a producer for what the task writes.
+
+    `instance` is the consumer's static member id. It tells apart the workers that share a pipeline's partitions.
+    """
 
     def __init__(self, cluster: ConnectCluster, task: ConnectTask, instance: str) -> None:
         assert task.reads is not None
         self._cluster, self._task, self._reads, self._instance = cluster, task, task.reads, instance
         self._topic_ids: dict[str, bytes] = {}
         self._assignments = 0
+        """Counts the rebalance callbacks, so that `poll` can discard records from before a rebalance."""
         self._record_bytes = CHUNK_BYTES
         """The mean size of the last records."""
         self._group = f"connect-{task.pipeline}"
@@ -246,10 +257,15 @@ class KafkaInput:
         def assigned(consumer: Consumer, partitions: list[TopicPartition]) -> None:
             self._assignments += 1
             # A static member first gets its old share, of a topic that may since have been made anew, and smaller.
-            real = {place for topic in self._topic_ids for place in consumer.partitions_for(topic)}
-            for place in set(partitions) - real:
-                consumer.seek(place, 0)
-            self._is_assigned, partitions = real.issuperset(partitions), [p for p in partitions if p in real]
+            existing = {
+                partition for topic in self._topic_ids for partition in consumer.partitions_for(topic)
+            }
+            for partition in set(partitions) - existing:
+                consumer.seek(partition, 0)
+            self._is_assigned, partitions = (
+                existing.issuperset(partitions),
+                [p for p in partitions if p in existing],
+            )
             self._position(consumer, partitions, lookup(partitions))
 
         def withdrawn(_consumer: Consumer, _partitions: list[TopicPartition]) -> None:
@@ -274,9 +290,10 @@ class KafkaInput:
         self._stack.callback(self._leave)
 
     def _late_starts(self) -> dict[TopicPartition, int]:
-        """Return where the partitions ended when the pipeline first saw their topics.
+        """For `start = "latest"`, return the end offsets from when the pipeline first saw each topic.
 
-        The group's offsets cannot keep that: they go with a topic that is made anew, and a new partition has none.
+        They are stored in the positions topic. The group's offsets cannot serve: they are deleted with a topic, and
+        a new partition has none. Records of a recreated topic or a new partition would then be skipped.
         """
         admin, context = self._writer.admin, self._context
         ensure_state_topic(admin, _positions_place(context.pipeline).topic, POSITIONS_TOPIC)
@@ -290,18 +307,18 @@ class KafkaInput:
                     or []
                 )
             else:
-                places = [
+                partitions = [
                     TopicPartition(topic, n) for n in range(len(admin.describe_topic(topic).partitions))
                 ]
                 with self._cluster.consumer() as consumer:
-                    ends = [offset for _, offset in sorted(consumer.end_offsets(places).items())]
+                    ends = [offset for _, offset in sorted(consumer.end_offsets(partitions).items())]
             if (position := position_in(topic_id.hex(), ends)) != stored.get(stream):
                 moved[stream] = position
             starts |= {TopicPartition(topic, index): end for index, end in enumerate(ends)}
         if moved:
             with self._cluster.producer() as producer:
-                for one in _position_records(context.pipeline, moved):
-                    producer.send(one.topic, one.value, key=one.key, partition=0)
+                for record in _position_records(context.pipeline, moved):
+                    producer.send(record.topic, record.value, key=record.key, partition=0)
         return starts
 
     def _leave(self) -> None:
@@ -322,31 +339,35 @@ class KafkaInput:
             self._ends(partitions),
             self._reads.start == "latest",
         )
-        grouped = consumer.committed(partitions)
-        context, stored = self._context, dict(grouped) if own is None or is_late else {}
-        for place, kept in (own or {}).items():
-            if place in firsts:
-                offset = context.ledger.resume(place, kept, context.report_gap)
-                stored[place] = firsts[place] if offset is None else offset
-                if offset and place not in grouped and (isinstance(kept, int) or not kept.topic_tag):
+        group_offsets = consumer.committed(partitions)
+        context, stored = self._context, dict(group_offsets) if own is None or is_late else {}
+        for partition, sink_offset in (own or {}).items():
+            if partition in firsts:
+                offset = context.ledger.resume(partition, sink_offset, context.report_gap)
+                stored[partition] = firsts[partition] if offset is None else offset
+                if (
+                    offset
+                    and partition not in group_offsets
+                    and (isinstance(sink_offset, int) or not sink_offset.topic_tag)
+                ):
                     context.log(
-                        f"the sink has offset {offset} of {place}, and the group has none:"
+                        f"the sink has offset {offset} of {partition}, and the group has none:"
                         " if the topic was made anew, its first records are being skipped"
                     )
         stored = self._starts | stored
-        for place in partitions:
-            offset = stored.get(place, firsts[place])
-            if offset > ends[place]:
-                self._check_id(place.topic)
+        for partition in partitions:
+            offset = stored.get(partition, firsts[partition])
+            if offset > ends[partition]:
+                self._check_id(partition.topic)
                 raise FatalError(
-                    f"the sink has reached offset {offset} of {place}, which ends at {ends[place]}:"
+                    f"the sink has reached offset {offset} of {partition}, which ends at {ends[partition]}:"
                     " if the topic was made anew, give the pipeline a new name"
                 )
-            if offset < firsts[place]:
+            if offset < firsts[partition]:
                 context.report_gap(
-                    f"offsets {offset} to {firsts[place] - 1} of {place} were deleted before they were read"
+                    f"offsets {offset} to {firsts[partition] - 1} of {partition} were deleted before they were read"
                 )
-            consumer.seek(place, max(offset, firsts[place]))
+            consumer.seek(partition, max(offset, firsts[partition]))
 
     def _check_id(self, topic: str) -> None:
         """Raise RetriableError if a topic is no longer the one that this worker has joined."""
@@ -361,22 +382,24 @@ class KafkaInput:
         while True:
             fitting = max(1, (bytes_max - size_bytes) // self._record_bytes)
             step = min(STEP_RECORDS, records_max - len(polled), fitting)
-            some = self._consumer.poll(0 if polled else timeout_s, step)
+            records = self._consumer.poll(0 if polled else timeout_s, step)
             if self._assignments != assignments:
+                # A rebalance has moved the consumer back to the stored offsets, so these records would be
+                # duplicates.
                 polled, size_bytes, assignments = [], 0, self._assignments
-            if some:
-                size = size_of(some)
-                polled += some
-                size_bytes, self._record_bytes = size_bytes + size, size // len(some) + 1
-            if not some or len(polled) >= records_max or size_bytes >= bytes_max:
+            if records:
+                size = size_of(records)
+                polled += records
+                size_bytes, self._record_bytes = size_bytes + size, size // len(records) + 1
+            if not records or len(polled) >= records_max or size_bytes >= bytes_max:
                 self._check_topics()
                 return list(map(with_own_time, polled)) if self._task.is_linked else polled
 
     def _check_topics(self) -> None:
         """Raise RetriableError if the consumer has gone over to a new topic of the same name, at its old offsets."""
         topology = self._consumer.machine.cluster.topology
-        for topic, known in self._topic_ids.items():
-            if any(present := topology.topic_id(topic)) and present != known:
+        for topic, joined_id in self._topic_ids.items():
+            if any(current_id := topology.topic_id(topic)) and current_id != joined_id:
                 raise RetriableError(f"the topic {topic} was made anew")
 
     def set_aside(self, letters: Sequence[EncodedRecord]) -> None:
@@ -412,17 +435,17 @@ class KafkaInput:
             configs = admin.describe_configs(topic)
             size = min(size, int(configs[MESSAGE_BYTES].value or size) - HEAD_BYTES)
             needs_keys = "compact" in (configs["cleanup.policy"].value or "")
-            past_ms, future_ms, _ = time_bounds({name: one.value for name, one in configs.items()})
+            past_ms, future_ms, _ = time_bounds({name: entry.value for name, entry in configs.items()})
         return TopicTerms(len(admin.describe_topic(topic).partitions), size, needs_keys, past_ms, future_ms)
 
     def forward_tails(
         self, runs: Sequence[TailRun], letters: Sequence[EncodedRecord], unread: Mapping[TopicPartition, int]
     ) -> None:
-        """Like `forward`. unread: the offsets from which on the polled records are to come again."""
+        """Like `forward`, for encoded records. The partitions in `unread` are first rewound to the given offsets."""
         for place, offset in unread.items():
             self._consumer.seek(place, offset)
         self._writer.prepare(letters)
-        self._guard.kept([EncodedRecord(one.place.topic, None, None, timestamp=one.times[0]) for one in runs])
+        self._guard.kept([EncodedRecord(run.place.topic, None, None, timestamp=run.times[0]) for run in runs])
         with self._writer.producer.transaction(self._consumer):
             for (topic, partition), tails, times in runs:
                 self._writer.producer.enqueue_batch(topic, tails, partition=partition, timestamps=times)
@@ -432,12 +455,12 @@ class KafkaInput:
         if not self._is_assigned:
             return None
         ends = self._ends(self._consumer.assignment())
-        return sum(max(0, end - self._consumer.position(place)) for place, end in ends.items())
+        return sum(max(0, end - self._consumer.position(partition)) for partition, end in ends.items())
 
     def _ends(self, partitions: Sequence[TopicPartition]) -> dict[TopicPartition, int]:
         """Return the high watermarks: the stable offsets pass a transaction only some time after its commit."""
-        found = self._writer.admin.list_offsets(dict.fromkeys(partitions, LATEST)) if partitions else {}
-        return {place: one.offset for place, one in found.items()}
+        listed = self._writer.admin.list_offsets(dict.fromkeys(partitions, LATEST)) if partitions else {}
+        return {partition: entry.offset for partition, entry in listed.items()}
 
     def close(self) -> None:
         self._stack.close()

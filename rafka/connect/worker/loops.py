@@ -1,4 +1,8 @@
-"""One life of a connector: from `open` until it ends, is stopped, or anything fails."""
+"""The worker's main loops: for a source, for a sink, and for a copy between topics.
+
+Each loop runs one "life" of a connector: from `open` until the connector ends, is stopped, or anything fails. After
+a retriable failure, `runner.py` starts another life with a new instance. A "turn" is one pass through a loop.
+"""
 
 import threading
 import time
@@ -25,19 +29,20 @@ DECODE_RECORDS = 200
 """What is decoded at once. If one of them is rejected, they are decoded again one by one."""
 CIRCLE = "the pipeline would write to a topic that it reads: name another topic"
 STEADY_TURNS = 50
-"""A connector that has polled this often has got on, even if it has found nothing."""
+"""A life with more turns than this counts as progress, even if it found no records."""
 REJECTIONS_MIN = 5
 """With this many dead letters in a row, a task's state is "rejecting"."""
 
 
 @attrs.define
 class TaskRun:
-    """A task with what outlives its connector. draining: set to make a task that reads topics end at their end."""
+    """The state of a running task that is kept from one life of its connector to the next."""
 
     task: ConnectTask
     context: ConnectorContext
     progress: TaskProgress = attrs.field(factory=TaskProgress)
     draining: threading.Event = attrs.field(factory=threading.Event)
+    """Set to make a task that reads topics end when it has reached their end."""
     turns: int = 0
     """The batches that were committed, and the polls that found nothing."""
     policy: FailurePolicy = attrs.field(factory=FailurePolicy, kw_only=True)
@@ -108,20 +113,22 @@ def run_source(run: TaskRun, output: SourceOutput) -> None:
         return task.dead_letter(record, reason)
 
     def commit(batch: SourceBatch) -> None:
-        letters = [dead_letter(record, reason) for record, reason in batch.rejected]
+        dead_letters = [dead_letter(record, reason) for record, reason in batch.rejected]
         records: list[EncodedRecord] = []
         for record in batch.records:
             try:
                 records += (
-                    [encode(one) for one in task.transformed(record)] if task.transforms else [encode(record)]
+                    [encode(result) for result in task.transformed(record)]
+                    if task.transforms
+                    else [encode(record)]
                 )
             except RejectedRecord as error:
-                letters.append(dead_letter(record, str(error)))
+                dead_letters.append(dead_letter(record, str(error)))
                 source.note_rejection(batch, record, task.scrub(str(error)))
-        if records or letters or batch.positions:
-            output.commit(records + letters, batch.positions)
+        if records or dead_letters or batch.positions:
+            output.commit(records + dead_letters, batch.positions)
         read = len(batch.records) + len(batch.rejected) + batch.written
-        run.count(read, len(records) + batch.written, len(letters))
+        run.count(read, len(records) + batch.written, len(dead_letters))
 
     with closed_afterwards(source):
         with connecting():
@@ -139,7 +146,7 @@ def run_source(run: TaskRun, output: SourceOutput) -> None:
 
 
 class _Gathering:
-    """The records that were polled for a sink, and not yet written."""
+    """Collects polled records into batches for a sink, and writes each batch when it is full or old enough."""
 
     def __init__(self, run: TaskRun, topics: SinkInput) -> None:
         self._run, self._topics = run, topics
@@ -160,7 +167,7 @@ class _Gathering:
             return self.sink.stored_offsets(partitions)
 
     def _stay(self, reason: str) -> None:
-        """Stay in the group while a write waits."""
+        """Keep the group membership alive while a write waits. Raises RetriableError after a rebalance."""
         if self._run.progress.state != "waiting":
             self.context.log(f"{reason}; waiting")
         self._run.note_wait(reason)
@@ -200,14 +207,14 @@ class _Gathering:
         if is_plain and isinstance(decode, TopicDecoder) and (decoded := decode.at_once(polled)):
             return decoded
         records: list[ConnectRecord] = []
-        for read in polled:
-            if culprits and (reason := culprits.get((read.topic, read.partition, read.offset))):
-                letters.append(task.dead_letter(read, reason))
+        for consumed in polled:
+            if culprits and (reason := culprits.get((consumed.topic, consumed.partition, consumed.offset))):
+                letters.append(task.dead_letter(consumed, reason))
                 continue
             try:
-                records += task.transformed(decode(read)) if task.transforms else [decode(read)]
+                records += task.transformed(decode(consumed)) if task.transforms else [decode(consumed)]
             except RejectedRecord as error:
-                letters.append(task.dead_letter(read, str(error)))
+                letters.append(task.dead_letter(consumed, str(error)))
         return records
 
     def _write(self, polled: list[RecordOrigin]) -> None:
@@ -227,7 +234,7 @@ class _Gathering:
             topics.set_aside(letters)
         offsets = _covered(polled)
         self.sink.write(SinkBatch(records, offsets, reject))
-        topics.commit({place: covered.stop for place, covered in offsets.items()})
+        topics.commit({partition: covered.stop for partition, covered in offsets.items()})
         self._run.count(len(polled), len(records) - (len(letters) - unreadable), len(letters))
 
     @property
@@ -236,10 +243,13 @@ class _Gathering:
 
 
 def _covered(polled: list[RecordOrigin]) -> dict[TopicPartition, range]:
+    """Return the range of offsets that polled records span in each partition."""
     ranges: dict[TopicPartition, range] = {}
     for key, run in groupby(polled, attrgetter("topic", "partition")):
-        place, some = TopicPartition(*key), list(run)
-        ranges[place] = range(ranges[place].start if place in ranges else some[0].offset, some[-1].offset + 1)
+        partition, records = TopicPartition(*key), list(run)
+        ranges[partition] = range(
+            ranges[partition].start if partition in ranges else records[0].offset, records[-1].offset + 1
+        )
     return ranges
 
 
@@ -266,18 +276,18 @@ def run_copy(run: TaskRun, topics: SinkInput) -> None:
     while not run.context.stopping.is_set():
         polled = topics.poll(POLL_S, COPY_RECORDS, COPY_BYTES)
         records: list[EncodedRecord] = []
-        letters: list[EncodedRecord] = []
-        for read in polled:
+        dead_letters: list[EncodedRecord] = []
+        for consumed in polled:
             try:
-                results = [encode(one) for one in task.transformed(decode(read))]
-                if any(one.topic in task.reads.topic for one in results):
+                results = [encode(result) for result in task.transformed(decode(consumed))]
+                if any(result.topic in task.reads.topic for result in results):
                     raise FatalError(CIRCLE)
                 records += results
             except RejectedRecord as error:
-                letters.append(task.dead_letter(read, str(error)))
+                dead_letters.append(task.dead_letter(consumed, str(error)))
         if polled:
-            topics.forward(records + letters)
-        run.count(len(polled), len(records), len(letters))
+            topics.forward(records + dead_letters)
+        run.count(len(polled), len(records), len(dead_letters))
         if is_drained(run, topics, 0, has_read=bool(polled)):
             return
 

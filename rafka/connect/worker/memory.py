@@ -1,4 +1,4 @@
-"""The worker's ports in memory, for dry runs and for the test harness."""
+"""In-memory stand-ins for the cluster (see `ports.py`), for dry runs and for the test harness."""
 
 import json
 from collections.abc import Callable, Mapping, Sequence
@@ -18,9 +18,10 @@ def _no_step(_name: str) -> None:
 
 @attrs.define
 class MemoryOutput:
-    """A SourceOutput. step: called with the name of each point at which a worker can die."""
+    """A SourceOutput that keeps records and positions in memory."""
 
     step: Callable[[str], None] = _no_step
+    """Called with the name of each point at which a worker could die, so that a test can simulate a crash there."""
     records: list[EncodedRecord] = attrs.field(factory=list)
     positions: dict[str, Any] = attrs.field(factory=dict)
 
@@ -41,31 +42,33 @@ class MemoryOutput:
 
 @attrs.define
 class MemoryInput:
-    """A SinkInput over a list of records. poll_records: the most that one poll returns."""
+    """A SinkInput that reads from a list of records."""
 
     records: Sequence[RecordOrigin]
     poll_records: int = 500
+    """The most records that one poll returns."""
     step: Callable[[str], None] = _no_step
     committed: dict[TopicPartition, int] = attrs.field(factory=dict)
     produced: list[EncodedRecord] = attrs.field(factory=list)
     """Dead letters, and forwarded records."""
     topic_id: bytes = b"first"
-    """That of every topic."""
+    """The id that every topic has."""
     _unread: list[RecordOrigin] = attrs.field(factory=list)
 
     def join(self, lookup: OffsetLookup, context: ConnectorContext) -> None:
-        places = sorted({TopicPartition(one.topic, one.partition) for one in self.records})
-        for place in places:
-            context.ledger.identify(place.topic, self.topic_id)
+        partitions = sorted({TopicPartition(record.topic, record.partition) for record in self.records})
+        for partition in partitions:
+            context.ledger.identify(partition.topic, self.topic_id)
         starts = self.committed
-        if (own := lookup(places)) is not None:
+        if (sink_offsets := lookup(partitions)) is not None:
             starts = {
-                place: context.ledger.resume(place, own[place], context.report_gap) or 0 for place in own
+                partition: context.ledger.resume(partition, sink_offsets[partition], context.report_gap) or 0
+                for partition in sink_offsets
             }
         self._unread = [
-            one
-            for one in self.records
-            if one.offset >= starts.get(TopicPartition(one.topic, one.partition), 0)
+            record
+            for record in self.records
+            if record.offset >= starts.get(TopicPartition(record.topic, record.partition), 0)
         ]
 
     def poll(self, timeout_s: float, records_max: int, bytes_max: int) -> list[RecordOrigin]:

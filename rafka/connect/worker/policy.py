@@ -1,8 +1,9 @@
-"""What follows a failure. `errors.py` has the kinds.
+"""Decides whether and when a task is retried after a failure. `errors.py` defines the kinds of failure.
 
-An unexplained failure is tried ATTEMPTS_MAX times in a row. A sink's batch is first halved at each failure, until one
-record is left. If that record breaks every connection to a server that is there, it is rejected; otherwise a person
-must look at it.
+An UnexplainedError is tried at most ATTEMPTS_MAX times in a row. If it happens while a sink writes, the batch's
+records become "suspects", and are bisected at each further failure until one is left. If that record breaks the
+connection every time although the server is reachable, it is a "culprit" and becomes a dead letter. Otherwise the
+task fails, and a person must look at the record.
 """
 
 from collections.abc import Iterator
@@ -18,8 +19,9 @@ PAUSE_S_MIN, PAUSE_S_MAX = 0.2, 30.0
 ATTEMPTS_MAX = 10
 """With the pauses between them, they last 81 s."""
 CULPRITS_MAX = 3
-"""If more records in a row break the connection, the fault is hardly theirs."""
+"""If more records than this in a row break the connection, the records are probably not the cause."""
 RecordPlace: TypeAlias = tuple[str, int, int]
+"""A record's topic, partition and offset."""
 
 
 def _place(read: RecordOrigin) -> RecordPlace:
@@ -46,7 +48,10 @@ def closed_afterwards(connector: ConnectorBase) -> Iterator[None]:
 
 @contextmanager
 def connecting() -> Iterator[None]:
-    """Within the block, a broken connection means that the server is away: a proxy may accept it for a dead one."""
+    """Turn ConnectionBroken into a plain RetriableError, for a block in which a connector connects.
+
+    There, a broken connection means that the server is down: a proxy may accept connections for a dead server.
+    """
     try:
         yield
     except ConnectionBroken as error:
@@ -60,6 +65,7 @@ class FailurePolicy:
         self._pause_s = PAUSE_S_MIN
         self._attempts = self._rejections = 0
         self._writing: list[RecordOrigin] = []
+        """The records that the sink is writing now, or was writing when it failed."""
         self._suspects: set[RecordPlace] = set()
         self.culprits: dict[RecordPlace, str] = {}
         """The records to reject, with the reasons."""
@@ -68,8 +74,8 @@ class FailurePolicy:
         """Yield a batch in the parts to write one by one. A part counts as written when the next is asked for."""
         parts = [polled]
         if self._suspects:  # they are the first unwritten records of their partitions, so the order is kept
-            suspects = [one for one in polled if _place(one) in self._suspects]
-            others = [one for one in polled if _place(one) not in self._suspects]
+            suspects = [record for record in polled if _place(record) in self._suspects]
+            others = [record for record in polled if _place(record) not in self._suspects]
             parts = [suspects[: len(suspects) // 2], suspects[len(suspects) // 2 :], others]
         for part in filter(None, parts):
             self._writing = part
@@ -90,6 +96,7 @@ class FailurePolicy:
         """Return the seconds until the next attempt. Raises FatalError if there is to be none."""
         if not isinstance(error, UnexplainedError):
             self._attempts = 0
+        # Bisecting makes progress, so it does not use up the attempts.
         elif len(self._writing) > 1:
             self._suspects = set(map(_place, self._writing))
             self._attempts, self._pause_s = 0, PAUSE_S_MIN
@@ -105,11 +112,11 @@ class FailurePolicy:
     def _give_up(self, error: UnexplainedError) -> None:
         if not self._writing:
             raise FatalError(f"{ATTEMPTS_MAX} attempts in a row have failed: {error}") from error
-        topic, partition, offset = place = _place(self._writing[0])
+        topic, partition, offset = coordinates = _place(self._writing[0])
         if not isinstance(error, ConnectionBroken) or self._rejections >= CULPRITS_MAX:
             raise FatalError(
                 f"{ATTEMPTS_MAX} attempts to write offset {offset} of {topic}-{partition} have failed: {error}"
             ) from error
-        self.culprits[place] = f"the connection broke each time that it was written: {error}"
+        self.culprits[coordinates] = f"the connection broke each time that it was written: {error}"
         self._rejections += 1
         self._attempts, self._pause_s = 0, PAUSE_S_MIN

@@ -1,4 +1,7 @@
-"""What the worker's loops need of the cluster. `kafka.py` is the real thing, and `memory.py` a stand-in."""
+"""The interfaces through which the worker's loops use the cluster.
+
+`kafka.py` implements them for a real cluster, and `memory.py` for tests and dry runs.
+"""
 
 from collections.abc import Callable, Mapping, Sequence
 from typing import Protocol, TypeAlias
@@ -17,9 +20,9 @@ OffsetLookup: TypeAlias = Callable[
 def size_of(records: Sequence[RecordOrigin] | Sequence[EncodedRecord]) -> int:
     """Return the bytes of records' keys, values and headers."""
     size = 0
-    for one in records:
-        size += len(one.key or b"") + len(one.value or b"")
-        for name, content in one.headers:
+    for record in records:
+        size += len(record.key or b"") + len(record.value or b"")
+        for name, content in record.headers:
             size += len(name) + len(content or b"")
     return size
 
@@ -40,7 +43,7 @@ class SinkInput(Protocol):
     """Where a sink's records come from."""
 
     def join(self, lookup: OffsetLookup, context: ConnectorContext) -> None:
-        """Join the pipeline's group. context: its ledger learns the topics' ids, and judges a sink's offsets."""
+        """Join the pipeline's group, and tell `context.ledger` the ids of the topics."""
 
     def poll(self, timeout_s: float, records_max: int, bytes_max: int) -> list[RecordOrigin]:
         """Return committed records, up to about these limits. With a limit of 0 it only stays in the group.

@@ -1,4 +1,8 @@
-"""A topic refuses timestamps beyond its bounds, and its retention would delete a backfill as soon as it is written."""
+"""Protects records with old or future timestamps from the limits of the topic that they are written to.
+
+A topic refuses timestamps beyond its `message.timestamp.*.max.ms`, and its retention would delete a backfill of old
+records as soon as it is written. Such a record gets the current time, and keeps its original time in a header.
+"""
 
 import time
 from collections.abc import Callable, Mapping, Sequence
@@ -19,7 +23,10 @@ FRESH_MS = 60_000
 TRAVEL_MS = 60_000
 """The most that a record is expected to age on its way to the broker, and that the broker's clock may differ."""
 AGE_SHARE, LINKED_AGE_SHARE = 0.9, 0.1
-"""The share of the retention that a record may have used up. A linked sink gets the time back, so nothing is lost."""
+"""The share of a topic's retention time beyond which a record counts as too old.
+
+The share is low for the link topic between two connectors, whose sink gets the original time back anyway.
+"""
 
 
 class TimeBounds(NamedTuple):
@@ -31,19 +38,19 @@ class TimeBounds(NamedTuple):
 
 
 def time_bounds(configs: Mapping[str, str | None]) -> TimeBounds:
-    """Return those of a topic's settings, with a margin for the first two."""
+    """Return the bounds that a topic's configuration sets. `past_ms` and `future_ms` include a safety margin."""
     if configs["message.timestamp.type"] != "CreateTime":
         return TimeBounds()
     sides = (float(configs.get(f"message.timestamp.{side}.max.ms") or inf) for side in ("before", "after"))
-    past_ms, future_ms = (one - min(one / 10, TRAVEL_MS) for one in sides)
+    past_ms, future_ms = (limit_ms - min(limit_ms / 10, TRAVEL_MS) for limit_ms in sides)
     kept_ms = int(configs["retention.ms"] or -1) if "delete" in (configs["cleanup.policy"] or "") else -1
     return TimeBounds(past_ms, future_ms, inf if kept_ms < 0 else kept_ms)
 
 
 class RetentionGuard:
-    """Gives the present time to records that their topic would refuse, and to a source's old ones.
+    """Replaces the timestamps that a topic would refuse, and those of a source's records that would soon expire.
 
-    A copy of a topic keeps old times, and gets a warning.
+    A copy from another topic keeps timestamps that would soon expire; the guard only logs a warning.
     """
 
     def __init__(self, admin: Admin, task: ConnectTask, log: Callable[[str], None]) -> None:
@@ -52,9 +59,12 @@ class RetentionGuard:
         self._warned: set[tuple[str, str]] = set()
 
     def kept(self, records: Sequence[EncodedRecord]) -> Sequence[EncodedRecord]:
-        """Return the records to write. Their topics exist."""
+        """Return the records as they should be written. Their topics must already exist."""
         now_ms = time.time_ns() // 1_000_000
-        return [one if one.timestamp is None else self._timed(one, one.timestamp, now_ms) for one in records]
+        return [
+            record if record.timestamp is None else self._timed(record, record.timestamp, now_ms)
+            for record in records
+        ]
 
     def _timed(self, record: EncodedRecord, own_ms: int, now_ms: int) -> EncodedRecord:
         topic, age_ms = record.topic, now_ms - own_ms
@@ -78,24 +88,24 @@ class RetentionGuard:
             self._log(f"records that are too {what} for {topic} {fate}: {advice}")
 
     def _look_up(self, topic: str) -> TimeBounds:
-        found = TimeBounds()
+        bounds = TimeBounds()
         with suppress(NotAuthorized):
-            found = time_bounds(
-                {name: one.value for name, one in self._admin.describe_configs(topic).items()}
+            bounds = time_bounds(
+                {name: entry.value for name, entry in self._admin.describe_configs(topic).items()}
             )
         share = LINKED_AGE_SHARE if self._task.is_linked else AGE_SHARE
-        self._bounds[topic] = found._replace(kept_ms=found.kept_ms * share)
+        self._bounds[topic] = bounds._replace(kept_ms=bounds.kept_ms * share)
         return self._bounds[topic]
 
 
 def with_own_time(read: RecordOrigin) -> RecordOrigin:
-    """Return a record of a linking topic as its source gave it."""
+    """Restore the original timestamp of a record from a link topic, if the guard has replaced it."""
     if (
         not read.headers
         or read.headers[0][0] != TIME_HEADER
-        or not (own := read.headers[0][1] or b"").removeprefix(b"-").isdigit()
+        or not (original_time := read.headers[0][1] or b"").removeprefix(b"-").isdigit()
     ):
         return read
     return RecordOrigin(
-        read.topic, read.partition, read.offset, int(own), read.key, read.value, read.headers[1:]
+        read.topic, read.partition, read.offset, int(original_time), read.key, read.value, read.headers[1:]
     )

@@ -1,4 +1,7 @@
-"""The worker: it gives a task one life after another, with growing pauses, for as long as waiting may help."""
+"""The worker's outer loop. It runs a task, and retries it with growing pauses while its failures are retriable.
+
+Each attempt, called a "life", has new clients and a new instance of the connector.
+"""
 
 from contextlib import closing
 
@@ -67,8 +70,10 @@ def _live(run: TaskRun, instance: str) -> None:
                     (run_sink if task.writes is None else run_copy)(run, topics)
     except ClientError as error:
         _check_passing(error)
-        is_odd = type(error) is ClientError or getattr(error, "code", None) == ErrorCode.UNKNOWN_SERVER_ERROR
-        raise (UnexplainedError if is_odd else RetriableError)(f"the cluster: {error}") from error
+        is_unexplained = (
+            type(error) is ClientError or getattr(error, "code", None) == ErrorCode.UNKNOWN_SERVER_ERROR
+        )
+        raise (UnexplainedError if is_unexplained else RetriableError)(f"the cluster: {error}") from error
 
 
 def _check_passing(error: ClientError) -> None:

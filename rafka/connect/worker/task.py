@@ -38,13 +38,17 @@ class LimitedTransform:
     patterns: tuple[str, ...]
 
     def __call__(self, record: ConnectRecord) -> Iterable[ConnectRecord]:
-        is_meant = any(fnmatchcase(record.topic, one) for one in self.patterns)
-        return self.transform(record) if is_meant else [record]
+        applies = any(fnmatchcase(record.topic, pattern) for pattern in self.patterns)
+        return self.transform(record) if applies else [record]
 
 
 @attrs.frozen(kw_only=True)
 class ConnectTask:
-    """It reads a topic or its connector, and writes to the other; without a connector it copies topic to topic."""
+    """The definition of what one worker process does.
+
+    A source task has a `connector` and `writes`; a sink task has `reads` and a `connector`. A task with `reads` and
+    `writes` but no connector copies from topics to topics.
+    """
 
     pipeline: str
     connector: type[ConnectorBase] | None = None
@@ -58,6 +62,7 @@ class ConnectTask:
     """Whether that topic carries the records' types."""
     transforms: Sequence[RecordTransform] = ()
     dead_letters: str | None = None
+    """The dead-letter topic. Without one, a rejected record stops the task."""
     scrub: Callable[[str], str] = str
     """Removes the pipeline's secrets from a text."""
 
@@ -92,8 +97,8 @@ class ConnectTask:
     def transforms_connected(self, cluster: ConnectCluster, *, is_dry_run: bool = False) -> Iterator[None]:
         """Give the cluster to the transforms that use it, for the time of the block."""
         with ExitStack() as stack:
-            for one in self.transforms:
-                inner: object = one.transform if isinstance(one, LimitedTransform) else one
+            for transform in self.transforms:
+                inner: object = transform.transform if isinstance(transform, LimitedTransform) else transform
                 if isinstance(inner, ConnectedTransform):
                     inner.connect(cluster, is_dry_run=is_dry_run)
                     stack.callback(inner.close)
@@ -105,7 +110,7 @@ class ConnectTask:
             attrs.evolve(record, topic=self.pipeline) if self.transforms and not record.topic else record
         ]
         for transform in self.transforms:
-            records = [result for one in records for result in transform(one)]
+            records = [result for current in records for result in transform(current)]
         is_plain = (
             self.connector and issubclass(self.connector, SinkConnector) and not self.connector.takes_types
         )
@@ -125,7 +130,11 @@ class ConnectTask:
             record = origin
             notes |= {"topic": origin.topic, "partition": origin.partition, "offset": origin.offset}
         key, value, headers = _any_bytes(record.key), _any_bytes(record.value), record.headers
-        size = len(key or b"") + len(value or b"") + sum(4 * len(n) + len(v or b"") + 10 for n, v in headers)
+        size = (
+            len(key or b"")
+            + len(value or b"")
+            + sum(4 * len(name) + len(content or b"") + 10 for name, content in headers)
+        )
         if size > LETTER_BYTES_MAX:
             key, value, headers = key and key[:10_000], value and value[: LETTER_BYTES_MAX - 10_000], ()
             notes["truncated.from"] = size
