@@ -98,6 +98,6 @@ class OffsetLedger:
             raise RetriableError(f"another worker has written offset {covered.start} of {place}")
         return SinkOffset(covered.stop, self.tag_of(place.topic))
 
-    def _is_current(self, place: TopicPartition, stored: SinkOffset) -> bool:
-        tag = self.tag_of(place.topic)
+    def _is_current(self, partition: TopicPartition, stored: SinkOffset) -> bool:
+        tag = self.tag_of(partition.topic)
         return not tag or stored.topic_tag in (0, tag)

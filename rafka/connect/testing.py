@@ -327,10 +327,10 @@ def check_source_replaced(
     return actual
 
 
-def _compare(expected: list[Any], found: list[Any], when: str, at_least_once: bool) -> None:
-    wanted, got = Counter(map(repr, expected)), Counter(map(repr, found))
+def _compare(expected: list[Any], actual: list[Any], when: str, at_least_once: bool) -> None:
+    wanted, got = Counter(map(repr, expected)), Counter(map(repr, actual))
     lost = list(wanted - got)
     assert not lost, f"{when}, the connector lost {len(lost)} of {len(expected)} records, such as {lost[0]}"
     extra = [record for record in got - wanted if not (at_least_once and record in wanted)]
     assert not extra, f"{when}, the connector repeated or invented {len(extra)} records, such as {extra[0]}"
-    assert at_least_once or found == expected, f"{when}, the connector changed the order of the records"
+    assert at_least_once or actual == expected, f"{when}, the connector changed the order of the records"

@@ -114,7 +114,8 @@ class WasmModule:
                 raise UnusableModule(f"it imports {imported.module}.{name} with the wrong type")
             body = f"i32.const {NOT_SUPPORTED}"
             if is_known:
-                self.adapted += [] if name in self.adapted else [name]
+                if name not in self.adapted:
+                    self.adapted.append(name)
                 arguments = " ".join(f"local.get {index}" for index in range(len(import_type.params)))
                 body = f"{arguments} i32.const {self.adapted.index(name)} call_indirect {signature}"
             functions.append(f'(func (export "{number}") {signature} {body})')

@@ -127,7 +127,9 @@ class WasmSandbox:
         tails = records.tails[start : start + self._stride]
         sizes = list(map(len, tails))
         if sum(sizes) > STRIDE_BYTES:
-            del sizes[max(1, bisect_right(list(accumulate(sizes)), STRIDE_BYTES)) :], tails[len(sizes) :]
+            fitting = max(1, bisect_right(list(accumulate(sizes)), STRIDE_BYTES))
+            del sizes[fitting:]
+            del tails[fitting:]
         count = len(tails)
         instance.put(layout.COUNT, pack("<III", count, max(sizes), crc32(place.encode())))
         instance.put(layout.IN_SIZES, pack(f"<{count}I", *sizes))

@@ -120,8 +120,8 @@ class _Filter:
         )
 
 
-def _is_same(one: Any, other: Any) -> bool:
-    return bool(one == other) or text_of_field(one) == text_of_field(other)
+def _is_same(left: Any, right: Any) -> bool:
+    return bool(left == right) or text_of_field(left) == text_of_field(right)
 
 
 @attrs.frozen(kw_only=True)
@@ -285,8 +285,12 @@ class _Route:
     """{name} in it stands for that field, and {topic} for the present name."""
 
     def __call__(self, record: ConnectRecord) -> list[ConnectRecord]:
-        def fill(place: re.Match[str]) -> str:
-            return record.topic if place[1] == "topic" else text_of_field(_required(record, place[1]))
+        def fill(placeholder: re.Match[str]) -> str:
+            return (
+                record.topic
+                if placeholder[1] == "topic"
+                else text_of_field(_required(record, placeholder[1]))
+            )
 
         return [evolve(record, topic=PLACE.sub(fill, self.topic))]
 

@@ -99,7 +99,9 @@ class ConnectorProcess(SupervisedChild[Popen[bytes]]):
         with process.stdout:
             self._watch(os.dup(process.stdout.fileno()), self._log)
         self._watch(reports, self._take_report)
-        self._last_report, self._kill_reason, self._launched_at = {}, "", time.monotonic()
+        self._last_report = {}
+        self._kill_reason = ""
+        self._launched_at = time.monotonic()
         _tell(process, json.dumps(self._orders() | {"reports": write_end}))
         if self._is_draining:
             _tell(process, "drain")
@@ -205,7 +207,7 @@ class ConnectorProcess(SupervisedChild[Popen[bytes]]):
         if report["state"] in (*WORKING, "waiting"):
             if report["state"] == "running" and status.error:
                 self._log("running again")
-            elif report["state"] == "rejecting" != status.state:
+            elif report["state"] == "rejecting" and status.state != "rejecting":
                 self._log(f"warning: {report['error']}")
             status.state, status.error = report["state"], report["error"]
 

@@ -52,11 +52,11 @@ def _if_count(convert: Callable[[int], str], content: Any) -> Any:
     return convert(content) if isinstance(content, int) else content
 
 
-def _logical_reading(one: AvroType) -> TypedReading:
-    name, _, unit = str(one.props["logicalType"]).rpartition("-")
+def _logical_reading(avro_type: AvroType) -> TypedReading:
+    name, _, unit = str(avro_type.props["logicalType"]).rpartition("-")
     if unit == "decimal":
         return TypedReading(
-            DataType("decimal", precision=one.props["precision"], scale=one.props.get("scale", 0))
+            DataType("decimal", precision=avro_type.props["precision"], scale=avro_type.props.get("scale", 0))
         )
     if unit == "date":
         return TypedReading(DataType("date"), partial(_if_count, logical.date_of_days))

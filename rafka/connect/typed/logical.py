@@ -90,7 +90,8 @@ def date_of_days(days: int) -> str:
 
 def time_of_ticks(digits: int, ticks: int) -> str:
     """Return the time that lies a number of ticks after midnight, as text. MySQL's times may be negative."""
-    return "-" * (ticks < 0) + temporal.time_text(abs(ticks), digits)
+    sign = "-" if ticks < 0 else ""
+    return sign + temporal.time_text(abs(ticks), digits)
 
 
 def timestamp_of_ticks(digits: int, has_zone: bool, ticks: int) -> str:

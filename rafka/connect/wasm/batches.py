@@ -100,44 +100,50 @@ class _Transaction:
         """Transform records until it is time to commit. Return the first unprocessed offset of each partition."""
         unread: dict[TopicPartition, int] = {}
         for adjacent in _joined(batches):
-            partition = adjacent[0].place
+            topic_partition = adjacent[0].place
             if self._is_full():
-                unread.setdefault(partition, adjacent[0].start)
+                unread.setdefault(topic_partition, adjacent[0].start)
                 continue
             records, index = _decoded(adjacent), 0
             while index < len(records.tails) and not self._is_full():
-                results = self._sandbox.run(records, index, f"{partition.topic}-{partition.partition}")
+                results = self._sandbox.run(
+                    records, index, f"{topic_partition.topic}-{topic_partition.partition}"
+                )
                 if results.failure:
-                    self._reject(partition, records, index, results.failure)
+                    self._reject(topic_partition, records, index, results.failure)
                 elif results.tails:
-                    self._distribute(partition, records, index, results)
+                    self._distribute(topic_partition, records, index, results)
                 index += results.taken
                 self.read += results.taken
             if index < len(records.tails):
-                unread[partition] = records.offsets[index]
+                unread[topic_partition] = records.offsets[index]
         return unread
 
     def _is_full(self) -> bool:
         return self.read > 0 and (self._size_bytes >= TRANSACTION_BYTES or time.monotonic() > self._due)
 
-    def _reject(self, place: TopicPartition, records: RecordTails, index: int, reason: str) -> None:
+    def _reject(self, topic_partition: TopicPartition, records: RecordTails, index: int, reason: str) -> None:
         offset = records.offsets[index]
         try:
             key, value, headers = fields_in(records.tails[index])
-            origin = RecordOrigin(*place, offset, records.times[index], key, value, headers)
+            origin = RecordOrigin(*topic_partition, offset, records.times[index], key, value, headers)
         except CorruptRecord as error:
-            origin = RecordOrigin(*place, offset, records.times[index], None, records.tails[index], ())
+            origin = RecordOrigin(
+                *topic_partition, offset, records.times[index], None, records.tails[index], ()
+            )
             reason = f"it is malformed, so this value has its key and headers too: {error}"
         self.letters.append(self._task.dead_letter(origin, reason))
-        self.rejection = f"offset {offset} of {place}: {reason}"
+        self.rejection = f"offset {offset} of {topic_partition}: {reason}"
         self._size_bytes += len(records.tails[index])
 
     def _distribute(
-        self, place: TopicPartition, records: RecordTails, start: int, results: WasmResults
+        self, topic_partition: TopicPartition, records: RecordTails, start: int, results: WasmResults
     ) -> None:
         """Sort results into their partitions. If a topic would refuse one, none of its record's is written."""
         _, _, tails, sources, outputs, hashes = results
-        targets = {output: self._targets.find(place.topic, output) for output in sorted(set(outputs))}
+        targets = {
+            output: self._targets.find(topic_partition.topic, output) for output in sorted(set(outputs))
+        }
         sizes, has_keyless = list(map(len, tails)), NO_KEY in hashes
         self._size_bytes += sum(sizes)
         refused: dict[int, str] = {}
@@ -151,19 +157,20 @@ class _Transaction:
                 if reason := _refusal(*targets[output], size, key, input_times[source], now_ms):
                     refused.setdefault(source, reason)
         for source, reason in refused.items():
-            self._reject(place, records, start + source, reason)
+            self._reject(topic_partition, records, start + source, reason)
         indices_by_partition: dict[tuple[str, int], list[int]] = defaultdict(list)
         (topic, terms), *others = targets.values()
         if not (others or refused) and (terms.partitions == 1 or max(hashes) == NO_KEY):
-            indices_by_partition[topic, place.partition % terms.partitions] = list(range(len(tails)))
+            indices_by_partition[topic, topic_partition.partition % terms.partitions] = list(
+                range(len(tails))
+            )
         else:
             destinations = {output: (topic, terms.partitions) for output, (topic, terms) in targets.items()}
             for index, (source, output, key) in enumerate(zip(sources, outputs, hashes, strict=True)):
                 if source not in refused:
                     topic, count = destinations[output]
-                    indices_by_partition[topic, (place.partition if key == NO_KEY else key) % count].append(
-                        index
-                    )
+                    selector = topic_partition.partition if key == NO_KEY else key
+                    indices_by_partition[topic, selector % count].append(index)
         times = list(map(input_times.__getitem__, sources))
         for lane, indices in indices_by_partition.items():
             lane_tails = EncodedTails(map(tails.__getitem__, indices))

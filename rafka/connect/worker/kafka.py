@@ -262,10 +262,8 @@ class KafkaInput:
             }
             for partition in set(partitions) - existing:
                 consumer.seek(partition, 0)
-            self._is_assigned, partitions = (
-                existing.issuperset(partitions),
-                [p for p in partitions if p in existing],
-            )
+            self._is_assigned = existing.issuperset(partitions)
+            partitions = [partition for partition in partitions if partition in existing]
             self._position(consumer, partitions, lookup(partitions))
 
         def withdrawn(_consumer: Consumer, _partitions: list[TopicPartition]) -> None:
@@ -329,19 +327,17 @@ class KafkaInput:
         self,
         consumer: Consumer,
         partitions: list[TopicPartition],
-        own: Mapping[TopicPartition, SinkOffset | int] | None,
+        sink_offsets: Mapping[TopicPartition, SinkOffset | int] | None,
     ) -> None:
         """Seek to the sink's offsets, else to the group's, else to where a new pipeline starts."""
         if not partitions:
             return
-        firsts, ends, is_late = (
-            consumer.beginning_offsets(partitions),
-            self._ends(partitions),
-            self._reads.start == "latest",
-        )
+        firsts = consumer.beginning_offsets(partitions)
+        ends = self._ends(partitions)
+        is_late = self._reads.start == "latest"
         group_offsets = consumer.committed(partitions)
-        context, stored = self._context, dict(group_offsets) if own is None or is_late else {}
-        for partition, sink_offset in (own or {}).items():
+        context, stored = self._context, dict(group_offsets) if sink_offsets is None or is_late else {}
+        for partition, sink_offset in (sink_offsets or {}).items():
             if partition in firsts:
                 offset = context.ledger.resume(partition, sink_offset, context.report_gap)
                 stored[partition] = firsts[partition] if offset is None else offset

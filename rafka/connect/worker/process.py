@@ -56,7 +56,10 @@ class _Reporter:
 def _obey(run: TaskRun) -> None:
     """Follow the supervisor's commands. If the supervisor is gone, stop the task, and exit after STOP_S."""
     for line in sys.stdin:
-        (run.draining if line == "drain\n" else run.context.stopping).set()
+        if line == "drain\n":
+            run.draining.set()
+        else:
+            run.context.stopping.set()
     run.context.stopping.set()
     time.sleep(STOP_S)
     os._exit(1)
