@@ -1,4 +1,9 @@
-"""What sources share that others send to: a sender is answered after the commit, and a repeat is stored once."""
+"""The base of the sources that listen on a port and receive data from senders: webhooks and MLLP.
+
+A "delivery" is one request or message of a sender. Its connection's thread queues it and waits; the worker's thread
+polls the queue and commits a batch; only then is the sender answered. A sender that got no answer sends the
+delivery again, so the names of recent deliveries are remembered, and a repeat is stored only once.
+"""
 
 import errno
 import socket
@@ -21,7 +26,10 @@ COMMIT_S = 30.0
 BATCH_BYTES = 16 << 20
 BATCH_RECORDS = 10_000
 GATHER_S_MAX = 0.02
-"""After a commit, the next waits for the senders that were just answered: as long as it took, and at most this long."""
+"""The longest time that a batch waits for more senders. It never waits longer than the last commit took.
+
+Senders that were just answered usually send again at once, and waiting lets them share one commit.
+"""
 ListenerT = TypeVar("ListenerT", bound=ThreadedListener)
 
 
@@ -35,25 +43,28 @@ def listened_host(listen: str) -> str:
 
 @attrs.define(eq=False)
 class InboundDelivery:
-    """Records that wait for their commit. name: the same for a repeat, if that can be told.
-
-    content: a digest that a repeat must have too. is_misnamed: another content has come under this name.
-    problem: why its records are dead letters, if they are.
-    """
+    """The records of one request or message, waiting to be committed."""
 
     records: list[ConnectRecord]
     size_bytes: int
     name: str | None = None
+    """Identifies the delivery, and is the same for a repeat; None if repeats cannot be recognised."""
     content: str | None = None
+    """A digest of the content, which a true repeat must also have; None if the content is not compared."""
     problem: str = ""
+    """Why the records are dead letters; "" if they are not."""
     is_stored: bool = False
+    """Set once the delivery is committed, or has been recognised as a repeat."""
     is_misnamed: bool = False
+    """Set if an earlier delivery had the same name but a different content."""
 
 
 class ListeningSource(SourceConnector):
-    """Its positions are the names of recent deliveries, each with its running number and its content.
+    """A source that receives deliveries from senders, and answers each one after its commit.
 
-    Its settings are TlsFiles, with `listen`, and with `remember` as the number of these names.
+    Its positions are the names of recent deliveries, each with its content digest and a running number. A
+    subclass's settings derive from TlsFiles, and have `listen` (the address) and `remember` (how many names are
+    kept).
     """
 
     def __init__(self, settings: object, context: ConnectorContext) -> None:
@@ -62,9 +73,10 @@ class ListeningSource(SourceConnector):
         self._arrived, self._stored = threading.Condition(lock), threading.Condition(lock)
         self._waiting: list[InboundDelivery] = []
         self._senders = 0
-        """How many were waiting, or were answered, at the last commit."""
+        """How many deliveries were answered by the last commit, or were already waiting then."""
         self._polled_at = self._gather_until = 0.0
         self._recent = OrderedDict[str, str | None]()
+        """The content digests of the remembered deliveries, by name, the oldest first."""
         self._count = 0
         self._is_closed = False
         self._listener: ThreadedListener | None = None
@@ -78,10 +90,12 @@ class ListeningSource(SourceConnector):
             raise FatalError(f"cannot listen on {host}: {error.strerror}") from error
 
     def listen(self, kind: type[ListenerT], positions: SourcePositions) -> ListenerT:
-        """Resume, and return a listener that is closed with the source."""
-        known = {name: split_position(stored) for name, stored in positions.items()}
-        self._recent.update((name, known[name][0]) for name in sorted(known, key=lambda one: known[one][1]))
-        self._count = max((number for _, number in known.values()), default=0)
+        """Restore the remembered deliveries, and return a listener that is closed together with the source."""
+        remembered = {name: split_position(stored) for name, stored in positions.items()}
+        self._recent.update(
+            (name, remembered[name][0]) for name in sorted(remembered, key=lambda name: remembered[name][1])
+        )
+        self._count = max((number for _, number in remembered.values()), default=0)
         tls = self._tls()
         try:
             self._listener = listener = kind(split_address(self.settings.listen), tls, is_ipv6_only=True)
@@ -94,7 +108,10 @@ class ListeningSource(SourceConnector):
         return None if self.settings.cert_file is None else self.settings.server_context(self.context.log)
 
     def deliver(self, delivery: InboundDelivery) -> None:
-        """Wait for a commit, in a connection's thread. Without `is_stored` afterwards, its outcome is unknown."""
+        """Queue a delivery, and block until it is committed. This is called from a connection's thread.
+
+        If `is_stored` is still false on return, the delivery may or may not have been stored.
+        """
         with self._stored:
             self._waiting.append(delivery)
             if len(self._waiting) in (1, self._senders):
@@ -113,12 +130,15 @@ class ListeningSource(SourceConnector):
             while self._waiting and size_bytes < BATCH_BYTES and len(batch.records) < BATCH_RECORDS:
                 batch.receipts.append(delivery := self._waiting.pop(0))
                 if delivery.name is not None and delivery.name in self._recent:
-                    known = self._recent[delivery.name]
-                    delivery.is_misnamed = None not in (known, delivery.content) and known != delivery.content
+                    earlier_content = self._recent[delivery.name]
+                    delivery.is_misnamed = (
+                        None not in (earlier_content, delivery.content)
+                        and earlier_content != delivery.content
+                    )
                     continue
                 size_bytes += delivery.size_bytes
                 if delivery.problem:
-                    batch.rejected += [(one, delivery.problem) for one in delivery.records]
+                    batch.rejected += [(record, delivery.problem) for record in delivery.records]
                 else:
                     batch.records += delivery.records
                     self._remember(delivery, batch)
@@ -134,7 +154,7 @@ class ListeningSource(SourceConnector):
             batch.positions[oldest] = None
 
     def forget(self, name: str, batch: SourceBatch) -> None:
-        """Take a delivery of a batch for one that has never come."""
+        """Forget a delivery of this batch, so that it is not taken for a repeat if it is sent again."""
         self._recent.pop(name, None)
         batch.positions[name] = None
 

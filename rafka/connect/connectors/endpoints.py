@@ -1,4 +1,4 @@
-"""What connectors to servers share: TLS settings, URLs, and the text that their protocols allow."""
+"""Helpers for connectors that talk to servers: TLS settings, URLs, header text, and idempotency keys."""
 
 import re
 import ssl
@@ -19,6 +19,8 @@ from rafka.tls.renewal import DelegatingContext, Renewal
 
 @attrs.frozen(kw_only=True)
 class TlsFiles:
+    """The TLS settings that the settings classes of such connectors inherit."""
+
     ca_file: Path | None = None
     """The authorities to trust, in PEM; by default those of the system."""
     cert_file: Path | None = None
@@ -27,11 +29,13 @@ class TlsFiles:
     """Its key, unless that is in the same file."""
 
     def tls_context(self) -> ssl.SSLContext:
-        """Return a client's context, with these files as they are at each connection. Raises FatalError."""
+        """Return a client's TLS context, which picks up changed files for new connections. Raises FatalError."""
         return self._renewed(ssl.PROTOCOL_TLS_CLIENT, ssl.Purpose.SERVER_AUTH, lambda _: None)
 
     def server_context(self, log: Callable[[str], None]) -> ssl.SSLContext:
-        """Return the same for a server, which with `ca_file` requires a certificate. log: takes failed reloads."""
+        """Return a server's TLS context. With `ca_file`, it requires client certificates. Failed reloads go to
+        `log`.
+        """
         return self._renewed(ssl.PROTOCOL_TLS_SERVER, ssl.Purpose.CLIENT_AUTH, log)
 
     def _renewed(self, protocol: int, purpose: ssl.Purpose, log: Callable[[str], None]) -> ssl.SSLContext:
@@ -43,9 +47,9 @@ class TlsFiles:
                 context.verify_mode = ssl.CERT_REQUIRED
             return context
 
-        files = [Path(one) for one in (self.ca_file, self.cert_file, self.key_file) if one is not None]
+        files = [Path(file) for file in (self.ca_file, self.cert_file, self.key_file) if file is not None]
         try:
-            renewal = Renewal(lambda: [one.read_bytes() for one in files], build, log)
+            renewal = Renewal(lambda: [file.read_bytes() for file in files], build, log)
         except OSError as error:
             raise FatalError(f"cannot use ca_file, cert_file or key_file: {error}") from error
         return DelegatingContext(protocol, renewal.current)
@@ -56,13 +60,16 @@ class TlsFiles:
 
 
 def check_url(setting: str, url: str) -> None:
-    """Raise SettingError unless it is a URL of HTTP without a login. The message never quotes it."""
+    """Raise SettingError unless `url` is an HTTP or HTTPS URL without credentials. The message never quotes it."""
     if problem := url_problem(url):
         raise SettingError(setting, problem)
 
 
 def network_failure(text: str, *, is_timeout: bool = False) -> RetriableError:
-    """Return the error for a connection that failed. Libraries wrap the cause, so only its text tells of TLS."""
+    """Return the error to raise for a failed connection.
+
+    Libraries wrap the underlying exception, so a TLS failure can only be recognised by its text.
+    """
     if re.search("CERTIFICATE_|WRONG_VERSION_NUMBER|ALERT_(?!INTERNAL)", text):
         return UnexplainedError(text)
     return RetriableError(text) if is_timeout else ConnectionBroken(text)
@@ -77,10 +84,10 @@ def header_text(content: bytes | str | None) -> str:
 
 
 def identified(pipeline: str, batch: SinkBatch) -> Iterator[tuple[str, ConnectRecord]]:
-    """Yield each record with a name that it has in every attempt, and that no other record has.
+    """Yield each record with a unique id that is the same in every attempt to write it.
 
-    The timestamp tells apart the records of a topic that was made anew; the last number, those that a transform
-    has made of one.
+    The id is a hash of the record's origin. The timestamp in it tells apart records of a topic that was deleted and
+    recreated, and the index tells apart several records that a transform has made from one.
     """
     previous, index = None, 0
     for record in batch.records:

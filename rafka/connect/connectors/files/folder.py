@@ -1,8 +1,18 @@
-"""The files that a source reads, and their marks, which follow them through renames, copies and compression.
+"""Tracks the files that the file source reads, through log rotation: renames, copies and compression.
 
-A mark is stored under its file's present name. If that name no longer has what was read, the file is looked for by
-its inode, and then by its content among the rotated files. The followed name then has a blank mark with the old file's
-time, by which all later rotations are found. They are read first, and only then does that time move on.
+A "mark" (FileMark) is the read position in one file, with a fingerprint of what was read. A "blank" mark is one of
+which nothing has been delivered. Each mark is stored under its file's current name.
+
+If a name no longer holds the content that was read, the file is searched for by its inode, and then by its content
+among the rotated files. The mark moves to the name where the file is found:
+
+  before:   app.log    mark at byte 900
+  after:    app.log.2  mark at byte 900; the rest of this file is read first
+            app.log.1  blank mark; written and rotated between two scans ("skipped")
+            app.log    blank mark, with the modification time of the old file
+
+That modification time identifies all later rotations. They are read before app.log, and only then does the time
+advance.
 """
 
 import os
@@ -35,11 +45,11 @@ from rafka.connect.records import SourcePositions
 
 WILDCARD = re.compile(r"[*?[]")
 UNFINISHED = (".part", ".partial", ".filepart", ".crdownload", ".tmp")
-"""The extensions of files that get their names when they are whole."""
+"""The extensions of files that are still being written, and will be renamed when they are complete."""
 OPEN_FILES_MAX = 64
 """The files read last stay open, so that their ends can be read after they are deleted or moved elsewhere."""
 LINGER_S = 5.0
-"""Such a file is closed after this time without a change. Its writer may not know at once that it has moved."""
+"""A deleted or moved file is closed after this long without a change, since its writer may still append."""
 MISSING_S = 7 * 24 * 3600
 """The mark of a file that is gone is kept this long."""
 COPY_SLACK_NS = 2_000_000_000
@@ -59,20 +69,25 @@ Listing = dict[str, FileVersion]
 
 @attrs.define
 class _Rotation:
-    """What has happened to the marked files. moves: new marks by former name, each with its new name."""
+    """The result of searching for the marked files. `FileFolder._apply` then updates the marks from it."""
 
     moves: dict[str, tuple[str, FileMark]] = attrs.field(factory=dict)
+    """For each former name, the file's new name and its new mark."""
     gone: list[str] = attrs.field(factory=list)
+    """The marked names whose files were not found."""
     skipped: dict[str, str] = attrs.field(factory=dict)
-    """Files that were written and rotated between two looks, each with its first name."""
+    """The files that were written and rotated between two scans, each with its original name."""
     since: dict[str, int] = attrs.field(factory=dict)
-    """For each followed name, the time from which its rotations are read."""
+    """For each followed name, the modification time in ns from which its rotated files are read."""
     copies: set[str] = attrs.field(factory=set)
-    """New files whose originals are still there."""
+    """New files that are copies of files that still exist, and so must not be read."""
 
 
 class FileFolder:
-    """Names are relative to the last folder of the path that has no wildcard."""
+    """The set of files that match a path, with their marks. It tells the source which files to read next.
+
+    File names are relative to `root`, the last folder of the path that has no wildcard.
+    """
 
     def __init__(
         self, path: Path, positions: SourcePositions, context: ConnectorContext, *, reads_empty: bool = False
@@ -83,6 +98,7 @@ class FileFolder:
         self.unsaved: set[str] = set()
         """The names whose marks a scan has changed or removed. They must be committed together."""
         self._seen: dict[str, FileVersion | None] = {}
+        """The version of each marked file at the last scan; None if it was missing."""
         self._open: dict[str, BinaryIO] = {}
         self._removed: dict[str, BinaryIO] = {}
         """Open files that have left the folder, under names that no file can have."""
@@ -111,12 +127,15 @@ class FileFolder:
         return sorted(due, key=order)
 
     def look_again(self, name: str) -> None:
-        """Let the next scan take a file for changed."""
+        """Make the next scan treat a file as changed."""
         self._seen.pop(name, None)
 
     @contextmanager
     def reading(self, name: str) -> Iterator[tuple[BinaryIO, bool]]:
-        """Yield a due file's content, and whether it cannot grow. Raises FileMoved, PackingError and OSError."""
+        """Open a file that `scan` has returned. Yield its unpacked content, and whether the file is complete.
+
+        Raises FileMoved, PackingError and OSError.
+        """
         mark, listed = self.marks[name], self._seen[name]
         assert listed is not None
         if removed := self._removed.get(name):
@@ -148,14 +167,18 @@ class FileFolder:
     # ---- listings ------------------------------------------------------------------------------------
 
     def _locate(self) -> None:
-        """Find out what the path is, which may not exist at first."""
+        """Determine whether the path is a file, a folder or a pattern. This can change, as it may not exist at
+        first.
+        """
         self._path = self._given / "*" if self._given.is_dir() else self._given
         self._is_literal = self._path.is_file()
         self._pattern = self._path.name.casefold()
-        self.root = next(one for one in self._path.parents if one.is_dir() or not WILDCARD.search(str(one)))
+        self.root = next(
+            parent for parent in self._path.parents if parent.is_dir() or not WILDCARD.search(str(parent))
+        )
 
     def _listing(self, *, is_complete: bool = False) -> Listing:
-        """List the files that match or have a mark; is_complete: and all others in their folders."""
+        """List the files that match or have a mark. With `is_complete`, also list all other files in their folders."""
         self._locate()
         if self._is_literal and not is_complete:
             names = [self._path.name, *self.marks]
@@ -184,9 +207,9 @@ class FileFolder:
                 os.scandir(folder) as entries,
             ):
                 yield from (
-                    prefix + one.name
-                    for one in entries
-                    if not (one.is_symlink() and self._is_alias(Path(one)))
+                    prefix + entry.name
+                    for entry in entries
+                    if not (entry.is_symlink() and self._is_alias(Path(entry)))
                 )
 
     def _is_alias(self, link: Path) -> bool:
@@ -207,11 +230,12 @@ class FileFolder:
         return name in self.marks or self._is_wanted(name)
 
     def _changed(self, listing: Listing) -> list[str]:
+        """Return the marked or matching names whose files differ from the last scan."""
         names = self.marks.keys() | filter(self._is_wanted, listing)
         return sorted(name for name in names if self._seen.get(name, ()) != listing.get(name))
 
     def _note_missing(self, listing: Listing) -> None:
-        """Note when files have gone, and forget them after a while, so that an inbox's marks stay few."""
+        """Record when files went missing, and drop their marks after MISSING_S so that marks do not pile up."""
         now_s = int(time.time())
         for name in self.marks.keys() - listing.keys():
             mark = self.marks[name]
@@ -223,10 +247,12 @@ class FileFolder:
                 self.unsaved.add(name)
 
     def _has_ended(self, removed: str) -> bool:
+        """Return whether a removed file that is still open should now be read for the last time."""
         quiet_s = abs(time.time() - os.fstat(self._removed[removed].fileno()).st_ctime)
         return quiet_s >= LINGER_S or len(self._removed) > OPEN_FILES_MAX
 
     def _is_due(self, name: str, listed: FileVersion) -> bool:
+        """Return whether a changed file has anything to read. A new file gets a blank mark here."""
         mark = self.marks.setdefault(name, FileMark(modified_ns=listed.modified_ns))
         self._seen[name] = listed
         if mark.is_blank:
@@ -254,12 +280,13 @@ class FileFolder:
             file.close()
 
     def _taken(self, name: str) -> BinaryIO | None:
+        """Stop tracking a name's open file, and return that file without closing it."""
         return self._open.pop(name, None) or self._removed.pop(name, None)
 
     # ---- rotation ------------------------------------------------------------------------------------
 
     def _is_in_place(self, name: str, listing: Listing) -> bool:
-        """Return whether a name still has the file of which something was read."""
+        """Return whether a name still refers to the file that its mark describes."""
         mark, listed = self.marks.get(name), listing.get(name)
         if name in self._removed:
             return True
@@ -272,14 +299,20 @@ class FileFolder:
         return False
 
     def _was_rotated(self) -> bool:
-        """Return whether files were rotated since the scan. An unread file has no content to be known by."""
+        """Return whether files were rotated since the last scan.
+
+        This is needed for a file with a blank mark, which cannot be recognised by its content.
+        """
         listing = self._listing(is_complete=True)
-        return any(listing[one] != self._seen.get(one) for one in self._rotation(listing).skipped)
+        return any(listing[name] != self._seen.get(name) for name in self._rotation(listing).skipped)
 
     def _continued(
         self, mark: FileMark, name: str, listed: FileVersion, *, may_be_shorter: bool = False
     ) -> FileMark | None:
-        """Return the mark for a file, if that has what was read. Raises FileMoved."""
+        """Return the mark adapted to the file `name`, or None if that file lacks the content that was read.
+
+        With `may_be_shorter`, a copy that was made before the last lines were read also counts. Raises FileMoved.
+        """
         with (
             suppress(PackingError, PermissionError),
             self._opened(name, listed) as file,
@@ -292,7 +325,10 @@ class FileFolder:
         return None
 
     def _follow_rotation(self) -> Listing:
-        """Move the marks to where their files are now. No listing is atomic, so a second one must confirm it."""
+        """Move the marks to where their files are now, and return the listing that was used.
+
+        A listing is not atomic, so a second listing must confirm it. Otherwise the search is repeated.
+        """
         while True:
             listing = self._listing(is_complete=True)
             with suppress(FileMoved):
@@ -306,102 +342,122 @@ class FileFolder:
         inodes = {mark.inode for mark in self.marks.values()}
         inodes |= {listed.inode for name, listed in listing.items() if self._is_relevant(name)}
         return all(
-            name in listing and listing[name].inode == now.inode and listing[name].size <= now.size
-            for name, now in later.items()
-            if now.inode in inodes
+            name in listing and listing[name].inode == version.inode and listing[name].size <= version.size
+            for name, version in later.items()
+            if version.inode in inodes
         )
 
     def _rotation(self, listing: Listing) -> _Rotation:
         """Find out where the marked files are, without changing a mark. Raises FileMoved."""
-        found = _Rotation()
+        rotation = _Rotation()
         changed = set(self._changed(listing))
         lost = {
             name: mark
             for name, mark in self.marks.items()
             if (name in changed or mark.is_blank) and not self._is_in_place(name, listing)
         }
-        free = {
+        # The files to which a lost mark may move. A name is removed from this set when a mark claims it.
+        unclaimed = {
             name for name in listing if name in lost or name not in self.marks or self.marks[name].is_blank
         }
-        self._find_renamed({name: self.marks[name] for name in self._removed} | lost, listing, free, found)
-        rotated = rotations(sorted(listing, key=lambda one: listing[one].modified_ns) if lost else ())
-        packed = {name: [*filter(is_packed, some)] for name, some in rotated.items()}
+        self._find_renamed(
+            {name: self.marks[name] for name in self._removed} | lost, listing, unclaimed, rotation
+        )
+        rotated = rotations(sorted(listing, key=lambda name: listing[name].modified_ns) if lost else ())
+        packed = {name: [*filter(is_packed, names)] for name, names in rotated.items()}
         for name, mark in lost.items():
-            first = mark.origin or unnumbered(name)
-            if name not in found.moves and not mark.is_blank:
-                copies = rotated[first or name]
-                if first and not (
-                    mark.origin or first in self.marks
+            original_name = mark.origin or unnumbered(name)
+            if name not in rotation.moves and not mark.is_blank:
+                copies = rotated[original_name or name]
+                if original_name and not (
+                    mark.origin or original_name in self.marks
                 ):  # such as part-0001, of which there may be many
-                    copies = [] if is_packed(name) else packed.get(first, [])
-                self._find_copy(name, copies, listing, free, found)
-            if name not in found.moves and name in changed and (name in listing or not mark.missing_since_s):
-                found.gone.append(name)
-            if not first:
-                to = found.moves[name][0] if name in found.moves else ""
-                extended = rotated[name + splitext(to)[1]] if to.startswith(name) else []  # app.log.1.old
-                self._find_skipped(name, rotated[name] + extended, listing, found)
-        new = (name for name in free if self._is_wanted(name) or name in found.skipped)
-        found.copies = {name for name in new if self._is_copy(name, listing)}
-        found.skipped = {name: one for name, one in found.skipped.items() if name in free - found.copies}
-        return found
+                    copies = [] if is_packed(name) else packed.get(original_name, [])
+                self._find_copy(name, copies, listing, unclaimed, rotation)
+            if (
+                name not in rotation.moves
+                and name in changed
+                and (name in listing or not mark.missing_since_s)
+            ):
+                rotation.gone.append(name)
+            if not original_name:
+                new_name = rotation.moves[name][0] if name in rotation.moves else ""
+                extended = (
+                    rotated[name + splitext(new_name)[1]] if new_name.startswith(name) else []
+                )  # app.log.1.old
+                self._find_skipped(name, rotated[name] + extended, listing, rotation)
+        new = (name for name in unclaimed if self._is_wanted(name) or name in rotation.skipped)
+        rotation.copies = {name for name in new if self._is_copy(name, listing)}
+        rotation.skipped = {
+            name: origin for name, origin in rotation.skipped.items() if name in unclaimed - rotation.copies
+        }
+        return rotation
 
     def _find_renamed(
         self, lost: dict[str, FileMark], listing: Listing, free: set[str], found: _Rotation
     ) -> None:
+        """Find the files of lost marks by their inodes, and add them to `rotation.moves`."""
         by_inode = {listing[name].inode: name for name in free}
         for name, mark in lost.items():
-            to = by_inode.get(mark.inode)
-            if to is None or to not in free or mark.is_blank:
+            new_name = by_inode.get(mark.inode)
+            if new_name is None or new_name not in free or mark.is_blank:
                 continue
-            listed = listing[to]
+            listed = listing[new_name]
             # Inodes are reused, though not those of open files.
             is_other = listed.size <= mark.size and listed.modified_ns != mark.modified_ns
-            if name not in self._open and name not in self._removed and self._is_wanted(to):
-                is_new = mark.missing_since_s if to == name else not are_related(name, to)
+            if name not in self._open and name not in self._removed and self._is_wanted(new_name):
+                is_new = mark.missing_since_s if new_name == name else not are_related(name, new_name)
                 is_other |= bool(is_new) and not _is_plainly(mark, listed)
-            if not is_other and (moved := self._continued(mark, to, listed)):
-                found.moves[name] = (to, moved)
-                free.remove(to)
+            if not is_other and (moved := self._continued(mark, new_name, listed)):
+                found.moves[name] = (new_name, moved)
+                free.remove(new_name)
 
     def _find_copy(
         self, name: str, rotated: list[str], listing: Listing, free: set[str], found: _Rotation
     ) -> None:
+        """Find the file of a lost mark by its content, among the rotated, compressed and same-named files."""
         mark = self.marks[name]
-        same = [name, *(name + suffix for suffix in OPENERS)]
+        same_named = [name, *(name + suffix for suffix in OPENERS)]
         if mark.missing_since_s:
-            same = [one for one in same if one in listing and _is_plainly(mark, listing[one])]
+            same_named = [
+                candidate
+                for candidate in same_named
+                if candidate in listing and _is_plainly(mark, listing[candidate])
+            ]
 
         def since(time_ns: int) -> Iterable[str]:
-            return (one for one in rotated if listing[one].modified_ns >= time_ns)
+            return (candidate for candidate in rotated if listing[candidate].modified_ns >= time_ns)
 
         # A new log may begin like the old one, so a rotation comes before the file that now has the name.
         rotated_since = since(mark.modified_ns) if mark.inode and name in listing else ()
-        whole = chain(rotated_since, same, since(mark.modified_ns - COPY_SLACK_NS))
+        whole = chain(rotated_since, same_named, since(mark.modified_ns - COPY_SLACK_NS))
         shorter = since(mark.modified_ns - COPY_SLACK_NS)
-        for to, may_be_shorter in chain(((one, False) for one in whole), ((one, True) for one in shorter)):
-            if to in free and (
-                moved := self._continued(mark, to, listing[to], may_be_shorter=may_be_shorter)
+        for new_name, may_be_shorter in chain(
+            ((candidate, False) for candidate in whole), ((candidate, True) for candidate in shorter)
+        ):
+            if new_name in free and (
+                moved := self._continued(mark, new_name, listing[new_name], may_be_shorter=may_be_shorter)
             ):
-                found.moves[name] = (to, moved)
-                free.remove(to)
+                found.moves[name] = (new_name, moved)
+                free.remove(new_name)
                 return
 
     def _find_skipped(self, name: str, rotated: list[str], listing: Listing, found: _Rotation) -> None:
-        mark, to = self.marks[name], found.moves[name][0] if name in found.moves else None
-        since = mark.modified_ns or (listing[to].modified_ns if to else 0)
-        if not since or to == name:
+        """Find the rotations of `name` that were written after its marked file, and so have not been read at all."""
+        mark, new_name = self.marks[name], found.moves[name][0] if name in found.moves else None
+        since = mark.modified_ns or (listing[new_name].modified_ns if new_name else 0)
+        if not since or new_name == name:
             return
         found.since[name] = since
         # A name such as orders-2026.csv is a rotation of orders.csv only if a file is known to have got one.
         is_proven = any(
-            one == to
-            or listing[one].inode == mark.inode
-            or (one in self.marks and self.marks[one].origin == name)
-            for one in rotated
+            candidate == new_name
+            or listing[candidate].inode == mark.inode
+            or (candidate in self.marks and self.marks[candidate].origin == name)
+            for candidate in rotated
         )
-        later = (one for one in rotated if listing[one].modified_ns >= since)
-        found.skipped |= {one: name for one in later if is_proven or one.startswith(name)}
+        later = (candidate for candidate in rotated if listing[candidate].modified_ns >= since)
+        found.skipped |= {candidate: name for candidate in later if is_proven or candidate.startswith(name)}
 
     def _is_copy(self, name: str, listing: Listing) -> bool:
         """Return whether a file is being compressed, or copied before its original is truncated. Raises FileMoved."""
@@ -416,24 +472,25 @@ class FileFolder:
             return True
 
     def _apply(self, rotation: _Rotation, listing: Listing) -> None:
-        kept = {name: file for name in rotation.moves if (file := self._taken(name))}
-        taken = {to for to, _ in rotation.moves.values()}
-        inodes = {one.inode for name, one in listing.items() if self._is_wanted(name)}
+        """Update the marks and the open files to match a rotation."""
+        open_files = {name: file for name in rotation.moves if (file := self._taken(name))}
+        claimed = {new_name for new_name, _ in rotation.moves.values()}
+        inodes = {version.inode for name, version in listing.items() if self._is_wanted(name)}
         origins = set(rotation.skipped.values())
         for name in rotation.gone:
             mark = self.marks[name]
             is_found = mark.is_blank and (mark.inode in inodes or name in origins or bool(mark.origin))
-            self._note_gone(name, is_replaced=name in listing and name not in taken, is_found=is_found)
+            self._note_gone(name, is_replaced=name in listing and name not in claimed, is_found=is_found)
         for name in rotation.moves:
             self._forget(name, rotation.since.get(name, 0))
-        for name, (to, mark) in rotation.moves.items():
-            self._close(to)
-            first = mark.origin or name
-            origin = "" if to == first else first
-            self._put(to, attrs.evolve(mark, origin=origin, missing_since_s=0))
-            if name in kept and os.fstat(kept[name].fileno()).st_ino == mark.inode:
-                self._open[to] = kept.pop(name)
-        for file in kept.values():
+        for name, (new_name, mark) in rotation.moves.items():
+            self._close(new_name)
+            original_name = mark.origin or name
+            origin = "" if new_name == original_name else original_name
+            self._put(new_name, attrs.evolve(mark, origin=origin, missing_since_s=0))
+            if name in open_files and os.fstat(open_files[name].fileno()).st_ino == mark.inode:
+                self._open[new_name] = open_files.pop(name)
+        for file in open_files.values():
             file.close()
         for name, origin in rotation.skipped.items():
             if self._seen.get(name) != listing[name] or name not in self.marks or not self.marks[name].origin:
@@ -470,7 +527,7 @@ class FileFolder:
             )
 
     def _forget(self, name: str, since: int = 0) -> None:
-        """Remove a mark. A followed name keeps its time, which tells the rotated files that are still to be read."""
+        """Remove a mark. A followed name keeps a blank mark, whose time tells which rotated files are still unread."""
         former = self.marks.pop(name)
         if self._is_wanted(name) and not former.origin:
             self.marks[name] = FileMark(modified_ns=since or former.modified_ns)
@@ -492,7 +549,10 @@ def _is_unchanged(mark: FileMark, listed: FileVersion) -> bool:
 
 
 def _is_plainly(mark: FileMark, listed: FileVersion) -> bool:
-    """Return whether a file with what was read is the marked one, and no other that begins with the same lines."""
+    """Return whether a file that has the marked content is clearly the marked file.
+
+    It could also be another file that begins with the same lines.
+    """
     return mark.modified_ns in (0, listed.modified_ns) or (
         listed.size > mark.size and mark.seen >= EDGE_BYTES
     )

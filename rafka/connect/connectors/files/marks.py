@@ -1,4 +1,4 @@
-"""The position in a file, and what identifies the file."""
+"""Marks: the read position in a file, together with a fingerprint by which the file is recognised."""
 
 import hashlib
 import os
@@ -16,16 +16,22 @@ class FileMoved(Exception):
 
 @attrs.define
 class FileMark:
-    """The position in one file."""
+    """The stored position in one file.
+
+    A file is read in rounds (see `reader.py`). The position is the start of the current round, plus the number of
+    that round's records that were already delivered.
+    """
 
     start: int = 0
-    """The byte at which the round begins."""
+    """The byte offset at which the current round begins."""
     records: int = 0
-    """The records of the round that were delivered."""
+    """How many records of the current round have been delivered."""
     seen: int = 0
+    """The length of the part of the file that `digest` describes."""
     digest: str = ""
-    """Of both ends of the first `seen` bytes, to recognise the file."""
+    """A digest of both ends of the first `seen` bytes, by which the file is recognised."""
     header_lines: int = 0
+    """For CSV, the number of lines before the first row."""
     lines: int = 0
     """The lines between the header and `start`."""
     layout: list[Any] | None = None
@@ -35,7 +41,7 @@ class FileMark:
     inode: int = 0
     size: int = 0
     modified_ns: int = 0
-    """As they were when the file was last opened."""
+    """`inode`, `size` and `modified_ns` are the file's status when it was last opened."""
     origin: str = ""
     """The file's first name, if it was renamed or rotated."""
     missing_since_s: int = 0
@@ -52,12 +58,12 @@ class FileMark:
         return self.digest == _NO_BYTES
 
     def after(self, file: BinaryIO, seen: int) -> Self:
-        """Note that a file is known up to a byte."""
+        """Fingerprint the first `seen` bytes of a file, and return this mark."""
         self.seen, self.digest, self.head = seen, _digest(file, seen), _digest(file, min(seen, EDGE_BYTES))
         return self
 
     def is_in(self, file: BinaryIO) -> bool:
-        """Return whether a file has what was seen."""
+        """Return whether a file begins with the content that this mark has fingerprinted."""
         return _digest(file, self.seen) == self.digest
 
     def in_earlier_copy(self, file: BinaryIO) -> "FileMark | None":

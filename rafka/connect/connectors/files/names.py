@@ -13,8 +13,8 @@ NUMBER = re.compile(r"(?<=[^/])(?=[._-]\d[\d._T-]*\Z)")
 
 def unnumbered(name: str) -> str:
     """Return app.log for app.log.1 and app.log-20260501.gz; nothing for a name that ends in no number."""
-    found = NUMBER.search(unpacked_name(name))
-    return name[: found.start()] if found else ""
+    match = NUMBER.search(unpacked_name(name))
+    return name[: match.start()] if match else ""
 
 
 def suffix_of(name: str) -> str:
@@ -23,16 +23,16 @@ def suffix_of(name: str) -> str:
 
 
 def rotations(names: Iterable[str]) -> defaultdict[str, list[str]]:
-    """Return names such as app.log.1 and app-2026-05-01.log.gz, by each name that they may have had."""
-    found = defaultdict[str, list[str]](list)
+    """Group rotated names, such as app.log.1 and app-2026-05-01.log.gz, under each original name they may have."""
+    by_original = defaultdict[str, list[str]](list)
     for name in names:
         plain = unpacked_name(name)
         for stem, suffix in {(plain, ""), splitext(plain)}:
             for number in NUMBER.finditer(stem):
-                found[stem[: number.start()] + suffix].append(name)
-    return found
+                by_original[stem[: number.start()] + suffix].append(name)
+    return by_original
 
 
 def are_related(old: str, new: str) -> bool:
-    """Return whether a name is another with something added or taken away, as renaming makes them."""
+    """Return whether one name begins with the stem of the other, as is usual after a rename."""
     return new.startswith(splitext(old)[0]) or old.startswith(splitext(new)[0])

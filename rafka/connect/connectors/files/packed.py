@@ -1,4 +1,7 @@
-"""A compressed file is read from an unpacked copy. That has no name, so the system frees it even after a kill."""
+"""Reads compressed ("packed") files, by unpacking them into a temporary file.
+
+The temporary file has no name, so the system frees it even if the process is killed.
+"""
 
 import bz2
 import gzip
@@ -47,7 +50,10 @@ def unpacked_chunks(file: BinaryIO, name: str, size: int = CHUNK_BYTES) -> Itera
 
 @contextmanager
 def unpacked(file: BinaryIO, name: str, check: Callable[[int], None] = lambda _: None) -> Iterator[BinaryIO]:
-    """Yield a file's content. check: is told the size so far, and may raise. Raises PackingError."""
+    """Yield a file's unpacked content as a file. Raises PackingError.
+
+    `check` is called with the unpacked size so far, and may raise to stop the unpacking.
+    """
     if not is_packed(name):
         yield file
         return

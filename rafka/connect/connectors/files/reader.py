@@ -1,4 +1,8 @@
-"""A file read in rounds. Each round parses the bytes that were added since the last, behind a CSV's header."""
+"""Parses one file for the file source, and defines that source's settings.
+
+A file that grows is read in "rounds". Each round parses the bytes that were added since the previous round; for
+CSV, the header lines are put in front of them. The file's mark (`marks.py`) records the progress.
+"""
 
 import codecs
 import json
@@ -31,7 +35,7 @@ FORMATS: dict[str, FileFormat] = {
     ".ndjson": "jsonl",
 }
 HOLE = bytes(4)
-"""No text begins so, in any encoding."""
+"""Zero bytes at the start of a file, which no text has in any encoding. See `_after_hole`."""
 MISFIT = "misfit"
 """The header of a Record that stands for unreadable input. It holds the reason."""
 OPTION = re.compile(r"--(?:csv-)?([a-z]+(?:-line)?)")
@@ -42,6 +46,8 @@ WHOLE_BYTES_MAX = 64 << 20
 
 @attrs.frozen(kw_only=True)
 class FileSourceSettings:
+    """The settings of the source `file`."""
+
     path: Path
     """A file or a folder. With * and ? in its name or its folders', it is several."""
     format: FileFormat | None = None
@@ -81,15 +87,16 @@ class FileSourceSettings:
 
 
 class FileEntry(NamedTuple):
-    """problem: why the value is no record, if it is none."""
+    """A record that was parsed from a file, or a piece of input that could not be parsed."""
 
     key: bytes | None
     value: bytes | None
     problem: str
+    """Why the input is unreadable, with the file and the line; "" for a good record."""
 
 
 def in_settings_words(message: object) -> str:
-    """Name settings where a message of `rafka.formats` names options of `rafka produce`."""
+    """Rewrite a message of `rafka.formats` to name this source's settings instead of `rafka produce` options."""
     text = str(message).replace(", or --binary for raw bytes", "")
     text = text.replace("use --no-quotes", "set quotes = false")
     return OPTION.sub(lambda option: option[1].replace("-", "_"), text)
@@ -114,7 +121,10 @@ class FileRound:
         self._is_exhausted = self._is_growing = False
 
     def entries(self, file: BinaryIO, *, is_complete: bool = False) -> Iterator[FileEntry]:
-        """is_complete: the file cannot grow. Raises FatalError, FileMoved and OSError."""
+        """Yield the unread entries. `is_complete` says that the file cannot grow.
+
+        Raises FatalError, FileMoved and OSError.
+        """
         status, patience = os.fstat(file.fileno()), self._settings.complete_after
         quiet_s = abs(time.time() - status.st_mtime)
         is_complete |= patience is not None and quiet_s >= patience.total_seconds()
@@ -150,6 +160,7 @@ class FileRound:
             for index, (line, record, _) in enumerate(self._records(self._chunks(file, header, end), codec)):
                 if self._format == "csv" and not mark.start and not index:
                     mark.header_lines = line - 1
+                # Skip the records of this round that were delivered before a restart.
                 if index >= mark.records:
                     mark.records += 1
                     reason = (record.headers[0][1] or b"").decode() if record.headers else ""
@@ -214,12 +225,12 @@ class FileRound:
             yield chunk
 
     def _records(self, chunks: Iterator[bytes], codec: str) -> Iterator[InputRecord]:
-        settings, kind = self._settings, self._format
+        settings, file_format = self._settings, self._format
         text = text_of(
-            chunks, None if codec == UTF8 else codec, cr_ends_lines=None if kind == "lines" else True
+            chunks, None if codec == UTF8 else codec, cr_ends_lines=None if file_format == "lines" else True
         )
         text = self._counted(without_marks(text))
-        if kind == "csv":
+        if file_format == "csv":
             table = TableFormat(
                 settings.separator,
                 settings.header_line,
@@ -233,7 +244,7 @@ class FileRound:
                 is_growing=self._is_growing and self.mark.is_blank,
             )
             yield from table.entries(text, self._notify)
-        elif kind == "json":
+        elif file_format == "json":
             for document in documents(text):
                 try:
                     yield element(document, settings.key)
@@ -241,16 +252,19 @@ class FileRound:
                     yield _misfit(document.line, error, document.text.encode(errors="surrogateescape"))
         else:
             for first, lines in split(text):
-                yield from (self._line(number, one) for number, one in enumerate(lines, first) if one.strip())
+                yield from (
+                    self._line(number, line) for number, line in enumerate(lines, first) if line.strip()
+                )
 
     def _settled(self, detected: CsvLayout) -> CsvLayout:
+        """Return the CSV layout that the first round detected, so that later rounds parse their rows the same way."""
         mark, settings = self.mark, self._settings
         if mark.layout is None or mark.is_blank:
             mark.layout = list(detected)
-        kept = CsvLayout(*mark.layout)
-        return kept._replace(
-            separator=settings.separator or kept.separator,
-            header_line=settings.header_line or kept.header_line,
+        stored = CsvLayout(*mark.layout)
+        return stored._replace(
+            separator=settings.separator or stored.separator,
+            header_line=settings.header_line or stored.header_line,
         )
 
     def _line(self, number: int, line: bytes) -> InputRecord:
@@ -270,7 +284,10 @@ class FileRound:
 
 
 def _after_hole(file: BinaryIO) -> int:
-    """Return the byte after the zeros that a writer leaves if it keeps its place in a file that is truncated."""
+    """Return the offset of the first byte after any leading zeros.
+
+    A writer that keeps its file position after the file is truncated leaves such zeros.
+    """
     descriptor, start = file.fileno(), 0
     if os.pread(descriptor, len(HOLE), 0) != HOLE:
         return 0
@@ -284,18 +301,18 @@ def _after_hole(file: BinaryIO) -> int:
 
 
 def _after_last_line(file: BinaryIO, codec: str, start: int, size: int) -> int:
-    """Return the byte after the last line end between two bytes; else `start`."""
+    """Return the offset just after the last line end between `start` and `size`, or `start` if there is none."""
     cr, lf = "\r".encode(codec), "\n".encode(codec)
     head = os.pread(file.fileno(), SAMPLE_BYTES, 0)
     line_end, width = (cr if cr in head[: -len(lf)] and lf not in head else lf), len(lf)
     for stop in range(size - size % width, start, -CHUNK_BYTES):
         first = max(start, stop - CHUNK_BYTES)
         chunk = os.pread(file.fileno(), stop - first, first)
-        found = chunk.rfind(line_end)
-        while found > 0 and (first + found) % width:  # the bytes of two other characters
-            found = chunk.rfind(line_end, 0, found + width - 1)
-        if found >= 0:
-            return first + found + width
+        index = chunk.rfind(line_end)
+        while index > 0 and (first + index) % width:  # the bytes of two other characters
+            index = chunk.rfind(line_end, 0, index + width - 1)
+        if index >= 0:
+            return first + index + width
     return start
 
 
@@ -306,8 +323,8 @@ def _first_lines(file: BinaryIO, codec: str, start: int, count: int) -> bytes:
     head = file.read(4 * CHUNK_BYTES)
     cr, lf = "\r".encode(codec), "\n".encode(codec)
     ends = [
-        found.end()
-        for found in re.finditer(b"|".join((cr + lf, cr, lf)), head)
-        if found.start() % len(lf) == 0
+        match.end()
+        for match in re.finditer(b"|".join((cr + lf, cr, lf)), head)
+        if match.start() % len(lf) == 0
     ]
     return head[: ends[min(count, len(ends)) - 1]]

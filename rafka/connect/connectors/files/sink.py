@@ -1,4 +1,8 @@
-"""The sink `file`. A ledger beside the file holds the offsets, and the file's size before an unfinished append."""
+"""The sink `file`, which appends records to a file exactly once.
+
+A hidden JSON file next to it, the "ledger", holds the offsets. Before each append, the file's size is stored in the
+ledger; afterwards the new offsets replace it. So an append that a crash interrupted is undone by truncating.
+"""
 
 import csv
 import fcntl
@@ -27,6 +31,8 @@ NAME_MAX = 1000
 
 @attrs.frozen(kw_only=True)
 class FileSinkSettings:
+    """The settings of the sink `file`."""
+
     path: Path
     """The file, to which records are appended."""
     format: Literal["csv", "jsonl", "lines"] | None = None
@@ -63,7 +69,7 @@ class FileSink(SinkConnector):
 
     def check(self) -> None:
         path = self.settings.path
-        nearest = next(one for one in (path, *path.parents) if one.exists())
+        nearest = next(candidate for candidate in (path, *path.parents) if candidate.exists())
         if path.is_dir() or not os.access(nearest, os.W_OK):
             raise FatalError(f"{path} cannot be written: name a file in a folder that this user may change")
 
@@ -88,6 +94,7 @@ class FileSink(SinkConnector):
             yield file, ledger
 
     def _store(self, ledger: Mapping[str, Any]) -> None:
+        """Replace the ledger atomically and durably."""
         draft = self._ledger.with_suffix(".new")
         with draft.open("w", encoding=UTF8) as file:
             json.dump(ledger, file)
@@ -110,14 +117,20 @@ class FileSink(SinkConnector):
 
     def stored_offsets(self, partitions: Sequence[TopicPartition]) -> Mapping[TopicPartition, SinkOffset]:
         with self._locked() as (_, ledger):
-            return {place: one for place in partitions if (one := self._offset(ledger, place))}
+            return {
+                topic_partition: offset
+                for topic_partition in partitions
+                if (offset := self._offset(ledger, topic_partition))
+            }
 
     def write(self, batch: SinkBatch) -> None:
         with self._locked() as (file, ledger):
             offsets, tags = dict(ledger["offsets"]), dict(ledger.get("topic_tags", {}))
-            for place, covered in batch.offsets.items():
-                new = self.context.ledger.advanced(place, covered, self._offset(ledger, place))
-                offsets[self._name(place)], tags[self._name(place)] = new
+            for topic_partition, covered in batch.offsets.items():
+                new = self.context.ledger.advanced(
+                    topic_partition, covered, self._offset(ledger, topic_partition)
+                )
+                offsets[self._name(topic_partition)], tags[self._name(topic_partition)] = new
             size = file.seek(0, os.SEEK_END)
             if data := b"".join(self._lines(batch, os.pread(file.fileno(), HEADER_BYTES_MAX, 0))):
                 self._store(ledger | {"undo": {"inode": os.fstat(file.fileno()).st_ino, "size": size}})
@@ -171,7 +184,7 @@ class FileSink(SinkConnector):
         fields = fields_of(record)
         if not self.settings.columns and (not fields or max(map(len, map(str, fields))) > NAME_MAX):
             raise RejectedRecord(f"it has no field, or one with a name of more than {NAME_MAX:,} characters")
-        return {self._cell(name): one for name, one in fields.items()}
+        return {self._cell(name): content for name, content in fields.items()}
 
     def _cell(self, content: Any) -> str:
         text = "" if content is None else text_of_field(content)

@@ -1,4 +1,4 @@
-"""The source `file`."""
+"""The source `file`. `folder.py` decides which files to read, and `reader.py` parses them."""
 
 import os
 from collections import deque
@@ -32,7 +32,7 @@ class FileSource(SourceConnector):
     _folder: FileFolder | None = None
     _entries: Generator[FileEntry, None, None] | None = None
     _failure: FatalError | None = None
-    """It is raised once the files before the one that has caused it are committed."""
+    """An error that the next poll raises, after the files before the faulty one have been committed."""
     _idle_polls = 0
 
     def check(self) -> None:
@@ -42,7 +42,7 @@ class FileSource(SourceConnector):
             raise FatalError(f"this user may not list the folder {folder.root}")
         if folder.matching():
             return
-        neighbours = [one.name for one in islice(path.parent.glob("*"), 10_000)]
+        neighbours = [neighbour.name for neighbour in islice(path.parent.glob("*"), 10_000)]
         hint = suggestion(path.name, neighbours)
         hint = f"; {hint}" if hint.endswith("?") else ""
         if not self.settings.follow:

@@ -38,23 +38,23 @@ def standard_signature(key: bytes, message_id: bytes, seconds: bytes, body: byte
 def is_signed(
     scheme: SignatureScheme, key: bytes, headers: Mapping[bytes, bytes], body: bytes, now_s: float
 ) -> bool:
-    """Return whether a request has a valid signature. headers: by their names in lower case."""
+    """Return whether a request has a valid signature. The keys of `headers` are in lower case."""
     if scheme == "github":
         expected = b"sha256=" + _digest(key, body).hex().encode()
         return _is_among(expected, [headers.get(b"x-hub-signature-256", b"")])
     if scheme == "stripe":
-        shown = headers.get(b"stripe-signature", b"").split(b",")
-        seconds = next((one[2:] for one in shown if one.startswith(b"t=")), b"")
+        signatures = headers.get(b"stripe-signature", b"").split(b",")
+        seconds = next((part[2:] for part in signatures if part.startswith(b"t=")), b"")
         expected = b"v1=" + _digest(key, seconds, body).hex().encode()
     else:
-        shown, seconds = (
+        signatures, seconds = (
             headers.get(b"webhook-signature", b"").split(),
             headers.get(b"webhook-timestamp", b""),
         )
         expected = standard_signature(key, headers.get(b"webhook-id", b""), seconds, body)
     is_recent = seconds.isdigit() and len(seconds) < 13 and abs(int(seconds) - now_s) <= TOLERANCE_S
-    return is_recent and _is_among(expected, shown)
+    return is_recent and _is_among(expected, signatures)
 
 
 def _is_among(expected: bytes, shown: Iterable[bytes]) -> bool:
-    return any(hmac.compare_digest(expected, one) for one in shown)
+    return any(hmac.compare_digest(expected, signature) for signature in shown)

@@ -1,4 +1,8 @@
-"""One HTTP request for each record, with an idempotency key that is the same in every attempt."""
+"""The sink `http`: one request for each record, with an idempotency key that is the same in every attempt.
+
+A batch is divided into "lanes" by key, or by partition for records without a key. The lanes are sent in parallel,
+and the requests of one lane in order.
+"""
 
 import re
 import threading
@@ -35,7 +39,7 @@ from rafka.connect.settings import check_range
 from rafka.core.config.security.secret import HIDDEN
 
 ATTEMPTS = 5
-"""After as many for one record all requests pause, and the connector's state shows it."""
+"""After this many failed attempts for one record, all lanes pause and the connector's status shows the wait."""
 PAUSE_S, PAUSE_S_MAX = 0.1, 30.0
 RETRY_AFTER_S_MAX = 3600.0
 BATCH_S, BATCH_RECORDS_MAX = 5.0, 1000
@@ -61,6 +65,8 @@ def _revealed(given: str | Secret) -> str:
 
 @attrs.frozen(kw_only=True)
 class HttpSinkSettings(TlsFiles):
+    """The settings of the sink `http`."""
+
     url: str | Secret
     """Where records are sent."""
     method: Literal["POST", "PUT", "PATCH"] = "POST"
@@ -89,8 +95,8 @@ class HttpSinkSettings(TlsFiles):
         for name, text in self.fixed_headers().items():
             if not HEADER_NAME.fullmatch(name) or header_text(text) != text:
                 raise SettingError("headers", f"the name and the value of {name!r} must be printable ASCII")
-        for name, given in self.headers.items():
-            if name.lower() == "authorization" and isinstance(given, str):
+        for name, value in self.headers.items():
+            if name.lower() == "authorization" and isinstance(value, str):
                 raise SettingError(
                     ("headers", name), 'a secret does not belong in the file: write { env = "NAME" }'
                 )
@@ -103,18 +109,24 @@ class HttpSinkSettings(TlsFiles):
         }
         if self.token is not None:
             headers["authorization"] = f"Bearer {self.token.reveal()}"
-        return headers | {name.lower(): _revealed(given) for name, given in self.headers.items()}
+        return headers | {name.lower(): _revealed(value) for name, value in self.headers.items()}
 
     def without_secrets(self, text: str) -> str:
-        """Hide also the parts of secrets, such as a URL's path, since servers echo them in their errors."""
-        secrets = [one for one in (self.url, self.token, *self.headers.values()) if isinstance(one, Secret)]
-        parts = [part for one in secrets for part in SECRET_PART.findall(one.reveal())]
+        """Remove the secrets from a text. Parts of them, such as a URL's path, go too, since servers echo those."""
+        secrets = [
+            setting
+            for setting in (self.url, self.token, *self.headers.values())
+            if isinstance(setting, Secret)
+        ]
+        parts = [part for secret in secrets for part in SECRET_PART.findall(secret.reveal())]
         for part in sorted(parts, key=len, reverse=True):
             text = text.replace(part, HIDDEN)
         return text
 
 
 class _Outgoing(NamedTuple):
+    """A request that is ready to send, with the record that it was made from."""
+
     record: ConnectRecord
     headers: dict[str, str]
     body: bytes
@@ -135,6 +147,8 @@ def _unreachable(error: Exception) -> str:
 
 
 class HttpSink(SinkConnector):
+    """Sends each record as an HTTP request, at least once. Tombstones are skipped."""
+
     settings: HttpSinkSettings
     format = "bytes"
 
@@ -146,7 +160,10 @@ class HttpSink(SinkConnector):
         self._quiet_until = 0.0
         """The time before which no request is sent, since the server has asked for a pause."""
         self._unanswered_at = time.monotonic()
-        """When a request may last have been left running. The worker before may have left one."""
+        """The last time that a request may have been left running on the server.
+
+        It starts as the current time, because the previous worker may have left one.
+        """
 
     def check(self) -> None:
         self.settings.tls_context()
@@ -155,7 +172,10 @@ class HttpSink(SinkConnector):
             raise FatalError(problem)
 
     def _absence(self) -> str:
-        """Return why the server does not answer at all, if so. The question has no path and no credentials."""
+        """Probe the server with a request that has no path and no credentials.
+
+        Returns why the server is unreachable, or "" if it gives any answer.
+        """
         assert self._client is not None
         root = httpx2.URL(_revealed(self.settings.url)).join("/")
         request = httpx2.Request("OPTIONS", root, extensions={"timeout": self._client.timeout.as_dict()})
@@ -183,8 +203,9 @@ class HttpSink(SinkConnector):
             self._has_failed.clear()
             with ThreadPoolExecutor(len(lanes)) as pool:
                 results = [pool.submit(self._send_all, lane, batch) for lane in lanes]
-            errors = [failure for one in results if (failure := one.exception())]
+            errors = [failure for future in results if (failure := future.exception())]
             for error in errors:
+                # If the whole server is unreachable, the record did not break the connection, so only wait.
                 if isinstance(error, ConnectionBroken) and self._absence():
                     continue
                 if isinstance(error, UnexplainedError) or not isinstance(error, RetriableError):
@@ -222,9 +243,9 @@ class HttpSink(SinkConnector):
     def _own_headers(self, record: ConnectRecord) -> dict[str, str]:
         """Return the record's headers that are passed on. The body cannot be read without its encoding."""
         headers, fixed = {}, self.settings.fixed_headers()
-        for given, content in record.headers:
-            name = "content-encoding" if given.lower() in ENCODING_HEADERS else given.lower()
-            is_wanted = any(fnmatchcase(name, one.lower()) for one in self.settings.record_headers)
+        for record_header, content in record.headers:
+            name = "content-encoding" if record_header.lower() in ENCODING_HEADERS else record_header.lower()
+            is_wanted = any(fnmatchcase(name, pattern.lower()) for pattern in self.settings.record_headers)
             # Publishers of AMQP also put character sets there.
             is_coding = name == "content-encoding" and content in (b"gzip", b"deflate", b"br", b"zstd")
             is_free = HEADER_NAME.fullmatch(name) and not RESERVED.fullmatch(name) and name not in fixed
@@ -235,7 +256,7 @@ class HttpSink(SinkConnector):
         return headers
 
     def _pause(self, reason: str, pause_s: float) -> None:
-        """Wait at least as long as the server has asked, in steps after which the worker shows that it lives."""
+        """Wait at least as long as the server has asked, in steps short enough to stay in the consumer group."""
         while True:
             asked_s = self._quiet_until - time.monotonic()
             self.context.wait(reason, min(asked_s, PAUSE_S_MAX) if asked_s > 0 else pause_s)
@@ -255,7 +276,10 @@ class HttpSink(SinkConnector):
             raise
 
     def _deliver(self, outgoing: _Outgoing) -> str | None:
-        """Send a record until the server takes it, or return why it never will. Raises RetriableError for a pause."""
+        """Send one record, with retries. Return None once it is accepted, or the reason why it never will be.
+
+        Raises RetriableError if all lanes should pause, and FatalError if the settings are wrong.
+        """
         failure = RetriableError("the server has asked for a pause")
         for attempt in range(ATTEMPTS):
             if time.monotonic() < self._quiet_until:
@@ -277,10 +301,12 @@ class HttpSink(SinkConnector):
                 raise FatalError(f"{problem}: check url, method and credentials; redirects are not followed")
             if status in (502, 503, 504):  # a proxy may have given up on a request that goes on
                 self._unanswered_at = time.monotonic()
-            may_run = time.monotonic() - self._unanswered_at < self.settings.conflict_wait.total_seconds()
+            may_still_run = (
+                time.monotonic() - self._unanswered_at < self.settings.conflict_wait.total_seconds()
+            )
             if pause_s is not None:
                 self._quiet_until = max(self._quiet_until, time.monotonic() + pause_s)
-            elif status < 500 and status not in PASSING and not (status == 409 and may_run):
+            elif status < 500 and status not in PASSING and not (status == 409 and may_still_run):
                 return problem
             failure = RetriableError(problem)
         raise failure

@@ -1,4 +1,4 @@
-"""Webhooks: each POST becomes a record, and is answered once that is committed."""
+"""The source `http`, which receives webhooks. Each POST is answered once its records are committed."""
 
 import hmac
 import time
@@ -30,6 +30,8 @@ LINES_MAX = 10_000
 
 @attrs.frozen(kw_only=True)
 class WebhookSettings(TlsFiles):
+    """The settings of the source `http`."""
+
     listen: str = "127.0.0.1:8090"
     """Host and port. With cert_file it serves HTTPS; with ca_file as well, only to that authority's clients."""
     path: str = "/"
@@ -75,15 +77,20 @@ class WebhookSettings(TlsFiles):
 
     @property
     def is_guarded(self) -> bool:
+        """Whether a request needs a token, a signature or a client certificate."""
         return not (self.token is None and self.secret is None and self.ca_file is None)
 
 
 def _shared_bytes(record: ConnectRecord) -> int:
+    """Return the size of a record's key and headers, which every line of one request repeats."""
     return len(record.key or b"") + sum(len(name) + len(content or b"") for name, content in record.headers)
 
 
 class WebhookSource(ListeningSource):
-    """A delivery's name is a digest of its id. If that is an Idempotency-Key, its content is one of its body."""
+    """Serves one HTTP path, and makes a record of each request's body, or of each line of a JSON Lines body.
+
+    Repeats are recognised by the id in one of ID_HEADERS. If the id is an Idempotency-Key, the body must match too.
+    """
 
     settings: WebhookSettings
 
@@ -102,16 +109,17 @@ class WebhookSource(ListeningSource):
         return text_reply(HTTPStatus.OK, "stored")
 
     def _admit(self, headers: Mapping[bytes, bytes]) -> None:
+        """Raise HttpError if a request can be refused by its headers alone, before its body is read."""
         settings = self.settings
         if not settings.is_guarded and b"origin" in headers:
             raise HttpError(HTTPStatus.FORBIDDEN, "web pages may not write records")
         if settings.token is not None:
             name = settings.token_header.lower()
-            shown = headers.get(name.encode(), b"")
+            token = headers.get(name.encode(), b"")
             if name == "authorization":
-                scheme, _, credentials = shown.partition(b" ")
-                shown = credentials.lstrip(b" ") if scheme.lower() == b"bearer" else b""
-            if not hmac.compare_digest(shown, settings.token.reveal().encode()):
+                scheme, _, credentials = token.partition(b" ")
+                token = credentials.lstrip(b" ") if scheme.lower() == b"bearer" else b""
+            if not hmac.compare_digest(token, settings.token.reveal().encode()):
                 raise HttpError(HTTPStatus.UNAUTHORIZED, f"{settings.token_header} lacks the right token")
         if headers.get(b"content-encoding", b"identity").lower() != b"identity":
             raise HttpError(HTTPStatus.UNSUPPORTED_MEDIA_TYPE, "send the body without compression")
@@ -120,29 +128,32 @@ class WebhookSource(ListeningSource):
         scheme, secret = self.settings.signature, self.settings.secret
         if secret and not is_signed(scheme, signing_key(scheme, secret), headers, body, time.time()):
             raise HttpError(HTTPStatus.UNAUTHORIZED, "the signature is missing, wrong or too old")
-        delivery = next(filter(None, map(headers.get, ID_HEADERS)), None)
-        name = None if delivery is None else sha256(delivery).hexdigest()[:32]
+        delivery_id = next(filter(None, map(headers.get, ID_HEADERS)), None)
+        name = None if delivery_id is None else sha256(delivery_id).hexdigest()[:32]
         records = self._records(headers, body)
         repeated_bytes = len(records) * _shared_bytes(records[0]) if records else 0
         if repeated_bytes > BATCH_BYTES:
             why = "each line would get this key and these headers: send fewer lines"
             raise HttpError(HTTPStatus.REQUEST_ENTITY_TOO_LARGE, why)
-        is_keyed = delivery is not None and not any(map(headers.get, ID_HEADERS[:-1]))
-        call = InboundDelivery(
-            records, len(body) + repeated_bytes, name, sha256(body).hexdigest()[:16] if is_keyed else None
+        has_idempotency_key = delivery_id is not None and not any(map(headers.get, ID_HEADERS[:-1]))
+        delivery = InboundDelivery(
+            records,
+            len(body) + repeated_bytes,
+            name,
+            sha256(body).hexdigest()[:16] if has_idempotency_key else None,
         )
-        self.deliver(call)
-        if call.is_misnamed:
+        self.deliver(delivery)
+        if delivery.is_misnamed:
             raise HttpError(
                 HTTPStatus.UNPROCESSABLE_ENTITY, "this Idempotency-Key was used with another body"
             )
-        if not call.is_stored:
+        if not delivery.is_stored:
             raise HttpError(HTTPStatus.SERVICE_UNAVAILABLE, "it may not be stored: send it again")
 
     def _records(self, given: Mapping[bytes, bytes], body: bytes) -> list[ConnectRecord]:
         key = given.get(self.settings.key_header.lower().encode())
-        found = ((name, given.get(name.lower().encode())) for name in self.settings.headers)
-        headers = tuple((name, content) for name, content in found if content is not None)
+        selected = ((name, given.get(name.lower().encode())) for name in self.settings.headers)
+        headers = tuple((name, content) for name, content in selected if content is not None)
         values = [body]
         if given.get(b"content-type", b"").partition(b";")[0].strip().lower() in LINE_TYPES:
             values = list(filter(bytes.strip, body.splitlines()))

@@ -1,4 +1,4 @@
-"""The way to a catalog, and what its errors mean."""
+"""Opens an Iceberg catalog (REST or SQL), and translates its errors into those that the worker acts on."""
 
 from collections.abc import Iterator
 from contextlib import contextmanager
@@ -38,7 +38,7 @@ OUTAGES = (
 
 
 class _PatientRestCatalog(RestCatalog):
-    """It gives up on a silent server, and does not let the server choose the class that reaches the files."""
+    """A REST catalog whose requests time out, and that always uses WarehouseIO whatever the server suggests."""
 
     def _config_headers(self, session: Any) -> None:
         """Called before a session's first request, which may be for a token."""
@@ -53,7 +53,7 @@ class _PatientRestCatalog(RestCatalog):
 
 
 def open_catalog(settings: IcebergSinkSettings, *, may_create: bool = True) -> Catalog | None:
-    """Return the catalog; None for one of SQLite that is missing and may not be created."""
+    """Return the catalog; None if it is a SQLite file that does not exist and `may_create` is false."""
     if settings.folder is not None:
         warehouse: object = FolderWarehouse(settings.folder)
         if may_create:
@@ -67,7 +67,7 @@ def open_catalog(settings: IcebergSinkSettings, *, may_create: bool = True) -> C
         WAREHOUSE_PROPERTY: warehouse,
     }
     if settings.is_rest:
-        given = {
+        options = {
             "warehouse": settings.catalog_name,
             "token": settings.token,
             "credential": settings.credential,
@@ -75,10 +75,12 @@ def open_catalog(settings: IcebergSinkSettings, *, may_create: bool = True) -> C
             "scope": settings.scope,
             "rafka.ca_file": settings.ca_file,
         }
-        own = {
-            name: one.reveal() if isinstance(one, Secret) else str(one) for name, one in given.items() if one
+        properties = {
+            name: value.reveal() if isinstance(value, Secret) else str(value)
+            for name, value in options.items()
+            if value
         }
-        return _PatientRestCatalog("rafka", uri=url, **common, **own)
+        return _PatientRestCatalog("rafka", uri=url, **common, **properties)
     if url.startswith("sqlite:") and not may_create and not Path(url.removeprefix("sqlite:///")).exists():
         return None
     return SqlCatalog(
@@ -110,8 +112,8 @@ def catalog_errors() -> Iterator[None]:
         text = _line(error.orig)
         if "authentication failed" in text:
             raise FatalError(f"the catalog refuses the login: {text}") from error
-        passes = error.connection_invalidated or "connection" in text or "is locked" in text
-        raise (RetriableError if passes else UnexplainedError)(f"the catalog: {text}") from error
+        is_temporary = error.connection_invalidated or "connection" in text or "is locked" in text
+        raise (RetriableError if is_temporary else UnexplainedError)(f"the catalog: {text}") from error
     except ModuleNotFoundError as error:
         from rafka.hosting.extras import missing_extra
 

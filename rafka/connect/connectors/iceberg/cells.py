@@ -1,4 +1,7 @@
-"""Values as Arrow arrays of a table's types. A value that its column would change is refused."""
+"""Converts field values ("cells") into Arrow arrays of an Iceberg table's column types.
+
+A value that its column could not hold exactly is refused, never rounded or truncated.
+"""
 
 import struct
 from collections.abc import Callable, Sequence
@@ -31,6 +34,7 @@ SHARED: dict[type, DataType] = {
     ice.TimestampType: DataType("timestamp"),
     ice.TimestamptzType: DataType("timestamp", has_zone=True),
 }
+"""The Iceberg types that are converted as the S3 sink converts the corresponding DataType."""
 UNCONVERTED: dict[type, set[type]] = {
     ice.BooleanType: {bool},
     ice.IntegerType: {int},
@@ -43,7 +47,7 @@ UNCONVERTED: dict[type, set[type]] = {
     ice.TimestampType: {datetime},
     ice.TimestamptzType: {datetime},
 }
-"""The classes that Arrow takes as they are."""
+"""For each column type, the Python classes that Arrow accepts without a conversion."""
 
 
 def _text(content: Any) -> str:
@@ -77,6 +81,8 @@ def _float(content: Any) -> float:
 
 
 def _or_milliseconds(convert: Any) -> Callable[[Any], Any]:
+    """Extend a timestamp's conversion, so that a plain integer counts as milliseconds since the epoch."""
+
     def ticks(content: Any) -> Any:
         if type(content) is not int:
             return convert(content)
@@ -112,8 +118,8 @@ def _primitive_writing(column: ice.IcebergType) -> ArrowWriting:
 
 
 def _member(field: ice.NestedField) -> tuple[Any, Callable[[Any], Any]]:
-    """Return a field of Arrow, and a conversion that also takes null."""
-    kind, convert = _writing(field.field_type)
+    """Return the Arrow field for a nested Iceberg field, and a conversion that also accepts null."""
+    arrow_type, convert = _writing(field.field_type)
     name, is_required = field.name, field.required
 
     def member(content: Any) -> Any:
@@ -124,11 +130,11 @@ def _member(field: ice.NestedField) -> tuple[Any, Callable[[Any], Any]]:
         except MISFITS as error:
             raise ValueError(f"{name}: {error}") from error
 
-    return pa.field(name, kind, nullable=not is_required), member
+    return pa.field(name, arrow_type, nullable=not is_required), member
 
 
 def _struct_writing(column: ice.StructType) -> ArrowWriting:
-    members = {one.name: _member(one) for one in column.fields}
+    members = {field.name: _member(field) for field in column.fields}
 
     def convert(content: Any) -> dict[str, Any]:
         fields = union_fields(content) if isinstance(content, UnionValue) else opened(content)
@@ -162,7 +168,10 @@ def _writing(column: ice.IcebergType) -> ArrowWriting:
 
 
 def column_array(field: ice.NestedField, cells: Sequence[Any], misfits: dict[int, str]) -> Any:
-    """Return a column; or None, after adding to `misfits` the index of each bad cell and the reason."""
+    """Return the Arrow array for a column, or None if a cell does not fit.
+
+    In that case, the index of each bad cell is added to `misfits` with the reason.
+    """
     writing, classes = _writing(field.field_type), set(map(type, cells))
     if not (field.required and type(None) in classes):
         with suppress(*CELL_ERRORS):
@@ -172,13 +181,16 @@ def column_array(field: ice.NestedField, cells: Sequence[Any], misfits: dict[int
             if is_instant and classes == {int} and min(cells) in TIME_MS and max(cells) in TIME_MS:
                 return pa.array(cells, pa.timestamp("ms", writing.type.tz)).cast(writing.type)
             return writing.array(cells)
-    good = []
+    # Converting the column as a whole has failed, so find out which cells are at fault.
+    arrays = []
     for index, cell in enumerate(cells):
         try:
             if cell is None and field.required:
                 raise ValueError("it is required")
-            good.append(writing.array([cell]))
+            arrays.append(writing.array([cell]))
         except CELL_ERRORS as error:
-            kind = type_name(field.field_type)
-            misfits.setdefault(index, f"its field {field.name} does not fit a column of type {kind}: {error}")
-    return pa.concat_arrays(good) if len(good) == len(cells) else None
+            column_type = type_name(field.field_type)
+            misfits.setdefault(
+                index, f"its field {field.name} does not fit a column of type {column_type}: {error}"
+            )
+    return pa.concat_arrays(arrays) if len(arrays) == len(cells) else None

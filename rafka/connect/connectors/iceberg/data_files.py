@@ -1,4 +1,4 @@
-"""Rows as Parquet files that no snapshot has yet."""
+"""Writes rows as Parquet data files, which become part of the table only when a snapshot is committed."""
 
 from typing import Any
 
@@ -12,7 +12,7 @@ from pyiceberg.table.metadata import TableMetadata
 
 
 class FlatLocations(LocationProvider):
-    """Keeps partitions' values out of the files' names, which a record could otherwise make too long."""
+    """Puts all data files into one folder. Partition values in their paths could make those too long."""
 
     def new_data_location(self, data_file_name: str, partition_key: object = None) -> str:
         del partition_key
@@ -20,7 +20,10 @@ class FlatLocations(LocationProvider):
 
 
 class _NullKeepingProjection(arrow_io.ArrowProjectionVisitor):
-    """pyiceberg's own turns a null list or map of structs into an empty one, and has no hook to replace it."""
+    """Keeps a null list or map of structs null, where pyiceberg's visitor turns it into an empty one.
+
+    pyiceberg has no hook for this, so its class is replaced below.
+    """
 
     def list(self, list_type: Any, list_array: Any, value_array: Any) -> Any:
         return _with_nulls_of(list_array, super().list(list_type, list_array, value_array))

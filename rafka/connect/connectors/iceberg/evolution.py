@@ -1,4 +1,7 @@
-"""The columns that records need, by the changes that Iceberg allows: new optional fields, and wider numbers."""
+"""Schema evolution: computes the columns that a table needs for a batch of records.
+
+Only the changes that Iceberg allows are made: adding optional fields, and widening numbers.
+"""
 
 from collections import Counter
 from collections.abc import Iterator, Mapping, Sequence
@@ -45,17 +48,21 @@ def _primitive(declared: DataType) -> ice.IcebergType:
 
 
 def _promoted(column: ice.IcebergType, wanted: ice.IcebergType) -> ice.IcebergType | None:
-    """Return the type of a column that takes another's values as far as they fit; None if the two are unrelated."""
+    """Return the type that a column should have for values of the type `wanted`; None if the two are unrelated.
+
+    A related type that Iceberg cannot promote stays as it is. Its values are then checked one by one.
+    """
     match column, wanted:
         case (ice.IntegerType(), ice.LongType()) | (ice.FloatType(), ice.DoubleType()):
             return wanted
         case ice.DecimalType() as old, ice.DecimalType() as new if old.scale == new.scale:
             return new if new.precision > old.precision else old
-    is_kin = any(isinstance(column, kin) and isinstance(wanted, kin) for kin in (NUMBERS, BLOBS))
-    return column if is_kin or column == wanted else None
+    is_related = any(isinstance(column, family) and isinstance(wanted, family) for family in (NUMBERS, BLOBS))
+    return column if is_related or column == wanted else None
 
 
 def _full_names(found: ice.IcebergType, path: str = "") -> Iterator[str]:
+    """Yield the dotted names of all fields that are nested in a type."""
     inner: Sequence[ice.NestedField] = ()
     if isinstance(found, ice.StructType):
         inner = found.fields
@@ -67,7 +74,10 @@ def _full_names(found: ice.IcebergType, path: str = "") -> Iterator[str]:
 
 
 class SchemaWidener:
-    """Widens a table's types. last_id: the table's highest field id. chosen: the user's types for new columns."""
+    """Extends a table's types so that they can hold new records.
+
+    `last_id` is the table's highest field id. `chosen` has the types that the user has set for new columns.
+    """
 
     def __init__(self, last_id: int, chosen: Mapping[str, ice.IcebergType]) -> None:
         self._last_id, self._chosen = last_id, chosen
@@ -75,7 +85,10 @@ class SchemaWidener:
     def widened(
         self, table: ice.StructType, declared: DataType | None, rows: Sequence[Any]
     ) -> ice.StructType:
-        """Return the columns for rows of one declared type; `table` itself if they do. Raises RejectedRecord."""
+        """Return the columns needed for rows of one declared type. Raises RejectedRecord.
+
+        If nothing has to change, the result is the very object `table`.
+        """
         last_id = self._last_id
         try:
             result = self._struct(table, declared, rows, "")
@@ -95,19 +108,19 @@ class SchemaWidener:
     def _struct(
         self, column: ice.StructType, declared: DataType | None, cells: Sequence[Any], path: str
     ) -> ice.StructType:
-        rows = [one for one in cells if isinstance(one, dict)]
-        known = declared.by_name if declared else {}
-        fields = {one.name: one for one in column.fields}
+        rows = [cell for cell in cells if isinstance(cell, dict)]
+        declared_fields = declared.by_name if declared else {}
+        fields = {field.name: field for field in column.fields}
         is_changed = False
-        for name in dict.fromkeys(chain(known, *dict.fromkeys(map(tuple, rows)))):
-            field, kind = fields.get(name), known.get(name)
+        for name in dict.fromkeys(chain(declared_fields, *dict.fromkeys(map(tuple, rows)))):
+            field, field_type = fields.get(name), declared_fields.get(name)
             old = field.field_type if field else None
             if not path and name in self._chosen:
                 new: ice.IcebergType | None = old or self._chosen[name]
             elif old is not None and old.is_primitive:
-                new = self._type(old, kind, (), f"{path}{name}")
+                new = self._type(old, field_type, (), f"{path}{name}")
             else:
-                new = self._type(old, kind, [row.get(name) for row in rows], f"{path}{name}")
+                new = self._type(old, field_type, [row.get(name) for row in rows], f"{path}{name}")
             if new is None or new is old:
                 continue
             if field is None and (not isinstance(name, str) or not name or not name.isprintable()):
@@ -127,12 +140,12 @@ class SchemaWidener:
     ) -> ice.IcebergType | None:
         """Return a field's type; None if it has none yet, and only nulls."""
         if declared is None and column is None:
-            values = [one for one in cells if one is not None]
-            found = type_of_values(values)
-            is_long_number = found.kind == "decimal" and any(
-                type(one) is int and abs(one) >> 53 for one in values
+            values = [cell for cell in cells if cell is not None]
+            inferred = type_of_values(values)
+            is_long_number = inferred.kind == "decimal" and any(
+                type(value) is int and abs(value) >> 53 for value in values
             )
-            return None if not values else TEXT if is_long_number else _primitive(found)
+            return None if not values else TEXT if is_long_number else _primitive(inferred)
         nested = self._nested(column, declared, cells, path)
         if nested is not None or declared is None:
             return column if nested is None else nested
@@ -152,7 +165,10 @@ class SchemaWidener:
     def _nested(
         self, column: ice.IcebergType | None, declared: DataType | None, cells: Sequence[Any], path: str
     ) -> ice.IcebergType | None:
-        """Return None unless what there is of the column and the declared type is one kind of container."""
+        """Return the widened type of a struct, list or map.
+
+        Returns None unless the column and the declared type, as far as they exist, are the same kind of container.
+        """
 
         def fits(kind: type, *kinds: str) -> bool:
             return (column is None or isinstance(column, kind)) and (
@@ -165,14 +181,14 @@ class SchemaWidener:
             struct = self._struct(start, declared, cells, f"{path}.")
             return struct if struct.fields else None  # Parquet has no empty struct
         if fits(ice.ListType, "array"):
-            items = [one for cell in cells if isinstance(cell, list) for one in cell]
+            items = [element for cell in cells if isinstance(cell, list) for element in cell]
             if not isinstance(column, ice.ListType):
                 return ice.ListType(self._new_id(), self._type(None, item, items, path) or TEXT, False)
             new = self._type(column.element_type, item, items, path)
             is_same = new is column.element_type
             return column if is_same else ice.ListType(column.element_id, new, column.element_required)
         if fits(ice.MapType, "map"):
-            items = [one for cell in cells if isinstance(cell, dict) for one in cell.values()]
+            items = [element for cell in cells if isinstance(cell, dict) for element in cell.values()]
             if not isinstance(column, ice.MapType):
                 new = self._type(None, item, items, path) or TEXT
                 return ice.MapType(self._new_id(), TEXT, self._new_id(), new, False)
@@ -183,17 +199,20 @@ class SchemaWidener:
 
 
 def _check_names(old: ice.StructType, new: ice.StructType) -> None:
-    """Most engines cannot read a table in which two fields differ only by case, or by a dot in a name."""
-    had, names = set(_full_names(old)), list(_full_names(new))
+    """Raise RejectedRecord if the new columns are too many, or their names collide.
+
+    Most engines cannot read a table in which two fields differ only by case, or by a dot in a name.
+    """
+    old_names, names = set(_full_names(old)), list(_full_names(new))
     counts = Counter(map(str.lower, names))
-    if len(names) > max(FIELDS_MAX, len(had)):
+    if len(names) > max(FIELDS_MAX, len(old_names)):
         raise RejectedRecord(f"its fields would give the table more than {FIELDS_MAX} columns")
-    before = Counter(map(str.lower, had))
+    before = Counter(map(str.lower, old_names))
     for name in reversed(names):
         if counts[name.lower()] > max(1, before[name.lower()]):
             raise RejectedRecord(f"its field {name} has the name of another column, apart from case")
 
 
 def type_name(found: ice.IcebergType) -> str:
-    """Return a type for a message, without what is in it."""
+    """Return a type's name for a message, without the types that are nested in it."""
     return str(found).partition("<")[0]

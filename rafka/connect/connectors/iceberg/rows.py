@@ -1,4 +1,4 @@
-"""A batch as an Arrow table, with the columns that the Iceberg table must have for it."""
+"""Turns a batch of records into an Arrow table, and computes the columns that the Iceberg table needs for it."""
 
 from collections import defaultdict
 from collections.abc import Callable, Mapping, Sequence
@@ -23,18 +23,23 @@ RECORD_COLUMNS = struct_type(
         "_kafka_headers": DataType("array", item=HEADER),
     }
 )
-"""Shorter names would not do: Iceberg reserves `_partition`."""
+"""The columns for a record's Kafka metadata. They need their prefix, since Iceberg reserves `_partition`."""
 KEY_VALUE = struct_type({"value": DataType("bytes")})
 
 
 class IcebergRows(NamedTuple):
+    """A batch as an Arrow table (`data`), with the Iceberg columns that it needs."""
+
     columns: ice.StructType
-    """The table's own object, if it need not change."""
+    """The very object that was passed to `RowMaker.rows_for`, if the table's columns need no change."""
     data: Any
 
 
 class RowMaker:
-    """Holds the records of a batch that are not rejected so far. chosen: the user's types for new columns."""
+    """Converts the records of one batch into rows, and rejects those that do not fit the table.
+
+    `chosen` has the types that the user has set for new columns.
+    """
 
     def __init__(
         self,
@@ -63,10 +68,10 @@ class RowMaker:
             self._rows.append(row)
             self._keys.append(key)
         self._names = set[str]().union(*self._rows)
-        if own := self._names & RECORD_COLUMNS.by_name.keys():
+        if reserved := self._names & RECORD_COLUMNS.by_name.keys():
             for index, row in enumerate(self._rows):
-                if taken := own & row.keys():
-                    misfits[index] = f"its field {min(taken)} has the name of the sink's own column"
+                if clashing := reserved & row.keys():
+                    misfits[index] = f"its field {min(clashing)} has the name of the sink's own column"
         self._drop(misfits)
 
     def _drop(self, misfits: Mapping[int, str]) -> None:
@@ -79,20 +84,23 @@ class RowMaker:
             self._keys = [self._keys[index] for index in kept]
 
     def rows_for(self, table: ice.StructType, last_id: int) -> IcebergRows:
-        """Reject what a table cannot take. The rest is planned anew, so a rejected record leaves no column behind."""
+        """Return the rows for a table with these columns, after rejecting the records that it cannot take.
+
+        The columns are computed again after each rejection, so a rejected record never adds a column.
+        """
         while True:
             misfits: dict[int, str] = {}
             columns = self._columns(table, SchemaWidener(last_id, self._chosen), misfits)
             if not misfits:
-                own = self._record_cells()
+                metadata_cells = self._record_cells()
                 arrays = [
-                    column_array(one, own.get(one.name) or self._cells(one.name), misfits)
-                    for one in columns.fields
+                    column_array(field, metadata_cells.get(field.name) or self._cells(field.name), misfits)
+                    for field in columns.fields
                 ]
                 if not misfits:
                     fields = (
-                        pa.field(one.name, array.type, nullable=one.optional)
-                        for one, array in zip(columns.fields, arrays, strict=True)
+                        pa.field(field.name, array.type, nullable=field.optional)
+                        for field, array in zip(columns.fields, arrays, strict=True)
                     )
                     return IcebergRows(columns, pa.table(arrays, schema=pa.schema(fields)))
             self._drop(misfits)
@@ -102,21 +110,24 @@ class RowMaker:
 
     def _record_cells(self) -> dict[str, list[Any]]:
         records = self._records
-        origins = [one.origin for one in records if one.origin]
+        origins = [record.origin for record in records if record.origin]
         cells = (
-            [one.topic for one in records],
-            [one.partition for one in origins],
-            [one.offset for one in origins],
-            [None if one.timestamp == -1 else one.timestamp for one in records],
+            [record.topic for record in records],
+            [origin.partition for origin in origins],
+            [origin.offset for origin in origins],
+            [None if record.timestamp == -1 else record.timestamp for record in records],
             self._keys,
-            [[{"key": k, "value": v} for k, v in one.headers] if one.headers else None for one in records],
+            [
+                [{"key": k, "value": v} for k, v in record.headers] if record.headers else None
+                for record in records
+            ],
         )
         return dict(zip(RECORD_COLUMNS.by_name, cells, strict=True))
 
     def _is_settled(self, table: ice.StructType) -> bool:
         """Whether each field has a primitive column, which only a declared type could change."""
-        primitive = {one.name for one in table.fields if one.field_type.is_primitive}
-        return self._names <= primitive and {one.value_schema for one in self._records} == {None}
+        primitive = {field.name for field in table.fields if field.field_type.is_primitive}
+        return self._names <= primitive and {record.value_schema for record in self._records} == {None}
 
     def _columns(
         self, table: ice.StructType, widener: SchemaWidener, misfits: dict[int, str]
@@ -135,12 +146,12 @@ class RowMaker:
             by_type[record.value_schema].append(index)
         pending = list(reversed(by_type.items()))
         while pending:  # halves the records until those are found that the columns cannot follow
-            declared, some = pending.pop()
+            declared, indices = pending.pop()
             try:
-                table = widener.widened(table, declared, [self._rows[index] for index in some])
+                table = widener.widened(table, declared, [self._rows[index] for index in indices])
             except RejectedRecord as error:
-                if half := len(some) // 2:
-                    pending += (declared, some[half:]), (declared, some[:half])
+                if half := len(indices) // 2:
+                    pending += (declared, indices[half:]), (declared, indices[:half])
                 else:
-                    misfits[some[0]] = str(error)
+                    misfits[indices[0]] = str(error)
         return table

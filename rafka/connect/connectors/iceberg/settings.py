@@ -25,6 +25,8 @@ DECIMAL_DIGITS_MAX = 38
 
 @attrs.frozen(kw_only=True)
 class IcebergBucket(BucketSettings):
+    """The setting `s3`: the bucket of a warehouse."""
+
     def __attrs_post_init__(self) -> None:
         with connector_errors():
             super().__attrs_post_init__()
@@ -32,6 +34,8 @@ class IcebergBucket(BucketSettings):
 
 @attrs.frozen(kw_only=True)
 class IcebergSinkSettings:
+    """The settings of the sink `iceberg`."""
+
     table: str
     """NAMESPACE.NAME. Both are created if they are missing."""
     folder: Path | None = None
@@ -117,8 +121,8 @@ class IcebergSinkSettings:
     def column_types(self) -> dict[str, IcebergType]:
         """Return `columns` as types."""
         for name, text in self.columns.items():
-            found = COLUMN_TYPE.fullmatch(text)
-            if not found or (found[1] and not max(1, int(found[2])) <= int(found[1]) <= DECIMAL_DIGITS_MAX):
+            match = COLUMN_TYPE.fullmatch(text)
+            if not match or (match[1] and not max(1, int(match[2])) <= int(match[1]) <= DECIMAL_DIGITS_MAX):
                 raise SettingError(
                     ("columns", name),
                     "expected boolean, int, long, float, double, decimal(P, S), date, time, timestamp,"
@@ -130,8 +134,8 @@ class IcebergSinkSettings:
         """Return the column and the transform of each field of a new table's partitions."""
         fields = []
         for text in ("day(_kafka_timestamp)",) if self.partition_by is None else self.partition_by:
-            if found := TRANSFORM.fullmatch(text):
-                fields.append((found[2] or found[5], parse_transform(found[1] or f"{found[3]}[{found[4]}]")))
+            if match := TRANSFORM.fullmatch(text):
+                fields.append((match[2] or match[5], parse_transform(match[1] or f"{match[3]}[{match[4]}]")))
             elif text and "(" not in text:
                 fields.append((text, parse_transform("identity")))
             else:

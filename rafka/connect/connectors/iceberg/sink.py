@@ -1,4 +1,7 @@
-"""Rows of an Iceberg table, exactly once."""
+"""The sink `iceberg`, which appends records to an Apache Iceberg table exactly once.
+
+Each batch is one commit, which also stores the offsets in the table's properties (see `table.py`).
+"""
 
 import re
 from collections.abc import Mapping, Sequence
@@ -17,12 +20,17 @@ from rafka.connect.connectors.s3.errors import connector_errors
 from rafka.objects.bucket import check_bucket
 
 OFFSETS = re.compile(r"\d+:\d+(?: \d+:\d+)*", re.ASCII)
-"""A partition's property: TAG:NEXT for each topic that has had its name, the latest first."""
+"""The format of a partition's offset property: TAG:NEXT pairs, the most recent first.
+
+There is one pair for each topic that has had this name. See SinkOffset for the two numbers.
+"""
 TOPIC_IDS_KEPT = 8
 MANY_FILES = 100
 
 
 class IcebergSink(SinkConnector):
+    """Writes each batch as Parquet files and one snapshot, after adding any columns that the batch needs."""
+
     settings: IcebergSinkSettings
     takes_types = takes_protobuf_types = True
     _catalog: Catalog | None = None
@@ -54,7 +62,7 @@ class IcebergSink(SinkConnector):
         if (metadata := self._table.metadata) and settings.partition_by is not None:
             name_of = metadata.schema().find_column_name
             if [
-                (name_of(one.source_id), one.transform) for one in metadata.spec().fields
+                (name_of(field.source_id), field.transform) for field in metadata.spec().fields
             ] != settings.partitioning():
                 self.context.log(
                     f"{settings.table} keeps its own partitioning, which differs from partition_by"
@@ -68,33 +76,45 @@ class IcebergSink(SinkConnector):
         if partitions:
             with catalog_errors():
                 self._table.load()
-        return {place: found[0] for place in partitions if (found := self._offsets_of(place))}
+        return {
+            topic_partition: offsets[0]
+            for topic_partition in partitions
+            if (offsets := self._offsets_of(topic_partition))
+        }
 
     def _property(self, place: TopicPartition) -> str:
         return f"rafka.offset.{self.context.pipeline}/{place.topic}/{place.partition}"
 
     def _offsets_of(self, place: TopicPartition) -> list[SinkOffset]:
-        """Return a partition's offsets, the present topic's first, so that a return to it repeats nothing."""
+        """Return a partition's stored offsets, with that of the current topic first.
+
+        Offsets of other topics of the same name are kept, so nothing is repeated if the pipeline returns to one.
+        """
         if (text := self._table.properties.get(name := self._property(place))) is None:
             return []
         if not OFFSETS.fullmatch(text):
             raise FatalError(f"the table's property {name} is not TAG:OFFSET")
-        found = [SinkOffset(*map(int, reversed(one.split(":")))) for one in text.split()]
-        return sorted(found, key=lambda one: one.topic_tag != self.context.ledger.tag_of(place.topic))
+        offsets = [SinkOffset(*map(int, reversed(pair.split(":")))) for pair in text.split()]
+        return sorted(offsets, key=lambda offset: offset.topic_tag != self.context.ledger.tag_of(place.topic))
 
     def _advanced(self, batch: SinkBatch) -> dict[str, str]:
         """Return the properties to commit with a batch. Raises RetriableError if the table has some of it."""
         properties = {}
-        for place, covered in batch.offsets.items():
-            stored = self._offsets_of(place)
-            new = self.context.ledger.advanced(place, covered, stored[0] if stored else None)
-            kept = [new, *(one for one in stored if one.topic_tag not in (0, new.topic_tag))][:TOPIC_IDS_KEPT]
-            properties[self._property(place)] = " ".join(f"{one.topic_tag}:{one.next}" for one in kept)
+        for topic_partition, covered in batch.offsets.items():
+            stored = self._offsets_of(topic_partition)
+            new = self.context.ledger.advanced(topic_partition, covered, stored[0] if stored else None)
+            kept = [new, *(offset for offset in stored if offset.topic_tag not in (0, new.topic_tag))][
+                :TOPIC_IDS_KEPT
+            ]
+            properties[self._property(topic_partition)] = " ".join(
+                f"{offset.topic_tag}:{offset.next}" for offset in kept
+            )
         return properties
 
     def write(self, batch: SinkBatch) -> None:
         with catalog_errors():
             self._table.load()
+        # Fail before any file is written, if another worker has already committed these offsets.
         self._advanced(batch)
         settings, table = self.settings, self._table
         maker = RowMaker(

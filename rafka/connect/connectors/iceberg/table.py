@@ -1,7 +1,8 @@
-"""Commits to a table.
+"""Commits to an Iceberg table: schema changes, appends, and the expiry of old snapshots.
 
-Offsets are table properties, which outlive snapshots. They change only together with a new snapshot, and a catalog
-takes that only on top of the snapshot at which the offsets were checked. So no two commits have the same records.
+The sink's offsets are table properties, which outlive snapshots. They change only together with a new snapshot, and
+the catalog accepts that snapshot only on top of the one at which the offsets were checked. So no records are
+committed twice.
 """
 
 import random
@@ -39,13 +40,16 @@ NEW_TABLE = {
 
 
 class _SingleCommit(Transaction):
-    """Tries once. pyiceberg's own would put the files on top of a rival's commit, without a look at its offsets."""
+    """A transaction that tries to commit only once.
+
+    After a conflict, pyiceberg's own would retry on top of the other writer's commit, without checking the offsets.
+    """
 
     _staged: tuple[int, TableMetadata] | None = None
 
     @property
     def table_metadata(self) -> TableMetadata:
-        """It is often asked for, and each answer is a deep copy."""
+        """The metadata with the staged updates. It is cached, because pyiceberg makes a deep copy for each call."""
         if self._staged is None or self._staged[0] != len(self._updates):
             self._staged = len(self._updates), super().table_metadata
         return self._staged[1]
@@ -66,9 +70,13 @@ def _partition_spec(schema: Schema, wanted: Sequence[tuple[str, Transform[Any, A
             raise FatalError(
                 f"partition_by: the records have no field {name}; declare it in columns"
             ) from None
-        kind = source.field_type
-        if not transform.can_transform(kind) or isinstance(kind, ice.FloatType | ice.DoubleType):
-            raise FatalError(f"partition_by: {transform} does not apply to {name}, which is of type {kind}")
+        source_type = source.field_type
+        if not transform.can_transform(source_type) or isinstance(
+            source_type, ice.FloatType | ice.DoubleType
+        ):
+            raise FatalError(
+                f"partition_by: {transform} does not apply to {name}, which is of type {source_type}"
+            )
         suffix = "" if isinstance(transform, IdentityTransform) else f"_{str(transform).partition('[')[0]}"
         fields.append(PartitionField(source.field_id, field_id, transform, name + suffix))
     return PartitionSpec(*fields)
@@ -90,7 +98,7 @@ class IcebergTable:
         return {} if self._table is None else self._table.properties
 
     def load(self) -> None:
-        """Raises RetriableError if the table was dropped, since the worker must then begin anew."""
+        """Reload the table. Raises RetriableError if it was dropped, since the worker must then start again."""
         try:
             table = self._catalog.load_table(self._name)
         except (exceptions.NoSuchTableError, exceptions.NoSuchNamespaceError):
@@ -104,7 +112,9 @@ class IcebergTable:
     def give_columns(
         self, columns: ice.StructType, partitioning: Sequence[tuple[str, Transform[Any, Any]]]
     ) -> bool:
-        """Create or change the table. Return False if somebody else was faster."""
+        """Create the table with these columns, or change its schema. Return False if another writer got there
+        first.
+        """
         try:
             if self._table is None:
                 spec = _partition_spec(schema := Schema(*columns.fields), partitioning)
@@ -122,7 +132,7 @@ class IcebergTable:
         old = table.metadata
         schema = Schema(
             *columns.fields,
-            schema_id=1 + max(one.schema_id for one in old.schemas),
+            schema_id=1 + max(earlier.schema_id for earlier in old.schemas),
             identifier_field_ids=old.schema().identifier_field_ids,
         )
         table._do_commit(
@@ -143,30 +153,34 @@ class IcebergTable:
         """Write an Arrow table as files that no snapshot has yet."""
         assert self._table is not None
         files = write_data_files(self._table.metadata, self._table.io, data)
-        if sum(one.record_count for one in files) != len(data):
+        if sum(file.record_count for file in files) != len(data):
             raise FatalError(
                 f"some rows fit no partition of {self._name}, as with NaN: change its partitioning"
             )
         return files
 
     def append(self, files: Sequence[DataFile], offsets: Callable[[], Mapping[str, str]]) -> None:
-        """Commit files. offsets: checks `properties` before each attempt, and returns those to set."""
+        """Commit data files as a new snapshot, and retry after conflicts with other writers.
+
+        `offsets` is called before each attempt. It checks the table's current `properties`, and returns those to
+        set.
+        """
         assert self._table is not None
-        spec_id, lost = self._table.metadata.default_spec_id, list[str]()
+        spec_id, orphaned_files = self._table.metadata.default_spec_id, list[str]()
         for attempt in range(ATTEMPTS_MAX):
-            table, moved = self._table, offsets()
-            self._delete(lost)  # only now is it sure that the last attempt has not landed
+            table, new_offsets = self._table, offsets()
+            self._delete(orphaned_files)  # only now is it sure that the last attempt has not landed
             if table.metadata.default_spec_id != spec_id:
                 raise RetriableError(f"the partitioning of {self._name} has changed")
             commit = _SingleCommit(table)
             with commit._append_snapshot_producer({PIPELINE: self._pipeline}) as snapshot:
-                for one in files:
-                    snapshot.append_data_file(one)
-            commit.set_properties(dict(moved))
+                for file in files:
+                    snapshot.append_data_file(file)
+            commit.set_properties(dict(new_offsets))
             try:
                 commit.commit_transaction()
             except (exceptions.CommitFailedException, exceptions.NoSuchTableError):
-                lost = snapshot._written_manifests + snapshot._written_manifest_lists
+                orphaned_files = snapshot._written_manifests + snapshot._written_manifest_lists
                 time.sleep(random.uniform(0, 0.01 * 2 ** min(attempt, 7)))  # noqa: S311
                 self.load()
                 continue
@@ -178,27 +192,34 @@ class IcebergTable:
         raise RetriableError(f"other writers of {self._name} were faster {ATTEMPTS_MAX} times in a row")
 
     def expire(self, keep: int) -> None:
-        """Remove the pipeline's oldest snapshots and their metadata files, once there are a quarter too many."""
+        """Remove this pipeline's snapshots beyond the newest `keep`, and their metadata files.
+
+        Nothing is removed until more than a quarter of `keep` can go at once.
+        """
         table = self._table
         if table is None or table.properties.get("gc.enabled", "true").lower() != "true":
             return
         refs = table.metadata.refs
-        named = {one.snapshot_id for one in refs.values()}
-        own = [one for one in table.snapshots() if one.summary and one.summary[PIPELINE] == self._pipeline]
-        own.sort(key=lambda one: (one.sequence_number or 0, one.timestamp_ms))
-        old = [one for one in own[:-keep] if one.snapshot_id not in named]
+        named = {ref.snapshot_id for ref in refs.values()}
+        pipeline_snapshots = [
+            snapshot
+            for snapshot in table.snapshots()
+            if snapshot.summary and snapshot.summary[PIPELINE] == self._pipeline
+        ]
+        pipeline_snapshots.sort(key=lambda snapshot: (snapshot.sequence_number or 0, snapshot.timestamp_ms))
+        old = [snapshot for snapshot in pipeline_snapshots[:-keep] if snapshot.snapshot_id not in named]
         if len(old) <= keep // 4:
             return
         files = self._files_of(old)
         unmoved = (
-            updates.AssertRefSnapshotId.model_validate({"ref": name, "snapshot-id": one.snapshot_id})
-            for name, one in refs.items()
+            updates.AssertRefSnapshotId.model_validate({"ref": name, "snapshot-id": ref.snapshot_id})
+            for name, ref in refs.items()
         )
         with suppress(exceptions.CommitFailedException):  # the next batch tries again
             table._do_commit(
                 (
                     updates.RemoveSnapshotsUpdate.model_validate(
-                        {"snapshot-ids": [one.snapshot_id for one in old]}
+                        {"snapshot-ids": [snapshot.snapshot_id for snapshot in old]}
                     ),
                 ),
                 (updates.AssertTableUUID(uuid=table.metadata.table_uuid), *unmoved),
@@ -206,12 +227,14 @@ class IcebergTable:
             self._delete(files - self._files_of(table.snapshots()))
 
     def _files_of(self, snapshots: Sequence[Snapshot]) -> set[str]:
-        """Return their manifests and the lists of those."""
+        """Return the paths of these snapshots' manifests and manifest lists."""
         assert self._table is not None
         manifests = {
-            manifest.manifest_path for one in snapshots for manifest in one.manifests(self._table.io)
+            manifest.manifest_path
+            for snapshot in snapshots
+            for manifest in snapshot.manifests(self._table.io)
         }
-        return manifests | {one.manifest_list for one in snapshots}
+        return manifests | {snapshot.manifest_list for snapshot in snapshots}
 
     def _delete(self, locations: Iterable[str]) -> None:
         assert self._table is not None

@@ -1,6 +1,7 @@
-"""pyiceberg's files, in a folder or a bucket.
+"""Rafka's implementation of pyiceberg's FileIO, for a warehouse in a local folder or in an S3 bucket.
 
-Its own ways do not sync a local file before the commit that names it, and search the machine for S3 credentials.
+pyiceberg's own implementations do not sync a local file before the commit that refers to it, and they search the
+machine for S3 credentials.
 """
 
 import os
@@ -23,6 +24,8 @@ WAREHOUSE_PROPERTY = "rafka.warehouse"
 
 
 class FolderWarehouse:
+    """Stores files durably in a local folder, and refuses any location outside it."""
+
     def __init__(self, folder: Path) -> None:
         self._folder = folder.resolve()
 
@@ -55,7 +58,7 @@ class FolderWarehouse:
 
 
 class BucketWarehouse:
-    """It reaches any bucket that its keys open, since a REST catalog chooses where a table is."""
+    """Stores files in S3. It uses any bucket that a location names, since a REST catalog chooses where tables are."""
 
     def __init__(self, settings: BucketSettings) -> None:
         self._settings = settings
@@ -89,7 +92,10 @@ class BucketWarehouse:
 
 
 class _Upload:
-    """A file that is stored at once, when it is closed. Unlike Python's streams, it is not closed by its collection."""
+    """An output stream that buffers its data, and stores the whole file when it is closed.
+
+    Unlike Python's streams, it is not closed by garbage collection, which would store an incomplete file.
+    """
 
     def __init__(self, store: Callable[[bytes], None]) -> None:
         self._store, self._buffer = store, BytesIO()
@@ -115,7 +121,7 @@ class _Upload:
 
 
 class _WarehouseFile(InputFile, OutputFile):
-    """It is read and written whole: the sink reads only metadata, and writes no more than a batch."""
+    """A file that is read or written whole. The sink reads only metadata, and writes at most one batch."""
 
     def __init__(self, warehouse: FolderWarehouse | BucketWarehouse, location: str) -> None:
         super().__init__(location)
@@ -147,6 +153,8 @@ class _WarehouseFile(InputFile, OutputFile):
 
 
 class WarehouseIO(FileIO):
+    """The FileIO that pyiceberg instantiates. It finds its warehouse in the catalog's properties."""
+
     def new_input(self, location: str) -> _WarehouseFile:
         return _WarehouseFile(self.properties[WAREHOUSE_PROPERTY], location)
 

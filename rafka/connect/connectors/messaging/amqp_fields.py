@@ -1,6 +1,7 @@
-"""Decoders for the fields that RabbitMQ passes on as it gets them, and at which pamqp would end the connection.
+"""Tolerant replacements for some of the AMQP field decoders of the library pamqp.
 
-A message with one would block its queue, or be returned until the queue drops it.
+RabbitMQ passes on strings that are not UTF-8 and timestamps that are not seconds, and pamqp would end the
+connection at them. Such a message would block its queue, or be redelivered until the queue drops it.
 """
 
 from datetime import UTC, datetime
@@ -21,15 +22,15 @@ def _timestamp(data: bytes) -> tuple[int, datetime | int]:
 
 
 def _table(data: bytes) -> tuple[int, dict[str, Any]]:
-    at, end, table = 4, 4 + int.from_bytes(data[:4]), {}
-    while at < end:
-        name_bytes, name = _short_string(data[at : at + 256])
-        value_bytes, table[name] = decode.embedded_value(data[at + name_bytes : end])
-        at += name_bytes + value_bytes
+    position, end, table = 4, 4 + int.from_bytes(data[:4]), {}
+    while position < end:
+        name_bytes, name = _short_string(data[position : position + 256])
+        value_bytes, table[name] = decode.embedded_value(data[position + name_bytes : end])
+        position += name_bytes + value_bytes
     return end, table
 
 
 def install() -> None:
-    """Put them into pamqp's tables, which serve the whole process."""
+    """Install these decoders in pamqp, for the whole process."""
     decode.METHODS.update(shortstr=_short_string, timestamp=_timestamp, table=_table)
     decode.TABLE_MAPPING.update({b"T": _timestamp, b"F": _table})

@@ -1,4 +1,4 @@
-"""An asyncio loop in a thread, for libraries that need one. It answers a server's heartbeats between calls too."""
+"""An asyncio loop in a background thread, through which the synchronous connectors use asyncio libraries."""
 
 import asyncio
 import threading
@@ -11,6 +11,8 @@ T = TypeVar("T")
 
 
 class BackgroundLoop:
+    """Runs coroutines for another thread. The loop keeps running between calls, so heartbeats are still answered."""
+
     def __init__(self) -> None:
         started = threading.Event()
 

@@ -1,4 +1,4 @@
-"""Streams of NATS JetStream."""
+"""The source and the sink `nats`, for streams of NATS JetStream."""
 
 import asyncio
 import json
@@ -90,6 +90,8 @@ ROUNDING_S = 0.001
 
 @attrs.frozen(kw_only=True)
 class NatsServer(MessagingServer):
+    """The connection settings that the source and the sink share."""
+
     token: Secret | None = None
     domain: str | None = None
     """The JetStream domain."""
@@ -97,6 +99,8 @@ class NatsServer(MessagingServer):
 
 @attrs.frozen(kw_only=True)
 class NatsSourceSettings(NatsServer):
+    """The settings of the source `nats`."""
+
     stream: str
     subject: str | None = None
     """Reads only these subjects of the stream, such as "orders.eu.>"."""
@@ -115,6 +119,8 @@ class NatsSourceSettings(NatsServer):
 
 @attrs.frozen(kw_only=True)
 class NatsSinkSettings(NatsServer):
+    """The settings of the sink `nats`."""
+
     subject: str = "{topic}"
     """A subject that a stream takes. {topic} and {key} stand for a record's."""
     ordered: bool = False
@@ -126,24 +132,28 @@ class NatsSinkSettings(NatsServer):
 
 
 class _Headers(dict[str, str]):
-    """The library's headers, with all of them as they were sent."""
+    """The headers as the library parses them, plus `pairs` with every header as it was sent."""
 
     pairs: tuple[tuple[str, bytes], ...] = ()
 
 
 class _ExactClient(Client):
-    """The library's own stops reading at a subject that is not UTF-8, and drops or changes odd and repeated headers."""
+    """A client that preserves messages exactly.
+
+    The library's own stops reading at a subject that is not UTF-8, and drops or changes unusual and repeated
+    headers.
+    """
 
     async def _process_headers(self, headers: bytes) -> _Headers | None:
         if not headers:
             return None
-        found = _Headers(await super()._process_headers(headers) or {})
+        parsed = _Headers(await super()._process_headers(headers) or {})
         lines = (line.partition(b":") for line in bytes(headers).split(b"\r\n")[1:] if line)
-        found.pairs = tuple(
+        parsed.pairs = tuple(
             (header_name(name.decode(errors="surrogateescape")), text.strip(b" \t"))
             for name, _, text in lines
         )
-        return found
+        return parsed
 
     def _build_message(
         self, sid: int, subject: bytes, reply: bytes, data: bytes, headers: dict[str, str] | None
@@ -154,7 +164,7 @@ class _ExactClient(Client):
 
 
 class _Link:
-    """One connection, which is not renewed."""
+    """One connection to NATS. It never reconnects: after a failure, the worker opens a new connector."""
 
     def __init__(self, server: NatsServer) -> None:
         self._server, self._loop = server, BackgroundLoop()
@@ -193,7 +203,7 @@ class _Link:
             return self._loop.run(work)
         except (NatsError, OSError) as error:
             text = "; ".join(
-                dict.fromkeys(str(one) or type(one).__name__ for one in (error, self._error) if one)
+                dict.fromkeys(str(cause) or type(cause).__name__ for cause in (error, self._error) if cause)
             )
             is_refusal = re.search("authorization violation|permissions violation", text, re.IGNORECASE)
             if is_refusal or isinstance(error, BadRequestError):
@@ -217,24 +227,25 @@ class _Link:
 
 def _overlap(first: str, second: str) -> bool:
     """Whether some subject matches two patterns."""
-    for one, other in zip_longest(first.split("."), second.split(".")):
-        if one is None or other is None:
+    for first_token, second_token in zip_longest(first.split("."), second.split(".")):
+        if first_token is None or second_token is None:
             return False
-        if ">" in (one, other):
+        if ">" in (first_token, second_token):
             return True
-        if one != other and "*" not in (one, other):
+        if first_token != second_token and "*" not in (first_token, second_token):
             return False
     return True
 
 
 class NatsSource(SourceConnector):
-    """Its position is the last sequence that it has read, and the last that it knows not to want. The server's time
-    by which that message was stored identifies the stream.
+    """Reads a stream through a pull consumer.
 
-    At each start the consumer is made anew, just behind the position.
+    The position has the last sequence that was read, and the sequence up to which all messages were either read or
+    not wanted ("seen"). Its identity is the server's time by which that message had been stored.
 
-    A work queue, or a stream that keeps messages for its consumers' interest, would forget messages then. There the
-    consumer stays, and delivers again what a crash has left unacknowledged.
+    For a stream with limits retention, the consumer is recreated just after the position at each start. With work
+    queue or interest retention, that would make the stream drop messages. There the consumer is kept, and it
+    redelivers whatever a crash has left unacknowledged.
     """
 
     settings: NatsSourceSettings
@@ -248,7 +259,7 @@ class NatsSource(SourceConnector):
         if (
             config.subjects
             and not config.sources
-            and not any(_overlap(subject, one) for one in config.subjects)
+            and not any(_overlap(subject, pattern) for pattern in config.subjects)
         ):
             raise FatalError(
                 f"the stream {stream} has no subject {subject}, only {', '.join(config.subjects)}"
@@ -256,7 +267,7 @@ class NatsSource(SourceConnector):
         if config.retention == RetentionPolicy.WORK_QUEUE:
             for other in link.run(link.streams.consumers_info(stream)):
                 filters = other.config.filter_subjects or [other.config.filter_subject or ">"]
-                if other.name != self._name and any(_overlap(subject, one) for one in filters):
+                if other.name != self._name and any(_overlap(subject, pattern) for pattern in filters):
                     raise FatalError(
                         f"the work queue {stream} gives these subjects to the consumer {other.name}"
                     )
@@ -272,6 +283,7 @@ class NatsSource(SourceConnector):
         link.run(self._bind(link, positions.get(self.settings.stream)))
 
     async def _bind(self, link: _Link, stored: Any) -> None:
+        """Work out where to resume, report any gap, and create the consumer."""
         stream, streams = self.settings.stream, link.streams
         try:
             info = await streams.stream_info(stream)
@@ -328,9 +340,10 @@ class NatsSource(SourceConnector):
         self._inbox = await link.client.subscribe(link.client.new_inbox(), pending_bytes_limit=BUFFER_BYTES)
 
     async def _is_made_anew(self, link: _Link, info: StreamInfo, sequence: int, stored_by: float) -> bool:
-        """Whether the position's sequence belongs to an earlier stream of the same name.
+        """Return whether the position belongs to an earlier stream of the same name.
 
-        The time of creation does not tell alone: some servers move it when a stream is changed after a restart.
+        The creation time alone does not tell, because some servers update it when a stream is changed after a
+        restart.
         """
         state, stored_by = info.state, stored_by + ROUNDING_S
         if info.created is not None and info.created.timestamp() <= stored_by:
@@ -366,7 +379,9 @@ class NatsSource(SourceConnector):
         if not link.client.is_connected:
             raise ConnectionError("the connection to NATS is lost")
         if messages:
-            self._count = min(self._count_max, fitting(sum(len(one.data) for one in messages), len(messages)))
+            self._count = min(
+                self._count_max, fitting(sum(len(message.data) for message in messages), len(messages))
+            )
         return messages
 
     def poll(self, timeout_s: float) -> SourceBatch | None:
@@ -383,8 +398,8 @@ class NatsSource(SourceConnector):
                     continue
             self._last, self._stored_by = sequence.stream, message.metadata.timestamp
             sequences.append(sequence.stream)
-            given = message.headers.pairs if message.headers is not None else ()
-            headers = (*given, ("nats.sequence", b"%d" % sequence.stream))
+            sent_headers = message.headers.pairs if message.headers is not None else ()
+            headers = (*sent_headers, ("nats.sequence", b"%d" % sequence.stream))
             batch.records.append(ConnectRecord(message.data, text_or_bytes(message.subject), headers=headers))
         if self._can_replay and sequences:
             if sequences[-1] - self._seen > len(sequences):
@@ -393,18 +408,21 @@ class NatsSource(SourceConnector):
             self._seen = max(self._seen, sequences[-1])
         if not batch.receipts and not self._unsaved:
             return None
-        at = {"sequence": self._last, "seen": self._seen}
-        batch.positions[self.settings.stream] = position_in(self._stored_by.timestamp(), at)
+        progress = {"sequence": self._last, "seen": self._seen}
+        batch.positions[self.settings.stream] = position_in(self._stored_by.timestamp(), progress)
         self._unsaved = False
         return batch
 
     def _report_removed(self, first: int, read: list[int]) -> None:
-        """Report the unread messages before the stream's first. Later ones were deleted singly, which is no loss."""
+        """Report the unread messages before the stream's first as a gap.
+
+        Missing sequences after the first were deleted individually, which does not count as a loss.
+        """
         end = min(first, read[-1]) if read else first
-        if (count := end - 1 - self._seen - sum(self._seen < one < end for one in read)) > 0:
-            doubt = "" if self.settings.subject is None else ", whatever their subjects"
+        if (count := end - 1 - self._seen - sum(self._seen < sequence < end for sequence in read)) > 0:
+            qualifier = "" if self.settings.subject is None else ", whatever their subjects"
             self.context.report_gap(
-                f"the stream {self.settings.stream} removed {count:,} messages before they were read{doubt}"
+                f"the stream {self.settings.stream} removed {count:,} messages before they were read{qualifier}"
             )
             self._seen, self._unsaved = end - 1, True
 
@@ -434,7 +452,10 @@ class NatsSource(SourceConnector):
 
 
 class NatsSink(SinkConnector):
-    """Each message has a Nats-Msg-Id, by which the stream drops a repetition within its duplicate window."""
+    """Publishes records to JetStream, each with a Nats-Msg-Id.
+
+    The stream uses that id to drop a repeated message within its duplicate window.
+    """
 
     settings: NatsSinkSettings
     format = "bytes"
@@ -462,24 +483,25 @@ class NatsSink(SinkConnector):
         self._streams: dict[str, StreamConfig | None] = {}
         # It begins with care, until the first answer has named a stream.
         self._sender = MessageSender(
-            self.context, lambda some: link.run(self._publish_all(link, some)), is_ordered=True
+            self.context, lambda messages: link.run(self._publish_all(link, messages)), is_ordered=True
         )
 
     def write(self, batch: SinkBatch) -> None:
         assert self._link is not None
         subject, bytes_max = self.settings.subject, self._link.client.max_payload
         messages = outgoing_messages(
-            self.context.pipeline, batch, lambda one: SUBJECT_RULE.filled(subject, one), bytes_max
+            self.context.pipeline, batch, lambda record: SUBJECT_RULE.filled(subject, record), bytes_max
         )
         self._sender.send(messages, batch)
 
     async def _publish_all(self, link: _Link, messages: list[OutgoingMessage]) -> list[MessageRefusal]:
         names: set[str] = set()
-        refusals = await asyncio.gather(*(self._publish(link, one, names) for one in messages))
+        refusals = await asyncio.gather(*(self._publish(link, message, names) for message in messages))
         for name in names - self._streams.keys():
             self._streams[name] = await link.stream_config(name)
             self._sender.is_ordered = self.settings.ordered or any(
-                one is not None and one.discard == DiscardPolicy.NEW for one in self._streams.values()
+                config is not None and config.discard == DiscardPolicy.NEW
+                for config in self._streams.values()
             )
         return refusals
 
@@ -510,7 +532,7 @@ class NatsSink(SinkConnector):
         """Whether even an empty stream would have no room for a message."""
         return error.err_code in FULL and any(
             0 < (config.max_bytes or 0) <= message.size_bytes
-            and any(_overlap(message.address, one) for one in config.subjects or ())
+            and any(_overlap(message.address, pattern) for pattern in config.subjects or ())
             for config in self._streams.values()
             if config is not None
         )

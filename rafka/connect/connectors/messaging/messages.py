@@ -1,4 +1,4 @@
-"""What the connectors to message brokers share: the server's address, and records as messages."""
+"""What the connectors for MQTT, NATS, RabbitMQ and Redis share: server settings, and sending records as messages."""
 
 import re
 import ssl
@@ -31,13 +31,13 @@ HEADER_BYTES_MAX = 32 << 10
 OMISSIONS_MAX = 20
 PAUSE_S_MIN, PAUSE_S_MAX = 0.01, 2.0
 CAREFUL_S = 60.0
-"""For this long after a refusal, a partition has only one message on its way."""
+"""For this long after a refusal, only one message per partition is in flight at a time."""
 MessageRefusal: TypeAlias = RetriableError | RejectedRecord | None
-"""A server's answer to one message: not now, never, or taken."""
+"""A server's answer to one message: RetriableError for "not now", RejectedRecord for "never", None if accepted."""
 
 
 def fitting(size_bytes: int, count: int) -> int:
-    """Return how many messages to ask for, after `count` of them had this size."""
+    """Return how many messages to fetch next, given that the last `count` had `size_bytes` in total."""
     return max(1, min(BATCH_MESSAGES, 8 * count, BATCH_BYTES * count // max(1, size_bytes)))
 
 
@@ -47,17 +47,19 @@ def sent_bytes(text: str) -> bytes:
 
 
 def text_or_bytes(text: str) -> str | bytes:
-    """Return such a text as it is if it was UTF-8, and else its bytes."""
+    """Return text that was decoded with surrogateescape: unchanged if it was valid UTF-8, otherwise as bytes."""
     return sent_bytes(text) if ESCAPED.search(text) else text
 
 
 def header_name(text: str) -> str:
-    """Return such a text as the name of a record's header, which must be UTF-8."""
+    """Make a valid header name of text that was decoded with surrogateescape, by percent-encoding it if needed."""
     return header_text(sent_bytes(text)) if ESCAPED.search(text) else text
 
 
 @attrs.frozen(kw_only=True)
 class MessagingServer(TlsFiles):
+    """The connection settings that all message brokers have."""
+
     host: str = "127.0.0.1"
     port: int | None = None
     """By default the protocol's."""
@@ -79,11 +81,12 @@ class MessagingServer(TlsFiles):
 
 
 class AddressRule(NamedTuple):
-    """A protocol's rule for the place that a message is sent to: an MQTT topic, a subject, a routing key, a stream."""
+    """A protocol's rules for an address: an MQTT topic, a NATS subject, a routing key, or a Redis stream's key."""
 
     forbidden: str
     """A regular expression for what it must not contain."""
     separator: str
+    """The character between the levels of an address; "" if addresses have no levels."""
     bytes_max: int
 
     def check(self, setting: str, template: str) -> None:
@@ -119,13 +122,15 @@ class AddressRule(NamedTuple):
 
 
 class OutgoingMessage(NamedTuple):
-    """name: the same in every attempt; headers: the record's, as printable text."""
+    """A record that is ready to be published as a message."""
 
     record: ConnectRecord
     name: str
+    """The message's unique id, which is the same in every attempt."""
     address: str
     body: bytes
     headers: list[tuple[str, str]]
+    """The record's headers, as printable text."""
 
     @property
     def partition(self) -> tuple[str, int]:
@@ -146,7 +151,7 @@ class OutgoingMessage(NamedTuple):
 
     @property
     def size_bytes(self) -> int:
-        """At least its size in any of the protocols."""
+        """An upper bound of the message's size in any of the protocols."""
         texts = sum(len(name) + len(text) + 6 for name, text in self.headers)
         return len(self.body) + len(self.address.encode()) + len(self.name) + texts + 64
 
@@ -169,10 +174,11 @@ def outgoing_messages(
 
 
 class MessageSender:
-    """Sends a batch's messages, and again those that the server has refused for now.
+    """Sends a batch's messages, and resends those that the server has refused for the moment.
 
-    A server that refuses one of several messages may take a later one. Only one at a time keeps a partition's order.
-    Otherwise those that have overtaken one of their key are repeated behind it, so that a key ends with its newest.
+    A server that refuses one message may accept a later one, which breaks the order. With `is_ordered`, only one
+    message per partition is in flight, which prevents that. Otherwise, a message that has overtaken a refused one
+    with the same key is sent again after it, so that the last message of each key is its newest.
     """
 
     def __init__(
@@ -232,7 +238,7 @@ class MessageSender:
 def _heads(messages: list[OutgoingMessage]) -> tuple[list[OutgoingMessage], list[OutgoingMessage]]:
     """Return the first message of each partition, and the others."""
     heads: dict[object, OutgoingMessage] = {}
-    others = [one for one in messages if heads.setdefault(one.partition, one) is not one]
+    others = [message for message in messages if heads.setdefault(message.partition, message) is not message]
     return list(heads.values()), others
 
 

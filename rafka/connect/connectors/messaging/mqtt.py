@@ -1,4 +1,4 @@
-"""MQTT 5 and 3.1.1, at quality of service 1 in both directions."""
+"""The source and the sink `mqtt`, for MQTT 5 and 3.1.1. Both use quality of service 1 (at least once)."""
 
 import queue
 import re
@@ -55,7 +55,7 @@ CLOSE_S = 5.0
 PASSING = (0x88, 0x89, 0x8B, 0x96, 0x97, 0x9F)
 """The reason codes of a server that is unavailable, busy, shutting down, or at a limit."""
 REFUSALS = (0x84, 0x85, 0x86, 0x87, 0x8A, 0x8C, 0x9A, 0x9B, 0x9D)
-"""Those of a wrong protocol version, client id, login or right, a missing feature, or a server that has moved."""
+"""The reason codes of a wrong version, client id, login or right, a missing feature, or a server that has moved."""
 PROPERTIES = {
     "mqtt.content_type": "ContentType",
     "mqtt.correlation_data": "CorrelationData",
@@ -63,7 +63,7 @@ PROPERTIES = {
 }
 """The headers that stand for properties."""
 UNFIT = (0x90, 0x99)
-"""Those of a message's invalid topic or payload."""
+"""The reason codes of a message with an invalid topic or payload."""
 
 
 def _read_text(data: bytes, bytes_max: int) -> tuple[str, int]:
@@ -77,6 +77,8 @@ paho.mqtt.properties.readUTF = _read_text
 
 @attrs.frozen(kw_only=True)
 class MqttServer(MessagingServer):
+    """The connection settings that the source and the sink share."""
+
     version: Literal["5", "3.1.1"] = "5"
     """Headers need version 5."""
 
@@ -88,6 +90,8 @@ class MqttServer(MessagingServer):
 
 @attrs.frozen(kw_only=True)
 class MqttSourceSettings(MqttServer):
+    """The settings of the source `mqtt`."""
+
     topics: tuple[str, ...]
     """Topic filters, such as "sensors/+/temperature"."""
     client_id: str | None = None
@@ -98,7 +102,8 @@ class MqttSourceSettings(MqttServer):
     def __attrs_post_init__(self) -> None:
         super().__attrs_post_init__()
         if not self.topics or not all(
-            one and one.isprintable() and FILTER.fullmatch(one) for one in self.topics
+            topic_filter and topic_filter.isprintable() and FILTER.fullmatch(topic_filter)
+            for topic_filter in self.topics
         ):
             raise SettingError("topics", "+ stands for one whole level, and # for all the last ones")
         if self.client_id == "":
@@ -108,6 +113,8 @@ class MqttSourceSettings(MqttServer):
 
 @attrs.frozen(kw_only=True)
 class MqttSinkSettings(MqttServer):
+    """The settings of the sink `mqtt`."""
+
     topic: str = "{topic}"
     """The MQTT topic. {topic} and {key} stand for a record's."""
     retain: bool = False
@@ -128,7 +135,11 @@ def _properties(packet: int, **given: object) -> Properties:
 
 
 class _Link:
-    """One connection. The library's thread hands over answers and messages, and waits while messages pile up."""
+    """One connection to an MQTT server. It never reconnects.
+
+    The library's network thread passes acknowledgements and messages to the worker through queues. That thread
+    blocks while too many messages wait, which slows the server down.
+    """
 
     def __init__(self, server: MqttServer, session: str = "") -> None:
         self._server, self._has_session, self.is_v5 = server, bool(session), server.version == "5"
@@ -137,7 +148,9 @@ class _Link:
         self._is_closed = threading.Event()
         self._loss = ""
         self._put_bytes = self.taken_bytes = 0
-        """Each is written by one thread."""
+        """Their difference is the size of the queued messages. Each has only one writing thread, so no lock is
+        needed.
+        """
         client = self.client = Client(
             CallbackAPIVersion.VERSION2,
             session,
@@ -204,7 +217,7 @@ class _Link:
 
     def pop_answers(self) -> list[Any]:
         """Return the acknowledgements that have arrived."""
-        return [one for _ in range(self._answers.qsize()) if (one := self._answers.get()) is not None]
+        return [answer for _ in range(self._answers.qsize()) if (answer := self._answers.get()) is not None]
 
     def close(self) -> None:
         self._is_closed.set()
@@ -222,12 +235,14 @@ class _Link:
 def _check(reason: ReasonCode, about: str) -> None:
     if reason.is_failure:
         code = reason.value
-        kind = FatalError if code in REFUSALS else RetriableError if code in PASSING else UnexplainedError
-        raise kind(f"the MQTT server refuses {about}: {reason}")
+        error_class = (
+            FatalError if code in REFUSALS else RetriableError if code in PASSING else UnexplainedError
+        )
+        raise error_class(f"the MQTT server refuses {about}: {reason}")
 
 
 def _check_subscribed(reasons: list[ReasonCode]) -> None:
-    if refused := [one for one in reasons if one.is_failure]:
+    if refused := [reason for reason in reasons if reason.is_failure]:
         raise FatalError(f"the MQTT server refuses one of the topics: {refused[0]}")
 
 
@@ -235,10 +250,10 @@ def _covers(wide: str, narrow: str) -> bool:
     """Whether a filter gets all that another gets. Wildcards do not match a first level that begins with $."""
     if wide.startswith("$") != narrow.startswith("$") or wide.startswith(SHARED):
         return False
-    for one, other in zip_longest(wide.split("/"), narrow.split("/")):
-        if one == "#":
+    for wide_level, narrow_level in zip_longest(wide.split("/"), narrow.split("/")):
+        if wide_level == "#":
             return True
-        if one != other and (one != "+" or other in ("#", None)):
+        if wide_level != narrow_level and (wide_level != "+" or narrow_level in ("#", None)):
             return False
     return True
 
@@ -246,17 +261,19 @@ def _covers(wide: str, narrow: str) -> bool:
 def _widest(filters: tuple[str, ...]) -> list[str]:
     """Leave out the filters that others cover: a server may send a message once for each filter that it matches."""
     kept: list[str] = []
-    for one in dict.fromkeys(filters):
-        if not any(_covers(other, one) for other in kept):
-            kept = [*(other for other in kept if not _covers(one, other)), one]
+    for topic_filter in dict.fromkeys(filters):
+        if not any(_covers(other, topic_filter) for other in kept):
+            kept = [*(other for other in kept if not _covers(topic_filter, other)), topic_filter]
     return kept
 
 
 def _record(message: MQTTMessage) -> ConnectRecord:
-    given = [*getattr(message.properties, "UserProperty", [])]
-    given += [(header, getattr(message.properties, name, None)) for header, name in PROPERTIES.items()]
+    pairs = [*getattr(message.properties, "UserProperty", [])]
+    pairs += [(header, getattr(message.properties, name, None)) for header, name in PROPERTIES.items()]
     headers = tuple(
-        (name, one.encode() if isinstance(one, str) else one) for name, one in given if one is not None
+        (name, value.encode() if isinstance(value, str) else value)
+        for name, value in pairs
+        if value is not None
     )
     return ConnectRecord(message.payload, message.topic, headers=headers)
 
@@ -265,21 +282,26 @@ def _publish_properties(message: OutgoingMessage) -> Properties | None:
     if not message.headers:
         return None
     texts = dict(message.headers)
-    given: dict[str, Any] = {name: texts[header] for header, name in PROPERTIES.items() if header in texts}
-    if "CorrelationData" in given:
-        given["CorrelationData"] = dict(message.record.headers)["mqtt.correlation_data"] or b""
-    if "ResponseTopic" in given:
+    properties: dict[str, Any] = {
+        name: texts[header] for header, name in PROPERTIES.items() if header in texts
+    }
+    if "CorrelationData" in properties:
+        properties["CorrelationData"] = dict(message.record.headers)["mqtt.correlation_data"] or b""
+    if "ResponseTopic" in properties:
         topic = (dict(message.record.headers)["mqtt.response_topic"] or b"").decode(errors="surrogateescape")
-        given["ResponseTopic"] = topic
+        properties["ResponseTopic"] = topic
         if not TOPIC_RULE.allows(topic):
-            del given["ResponseTopic"]
-    if others := [pair for pair in message.headers if PROPERTIES.get(pair[0]) not in given]:
-        given["UserProperty"] = others
-    return _properties(PacketTypes.PUBLISH, **given)
+            del properties["ResponseTopic"]
+    if others := [pair for pair in message.headers if PROPERTIES.get(pair[0]) not in properties]:
+        properties["UserProperty"] = others
+    return _properties(PacketTypes.PUBLISH, **properties)
 
 
 class MqttSource(SourceConnector):
-    """Its one position is the list of its filters, so that it can cancel those that are no longer wanted."""
+    """Subscribes to topic filters in a persistent session, and acknowledges messages after their commit.
+
+    Its only position is the list of its filters, so that it can unsubscribe from those removed from the settings.
+    """
 
     settings: MqttSourceSettings
     _link: _Link | None = None
@@ -288,7 +310,11 @@ class MqttSource(SourceConnector):
         with closing(_Link(self.settings)) as link:
             link.connect()
             # A shared subscription would take messages from the other subscribers.
-            if filters := [(one, 0) for one in self.settings.topics if not one.startswith(SHARED)]:
+            if filters := [
+                (topic_filter, 0)
+                for topic_filter in self.settings.topics
+                if not topic_filter.startswith(SHARED)
+            ]:
                 link.client.subscribe(filters)
                 _check_subscribed(link.answer()[1])
 
@@ -302,12 +328,12 @@ class MqttSource(SourceConnector):
                 "the MQTT server has lost the session, and with it the messages that were waiting"
             )
         before = positions.get("filters", [])
-        if stale := [one for one in before if one not in filters]:
+        if stale := [topic_filter for topic_filter in before if topic_filter not in filters]:
             link.client.unsubscribe(stale)
         # It subscribes at each start, since a crash may have left a session without its filters.
         # Quality 2 would not do: the library confirms such a message before handing it over.
         options = SubscribeOptions(qos=1, retainHandling=SubscribeOptions.RETAIN_SEND_IF_NEW_SUB)
-        wanted: Any = [(one, options if link.is_v5 else 1) for one in filters]
+        wanted: Any = [(topic_filter, options if link.is_v5 else 1) for topic_filter in filters]
         link.client.subscribe(wanted)
         # The answers come behind the session's backlog, so `poll` looks at them.
         self._answers_due = 1 + bool(stale)
@@ -322,7 +348,7 @@ class MqttSource(SourceConnector):
             if not self._answers_due:
                 filters = batch.positions["filters"] = _widest(self.settings.topics)
                 self.context.log(f"subscribed to {', '.join(filters)}")
-                if not all(one.value for one in reasons):
+                if not all(reason.value for reason in reasons):
                     self.context.log(
                         "the MQTT server grants no quality of service 1, so a crash or a stop loses messages"
                     )
@@ -346,6 +372,8 @@ class MqttSource(SourceConnector):
 
 
 class MqttSink(SinkConnector):
+    """Publishes each record as a message, and waits for the server to acknowledge it."""
+
     settings: MqttSinkSettings
     format = "bytes"
     _link: _Link | None = None

@@ -1,4 +1,4 @@
-"""Queues and exchanges of RabbitMQ, by AMQP 0-9-1."""
+"""The source and the sink `rabbitmq`, for queues, streams and exchanges, over AMQP 0-9-1."""
 
 import asyncio
 import logging
@@ -80,9 +80,9 @@ TEXT_PROPERTIES = ("correlation_id", "content_type", "content_encoding", "type",
 """They pass in both directions, as headers that begin with "amqp."."""
 OFFSET = "x-stream-offset"
 ANCHOR_S = TIMEOUT_S
-"""A stream that has not sent its last known message by then does not have it."""
+"""If a stream has not resent the last message that was read within this time, it no longer has that message."""
 SKIPPED_MAX = 100
-"""A stream has offsets without messages, where other readers have stored their positions."""
+"""The most missing offsets that are not reported as a gap. Other readers' stored positions take up offsets too."""
 PREFETCH_BYTES = 64 << 20
 CONFIRM_S, LOOK_S = 2 * TIMEOUT_S, 1.0
 
@@ -94,11 +94,15 @@ amqp_fields.install()
 
 @attrs.frozen(kw_only=True)
 class RabbitServer(MessagingServer):
+    """The connection settings that the source and the sink share."""
+
     virtual_host: str = "/"
 
 
 @attrs.frozen(kw_only=True)
 class RabbitSourceSettings(RabbitServer):
+    """The settings of the source `rabbitmq`."""
+
     queue: str
     exchange: str | None = None
     """With it, the queue is created if it is missing, and bound to this exchange."""
@@ -118,6 +122,8 @@ class RabbitSourceSettings(RabbitServer):
 
 @attrs.frozen(kw_only=True)
 class RabbitSinkSettings(RabbitServer):
+    """The settings of the sink `rabbitmq`."""
+
     exchange: str = ""
     """By default the routing key names a queue."""
     routing_key: str = "{topic}"
@@ -134,6 +140,7 @@ class RabbitSinkSettings(RabbitServer):
 
 
 def _sorted(error: Exception) -> Exception:
+    """Translate an error of the AMQP libraries into one that the worker acts on."""
     text = f"RabbitMQ: {str(error) or type(error).__name__}"
     if isinstance(error, REFUSALS):
         return FatalError(text)
@@ -150,7 +157,7 @@ async def _result_within(task: asyncio.Task[T], seconds: float) -> T | None:
 
 
 class _Link:
-    """One connection, which is not renewed, with one channel."""
+    """One connection with one channel. It never reconnects: after a failure, the worker opens a new connector."""
 
     def __init__(self, server: RabbitServer) -> None:
         self._server, self._loop = server, BackgroundLoop()
@@ -216,10 +223,10 @@ def _record(message: DeliveredMessage) -> ConnectRecord:
         name: getattr(sent, "message_type" if name == "type" else name) or None
         for name in ("message_id", *TEXT_PROPERTIES, "user_id", "priority")
     } | {"timestamp": time_s, "redelivered": message.redelivered or None}
-    given = (sent.headers or {}) | {
-        f"amqp.{name}": one for name, one in properties.items() if one is not None
+    all_headers = (sent.headers or {}) | {
+        f"amqp.{name}": value for name, value in properties.items() if value is not None
     }
-    headers = tuple((header_name(name), _header(one)) for name, one in given.items())
+    headers = tuple((header_name(name), _header(value)) for name, value in all_headers.items())
     return ConnectRecord(message.body, text_or_bytes(message.routing_key or "") or None, headers=headers)
 
 
@@ -236,11 +243,15 @@ def _digest(message: DeliveredMessage) -> str:
 
 
 class RabbitSource(SourceConnector):
-    """A queue forgets what is acknowledged, and may drop what is returned too often. So the source takes one message
-    at a time until it has committed one that was never returned: a bad one then takes no others along.
+    """Consumes a RabbitMQ queue or stream.
 
-    A stream forgets nothing. The position in it is the last message's offset, or before the first a time. That message
-    is read again at each start, and its digest identifies the stream.
+    A queue forgets what is acknowledged, and may drop a message that is redelivered too often. So the source starts
+    in a "careful" mode with one message at a time, until it has committed one that was not a redelivery. A bad
+    message then cannot get others dropped along with it.
+
+    A stream keeps its messages. The position is the offset of the last message read, or a time before there is one.
+    That message, the "anchor", is read again at each start, and its digest shows whether the stream is still the
+    same.
     """
 
     settings: RabbitSourceSettings
@@ -279,16 +290,20 @@ class RabbitSource(SourceConnector):
                 # It exists, with other arguments; that closes the channel.
                 async with link.connection.channel() as spare:
                     await spare.declare_queue(settings.queue, durable=True)
-        found = await link.channel.get_queue(settings.queue)
+        source_queue = await link.channel.get_queue(settings.queue)
         if exchange is not None:
             for key in settings.routing_keys:
-                await found.bind(exchange, key)
+                await source_queue.bind(exchange, key)
 
     async def _attach(self, link: _Link) -> None:
-        """Consume as from a stream, which any other queue refuses."""
-        _, at = split_position(self._stored)
+        """Start consuming. First try as for a stream; an ordinary queue refuses that, which shows what it is."""
+        _, position = split_position(self._stored)
         start = (
-            "first" if at is None else at if isinstance(at, int) else datetime.fromtimestamp(at["time"], UTC)
+            "first"
+            if position is None
+            else position
+            if isinstance(position, int)
+            else datetime.fromtimestamp(position["time"], UTC)
         )
         try:
             await self._consume(link, self.settings.prefetch, {OFFSET: start})
@@ -299,8 +314,8 @@ class RabbitSource(SourceConnector):
         else:
             self._is_stream = True
         self._is_careful = not self._is_stream
-        self._awaits_anchor = self._is_stream and isinstance(at, int)
-        self._last = at if isinstance(at, int) else None
+        self._awaits_anchor = self._is_stream and isinstance(position, int)
+        self._last = position if isinstance(position, int) else None
 
     async def _consume(self, link: _Link, prefetch: int, arguments: dict[str, Any]) -> None:
         async def received(message: DeliveredMessage) -> None:
@@ -336,7 +351,9 @@ class RabbitSource(SourceConnector):
         return batch if batch.receipts or batch.positions else None
 
     def _is_replaced(self, messages: list[DeliveredMessage]) -> bool:
-        """Whether the last message of the life before is another now. A shorter stream sends nothing at all."""
+        """Return whether the stream was recreated, judging by the anchor. A shorter new stream sends nothing at
+        all.
+        """
         if not messages and time.monotonic() < self._anchor_due:
             return False
         self._awaits_anchor = False
@@ -354,8 +371,8 @@ class RabbitSource(SourceConnector):
     def _unread(self, messages: list[DeliveredMessage], *, is_first: bool) -> list[DeliveredMessage]:
         """Move the position in a stream past the messages, and return those that are new."""
         if self._last is not None:
-            has_anchor = not is_first or any(_offset(one) == self._last for one in messages)
-            messages = [one for one in messages if _offset(one) > self._last]
+            has_anchor = not is_first or any(_offset(message) == self._last for message in messages)
+            messages = [message for message in messages if _offset(message) > self._last]
             missing = _offset(messages[-1]) - self._last - len(messages) if messages else 0
             if missing > SKIPPED_MAX * has_anchor:
                 self.context.report_gap(
@@ -378,17 +395,21 @@ class RabbitSource(SourceConnector):
         await self._channel.basic_ack(last.delivery_tag, multiple=True)
 
     async def _speed_up(self, link: _Link, size_bytes: int) -> None:
-        """Replace the consumer while it may get no message. The new one comes first, or the queue might be deleted."""
-        careful, self._is_careful = self._tag, False
+        """Leave the careful mode, by replacing the consumer with one that has a larger prefetch.
+
+        The old consumer is still at its limit, so it gets no more messages. It is cancelled last, because a queue
+        without consumers might be deleted automatically.
+        """
+        careful_tag, self._is_careful = self._tag, False
         await self._consume(link, max(1, min(self.settings.prefetch, PREFETCH_BYTES // (size_bytes + 1))), {})
-        await self._channel.basic_cancel(careful)
+        await self._channel.basic_cancel(careful_tag)
 
     def lag(self) -> Mapping[str, int]:
         assert self._link is not None
         if self._is_stream:
             return {}
-        found = self._link.run(self._link.channel.get_queue(self.settings.queue))
-        return {"records": found.declaration_result.message_count or 0}
+        source_queue = self._link.run(self._link.channel.get_queue(self.settings.queue))
+        return {"records": source_queue.declaration_result.message_count or 0}
 
     def close(self) -> None:
         if self._link is not None:
@@ -396,7 +417,7 @@ class RabbitSource(SourceConnector):
 
 
 class RabbitSink(SinkConnector):
-    """Messages are persistent and mandatory, and a batch is written when the server has confirmed each."""
+    """Publishes records as persistent, mandatory messages, and waits for the server to confirm each."""
 
     settings: RabbitSinkSettings
     format = "bytes"
@@ -438,12 +459,15 @@ class RabbitSink(SinkConnector):
     def write(self, batch: SinkBatch) -> None:
         key, bytes_max = self.settings.routing_key, self.settings.max_message
         messages = outgoing_messages(
-            self.context.pipeline, batch, lambda one: ROUTING_RULE.filled(key, one), bytes_max
+            self.context.pipeline, batch, lambda record: ROUTING_RULE.filled(key, record), bytes_max
         )
         self._sender.send(messages, batch)
 
     def _send(self, link: _Link, messages: list[OutgoingMessage]) -> list[MessageRefusal]:
-        """Publish, and stay while the server is blocked: later it reads what any abandoned connection had sent too."""
+        """Publish messages, and keep waiting for as long as the server is blocked by an alarm.
+
+        Giving up would cause duplicates: the server later also reads what an abandoned connection had sent.
+        """
 
         async def start() -> asyncio.Task[list[MessageRefusal]]:
             return asyncio.create_task(self._publish_all(link, messages))
@@ -460,7 +484,7 @@ class RabbitSink(SinkConnector):
     async def _publish_all(self, link: _Link, messages: list[OutgoingMessage]) -> list[MessageRefusal]:
         """Publish. The server tells its limit only by closing the channel at a larger message."""
         answers = await asyncio.gather(*map(self._publish, messages), return_exceptions=True)
-        failures = [one for one in answers if not isinstance(one, MessageRefusal)]
+        failures = [answer for answer in answers if not isinstance(answer, MessageRefusal)]
         if failures:
             if not (limit := TOO_LARGE.search(" ".join(map(str, failures)))):
                 raise failures[0]
@@ -468,7 +492,7 @@ class RabbitSink(SinkConnector):
             await link.open_channel()
             await self._find_exchange(link)
         again = RetriableError("RabbitMQ has closed the channel at a message that is too large")
-        return [one if isinstance(one, MessageRefusal) else again for one in answers]
+        return [answer if isinstance(answer, MessageRefusal) else again for answer in answers]
 
     async def _publish(self, message: OutgoingMessage) -> MessageRefusal:
         if len(message.body) > self._body_max:
@@ -479,12 +503,12 @@ class RabbitSink(SinkConnector):
                 self._sender.note_omission(name)
             else:
                 headers[name] = texts[0] if len(texts) == 1 else texts
-        lasts = dict(message.headers)
-        given = ((name, lasts.get(f"amqp.{name}", "")) for name in TEXT_PROPERTIES)
+        last_values = dict(message.headers)
+        given = ((name, last_values.get(f"amqp.{name}", "")) for name in TEXT_PROPERTIES)
         properties: dict[str, Any] = {name: text for name, text in given if 0 < len(text) < 256}
         if self.settings.content_type is not None:
             properties["content_type"] = self.settings.content_type
-        if re.fullmatch(r"\d{1,9}|[0-3]\d{9}", seconds := lasts.get("amqp.timestamp", "")):
+        if re.fullmatch(r"\d{1,9}|[0-3]\d{9}", seconds := last_values.get("amqp.timestamp", "")):
             properties["timestamp"] = datetime.fromtimestamp(int(seconds), UTC)
         outgoing = aio_pika.Message(
             message.body,

@@ -1,4 +1,4 @@
-"""Redis streams, exactly once in both directions, on a single server or a primary."""
+"""The source and the sink `redis`, for Redis streams on a single server or a primary. Both are exactly once."""
 
 import re
 import time
@@ -70,6 +70,8 @@ INSPECT_S = 2.0
 
 @attrs.frozen(kw_only=True)
 class RedisServer(MessagingServer):
+    """The settings that the source and the sink share."""
+
     database: int = 0
     field: str | None = None
     """The one field of an entry that holds the value. By default the fields are those of a JSON object."""
@@ -91,7 +93,7 @@ class RedisServer(MessagingServer):
                 "ssl_keyfile": self.key_file,
             }
             tls = {"ssl": True, "ssl_check_hostname": True} | {
-                name: str(one) for name, one in files.items() if one
+                name: str(path) for name, path in files.items() if path
             }
         return redis.Redis(
             self.host,
@@ -109,6 +111,8 @@ class RedisServer(MessagingServer):
 
 @attrs.frozen(kw_only=True)
 class RedisSourceSettings(RedisServer):
+    """The settings of the source `redis`."""
+
     streams: tuple[str, ...]
     """The keys of the streams."""
     start: Literal["earliest", "latest"] = "earliest"
@@ -122,6 +126,8 @@ class RedisSourceSettings(RedisServer):
 
 @attrs.frozen(kw_only=True)
 class RedisSinkSettings(RedisServer):
+    """The settings of the sink `redis`."""
+
     stream: str = "{topic}"
     """The key of the stream. {topic} and {key} stand for a record's."""
     max_length: int | None = None
@@ -150,12 +156,12 @@ def _redis_errors() -> Iterator[None]:
 
 
 def _check_types(client: Any, streams: Sequence[str]) -> None:
-    with client.pipeline(transaction=False) as questions:
+    with client.pipeline(transaction=False) as pipeline:
         for stream in streams:
-            questions.type(stream)
-        for stream, kind in zip(streams, questions.execute(), strict=True):
-            if kind not in (b"stream", b"none"):
-                raise FatalError(f"the key {stream} in Redis is a {kind.decode()}: name another stream")
+            pipeline.type(stream)
+        for stream, key_type in zip(streams, pipeline.execute(), strict=True):
+            if key_type not in (b"stream", b"none"):
+                raise FatalError(f"the key {stream} in Redis is a {key_type.decode()}: name another stream")
 
 
 def _rehearse(server: RedisServer, streams: Sequence[str], commands: Sequence[Sequence[str]]) -> None:
@@ -174,31 +180,36 @@ def _topic_of(stream: str) -> str:
 
 
 def _order(entry_id: bytes | str) -> tuple[int, ...]:
+    """Return an entry id as numbers that compare in the stream's order."""
     return tuple(map(int, (entry_id if isinstance(entry_id, str) else entry_id.decode()).split("-")))
 
 
 def _preceding(entry_id: str) -> str:
+    """Return the highest possible entry id below this one."""
     milliseconds, sequence = _order(entry_id)
     return "{}-{}".format(*divmod(max(0, (milliseconds << 64) + sequence - 1), 1 << 64))
 
 
 def _parse_read(answer: Any, **_: object) -> list[tuple[bytes, list[tuple[bytes, EntryFields]]]]:
     """Parse the answer to XREAD. The library would keep only the last value of a repeated field."""
-    return [(stream, [(at, _entry_fields(flat)) for at, flat in entries]) for stream, entries in answer or ()]
+    return [
+        (stream, [(entry_id, _entry_fields(flat)) for entry_id, flat in entries])
+        for stream, entries in answer or ()
+    ]
 
 
 def _entry_fields(flat: list[bytes]) -> EntryFields:
     fields: EntryFields = dict(zip(flat[::2], flat[1::2], strict=True))
     if 2 * len(fields) < len(flat):
         values: dict[bytes, list[bytes]] = {}
-        for name, one in zip(flat[::2], flat[1::2], strict=True):
-            values.setdefault(name, []).append(one)
+        for name, value in zip(flat[::2], flat[1::2], strict=True):
+            values.setdefault(name, []).append(value)
         fields |= {name: several for name, several in values.items() if len(several) > 1}
     return fields
 
 
 def _texts(content: bytes | list[bytes]) -> str | list[str]:
-    return content.decode() if isinstance(content, bytes) else [one.decode() for one in content]
+    return content.decode() if isinstance(content, bytes) else [value.decode() for value in content]
 
 
 def _digest(fields: EntryFields) -> str:
@@ -207,21 +218,25 @@ def _digest(fields: EntryFields) -> str:
 
 @attrs.define
 class _StreamPlace:
-    """mark: the name of an idle consumer in the group, which vanishes with the stream. digest: of the last entry.
-
-    passed: the entries that were read or are gone, of all that were ever added; None while that is unknown.
-    """
+    """The read position in one stream, with what is needed to notice that the stream was recreated."""
 
     mark: str
+    """The name of an idle consumer that the source creates in its group. It vanishes if the stream is deleted."""
     last: str = "0-0"
+    """The id of the last entry that was read."""
     digest: str = ""
+    """A digest of that entry, which identifies the stream if the group has been removed."""
     passed: int | None = None
+    """How many of all entries ever added to the stream were read or are gone; None while that is unknown."""
 
     def position(self) -> dict[str, Any]:
         return position_in([self.mark, self.digest], [self.last, self.passed])
 
     def advance(self, entries: list[tuple[bytes, EntryFields]], info: Mapping[str, Any]) -> int:
-        """Move past entries, and return how many others were removed unread. info: the stream's, after the read."""
+        """Move past these entries, and return how many others were removed before they could be read.
+
+        `info` is the result of XINFO STREAM from after the read.
+        """
         before, passed = _order(self.last), None
         if entries:
             self.last, self.digest = entries[-1][0].decode(), _digest(entries[-1][1])
@@ -237,9 +252,10 @@ class _StreamPlace:
 
 
 class RedisSource(SourceConnector):
-    """A stream's position is its last entry's id. The group rafka-PIPELINE shows Redis what is committed.
+    """Reads streams with XREAD. Each stream's position is the id of the last entry read.
 
-    Entries are not read through that group: a worker that was replaced would take some from its successor.
+    The consumer group rafka-PIPELINE shows Redis how far the source has committed. Entries are not read through
+    that group, because a replaced worker that is still running would take some away from its successor.
     """
 
     settings: RedisSourceSettings
@@ -264,8 +280,8 @@ class RedisSource(SourceConnector):
         with _redis_errors():
             self._places = {name: self._resume(name, positions.get(name)) for name in self.settings.streams}
             if not self.context.is_dry_run:
-                for name, place in self._places.items():
-                    self._rewind(name, place)
+                for name, cursor in self._places.items():
+                    self._rewind(name, cursor)
 
     def _ask(self, *command: str) -> Any:
         """Return the answer to XINFO; None if there is no such stream or group."""
@@ -277,41 +293,44 @@ class RedisSource(SourceConnector):
             return None
 
     def _has_mark(self, stream: str, mark: str) -> bool:
-        return any(one["name"] == mark.encode() for one in self._ask("CONSUMERS", stream, self._group) or ())
+        return any(
+            consumer["name"] == mark.encode()
+            for consumer in self._ask("CONSUMERS", stream, self._group) or ()
+        )
 
     def _resume(self, stream: str, stored: Any) -> _StreamPlace:
         info = self._ask("STREAM", stream) or {"last-generated-id": b"0-0", "entries-added": 0, "length": 0}
-        identity, at = split_position(stored)
+        identity, progress = split_position(stored)
         end, fresh = info["last-generated-id"].decode(), _StreamPlace(f"mark-{uuid4().hex}")
         if stored is None:
             fresh.last = end if self.settings.start == "latest" else "0-0"
             fresh.advance([], info)
             return fresh
-        place = (
-            attrs.evolve(fresh, last=at)
+        cursor = (
+            attrs.evolve(fresh, last=progress)
             if identity is None
-            else _StreamPlace(identity[0], at[0], identity[1], at[1])
+            else _StreamPlace(identity[0], progress[0], identity[1], progress[1])
         )
 
         def is_same(_: object) -> bool:
             if identity is None:
-                return _order(end) >= _order(place.last)
-            if self._has_mark(stream, place.mark):
+                return _order(end) >= _order(cursor.last)
+            if self._has_mark(stream, cursor.mark):
                 return True
-            kept = self._client.xread(
-                {stream: _preceding(place.last)}, 1
+            last_entry = self._client.xread(
+                {stream: _preceding(cursor.last)}, 1
             )  # somebody may have removed the group
-            return bool(kept) and _digest(kept[0][1][0][1]) == place.digest
+            return bool(last_entry) and _digest(last_entry[0][1][0][1]) == cursor.digest
 
-        if resumed(place.position(), is_same, f"the stream {stream}", self.context.report_gap) is None:
+        if resumed(cursor.position(), is_same, f"the stream {stream}", self.context.report_gap) is None:
             fresh.advance([], info)
             return fresh
-        if _order(end) < _order(place.last):
+        if _order(end) < _order(cursor.last):
             self.context.report_gap(
-                f"the stream {stream} has gone back from {place.last} to {end}, and is read from there"
+                f"the stream {stream} has gone back from {cursor.last} to {end}, and is read from there"
             )
-            place.last, place.passed = end, None
-        return place
+            cursor.last, cursor.passed = end, None
+        return cursor
 
     def _rewind(self, stream: str, place: _StreamPlace) -> None:
         """Put the group at the committed position."""
@@ -326,29 +345,29 @@ class RedisSource(SourceConnector):
     def poll(self, timeout_s: float) -> SourceBatch | None:
         batch, size_bytes = SourceBatch(), 0
         with _redis_errors():
-            lasts = {name: place.last for name, place in self._places.items()}
-            found = dict(self._client.xread(lasts, self._count, max(1, int(timeout_s * 1000))))
+            lasts = {name: cursor.last for name, cursor in self._places.items()}
+            entries_by_stream = dict(self._client.xread(lasts, self._count, max(1, int(timeout_s * 1000))))
             if is_due := time.monotonic() >= self._inspected_at + INSPECT_S:
                 self._inspected_at = time.monotonic()
-            for stream, place in self._places.items():
-                if not (entries := found.get(stream.encode(), [])) and not is_due:
+            for stream, cursor in self._places.items():
+                if not (entries := entries_by_stream.get(stream.encode(), [])) and not is_due:
                     continue
                 info = self._ask("STREAM", stream)
-                if not self.context.is_dry_run and not self._has_mark(stream, place.mark):
+                if not self.context.is_dry_run and not self._has_mark(stream, cursor.mark):
                     raise RetriableError(f"the stream {stream}, or its group {self._group}, was deleted")
-                if lost := place.advance(entries, info or {}):
+                if lost := cursor.advance(entries, info or {}):
                     self.context.report_gap(
                         f"the stream {stream} removed {lost:,} entries before they were read"
                     )
-                if (position := place.position()) != self._saved.get(stream):
+                if (position := cursor.position()) != self._saved.get(stream):
                     self._saved[stream] = batch.positions[stream] = position
                 for entry_id, fields in entries:
                     self._add(batch, stream, entry_id, fields)
                     size_bytes += sum(map(len, fields.values()))
                 if entries:
-                    batch.receipts.append((stream, len(entries), place.last))
-        if found:
-            self._count = fitting(size_bytes, max(map(len, found.values())))
+                    batch.receipts.append((stream, len(entries), cursor.last))
+        if entries_by_stream:
+            self._count = fitting(size_bytes, max(map(len, entries_by_stream.values())))
         return batch if batch.positions else None
 
     def _add(self, batch: SourceBatch, stream: str, entry_id: bytes, fields: EntryFields) -> None:
@@ -358,7 +377,7 @@ class RedisSource(SourceConnector):
         rest = key, _topic_of(stream), (("redis.id", entry_id),), time_ms
         try:
             value = (
-                {n.decode(): _texts(v) for n, v in fields.items()}
+                {name.decode(): _texts(value) for name, value in fields.items()}
                 if field is None
                 else fields[field.encode()]
             )
@@ -379,15 +398,15 @@ class RedisSource(SourceConnector):
         with _redis_errors():
             for stream, count, last in batch.receipts:
                 # Redis knows the lag of a group that reads, but not of one that is only set.
-                found = self._client.xreadgroup(self._group, "rafka", {stream: ">"}, count, noack=True)
-                passed = [entry_id.decode() for _, entries in found for entry_id, _ in entries]
+                answer = self._client.xreadgroup(self._group, "rafka", {stream: ">"}, count, noack=True)
+                passed = [entry_id.decode() for _, entries in answer for entry_id, _ in entries]
                 if passed[-1:] != [last]:
                     self._client.xgroup_setid(stream, self._group, last)
 
     def lag(self) -> Mapping[str, int]:
         with _redis_errors():
-            groups = [one for name in self._places for one in self._client.xinfo_groups(name)]
-        lags = [one.get("lag") for one in groups if one["name"] == self._group.encode()]
+            groups = [group for name in self._places for group in self._client.xinfo_groups(name)]
+        lags = [group.get("lag") for group in groups if group["name"] == self._group.encode()]
         return {} if None in lags else {"records": sum(lags)}
 
     def close(self) -> None:
@@ -396,7 +415,7 @@ class RedisSource(SourceConnector):
 
 
 class RedisSink(SinkConnector):
-    """Entries and offsets are written in one MULTI, under a WATCH of the offsets."""
+    """Appends records to streams. Entries and offsets are written in one MULTI, under a WATCH of the offsets."""
 
     settings: RedisSinkSettings
     format = "bytes"
@@ -408,7 +427,7 @@ class RedisSink(SinkConnector):
         commands = [
             ["MGET", offset],
             ["MSET", offset, "0"],
-            *(["XADD", one, "*", "a", "b"] for one in streams),
+            *(["XADD", stream, "*", "a", "b"] for stream in streams),
         ]
         _rehearse(self.settings, streams, commands)
 
@@ -422,11 +441,15 @@ class RedisSink(SinkConnector):
         return f"rafka:offsets:{self.context.pipeline}:{place.topic}:{place.partition}"
 
     def _offsets(self, client: Any, partitions: Sequence[TopicPartition]) -> dict[TopicPartition, SinkOffset]:
-        keys = [self._offset_key(place) + ending for place in partitions for ending in ("", TAG_ENDING)]
-        found = client.mget(keys) if keys else []
+        keys = [
+            self._offset_key(topic_partition) + ending
+            for topic_partition in partitions
+            for ending in ("", TAG_ENDING)
+        ]
+        values = client.mget(keys) if keys else []
         return {
-            place: SinkOffset(int(offset), int(tag or 0))
-            for place, offset, tag in zip(partitions, found[::2], found[1::2], strict=True)
+            topic_partition: SinkOffset(int(offset), int(tag or 0))
+            for topic_partition, offset, tag in zip(partitions, values[::2], values[1::2], strict=True)
             if offset is not None
         }
 
@@ -448,17 +471,23 @@ class RedisSink(SinkConnector):
             _check_types(self._client, list({stream for stream, _ in entries}))
             transaction.watch(*map(self._offset_key, batch.offsets))
             stored = self._offsets(transaction, list(batch.offsets))
-            if any(stored.get(place) != self._written.get(place) for place in batch.offsets):
+            if any(
+                stored.get(topic_partition) != self._written.get(topic_partition)
+                for topic_partition in batch.offsets
+            ):
                 raise RetriableError(
                     "the offsets in Redis have changed: it has lost data, or has another worker"
                 )
             advanced = self.context.ledger.advanced
-            moved = {place: advanced(place, one, stored.get(place)) for place, one in batch.offsets.items()}
+            moved = {
+                topic_partition: advanced(topic_partition, covered, stored.get(topic_partition))
+                for topic_partition, covered in batch.offsets.items()
+            }
             transaction.multi()
             for stream, fields in entries:
                 transaction.xadd(stream, fields, maxlen=self.settings.max_length)
-            for place, offset in moved.items():
-                self._store(transaction, place, offset)
+            for topic_partition, offset in moved.items():
+                self._store(transaction, topic_partition, offset)
             answers = transaction.execute(raise_on_error=False)
             for (stream, _), answer in zip(entries, answers, strict=False):
                 if isinstance(answer, RedisError):
@@ -469,11 +498,11 @@ class RedisSink(SinkConnector):
     def _take_back(self, batch: SinkBatch, stored: Mapping[TopicPartition, SinkOffset]) -> None:
         """Restore the offsets, which a MULTI stores even if an entry before them fails."""
         with self._client.pipeline() as transaction:
-            for place in batch.offsets:
-                if place in stored:
-                    self._store(transaction, place, stored[place])
+            for topic_partition in batch.offsets:
+                if topic_partition in stored:
+                    self._store(transaction, topic_partition, stored[topic_partition])
                 else:
-                    transaction.delete(key := self._offset_key(place), key + TAG_ENDING)
+                    transaction.delete(key := self._offset_key(topic_partition), key + TAG_ENDING)
             transaction.execute()
 
     def _store(self, transaction: Any, place: TopicPartition, offset: SinkOffset) -> None:
@@ -486,7 +515,9 @@ class RedisSink(SinkConnector):
         if key_field is not None and record.key is not None:
             fields[key_field] = record.key
         if not (
-            present := {to_bytes(name): to_bytes(one) for name, one in fields.items() if one is not None}
+            present := {
+                to_bytes(name): to_bytes(value) for name, value in fields.items() if value is not None
+            }
         ):
             raise RejectedRecord("it has no fields")
         return present

@@ -1,11 +1,14 @@
-"""The partitions that a mirror writes. Their logs are the truth about what has been copied.
+"""Writes the mirror's copies of partitions, exactly once and, where possible, at the original offsets.
 
-A transaction's marker would take an offset, so the mirror writes without transactions. It keeps one producer id for
-ever instead, and gives each batch the sequence number of the offset at which it must land. The broker's check for
-idempotence then refuses a batch for any other place, whichever process sends it and however late.
+A transaction marker would take up an offset, so the mirror writes without transactions. Instead it keeps one
+producer id forever, and gives each batch the offset at which it must land as its sequence number. The broker's
+idempotence check then refuses a batch at any other offset, whichever process sends it and however late.
 
-A record whose offset differs from the original's carries that in a header. So the last record says where to resume,
-and a binary search translates any position.
+Offsets differ after a gap in the original, such as one left by compaction or a transaction. A record whose offset
+differs carries the original offset in a header. So the copy's last record says where to resume, and a binary search
+translates any offset.
+
+If the original does not start at offset 0, a new copy is first "padded" with empty records, which are then deleted.
 """
 
 import threading
@@ -41,19 +44,22 @@ FILLER_BYTES = 12
 PRODUCE_TIMEOUT_MS = 15_000
 TOO_LARGE = (ErrorCode.MESSAGE_TOO_LARGE, ErrorCode.RECORD_LIST_TOO_LARGE)
 REFUSALS = (*TOO_LARGE, ErrorCode.INVALID_RECORD)
-"""Those that an original's present settings may have for its older records."""
+"""The errors with which a topic's current settings may refuse older records of the original."""
 REFUSED_ATTEMPTS, REFUSED_PAUSE_S = 8, 0.05
 """A changed setting takes a moment to reach the leader."""
 
 
 @attrs.define
 class PartitionCopy:
-    """next: the original's first offset that is not copied yet; end: the offset that the next record gets here."""
+    """How far one partition has been copied."""
 
     place: TopicPartition
+    """The partition of the copy, in the target cluster."""
     batch_bytes_max: int
     next: int = 0
+    """The first offset of the original that has not been copied yet."""
     end: int = 0
+    """The offset that the next record gets in the copy."""
 
 
 def _original_offset(record: Record) -> int:
@@ -68,7 +74,10 @@ def _foreign(place: TopicPartition) -> FatalError:
 
 
 class CopyWriter:
-    """Reads and appends to copies. The methods raise ClientError, and FatalError if a copy has another writer."""
+    """Appends to copies, and reads them back to resume and to translate offsets.
+
+    The methods raise ClientError, and FatalError if a copy has records of another writer.
+    """
 
     def __init__(self, admin: Admin, producer_id: int, compression: str, stopping: threading.Event) -> None:
         self._admin, self.producer_id, self._stopping = admin, producer_id, stopping
@@ -76,7 +85,9 @@ class CopyWriter:
         self._writer = BatchWriter((producer_id, 0), CODEC_NAMES.index(compression), self._codecs)
         self._confirmed: set[TopicPartition] = set()
         self.loosened: dict[str, dict[str, str]] = {}
-        """For the caller to take: the settings that were changed so that a copy takes its records."""
+        """By topic, the settings that were relaxed so that a copy accepts its records. The caller removes the
+        entries.
+        """
 
     def check_own(self, place: TopicPartition) -> None:
         """Raise FatalError unless a partition is empty, or ends with a record of this mirror."""
@@ -84,7 +95,10 @@ class CopyWriter:
             self._last_record(place, end)
 
     def resume(self, copy: PartitionCopy, first: int, pad_max: int) -> None:
-        """Advance a copy from its committed position to what its log holds. first: the original's first offset."""
+        """Advance a copy from its committed checkpoint to what its log really holds.
+
+        `first` is the original's first offset. A new copy is padded up to it, unless it exceeds `pad_max`.
+        """
         start, end = self._offset(copy.place, EARLIEST), self._offset(copy.place, LATEST)
         last = self._last_record(copy.place, end) if end not in (start, copy.end) else None
         is_padding = last is not None and (last.key, last.value, last.timestamp) == (None, b"", FILLER_MS)
@@ -115,7 +129,7 @@ class CopyWriter:
             self._confirm(copy)
 
     def translate(self, copy: PartitionCopy, offset: int) -> int:
-        """Return the position in a copy after the records that precede an offset of the original."""
+        """Translate an offset of the original into the offset from which a consumer should read the copy."""
         if offset >= copy.next:
             return copy.end
         low, high = max(0, offset - (copy.next - copy.end)), min(offset, copy.end)
@@ -132,7 +146,10 @@ class CopyWriter:
         return low
 
     def _confirm(self, copy: PartitionCopy) -> None:
-        """Read the first append back: a late batch of the worker before, of the same length, may have won."""
+        """Check this writer's first append to a copy by reading it back.
+
+        A delayed batch of the previous worker with the same length may have landed instead, and looks like success.
+        """
         if copy.place not in self._confirmed:
             last = self._record_from(copy, copy.end - 1)
             if last is not None and _original_offset(last) + 1 != copy.next:
@@ -148,6 +165,7 @@ class CopyWriter:
         copy.next = copy.end
 
     def _write(self, turn: Sequence[tuple[PartitionCopy, Sequence[Record] | Sequence[bytes]]]) -> None:
+        """Write one batch to each copy. If a topic's settings refuse a batch, relax them and try again."""
         batches = {}
         for copy, records in turn:
             self._writer.seek(copy.place, copy.end)
@@ -171,12 +189,14 @@ class CopyWriter:
                     del batches[copy.place]
             if not batches:
                 return
-            for place, batch in batches.items():
-                self._loosen(place.topic, outcomes[place], len(batch))
+            for partition, batch in batches.items():
+                self._loosen(partition.topic, outcomes[partition], len(batch))
             if self._stopping.wait(REFUSED_PAUSE_S * 2**attempt):
                 raise RetriableError("stopped while a copy refused its records")
-        place = next(iter(batches))
-        raise FatalError(f"{place} refuses the original's records ({outcomes[place]}): exclude that topic")
+        partition = next(iter(batches))
+        raise FatalError(
+            f"{partition} refuses the original's records ({outcomes[partition]}): exclude that topic"
+        )
 
     def _loosen(self, topic: str, refusal: object, size_bytes: int) -> None:
         assert isinstance(refusal, BrokerError)
@@ -189,15 +209,16 @@ class CopyWriter:
             self.loosened.setdefault(topic, {}).update(changes)
 
     def _last_record(self, place: TopicPartition, end: int) -> Record | None:
+        """Return the record before offset `end`. Raises FatalError if this mirror did not write it."""
         batches = self._perform([place], lambda topology: fetch_batches(topology, place, end - 1, 1))
-        for one in batches[:1]:
-            header = one.header
+        for batch in batches[:1]:
+            header = batch.header
             if (header.producer_id, header.base_sequence) != (
                 self.producer_id,
                 header.base_offset % SEQUENCES,
             ):
                 raise _foreign(place)
-            for row in one.rows(self._codecs, end - 1, end):
+            for row in batch.rows(self._codecs, end - 1, end):
                 return Record(*row)
         return None
 
@@ -212,7 +233,7 @@ class CopyWriter:
 
     def _perform(self, places: Sequence[TopicPartition], script: Callable[[Topology], Steps[T]]) -> T:
         def attempt(cluster: NetworkClient) -> Steps[T]:
-            yield from await_metadata(cluster, {place.topic for place in places})
+            yield from await_metadata(cluster, {partition.topic for partition in places})
             try:
                 return (yield from script(cluster.topology))
             except ClientError:
@@ -226,17 +247,17 @@ def _chunks(copy: PartitionCopy, reads: Sequence[RecordOrigin]) -> Iterator[list
     """Yield the records of each batch. They fit the topic's limit even if they do not compress."""
     chunk: list[Record] = []
     size, size_max = 0, min(BATCH_BYTES, copy.batch_bytes_max // 2)
-    for offset, read in enumerate(reads, copy.end):
-        headers = read.headers
+    for offset, original in enumerate(reads, copy.end):
+        headers = original.headers
         while headers and headers[-1][0] == OFFSET_HEADER:  # the original is a copy itself
             headers = headers[:-1]
-        if read.offset != offset:
-            headers = (*headers, (OFFSET_HEADER, b"%d" % read.offset))
-        needed = RECORD_OVERHEAD_BYTES + len(read.key or b"") + len(read.value or b"")
+        if original.offset != offset:
+            headers = (*headers, (OFFSET_HEADER, b"%d" % original.offset))
+        needed = RECORD_OVERHEAD_BYTES + len(original.key or b"") + len(original.value or b"")
         needed += sum(len(name) + len(content or b"") + 4 for name, content in headers)
         if chunk and size + needed > size_max:
             yield chunk
             chunk, size = [], 0
-        chunk.append(Record(read.key, read.value, headers, read.timestamp))
+        chunk.append(Record(original.key, original.value, headers, original.timestamp))
         size += needed
     yield chunk

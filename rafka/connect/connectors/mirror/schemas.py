@@ -17,7 +17,7 @@ from rafka.schemas.wire import schema_data
 
 PAGE = 1000
 IDS_AHEAD = 10_000
-"""A record whose first bytes give a number further above the highest id only looks as if it had a schema."""
+"""An id further than this above the highest known id is taken for data that only looks like a schema prefix."""
 CONTENT = ("schema", "schemaType", "references", "metadata", "ruleSet", "id", "version")
 _Versions: TypeAlias = dict[tuple[str, int], dict[str, Any]]
 
@@ -27,17 +27,23 @@ def _segment(subject: str) -> str:
 
 
 def _references_first(versions: _Versions) -> list[tuple[str, int]]:
-    """Ids do not give this order: each context counts its own, and an import chooses them."""
+    """Order schema versions so that each comes after those it references.
+
+    Sorting by id would not do, because each context counts its own ids, and imports can choose any.
+    """
     order: TopologicalSorter[tuple[str, int]] = TopologicalSorter()
-    for (subject, version), one in sorted(versions.items()):
-        references = one.get("references") or ()
+    for (subject, version), schema in sorted(versions.items()):
+        references = schema.get("references") or ()
         order.add(
-            (subject, version), *((qualified(to["subject"], subject), to["version"]) for to in references)
+            (subject, version),
+            *((qualified(reference["subject"], subject), reference["version"]) for reference in references),
         )
     return [key for key in order.static_order() if key in versions]
 
 
 class _Registry:
+    """A minimal HTTP client of one schema registry."""
+
     def __init__(self, settings: MirroredRegistry) -> None:
         self._url = settings.url.rstrip("/")
         headers = {"content-type": "application/vnd.schemaregistry.v1+json"}
@@ -52,7 +58,7 @@ class _Registry:
         )
 
     def ask(self, method: str, path: str, body: object = None, *, may_lack: bool = False) -> Any:
-        """Return the answer's JSON; None for what it may lack."""
+        """Send a request, and return the JSON of the answer. With `may_lack`, a 404 returns None."""
         about = f"the registry at {self._url}"
         try:
             response = self.http.request(method, self._url + path, json=body)
@@ -62,29 +68,34 @@ class _Registry:
             raise RetriableError(f"{about}: {error}") from error
         if may_lack and response.status_code == 404:
             return None
-        kind = (
+        error_class = (
             RetriableError if response.status_code in (408, 429) or response.is_server_error else FatalError
         )
-        raise kind(f"{about} answers {method} {path} with {response.status_code}: {response.text[:300]}")
+        raise error_class(
+            f"{about} answers {method} {path} with {response.status_code}: {response.text[:300]}"
+        )
 
     def versions(self, *, deleted: bool) -> _Versions:
-        """Return all versions. A registry may cut a page short, or know no pages."""
-        found: _Versions = {}
+        """Return all schema versions. This also works with registries that shorten pages or ignore paging."""
+        versions: _Versions = {}
         while True:
-            count = len(found)
+            count = len(versions)
             page = self.ask("GET", f"/schemas?deleted={str(deleted).lower()}&offset={count}&limit={PAGE}")
-            found |= {(one["subject"], one["version"]): one for one in page}
-            if len(found) == count:
-                return found
+            versions |= {(schema["subject"], schema["version"]): schema for schema in page}
+            if len(versions) == count:
+                return versions
 
 
 class SchemaMirror:
-    """The methods raise RetriableError, and FatalError if the target has other schemas under the same ids."""
+    """Keeps a target registry in step with a source registry.
+
+    The methods raise RetriableError, and FatalError if the target has other schemas under the same ids.
+    """
 
     def __init__(self, settings: MirroredSchemas) -> None:
         self._source, self._target = _Registry(settings.source), _Registry(settings.target)
         self._seen: set[tuple[str, int | UUID]] = set()
-        """Guids, and ids with a subject, since the same id may be new in another context."""
+        """The schemas that need no copying, as (subject, id or guid). An id alone may be new in another context."""
         self._highest = 0
 
     def check(self) -> None:
@@ -92,38 +103,38 @@ class SchemaMirror:
             registry.ask("GET", "/config")
 
     def copy(self) -> None:
-        """Import the versions that the target lacks, and hide those that the source has hidden."""
+        """Import the versions that the target lacks, and soft-delete those that the source has soft-deleted."""
         wanted, present = self._source.versions(deleted=True), self._target.versions(deleted=True)
         importing: set[str] = set()
         order = _references_first(wanted)
         for subject, version in order:
-            one = wanted[subject, version]
-            if (known := present.get((subject, version))) is None:
+            schema = wanted[subject, version]
+            if (existing := present.get((subject, version))) is None:
                 if subject not in importing:
                     self._prepare(subject)
                     importing.add(subject)
-                content = {name: one[name] for name in CONTENT if name in one}
+                content = {name: schema[name] for name in CONTENT if name in schema}
                 self._target.ask("POST", f"/subjects/{_segment(subject)}/versions", content)
-            elif known["id"] != one["id"]:
+            elif existing["id"] != schema["id"]:
                 raise FatalError(
-                    f"version {version} of {subject} has the id {one['id']}, but {known['id']} in the target"
+                    f"version {version} of {subject} has the id {schema['id']}, but {existing['id']} in the target"
                     " registry: delete that subject there permanently"
                 )
         hidden = wanted.keys() - self._source.versions(deleted=False).keys()
         visible = self._target.versions(deleted=False) if hidden else {}
         for subject, version in filter((hidden & visible.keys()).__contains__, reversed(order)):
             self._target.ask("DELETE", f"/subjects/{_segment(subject)}/versions/{version}", may_lack=True)
-        self._seen |= {(split_subject(one["subject"])[1], one["id"]) for one in wanted.values()}
-        self._seen |= {("", UUID(one["guid"])) for one in wanted.values() if one.get("guid")}
-        self._highest = max((one["id"] for one in wanted.values()), default=0)
+        self._seen |= {(split_subject(schema["subject"])[1], schema["id"]) for schema in wanted.values()}
+        self._seen |= {("", UUID(schema["guid"])) for schema in wanted.values() if schema.get("guid")}
+        self._highest = max((schema["id"] for schema in wanted.values()), default=0)
 
     def copy_for(self, records: Iterable[RecordOrigin]) -> None:
         """Copy now if one of these names a new schema, so that no reader meets the record before its schema."""
         named = {
-            (found.subject, found.schema_id)
-            for one in records
-            for side, data in (("key", one.key), ("value", one.value))
-            if (found := schema_data(data and data[:PREFIX_BYTES], one.headers, one.topic, side))
+            (reference.subject, reference.schema_id)
+            for record in records
+            for side, data in (("key", record.key), ("value", record.value))
+            if (reference := schema_data(data and data[:PREFIX_BYTES], record.headers, record.topic, side))
         }
         if new := {
             (subject, schema_id)
@@ -134,6 +145,7 @@ class SchemaMirror:
             self._seen |= new
 
     def _prepare(self, subject: str) -> None:
+        """Copy a subject's compatibility level, and switch the subject to IMPORT mode in the target."""
         name = _segment(subject)
         if level := (self._source.ask("GET", f"/config/{name}", may_lack=True) or {}).get(
             "compatibilityLevel"

@@ -20,6 +20,8 @@ from rafka.core.record.schema_id import SCHEMAS_TOPIC
 
 @attrs.frozen(kw_only=True)
 class MirroredRegistry(TlsFiles):
+    """The address and the credentials of one schema registry."""
+
     url: str
     user: str = ""
     password: Secret | None = None
@@ -31,12 +33,16 @@ class MirroredRegistry(TlsFiles):
 
 @attrs.frozen(kw_only=True)
 class MirroredSchemas:
+    """The setting `schemas`: the registries between which schemas are copied."""
+
     source: MirroredRegistry
     target: MirroredRegistry
 
 
 @attrs.frozen(kw_only=True)
 class MirrorSettings:
+    """The settings of the source `mirror`."""
+
     bootstrap: str
     """The other cluster's host:port, or several with commas."""
     security: dict[str, str | Secret] = attrs.field(factory=dict)
@@ -72,8 +78,8 @@ class MirrorSettings:
             addresses_of(self.bootstrap)
         except ConfigError:
             raise SettingError("bootstrap", "expected host:port") from None
-        for name, given in self.security.items():
-            if isinstance(given, str) and re.search(r"(password|secret|token|jaas.config|\bkey|_key)$", name):
+        for name, value in self.security.items():
+            if isinstance(value, str) and re.search(r"(password|secret|token|jaas.config|\bkey|_key)$", name):
                 raise SettingError(
                     ("security", name), 'a secret does not belong in the file: write { env = "NAME" }'
                 )
@@ -83,12 +89,14 @@ class MirrorSettings:
             raise SettingError("security", str(error)) from None
 
     def cluster(self) -> ConnectCluster:
-        """Return the way to the other cluster. Raises ConfigError."""
-        texts = {name: one if isinstance(one, str) else one.reveal() for name, one in self.security.items()}
+        """Return the client factory for the source cluster. Raises ConfigError."""
+        texts = {
+            name: value if isinstance(value, str) else value.reveal() for name, value in self.security.items()
+        }
         return ConnectCluster(self.bootstrap, ClientSecurity(texts) if texts else None, "rafka-mirror")
 
     def wants(self, topic: str) -> bool:
-        """Whether a topic is copied. None is copied onto one that pipelines or the target registry write."""
+        """Return whether a topic is to be copied. No copy may replace a pipeline's or the target registry's state."""
         copy = self.prefix + topic
         is_own = RESERVED.fullmatch(copy) or (self.schemas is not None and copy == SCHEMAS_TOPIC)
         return not is_own and matches(self.topics, topic) and not matches(self.exclude, topic)

@@ -1,7 +1,9 @@
-"""A mirror of another Kafka or Rafka cluster: its records, topic settings, groups' positions and schemas.
+"""The source `mirror`, which copies another Kafka or Rafka cluster: records, topic settings, offsets and schemas.
 
-The positions that the worker commits hold the mirror's producer id, and a checkpoint for each partition. Both are
-committed before the first record that depends on them is written.
+An "original" is a topic of the source cluster, and its "copy" is the topic in the pipeline's own (target) cluster.
+The mirror writes the records itself (see `copies.py`). The positions that the worker commits hold the mirror's
+producer id, and a checkpoint for each partition. Both are committed before the first record that depends on them is
+written.
 """
 
 import time
@@ -58,7 +60,7 @@ GROUP_IN_USE = (ErrorCode.UNKNOWN_MEMBER_ID, ErrorCode.ILLEGAL_GENERATION, Error
 
 @contextmanager
 def _on_the_source() -> Iterator[None]:
-    """Say which of the two clusters has failed."""
+    """Translate the client errors of a block, with a message that names the source cluster as the one that failed."""
     try:
         yield
     except (AuthenticationFailed, NotAuthorized, Unsupported) as error:
@@ -68,8 +70,12 @@ def _on_the_source() -> Iterator[None]:
             f"the source cluster has lost records of {error.topic} that were copied: delete the copy, or exclude it"
         ) from error
     except ClientError as error:
-        is_odd = type(error) is ClientError or (isinstance(error, BrokerError) and not is_retriable(error))
-        raise (UnexplainedError if is_odd else RetriableError)(f"the source cluster: {error}") from error
+        is_unexplained = type(error) is ClientError or (
+            isinstance(error, BrokerError) and not is_retriable(error)
+        )
+        raise (UnexplainedError if is_unexplained else RetriableError)(
+            f"the source cluster: {error}"
+        ) from error
 
 
 def _stream(place: TopicPartition) -> str:
@@ -77,6 +83,8 @@ def _stream(place: TopicPartition) -> str:
 
 
 class MirrorSource(SourceConnector):
+    """Copies the selected topics of another cluster, and looks for changes there at each `refresh` interval."""
+
     settings: MirrorSettings
     writes_topics = True
 
@@ -85,10 +93,11 @@ class MirrorSource(SourceConnector):
         self._resources = ExitStack()
         self._topics: dict[str, MirroredTopic] = {}
         self._conformed: dict[str, object] = {}
+        """By topic, the partition count and settings of the original that its copy was last made to match."""
         self._copies: dict[TopicPartition, PartitionCopy] = {}
         self._fetched: deque[ConsumerBatch] = deque()
         self._group_offsets: dict[str, dict[TopicPartition, int]] = {}
-        """The positions in the source that need no more copying."""
+        """By group, the committed offsets in the source cluster that have already been copied."""
         self._schemas: SchemaMirror | None = None
         self._is_same_cluster = False
         self._refresh_due = 0.0
@@ -190,15 +199,19 @@ class MirrorSource(SourceConnector):
             if not self._fetched:
                 self._fetched += self._consumer.poll_batches(timeout_s)
             while self._fetched and len(records) < POLL_RECORDS and size_bytes < POLL_BYTES:
-                some = self._fetched.popleft().records()
-                records += some
-                size_bytes += size_of(some)
+                batch_records = self._fetched.popleft().records()
+                records += batch_records
+                size_bytes += size_of(batch_records)
         return records
 
     def _look(self, timeout_s: float) -> SourceBatch:
+        """Return records for a dry run, which writes nothing."""
         prefix = self.settings.prefix
         return SourceBatch(
-            [ConnectRecord(one.value, one.key, prefix + one.topic) for one in self._read(timeout_s)]
+            [
+                ConnectRecord(record.value, record.key, prefix + record.topic)
+                for record in self._read(timeout_s)
+            ]
         )
 
     def _copy(self, records: list[RecordOrigin]) -> SourceBatch:
@@ -207,11 +220,13 @@ class MirrorSource(SourceConnector):
         reads: dict[TopicPartition, list[RecordOrigin]] = {}
         for record in records:
             reads.setdefault(TopicPartition(record.topic, record.partition), []).append(record)
-        self._writer.append([(self._copies[place], some) for place, some in reads.items()])
+        self._writer.append(
+            [(self._copies[partition], partition_records) for partition, partition_records in reads.items()]
+        )
         while self._writer.loosened:
             name, changes = self._writer.loosened.popitem()
             self._conformed.pop(name.removeprefix(self.settings.prefix), None)
-            settings = ", ".join(f"{key}={one}" for key, one in changes.items())
+            settings = ", ".join(f"{key}={value}" for key, value in changes.items())
             self.context.log(f"{name} has got {settings}, to take records that its original holds")
         moved = {}
         for place in reads:
@@ -233,7 +248,7 @@ class MirrorSource(SourceConnector):
                         self._topics[name] = MirroredTopic(described, self._source.describe_configs(name))
 
     def _places(self) -> list[TopicPartition]:
-        counts = {name: len(one.description.partitions) for name, one in self._topics.items()}
+        counts = {name: len(topic.description.partitions) for name, topic in self._topics.items()}
         return [TopicPartition(name, index) for name, count in counts.items() for index in range(count)]
 
     def _claim(self) -> dict[str, Any]:
@@ -247,23 +262,28 @@ class MirrorSource(SourceConnector):
             created = create_copy(self._target, copy_name, original)
             ids = {"source": original.description.topic_id.hex(), "copy": created.topic_id.hex()}
             for index in range(len(original.description.partitions)):
-                place = TopicPartition(name, index)
-                known = self._positions.get(_stream(place))
-                if known is None or known["copy"] != ids["copy"]:
-                    claims[_stream(place)] = ids | {"next": 0, "end": 0}
-                    self._copies.pop(place, None)
+                partition = TopicPartition(name, index)
+                checkpoint = self._positions.get(_stream(partition))
+                if checkpoint is None or checkpoint["copy"] != ids["copy"]:
+                    claims[_stream(partition)] = ids | {"next": 0, "end": 0}
+                    self._copies.pop(partition, None)
                     self._conformed.pop(name, None)
                     self._group_offsets.clear()
-                elif known["source"] != ids["source"]:
+                elif checkpoint["source"] != ids["source"]:
                     raise FatalError(f"{name} was made anew in the source cluster: delete {copy_name} here")
         return claims
 
     def _refresh(self) -> None:
-        places = self._places()
-        self._copies = {place: self._copies[place] for place in places if place in self._copies}
+        """Bring the schemas, the topic settings and the groups' offsets up to date, and start reading new
+        partitions.
+        """
+        partitions = self._places()
+        self._copies = {
+            partition: self._copies[partition] for partition in partitions if partition in self._copies
+        }
         if self._schemas is not None:
             self._schemas.copy()
-        new = [place for place in places if place not in self._copies]
+        new = [partition for partition in partitions if partition not in self._copies]
         with _on_the_source():
             firsts = self._source.list_offsets(dict.fromkeys(new, EARLIEST))
             ends = self._source.list_offsets(dict.fromkeys(new, LATEST))
@@ -274,31 +294,33 @@ class MirrorSource(SourceConnector):
                 self._check_unused(name)
                 conform(self._target, self.settings.prefix + name, original)
                 self._conformed[name] = shape
-        self._consumer.assign(places)
-        for place in new:
-            self._consumer.seek(place, self._resume(place, firsts[place].offset, ends[place].offset))
+        self._consumer.assign(partitions)
+        for partition in new:
+            self._consumer.seek(
+                partition, self._resume(partition, firsts[partition].offset, ends[partition].offset)
+            )
         self._copy_groups()
 
     def _check_unused(self, name: str) -> None:
         """Refuse a topic that has another writer, before its settings are changed."""
         copy_name = self.settings.prefix + name
         for index in range(len(self._target.describe_topic(copy_name).partitions)):
-            known = self._positions.get(_stream(TopicPartition(name, index)), {"end": 0})
-            if not known["end"]:
+            checkpoint = self._positions.get(_stream(TopicPartition(name, index)), {"end": 0})
+            if not checkpoint["end"]:
                 self._writer.check_own(TopicPartition(copy_name, index))
 
     def _resume(self, place: TopicPartition, first: int, end: int) -> int:
         """Find where a partition's copy ends, and return the next offset to read."""
-        original, known = self._topics[place.topic], self._positions[_stream(place)]
+        original, checkpoint = self._topics[place.topic], self._positions[_stream(place)]
         target = TopicPartition(self.settings.prefix + place.topic, place.partition)
-        copy = PartitionCopy(target, original.batch_bytes_max, known["next"], known["end"])
+        copy = PartitionCopy(target, original.batch_bytes_max, checkpoint["next"], checkpoint["end"])
         self._writer.resume(copy, first, self.settings.pad_max if original.can_be_padded else 0)
         if copy.next > end:
             raise FatalError(
                 f"{place} ends at offset {end} in the source cluster, but was copied up to {copy.next}:"
                 f" delete {target.topic} here, or exclude it"
             )
-        if copy.next < first and known["end"]:
+        if copy.next < first and checkpoint["end"]:
             self.context.report_gap(
                 f"offsets {copy.next} to {first - 1} of {place} were deleted before they were copied"
             )
@@ -314,29 +336,35 @@ class MirrorSource(SourceConnector):
             return
         with _on_the_source():
             groups = {
-                one.group_id: self._source.group_offsets(one.group_id)
-                for one in self._source.list_groups()
-                if one.type.lower() != "share" and matches(self.settings.groups, one.group_id)
+                listing.group_id: self._source.group_offsets(listing.group_id)
+                for listing in self._source.list_groups()
+                if listing.type.lower() != "share" and matches(self.settings.groups, listing.group_id)
             }
         self._group_offsets = {group: self._group_offsets.get(group, {}) for group in groups}
         for group, offsets in groups.items():
             done = self._group_offsets[group]
             moved = {
-                p: offset for p, offset in offsets.items() if p in self._copies and done.get(p) != offset
+                partition: offset
+                for partition, offset in offsets.items()
+                if partition in self._copies and done.get(partition) != offset
             }
             if moved and self._advance_group(group, moved):
                 done |= {
-                    place: offset for place, offset in moved.items() if offset <= self._copies[place].next
+                    partition: offset
+                    for partition, offset in moved.items()
+                    if offset <= self._copies[partition].next
                 }
 
     def _advance_group(self, group: str, offsets: Mapping[TopicPartition, int]) -> bool:
         """Move a group forward, never back; return False if it has members here, or is refused."""
-        copies = ((self._copies[place], offset) for place, offset in offsets.items())
+        copies = ((self._copies[partition], offset) for partition, offset in offsets.items())
         wanted = {copy.place: self._writer.translate(copy, offset) for copy, offset in copies}
         try:
             present = self._target.group_offsets(group)
             if ahead := {
-                place: offset for place, offset in wanted.items() if offset > present.get(place, -1)
+                partition: offset
+                for partition, offset in wanted.items()
+                if offset > present.get(partition, -1)
             }:
                 self._target.alter_group_offsets(group, ahead)
         except CommitFailed:
@@ -350,8 +378,10 @@ class MirrorSource(SourceConnector):
     def lag(self) -> Mapping[str, int]:
         with _on_the_source():
             ends = self._consumer.end_offsets(self._copies)
-            unfetched = sum(max(0, end - self._consumer.position(place)) for place, end in ends.items())
-            return {"records": unfetched + sum(one.end - one.start for one in self._fetched)}
+            unfetched = sum(
+                max(0, end - self._consumer.position(partition)) for partition, end in ends.items()
+            )
+            return {"records": unfetched + sum(batch.end - batch.start for batch in self._fetched)}
 
     def close(self) -> None:
         self._resources.close()

@@ -1,4 +1,4 @@
-"""The creation of a topic's copy, and its settings."""
+"""Creates the mirror's copy of a topic, and keeps the copy's settings in step with the original's."""
 
 import re
 from collections.abc import Mapping
@@ -11,6 +11,7 @@ from rafka.connect.cluster import ensure_topic
 from rafka.core.config.topic import SCHEMA_VALIDATION
 
 SET_ON_TOPIC = 1
+"""The config source, in DescribeConfigs, of a setting that was set on the topic itself."""
 ALWAYS_COPIED = ("cleanup.policy", "retention.ms", "retention.bytes", "max.message.bytes")
 """Copied also where they are the cluster's defaults, since other defaults would lose or refuse records."""
 LOCAL = re.compile(
@@ -49,9 +50,9 @@ def conform(admin: Admin, name: str, original: MirroredTopic) -> None:
     if len(admin.describe_topic(name).partitions) < count:
         admin.create_partitions(name, count)
     wanted = KEEPING_TIMESTAMPS | {
-        key: one.value
-        for key, one in original.configs.items()
-        if (one.source == SET_ON_TOPIC or key in ALWAYS_COPIED) and not LOCAL.fullmatch(key)
+        key: entry.value
+        for key, entry in original.configs.items()
+        if (entry.source == SET_ON_TOPIC or key in ALWAYS_COPIED) and not LOCAL.fullmatch(key)
     }
     changes: dict[str, str | None] = {}
     present_configs = admin.describe_configs(name)

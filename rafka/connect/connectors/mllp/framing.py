@@ -15,24 +15,27 @@ USUAL_MARKS: Final = "|^~\\&"
 
 
 class MllpFrame(NamedTuple):
-    """problem: why it is no message, if it is none. is_ended: whether its sender waits for an answer."""
+    """One frame of a connection, or the malformed bytes that came instead of one."""
 
     content: bytes
     problem: str = ""
+    """Why the frame is malformed; "" if it is not."""
     is_ended: bool = True
+    """Whether the frame's end was received, in which case the sender waits for an answer."""
 
 
 class FrameReader:
-    """Cuts a connection's bytes into frames, and loses none but blanks between them and the tail of one too large.
+    """Splits the bytes of a connection into frames.
 
-    A VT or an FS alone is content, as text that was pasted into a note may have them.
+    Malformed input becomes a frame with a `problem`. Only blanks between frames, and the excess of an oversized
+    frame, are dropped. A lone VT or FS counts as content, since text that was pasted into a note may contain them.
     """
 
     def __init__(self, bytes_max: int) -> None:
         self._bytes_max = bytes_max
         self._kept = bytearray()
         self._pending = b""
-        """A last FS, which may begin the end."""
+        """An FS at the end of the data so far, which may be the first byte of the frame's end."""
         self._is_cut = False
 
     @property
@@ -79,7 +82,10 @@ class FrameReader:
 
 
 def _enhanced(code: str, accept: str, application: str) -> str:
-    """Return the code that MSH-15, or else MSH-16, asks for; "" for none. Without both, the mode is the original."""
+    """Return the acknowledgement code that MSH-15, or else MSH-16, asks for; "" if no answer is wanted.
+
+    If neither field asks for anything, HL7's original mode applies, and `code` is returned unchanged.
+    """
     wanted = ("AL", "SU" if code == "AA" else "ER")
     if accept in wanted:
         return f"C{code[1]}"
@@ -89,27 +95,42 @@ def _enhanced(code: str, accept: str, application: str) -> str:
 def acknowledgement(
     message: bytes, encoding: str, code: str, reason: str, *, name: str, time: str, is_enhanced: bool = False
 ) -> bytes:
-    """Return the frame that answers any bytes, with what can be read of their header.
+    """Return the acknowledgement frame for a message, using whatever can be read of its header.
 
-    code: AA, AE or AR. name, time: the answer's own MSH-10 and MSH-7. is_enhanced: the header may ask for another
-    code, or for no bytes at all.
+    `code` is AA, AE or AR. `name` and `time` become the acknowledgement's own MSH-10 and MSH-7. With `is_enhanced`,
+    the message's header may ask for a different code, or for no answer, in which case the result is empty.
     """
-    found = _HEADER.search(message, 0, 1 << 16)
-    header = found[0].decode(encoding, "replace") if found else "MSH"
+    match = _HEADER.search(message, 0, 1 << 16)
+    header = match[0].decode(encoding, "replace") if match else "MSH"
     try:
-        found_marks = marks_of(found[0] if found else b"")
+        delimiters = marks_of(match[0] if match else b"")
     except RejectedRecord:
-        found_marks = USUAL_MARKS
-    separator, marks = found_marks[0], found_marks[1:]
+        delimiters = USUAL_MARKS
+    separator, marks = delimiters[0], delimiters[1:]
+    # Pad the list, so that it can be indexed by HL7's field numbers even if the header is short.
     fields = ["", *header.split(separator), *[""] * 18]
     if is_enhanced and not (code := _enhanced(code, fields[15].strip(), fields[16].strip())):
         return b""
     event = [*fields[9].split(marks[0]), ""][1]
     version = fields[12] or "2.5.1"
     structure = ["ACK"] * (version[:5] >= "2.3.1")
-    kind = marks[0].join(["ACK", event, *structure]) if event else "ACK"
+    message_type = marks[0].join(["ACK", event, *structure]) if event else "ACK"
     addresses = [fields[5], fields[6], fields[3], fields[4]]
-    msh = ["MSH", marks, *addresses, time, "", kind, name, fields[11] or "P", version, *[""] * 5, fields[18]]
+    msh = [
+        "MSH",
+        marks,
+        *addresses,
+        time,
+        "",
+        message_type,
+        name,
+        fields[11] or "P",
+        version,
+        *[""] * 5,
+        fields[18],
+    ]
     text = re.sub(rf"[^ -~]|[{re.escape(separator + marks)}]", " ", reason)[:80]
-    segments = (separator.join(one).rstrip(separator) for one in (msh, ["MSA", code, fields[10], text]))
+    segments = (
+        separator.join(segment).rstrip(separator) for segment in (msh, ["MSA", code, fields[10], text])
+    )
     return START + re.sub("[\x0b\x1c]", "", "\r".join(segments)).encode(encoding, "replace") + b"\r" + END

@@ -42,6 +42,8 @@ HEADER = re.compile(r"MSH[^\r\n]+")
 
 @attrs.frozen(kw_only=True)
 class MllpSettings(TlsFiles):
+    """The settings of the source `mllp`."""
+
     listen: str = "127.0.0.1:2575"
     """Host and port. With cert_file it serves TLS; with ca_file as well, only to that authority's clients."""
     trust_network: bool = False
@@ -77,7 +79,10 @@ class MllpSettings(TlsFiles):
 
 
 class MllpSource(ListeningSource):
-    """A delivery is named by a digest of all its fields but MSH-7, since some senders renew the time of a repeat."""
+    """Receives HL7 messages on a TCP port, and acknowledges each one after its commit.
+
+    A repeat is recognised by a digest of all fields except MSH-7, since some senders give a repeat a new time.
+    """
 
     settings: MllpSettings
     needs_dead_letters = True
@@ -88,7 +93,8 @@ class MllpSource(ListeningSource):
         self.context.log(f"taking HL7 at {self.settings.listen}")
 
     def _converse(self, limit: ConnectionLimit, sock: socket.socket) -> None:
-        reader, is_first, is_heard = FrameReader(self.settings.max_message), True, True
+        """Serve one connection: store each frame, and answer it."""
+        reader, is_first, takes_answers = FrameReader(self.settings.max_message), True, True
         with suppress(OSError):
             while True:
                 sock.settimeout(SILENCE_S if reader.is_within_frame else None)
@@ -104,8 +110,8 @@ class MllpSource(ListeningSource):
                 for frame in reader.feed(data):
                     if (answer := self._store(frame)) is None:
                         return  # without an answer the sender tries again; AR would make many give up
-                    if frame.is_ended and is_heard:
-                        is_heard = self._send(sock, answer)
+                    if frame.is_ended and takes_answers:
+                        takes_answers = self._send(sock, answer)
                 limit.note_idle(sock)
         for frame in reader.finish():
             self._store(frame)
@@ -123,6 +129,7 @@ class MllpSource(ListeningSource):
     def _store(self, frame: MllpFrame) -> bytes | None:
         """Return the answer to a frame, which may be empty; None if its commit is not certain."""
         delivery, encoding = self._delivery_of(frame)
+        # AR is for a malformed message. AE is for one that a transform or the topic rejects during the commit.
         refusal = "AR" if delivery.problem else "AE"
         self.deliver(delivery)
         if not delivery.is_stored:
@@ -139,7 +146,10 @@ class MllpSource(ListeningSource):
         )
 
     def _delivery_of(self, frame: MllpFrame) -> tuple[InboundDelivery, str]:
-        """Return also the encoding for the answer. Latin-1 echoes the bytes of an unknown one."""
+        """Return a frame's delivery, and the encoding for its answer.
+
+        If the message is unreadable, that is Latin-1, which echoes any bytes unchanged.
+        """
         content = frame.content
         try:
             message = Hl7Message(content, self.settings.encoding)
@@ -147,13 +157,13 @@ class MllpSource(ListeningSource):
             letter = ConnectRecord(content, self._key_of_unreadable(content))
             return InboundDelivery([letter], len(content), problem=frame.problem or str(error)), "latin-1"
         header = message.segments[0]
-        kind = f"{header.get(9)}^{header.get(9, 2)}".rstrip("^")
-        headers = (("hl7.type", kind[:50].encode()), ("hl7.encoding", message.encoding.encode()))
+        message_type = f"{header.get(9)}^{header.get(9, 2)}".rstrip("^")
+        headers = (("hl7.type", message_type[:50].encode()), ("hl7.encoding", message.encoding.encode()))
         patients = self._pseudonyms(message)
         record = ConnectRecord(content, patients.pop() if len(patients) == 1 else None, headers=headers)
-        problem = frame.problem or ("" if kind and header.get(10) else "it lacks MSH-9 or MSH-10")
+        problem = frame.problem or ("" if message_type and header.get(10) else "it lacks MSH-9 or MSH-10")
         name = self._digest(
-            [header.fields[:7], header.fields[8:], *(one.fields for one in message.segments[1:])]
+            [header.fields[:7], header.fields[8:], *(segment.fields for segment in message.segments[1:])]
         )
         return InboundDelivery(
             [record], len(content), None if problem else name, problem=problem
@@ -163,7 +173,7 @@ class MllpSource(ListeningSource):
         """A dead letter gets its patient's key where that can be found, so that it can be erased by it."""
         text = content.decode(errors="surrogateescape").translate(STRAY_BYTES)
         text = HEADER.sub(
-            lambda found: found[0][3].join(found[0].split(found[0][3])[:17]), text, 1
+            lambda header: header[0][3].join(header[0].split(header[0][3])[:17]), text, 1
         )  # no MSH-18
         with suppress(RejectedRecord):
             if len(patients := self._pseudonyms(Hl7Message(text.encode()))) == 1:
@@ -171,25 +181,36 @@ class MllpSource(ListeningSource):
         return None
 
     def _pseudonyms(self, message: Hl7Message) -> set[str]:
-        """Return one for each patient: of the medical record number in PID-3, or else the first, and of its issuer."""
-        found = set()
+        """Return a pseudonym for each patient in the message; none if there is no `pseudonym_key`.
+
+        It is a keyed digest of an identifier in PID-3 and of its issuer. The medical record number is preferred,
+        and otherwise the first identifier is used.
+        """
+        pseudonyms = set()
         for patient in message.all("PID") if self.settings.pseudonym_key else ():
-            places = [
-                at for at in range(1, min(patient.repeats(3), 50) + 1) if patient.get(3, repeat=at).strip()
+            repetitions = [
+                repetition
+                for repetition in range(1, min(patient.repeats(3), 50) + 1)
+                if patient.get(3, repeat=repetition).strip()
             ]
-            if at := next((at for at in places if patient.get(3, 5, repeat=at) == "MR"), [*places, 0][0]):
+            if repetition := next(
+                (repetition for repetition in repetitions if patient.get(3, 5, repeat=repetition) == "MR"),
+                [*repetitions, 0][0],
+            ):
                 issuer = (
-                    patient.get(3, 4, repeat=at) or patient.get(3, 4, 2, repeat=at) or message.get("MSH", 4)
+                    patient.get(3, 4, repeat=repetition)
+                    or patient.get(3, 4, 2, repeat=repetition)
+                    or message.get("MSH", 4)
                 )
-                found.add(self._digest([issuer.strip(), patient.get(3, repeat=at).strip()]))
-        return found
+                pseudonyms.add(self._digest([issuer.strip(), patient.get(3, repeat=repetition).strip()]))
+        return pseudonyms
 
     def _digest(self, parts: list[object]) -> str:
         key = self.settings.pseudonym_key.reveal() if self.settings.pseudonym_key else ""
         return hmac.digest(key.encode(), json.dumps(parts).encode(), "sha256")[:16].hex()
 
     def note_rejection(self, batch: SourceBatch, record: ConnectRecord, reason: str) -> None:
-        name = next(one.name for one in batch.receipts if one.records[0] is record)
+        name = next(delivery.name for delivery in batch.receipts if delivery.records[0] is record)
         self.forget(name, batch)
         for delivery in batch.receipts:
             if delivery.name == name:
