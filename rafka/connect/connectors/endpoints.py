@@ -93,6 +93,7 @@ def identified(pipeline: str, batch: SinkBatch) -> Iterator[tuple[str, ConnectRe
     for record in batch.records:
         origin = record.origin
         assert origin is not None
-        previous, index = origin, index + 1 if origin is previous else 0
+        index = index + 1 if origin is previous else 0
+        previous = origin
         name = f"{pipeline}:{origin.topic}:{origin.partition}:{origin.offset}:{origin.timestamp}:{index}"
         yield sha256(name.encode()).hexdigest()[:32], record

@@ -394,13 +394,13 @@ class FileFolder:
         return rotation
 
     def _find_renamed(
-        self, lost: dict[str, FileMark], listing: Listing, free: set[str], found: _Rotation
+        self, lost: dict[str, FileMark], listing: Listing, unclaimed: set[str], rotation: _Rotation
     ) -> None:
         """Find the files of lost marks by their inodes, and add them to `rotation.moves`."""
-        by_inode = {listing[name].inode: name for name in free}
+        by_inode = {listing[name].inode: name for name in unclaimed}
         for name, mark in lost.items():
             new_name = by_inode.get(mark.inode)
-            if new_name is None or new_name not in free or mark.is_blank:
+            if new_name is None or new_name not in unclaimed or mark.is_blank:
                 continue
             listed = listing[new_name]
             # Inodes are reused, though not those of open files.
@@ -409,11 +409,11 @@ class FileFolder:
                 is_new = mark.missing_since_s if new_name == name else not are_related(name, new_name)
                 is_other |= bool(is_new) and not _is_plainly(mark, listed)
             if not is_other and (moved := self._continued(mark, new_name, listed)):
-                found.moves[name] = (new_name, moved)
-                free.remove(new_name)
+                rotation.moves[name] = (new_name, moved)
+                unclaimed.remove(new_name)
 
     def _find_copy(
-        self, name: str, rotated: list[str], listing: Listing, free: set[str], found: _Rotation
+        self, name: str, rotated: list[str], listing: Listing, unclaimed: set[str], rotation: _Rotation
     ) -> None:
         """Find the file of a lost mark by its content, among the rotated, compressed and same-named files."""
         mark = self.marks[name]
@@ -435,20 +435,20 @@ class FileFolder:
         for new_name, may_be_shorter in chain(
             ((candidate, False) for candidate in whole), ((candidate, True) for candidate in shorter)
         ):
-            if new_name in free and (
+            if new_name in unclaimed and (
                 moved := self._continued(mark, new_name, listing[new_name], may_be_shorter=may_be_shorter)
             ):
-                found.moves[name] = (new_name, moved)
-                free.remove(new_name)
+                rotation.moves[name] = (new_name, moved)
+                unclaimed.remove(new_name)
                 return
 
-    def _find_skipped(self, name: str, rotated: list[str], listing: Listing, found: _Rotation) -> None:
+    def _find_skipped(self, name: str, rotated: list[str], listing: Listing, rotation: _Rotation) -> None:
         """Find the rotations of `name` that were written after its marked file, and so have not been read at all."""
-        mark, new_name = self.marks[name], found.moves[name][0] if name in found.moves else None
+        mark, new_name = self.marks[name], rotation.moves[name][0] if name in rotation.moves else None
         since = mark.modified_ns or (listing[new_name].modified_ns if new_name else 0)
         if not since or new_name == name:
             return
-        found.since[name] = since
+        rotation.since[name] = since
         # A name such as orders-2026.csv is a rotation of orders.csv only if a file is known to have got one.
         is_proven = any(
             candidate == new_name
@@ -457,7 +457,9 @@ class FileFolder:
             for candidate in rotated
         )
         later = (candidate for candidate in rotated if listing[candidate].modified_ns >= since)
-        found.skipped |= {candidate: name for candidate in later if is_proven or candidate.startswith(name)}
+        rotation.skipped |= {
+            candidate: name for candidate in later if is_proven or candidate.startswith(name)
+        }
 
     def _is_copy(self, name: str, listing: Listing) -> bool:
         """Return whether a file is being compressed, or copied before its original is truncated. Raises FileMoved."""

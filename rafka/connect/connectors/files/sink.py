@@ -107,11 +107,11 @@ class FileSink(SinkConnector):
         finally:
             os.close(folder)
 
-    def _name(self, place: TopicPartition) -> str:
-        return f"{self.context.pipeline}/{place.topic}/{place.partition}"
+    def _name(self, topic_partition: TopicPartition) -> str:
+        return f"{self.context.pipeline}/{topic_partition.topic}/{topic_partition.partition}"
 
-    def _offset(self, ledger: Mapping[str, Any], place: TopicPartition) -> SinkOffset | None:
-        if (name := self._name(place)) not in ledger["offsets"]:
+    def _offset(self, ledger: Mapping[str, Any], topic_partition: TopicPartition) -> SinkOffset | None:
+        if (name := self._name(topic_partition)) not in ledger["offsets"]:
             return None
         return SinkOffset(ledger["offsets"][name], ledger.get("topic_tags", {}).get(name, 0))
 
@@ -172,7 +172,8 @@ class FileSink(SinkConnector):
         if head:
             header = self._header(head, wanted)
         elif header := wanted or list({name: None for _, fields in rows for name in fields}):
-            yield MARK.encode() * self.settings.bom + self._row(header)
+            byte_order_mark = MARK.encode() if self.settings.bom else b""
+            yield byte_order_mark + self._row(header)
         for record, fields in rows:
             if not wanted and (new := fields.keys() - header):
                 batch.reject(record, f"the file has no column {min(new)}: set columns, or begin a new file")

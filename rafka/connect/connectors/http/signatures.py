@@ -56,5 +56,5 @@ def is_signed(
     return is_recent and _is_among(expected, signatures)
 
 
-def _is_among(expected: bytes, shown: Iterable[bytes]) -> bool:
-    return any(hmac.compare_digest(expected, signature) for signature in shown)
+def _is_among(expected: bytes, signatures: Iterable[bytes]) -> bool:
+    return any(hmac.compare_digest(expected, signature) for signature in signatures)

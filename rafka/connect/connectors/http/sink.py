@@ -59,8 +59,8 @@ HEADER_NAME = re.compile(r"[\w!#$%&'*+.^`|~-]+", re.ASCII)
 SECRET_PART = re.compile(r"[^\s/?&=#]{8,}")
 
 
-def _revealed(given: str | Secret) -> str:
-    return given if isinstance(given, str) else given.reveal()
+def _revealed(setting: str | Secret) -> str:
+    return setting if isinstance(setting, str) else setting.reveal()
 
 
 @attrs.frozen(kw_only=True)

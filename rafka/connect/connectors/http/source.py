@@ -150,12 +150,12 @@ class WebhookSource(ListeningSource):
         if not delivery.is_stored:
             raise HttpError(HTTPStatus.SERVICE_UNAVAILABLE, "it may not be stored: send it again")
 
-    def _records(self, given: Mapping[bytes, bytes], body: bytes) -> list[ConnectRecord]:
-        key = given.get(self.settings.key_header.lower().encode())
-        selected = ((name, given.get(name.lower().encode())) for name in self.settings.headers)
+    def _records(self, request_headers: Mapping[bytes, bytes], body: bytes) -> list[ConnectRecord]:
+        key = request_headers.get(self.settings.key_header.lower().encode())
+        selected = ((name, request_headers.get(name.lower().encode())) for name in self.settings.headers)
         headers = tuple((name, content) for name, content in selected if content is not None)
         values = [body]
-        if given.get(b"content-type", b"").partition(b";")[0].strip().lower() in LINE_TYPES:
+        if request_headers.get(b"content-type", b"").partition(b";")[0].strip().lower() in LINE_TYPES:
             values = list(filter(bytes.strip, body.splitlines()))
             if len(values) > LINES_MAX:
                 raise HttpError(HTTPStatus.REQUEST_ENTITY_TOO_LARGE, f"a body has at most {LINES_MAX} lines")

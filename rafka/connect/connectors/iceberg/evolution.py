@@ -61,13 +61,15 @@ def _promoted(column: ice.IcebergType, wanted: ice.IcebergType) -> ice.IcebergTy
     return column if is_related or column == wanted else None
 
 
-def _full_names(found: ice.IcebergType, path: str = "") -> Iterator[str]:
+def _full_names(column_type: ice.IcebergType, path: str = "") -> Iterator[str]:
     """Yield the dotted names of all fields that are nested in a type."""
     inner: Sequence[ice.NestedField] = ()
-    if isinstance(found, ice.StructType):
-        inner = found.fields
-    elif isinstance(found, ice.ListType | ice.MapType):
-        inner = [found.element_field if isinstance(found, ice.ListType) else found.value_field]
+    if isinstance(column_type, ice.StructType):
+        inner = column_type.fields
+    elif isinstance(column_type, ice.ListType | ice.MapType):
+        inner = [
+            column_type.element_field if isinstance(column_type, ice.ListType) else column_type.value_field
+        ]
     for field in inner:
         yield path + field.name
         yield from _full_names(field.field_type, f"{path}{field.name}.")

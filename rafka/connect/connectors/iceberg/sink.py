@@ -82,20 +82,22 @@ class IcebergSink(SinkConnector):
             if (offsets := self._offsets_of(topic_partition))
         }
 
-    def _property(self, place: TopicPartition) -> str:
-        return f"rafka.offset.{self.context.pipeline}/{place.topic}/{place.partition}"
+    def _property(self, topic_partition: TopicPartition) -> str:
+        return f"rafka.offset.{self.context.pipeline}/{topic_partition.topic}/{topic_partition.partition}"
 
-    def _offsets_of(self, place: TopicPartition) -> list[SinkOffset]:
+    def _offsets_of(self, topic_partition: TopicPartition) -> list[SinkOffset]:
         """Return a partition's stored offsets, with that of the current topic first.
 
         Offsets of other topics of the same name are kept, so nothing is repeated if the pipeline returns to one.
         """
-        if (text := self._table.properties.get(name := self._property(place))) is None:
+        if (text := self._table.properties.get(name := self._property(topic_partition))) is None:
             return []
         if not OFFSETS.fullmatch(text):
             raise FatalError(f"the table's property {name} is not TAG:OFFSET")
         offsets = [SinkOffset(*map(int, reversed(pair.split(":")))) for pair in text.split()]
-        return sorted(offsets, key=lambda offset: offset.topic_tag != self.context.ledger.tag_of(place.topic))
+        return sorted(
+            offsets, key=lambda offset: offset.topic_tag != self.context.ledger.tag_of(topic_partition.topic)
+        )
 
     def _advanced(self, batch: SinkBatch) -> dict[str, str]:
         """Return the properties to commit with a batch. Raises RetriableError if the table has some of it."""

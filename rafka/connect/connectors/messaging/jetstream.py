@@ -279,7 +279,9 @@ class NatsSource(SourceConnector):
     def open(self, positions: SourcePositions) -> None:
         self._link = link = _Link(self.settings)
         link.connect()
-        self._unsaved, self._count, self._count_max = False, FIRST_FETCH, BATCH_MESSAGES
+        self._unsaved = False
+        self._count = FIRST_FETCH
+        self._count_max = BATCH_MESSAGES
         link.run(self._bind(link, positions.get(self.settings.stream)))
 
     async def _bind(self, link: _Link, stored: Any) -> None:
@@ -302,7 +304,8 @@ class NatsSource(SourceConnector):
             )
         if position is None:
             last = info.state.last_seq if stored is None and self.settings.start == "latest" else 0
-            self._seen, self._unsaved = max(last, info.state.first_seq - 1), True
+            self._seen = max(last, info.state.first_seq - 1)
+            self._unsaved = True
         else:
             last = position["sequence"]
             self._seen = position.get("seen", last)
@@ -311,7 +314,8 @@ class NatsSource(SourceConnector):
                 f"the stream {stream} ends at {info.state.last_seq}, but was read up to {last}:"
                 " to read what is left of it again, give the pipeline a new name"
             )
-        self._last, self._delivered = last, 0
+        self._last = last
+        self._delivered = 0
         if self._can_replay:
             self._report_removed(info.state.first_seq, [])
         await self._add_consumer(link, info.config.retention)
@@ -481,7 +485,7 @@ class NatsSink(SinkConnector):
         self._link = link = _Link(self.settings)
         link.connect()
         self._streams: dict[str, StreamConfig | None] = {}
-        # It begins with care, until the first answer has named a stream.
+        # Send one message per partition at a time, until an answer names the stream and its settings are known.
         self._sender = MessageSender(
             self.context, lambda messages: link.run(self._publish_all(link, messages)), is_ordered=True
         )

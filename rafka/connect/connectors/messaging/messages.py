@@ -104,11 +104,11 @@ class AddressRule(NamedTuple):
         A key may span several levels only if it is the whole address: "devices/{key}" cannot reach "devices/a/admin".
         """
 
-        def part(found: re.Match[str]) -> str:
-            if found[1] == "topic":
+        def part(placeholder: re.Match[str]) -> str:
+            if placeholder[1] == "topic":
                 return record.topic
             key = (to_bytes(record.key) or b"").decode(errors="surrogateescape")
-            if not key or (self.separator and self.separator in key and found[0] != template):
+            if not key or (self.separator and self.separator in key and placeholder[0] != template):
                 raise RejectedRecord(f"its key is missing, or is not one part of {template}")
             return key
 

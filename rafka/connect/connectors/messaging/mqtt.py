@@ -127,9 +127,9 @@ class MqttSinkSettings(MqttServer):
         TOPIC_RULE.check("topic", self.topic)
 
 
-def _properties(packet: int, **given: object) -> Properties:
+def _properties(packet: int, **values: object) -> Properties:
     properties = Properties(packet)  # type: ignore[no-untyped-call]
-    for name, content in given.items():
+    for name, content in values.items():
         setattr(properties, name, content)
     return properties
 
@@ -336,7 +336,7 @@ class MqttSource(SourceConnector):
         wanted: Any = [(topic_filter, options if link.is_v5 else 1) for topic_filter in filters]
         link.client.subscribe(wanted)
         # The answers come behind the session's backlog, so `poll` looks at them.
-        self._answers_due = 1 + bool(stale)
+        self._answers_due = 2 if stale else 1
 
     def poll(self, timeout_s: float) -> SourceBatch | None:
         assert self._link is not None

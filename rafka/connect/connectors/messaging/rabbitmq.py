@@ -374,7 +374,8 @@ class RabbitSource(SourceConnector):
             has_anchor = not is_first or any(_offset(message) == self._last for message in messages)
             messages = [message for message in messages if _offset(message) > self._last]
             missing = _offset(messages[-1]) - self._last - len(messages) if messages else 0
-            if missing > SKIPPED_MAX * has_anchor:
+            tolerated = SKIPPED_MAX if has_anchor else 0
+            if missing > tolerated:
                 self.context.report_gap(
                     f"{missing:,} offsets of the stream {self.settings.queue} were removed before they were read"
                 )

@@ -151,7 +151,8 @@ def _redis_errors() -> Iterator[None]:
             raise RetriableError(text) from error
         if isinstance(error, redis.ConnectionError | redis.TimeoutError):
             raise network_failure(text, is_timeout=isinstance(error, redis.TimeoutError)) from error
-        hint = " Name the primary." * isinstance(error, ReadOnlyError)  # unless a failover is under way
+        # A read-only server is a replica, unless a failover is under way.
+        hint = " Name the primary." if isinstance(error, ReadOnlyError) else ""
         raise UnexplainedError(text + hint) from error
 
 
@@ -332,15 +333,15 @@ class RedisSource(SourceConnector):
             cursor.last, cursor.passed = end, None
         return cursor
 
-    def _rewind(self, stream: str, place: _StreamPlace) -> None:
+    def _rewind(self, stream: str, cursor: _StreamPlace) -> None:
         """Put the group at the committed position."""
         try:
-            self._client.xgroup_create(stream, self._group, place.last, mkstream=True)
+            self._client.xgroup_create(stream, self._group, cursor.last, mkstream=True)
         except ResponseError as error:
             if "BUSYGROUP" not in str(error):
                 raise
-            self._client.xgroup_setid(stream, self._group, place.last)
-        self._client.xgroup_createconsumer(stream, self._group, place.mark)
+            self._client.xgroup_setid(stream, self._group, cursor.last)
+        self._client.xgroup_createconsumer(stream, self._group, cursor.mark)
 
     def poll(self, timeout_s: float) -> SourceBatch | None:
         batch, size_bytes = SourceBatch(), 0
@@ -437,8 +438,8 @@ class RedisSink(SinkConnector):
         with _redis_errors():
             self._client.ping()
 
-    def _offset_key(self, place: TopicPartition) -> str:
-        return f"rafka:offsets:{self.context.pipeline}:{place.topic}:{place.partition}"
+    def _offset_key(self, topic_partition: TopicPartition) -> str:
+        return f"rafka:offsets:{self.context.pipeline}:{topic_partition.topic}:{topic_partition.partition}"
 
     def _offsets(self, client: Any, partitions: Sequence[TopicPartition]) -> dict[TopicPartition, SinkOffset]:
         keys = [
@@ -505,8 +506,8 @@ class RedisSink(SinkConnector):
                     transaction.delete(key := self._offset_key(topic_partition), key + TAG_ENDING)
             transaction.execute()
 
-    def _store(self, transaction: Any, place: TopicPartition, offset: SinkOffset) -> None:
-        key = self._offset_key(place)
+    def _store(self, transaction: Any, topic_partition: TopicPartition, offset: SinkOffset) -> None:
+        key = self._offset_key(topic_partition)
         transaction.mset({key: offset.next, key + TAG_ENDING: offset.topic_tag})
 
     def _fields(self, record: ConnectRecord) -> dict[bytes | None, bytes | None]:

@@ -67,9 +67,9 @@ def _original_offset(record: Record) -> int:
     return int(record.headers[-1][1] or b"") if has_header else record.offset
 
 
-def _foreign(place: TopicPartition) -> FatalError:
+def _foreign(partition: TopicPartition) -> FatalError:
     return FatalError(
-        f"{place} has records that this mirror did not write: delete that topic, exclude it, or set a prefix"
+        f"{partition} has records that this mirror did not write: delete that topic, exclude it, or set a prefix"
     )
 
 
@@ -208,16 +208,16 @@ class CopyWriter:
         ):
             self.loosened.setdefault(topic, {}).update(changes)
 
-    def _last_record(self, place: TopicPartition, end: int) -> Record | None:
+    def _last_record(self, partition: TopicPartition, end: int) -> Record | None:
         """Return the record before offset `end`. Raises FatalError if this mirror did not write it."""
-        batches = self._perform([place], lambda topology: fetch_batches(topology, place, end - 1, 1))
+        batches = self._perform([partition], lambda topology: fetch_batches(topology, partition, end - 1, 1))
         for batch in batches[:1]:
             header = batch.header
             if (header.producer_id, header.base_sequence) != (
                 self.producer_id,
                 header.base_offset % SEQUENCES,
             ):
-                raise _foreign(place)
+                raise _foreign(partition)
             for row in batch.rows(self._codecs, end - 1, end):
                 return Record(*row)
         return None
@@ -228,19 +228,19 @@ class CopyWriter:
         )
         return None if row is None else Record(*row)
 
-    def _offset(self, place: TopicPartition, which: int) -> int:
-        return self._admin.list_offsets({place: which})[place].offset
+    def _offset(self, partition: TopicPartition, timestamp: int) -> int:
+        return self._admin.list_offsets({partition: timestamp})[partition].offset
 
-    def _perform(self, places: Sequence[TopicPartition], script: Callable[[Topology], Steps[T]]) -> T:
+    def _perform(self, partitions: Sequence[TopicPartition], script: Callable[[Topology], Steps[T]]) -> T:
         def attempt(cluster: NetworkClient) -> Steps[T]:
-            yield from await_metadata(cluster, {partition.topic for partition in places})
+            yield from await_metadata(cluster, {partition.topic for partition in partitions})
             try:
                 return (yield from script(cluster.topology))
             except ClientError:
                 cluster.refresh()
                 raise
 
-        return self._admin.perform(attempt, f"mirroring to {places[0]}")
+        return self._admin.perform(attempt, f"mirroring to {partitions[0]}")
 
 
 def _chunks(copy: PartitionCopy, reads: Sequence[RecordOrigin]) -> Iterator[list[Record]]:

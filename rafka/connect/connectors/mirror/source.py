@@ -78,8 +78,8 @@ def _on_the_source() -> Iterator[None]:
         ) from error
 
 
-def _stream(place: TopicPartition) -> str:
-    return f"{place.topic}/{place.partition}"
+def _stream(topic_partition: TopicPartition) -> str:
+    return f"{topic_partition.topic}/{topic_partition.partition}"
 
 
 class MirrorSource(SourceConnector):
@@ -309,26 +309,26 @@ class MirrorSource(SourceConnector):
             if not checkpoint["end"]:
                 self._writer.check_own(TopicPartition(copy_name, index))
 
-    def _resume(self, place: TopicPartition, first: int, end: int) -> int:
+    def _resume(self, topic_partition: TopicPartition, first: int, end: int) -> int:
         """Find where a partition's copy ends, and return the next offset to read."""
-        original, checkpoint = self._topics[place.topic], self._positions[_stream(place)]
-        target = TopicPartition(self.settings.prefix + place.topic, place.partition)
+        original, checkpoint = self._topics[topic_partition.topic], self._positions[_stream(topic_partition)]
+        target = TopicPartition(self.settings.prefix + topic_partition.topic, topic_partition.partition)
         copy = PartitionCopy(target, original.batch_bytes_max, checkpoint["next"], checkpoint["end"])
         self._writer.resume(copy, first, self.settings.pad_max if original.can_be_padded else 0)
         if copy.next > end:
             raise FatalError(
-                f"{place} ends at offset {end} in the source cluster, but was copied up to {copy.next}:"
+                f"{topic_partition} ends at offset {end} in the source cluster, but was copied up to {copy.next}:"
                 f" delete {target.topic} here, or exclude it"
             )
         if copy.next < first and checkpoint["end"]:
             self.context.report_gap(
-                f"offsets {copy.next} to {first - 1} of {place} were deleted before they were copied"
+                f"offsets {copy.next} to {first - 1} of {topic_partition} were deleted before they were copied"
             )
         elif copy.next < first:
             self.context.log(
-                f"{place} begins at offset {first} and its copy at {copy.end}: offsets are translated"
+                f"{topic_partition} begins at offset {first} and its copy at {copy.end}: offsets are translated"
             )
-        self._copies[place] = copy
+        self._copies[topic_partition] = copy
         return max(copy.next, first)
 
     def _copy_groups(self) -> None:

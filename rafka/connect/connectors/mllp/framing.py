@@ -113,7 +113,7 @@ def acknowledgement(
         return b""
     event = [*fields[9].split(marks[0]), ""][1]
     version = fields[12] or "2.5.1"
-    structure = ["ACK"] * (version[:5] >= "2.3.1")
+    structure = ["ACK"] if version[:5] >= "2.3.1" else []
     message_type = marks[0].join(["ACK", event, *structure]) if event else "ACK"
     addresses = [fields[5], fields[6], fields[3], fields[4]]
     msh = [

@@ -134,7 +134,8 @@ class MllpSource(ListeningSource):
         self.deliver(delivery)
         if not delivery.is_stored:
             return None
-        code, now = refusal if delivery.problem else "AA", time.strftime("%Y%m%d%H%M%S+0000", time.gmtime())
+        code = refusal if delivery.problem else "AA"
+        now = time.strftime("%Y%m%d%H%M%S+0000", time.gmtime())
         return acknowledgement(
             frame.content,
             encoding,
