@@ -1,6 +1,7 @@
-"""The binary log as a replica gets it: checked and unpacked events.
+"""Reads the binary log of MySQL or MariaDB as a replica does, and returns verified, decompressed events.
 
-PyMySQL connects, logs in and encrypts. It has no call for the log, so this module uses its private parts.
+PyMySQL provides the connection, the login and TLS. It has no API for the binary log, so this module uses its
+private parts. `decoding.py` interprets the events.
 """
 
 import socket
@@ -26,7 +27,7 @@ MARIADB_GTID, COMPRESSED_QUERY = 162, 165
 GTIDS = (GTID, TAGGED_GTID, MARIADB_GTID)
 HEARTBEATS = (27, 41)
 WITHOUT_CHANGES = frozenset((3, ROTATE, 5, 9, 11, 13, 14, FORMAT, 17, 28, 29, 35, 36, 37, 160, 161, 163, 164))
-"""The ends and beginnings of files, what statements need besides their text, and notes of the servers."""
+"""The event types that can be ignored: file boundaries, the context of statements, and the servers' own notes."""
 IGNORABLE, ARTIFICIAL = 0x80, 0x20
 NON_BLOCKING, THROUGH_GTID = 1, 4
 UNAVAILABLE = 1236
@@ -43,23 +44,27 @@ SET @master_binlog_checksum = 'NONE', @source_binlog_checksum = 'NONE', net_writ
 
 
 class BinlogEvent(NamedTuple):
-    """offset: where it begins in its file; for one of a compressed transaction, where that does."""
+    """One event of the binary log: the fields of its header, and its body without the checksum."""
 
     kind: int
     time_s: int
     server_id: int
     offset: int
+    """Where the event begins in its file. Events of a compressed transaction have the offset of that transaction."""
     flags: int
     body: bytes
 
     @property
     def fingerprint(self) -> int:
-        """Tells it from what another log has at its offset. The server edits the body of a FORMAT."""
+        """A checksum that tells this event from whatever another log has at the same offset.
+
+        The body of a FORMAT event is left out, because the server modifies it.
+        """
         return zlib.crc32(b"" if self.kind == FORMAT else self.body, self.time_s)
 
 
 def packed_integer(data: bytes, at: int) -> tuple[int, int]:
-    """Return an integer of the client protocol, and its end."""
+    """Read a length-encoded integer of the client protocol at offset `at`. Return it and the offset after it."""
     if (first := data[at]) < 251:
         return first, at + 1
     end = at + {252: 3, 253: 4, 254: 9}[first]
@@ -72,12 +77,15 @@ def inflated(data: bytes) -> bytes:
 
 
 def _serialized_integers(data: bytes) -> Iterator[tuple[int, int]]:
-    """Yield the integers of MySQL's newer events, each with its end. The lowest ones of a byte count those after it."""
-    at = 0
+    """Yield the variable-length integers of MySQL's newer events, each with the offset after it.
+
+    The number of trailing one bits in an integer's first byte is the number of bytes that follow.
+    """
+    position = 0
     while True:
-        size = (data[at] ^ data[at] + 1).bit_length()
-        number = int.from_bytes(data[at : at + size], "little") >> min(size, 8)
-        yield number, (at := at + size)
+        size = (data[position] ^ data[position] + 1).bit_length()
+        number = int.from_bytes(data[position : position + size], "little") >> min(size, 8)
+        yield number, (position := position + size)
 
 
 def gtid_of(event: BinlogEvent) -> Gtid:
@@ -90,7 +98,7 @@ def gtid_of(event: BinlogEvent) -> Gtid:
         return Gtid(str(UUID(bytes=body[1:17])), int.from_bytes(body[17:25], "little"))
     # Three integers of a header; then, each after its field's number: flags, 16 of a UUID, the number, the tag.
     numbers, ends = zip(
-        *(one for _, one in zip(range(26), _serialized_integers(body), strict=False)), strict=True
+        *(integer for _, integer in zip(range(26), _serialized_integers(body), strict=False)), strict=True
     )
     tag = body[ends[25] : ends[25] + numbers[25]].decode()
     return Gtid(f"{UUID(bytes=bytes(numbers[6:22]))}:{tag}", numbers[23] >> 1)
@@ -110,18 +118,21 @@ def statement_of(event: BinlogEvent) -> tuple[str, str]:
 
 def _unpacked(payload: BinlogEvent) -> Iterator[BinlogEvent]:
     """Yield the events of a transaction that MySQL has compressed, without holding them all."""
-    body, at = payload.body, 0
-    while body[at]:
-        size, at = packed_integer(body, at + 1)
-        at += size
-    with zstandard.ZstdDecompressor().stream_reader(body[at + 1 :], read_across_frames=True) as reader:
+    body, position = payload.body, 0
+    while body[position]:
+        size, position = packed_integer(body, position + 1)
+        position += size
+    with zstandard.ZstdDecompressor().stream_reader(body[position + 1 :], read_across_frames=True) as reader:
         while header := reader.read(HEADER.size):
             time_s, kind, server_id, size, _, flags = HEADER.unpack(header)
             yield BinlogEvent(kind, time_s, server_id, payload.offset, flags, reader.read(size - HEADER.size))
 
 
 class BinlogStream:
-    """One reading of the log. file and offset: how far it has come. has_begun: whether to a transaction."""
+    """A replication connection that reads the binary log.
+
+    `file` and `offset` say how far it has read, and `has_begun` whether it has reached a transaction.
+    """
 
     def __init__(self, access: MysqlAccess) -> None:
         self._connection = connection = cast("Any", access.connect())
@@ -133,7 +144,7 @@ class BinlogStream:
         self.file, self.offset, self.has_begun = "", 0, False
 
     def start_after(self, done: GtidSet, server_id: int) -> None:
-        """Ask for all other transactions, present and future."""
+        """Ask the server for all transactions that are not in `done`, including future ones."""
         if isinstance(done, MysqlGtids):
             packed = done.packed()
             head = struct.pack("<HIIQI", THROUGH_GTID, server_id, 0, FIRST_OFFSET, len(packed))
@@ -143,7 +154,10 @@ class BinlogStream:
             self._send(COMMAND.COM_BINLOG_DUMP, struct.pack("<IHI", FIRST_OFFSET, 0, server_id))
 
     def event_at(self, file: str, offset: int) -> BinlogEvent | None:
-        """Return what begins at a place. Raises the server's error, or UnexplainedError, if that is amid an event."""
+        """Return the event that begins at an offset of a log file, or None if the log ends there.
+
+        If the offset is in the middle of an event, this raises the server's error or UnexplainedError.
+        """
         self._send(COMMAND.COM_BINLOG_DUMP, struct.pack("<IHI", offset, NON_BLOCKING, 0) + file.encode())
         with suppress(EOFError):
             while True:

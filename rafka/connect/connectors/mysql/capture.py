@@ -1,4 +1,8 @@
-"""The tables that are read: whether they can be, which of them await a snapshot, and what is done about a gap."""
+"""Manages the tables that the source `mysql` reads: it finds and validates them, and schedules their snapshots.
+
+It also handles a "gap": changes that the source cannot read from the log. The setting `gaps` says whether the
+source then stops, skips them, or takes a new snapshot.
+"""
 
 from collections.abc import Iterable, Sequence
 from typing import Any
@@ -20,25 +24,32 @@ GAPS = 'to go on, set gaps = "snapshot" or "skip"'
 
 @attrs.frozen
 class ScanPlace:
-    """How far a table's snapshot has come. key: its columns; after: their last values, as SQL."""
+    """How far a table's snapshot has come."""
 
     rows: int = 0
+    """The number of rows read so far."""
     key: Sequence[str] = ()
+    """The names of the key's columns."""
     after: Sequence[str] = ()
+    """The key values of the last row read, as SQL literals."""
 
 
 class MysqlCapture:
-    """due: the snapshots that are not done, in their order. requests: counts those that were asked for."""
+    """The selected tables, and the state of their snapshots."""
 
     def __init__(self, server: MysqlServer, settings: MysqlSourceSettings, context: ConnectorContext) -> None:
         self.server, self.settings, self.context = server, settings, context
         self.selection = settings.selection
         self.due: dict[TableName, ScanPlace] = {}
+        """The unfinished snapshots, in the order in which they are read."""
         self.requests = 0
-        parts = {one.partition(".")[0] if "." in one else settings.database for one in settings.tables}
-        self._databases = TableSelection([f"{one}.*" for one in parts], (), settings.database)
-        self._schemas = {one for one in parts if "*" not in one}
-        """Those that are named, or were seen to have one of the tables."""
+        """Counts the snapshot requests, so that a caller can notice a new one."""
+        parts = {
+            pattern.partition(".")[0] if "." in pattern else settings.database for pattern in settings.tables
+        }
+        self._databases = TableSelection([f"{database}.*" for database in parts], (), settings.database)
+        self._schemas = {database for database in parts if "*" not in database}
+        """The databases that the settings name, or in which a selected table was found."""
 
     def selects(self, table: TableName) -> bool:
         return table[0] not in SYSTEM_SCHEMAS and self.selection.rank(*table) is not None
@@ -47,26 +58,32 @@ class MysqlCapture:
         return self.selection.label(*table)
 
     def find(self, earlier: TableSelection | None, among: Sequence[TableName] = ()) -> list[TableName]:
-        """Return the tables, each after those that it refers to. Raises FatalError if one cannot be read.
+        """Return the selected tables, each after those that it refers to. Raises FatalError if one cannot be read.
 
-        earlier: the selection of the last run, whose tables may have been dropped since.
-        among: if any, only these are looked at.
+        `earlier` is the previous run's selection; a table that it names may have been dropped since. If `among` is
+        not empty, only those tables are examined and returned.
         """
         existing = self.server.tables()
-        new = [one for one in self.settings.tables if earlier is None or one not in earlier.tables]
+        new = [
+            pattern for pattern in self.settings.tables if earlier is None or pattern not in earlier.tables
+        ]
         for pattern in attrs.evolve(self.selection, tables=new).unmatched(list(existing)):
             self.context.log(f"no table fits {pattern} yet")
         names = [
-            one
-            for one, (kind, _) in sorted(existing.items())
-            if self.selects(one) and (kind != "VIEW" or self.selection.is_named(*one))
+            table_name
+            for table_name, (kind, _) in sorted(existing.items())
+            if self.selects(table_name) and (kind != "VIEW" or self.selection.is_named(*table_name))
         ]
-        names.sort(key=lambda one: self.selection.rank(*one) or 0)
+        names.sort(key=lambda table_name: self.selection.rank(*table_name) or 0)
         check_topics(map(self.label, names))
         parents = {}
-        for name in [one for one in names if one in among] if among else names:
-            if (found := existing[name]) != ("BASE TABLE", "InnoDB"):
-                what = f"uses {found[1]}" if found[0] == "BASE TABLE" else f"is of the type {found[0]}"
+        for name in [table_name for table_name in names if table_name in among] if among else names:
+            if (kind_and_engine := existing[name]) != ("BASE TABLE", "InnoDB"):
+                what = (
+                    f"uses {kind_and_engine[1]}"
+                    if kind_and_engine[0] == "BASE TABLE"
+                    else f"is of the type {kind_and_engine[0]}"
+                )
                 raise FatalError(
                     f"{self.label(name)} {what}, and only plain InnoDB tables can be read: exclude it"
                 )
@@ -85,7 +102,7 @@ class MysqlCapture:
                     f"the column {column.name} of {label} has the type {column.type}, and cannot be read"
                 )
         if settings.format == "outbox":
-            outbox_columns(label, (one.name for one in table.columns))
+            outbox_columns(label, (column.name for column in table.columns))
         if settings.wanted == ("insert",):
             return
         if table.cascades and settings.cascades == "refuse" and not self.server.logs_cascades():
@@ -110,7 +127,7 @@ class MysqlCapture:
         self.due[table] = ScanPlace()
 
     def gap(self, what: str, tables: Iterable[TableName] | None = None) -> None:
-        """Deal with changes that cannot be read. tables: those concerned; None for all."""
+        """Handle changes that cannot be read, as the setting `gaps` says. `tables` are those affected; None is all."""
         if self.settings.gaps == "stop":
             raise FatalError(f"{what}: {GAPS}")
         if self.settings.gaps == "skip":
@@ -120,12 +137,12 @@ class MysqlCapture:
         self.context.report_gap(f"{what}; a snapshot follows, which shows no deletions")
 
     def follow(self, effects: StatementEffects, statement: str) -> None:
-        """Take in a statement of the log. Raises FatalError."""
+        """React to a statement in the log that changed tables without logging their rows. Raises FatalError."""
         if effects.written & self._schemas:
             self.gap(f"a session with another binlog_format than ROW has logged {statement} as a statement")
-        lost = [f"{self.label(one)} has lost rows" for one in effects.emptied if self.selects(one)]
+        lost = [f"{self.label(table)} has lost rows" for table in effects.emptied if self.selects(table)]
         altered = list(filter(self.selects, effects.altered))
-        lost += [f"{self.label(one)} has lost its former keys" for one in altered if effects.changes_key]
+        lost += [f"{self.label(table)} has lost its former keys" for table in altered if effects.changes_key]
         if effects.dropped_database and self._databases.rank(effects.dropped_database, "") is not None:
             lost.append(f"the database {effects.dropped_database} is gone")
         for what in dict.fromkeys(lost):
@@ -140,12 +157,15 @@ class MysqlCapture:
             self.find(self.selection, changed)
         for table in filled:
             self.context.log(f"a snapshot of {self.label(table)} begins, since {statement} has given it rows")
-        self.request([*filled, *(one for one in effects.emptied if one in self.due)])
+        self.request([*filled, *(table for table in effects.emptied if table in self.due)])
         for table in altered if effects.changes_rows or effects.changes_key else ():
             self._read_again(table, f"{statement} may have changed the rows of {self.label(table)}")
 
     def _read_again(self, name: TableName, event: str) -> None:
-        """Without a key, or without updates, a snapshot's rows would be taken for new ones."""
+        """Snapshot an altered table again if that is safe, and otherwise report a gap.
+
+        Without a key, or if updates are not read, consumers would take the snapshot's rows for new ones.
+        """
         settings = self.settings
         if settings.format == "outbox" or (table := self.server.describe(name)) is None:
             return
@@ -156,8 +176,12 @@ class MysqlCapture:
             self.context.report_gap(f"{event}; the topic keeps them as they were")
 
     def saved(self) -> list[Any]:
-        return [[*table, place.rows, list(place.key), list(place.after)] for table, place in self.due.items()]
+        """Return the unfinished snapshots in the form in which the position stores them."""
+        return [
+            [*table, progress.rows, list(progress.key), list(progress.after)]
+            for table, progress in self.due.items()
+        ]
 
     def restore(self, saved: Sequence[Any]) -> None:
-        due = {(schema, name): ScanPlace(*place) for schema, name, *place in saved}
-        self.due = {table: place for table, place in due.items() if self.selects(table)}
+        due = {(schema, name): ScanPlace(*progress) for schema, name, *progress in saved}
+        self.due = {table: progress for table, progress in due.items() if self.selects(table)}

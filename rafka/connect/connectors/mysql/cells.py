@@ -1,5 +1,7 @@
-"""The values in the log's rows, read to the raw form of values.py. A reader takes data and an offset, and returns a
-value and its end.
+"""Decodes the column values ("cells") in the binary log's row events into the raw form that `values.py` defines.
+
+Each reader takes the bytes `data` and the offset `at` as its last arguments, and returns the value and the offset
+after it. The arguments before those describe the column, and are bound by `table_maps.py`.
 """
 
 import struct
@@ -13,7 +15,7 @@ from typing import Any, TypeAlias
 
 CellReader: TypeAlias = Callable[[bytes, int], tuple[Any, int]]
 DIGIT_BYTES = (0, 1, 1, 2, 2, 3, 3, 4, 4, 4)
-"""The bytes that hold up to nine digits of a decimal."""
+"""The number of bytes that hold a group of 0 to 9 digits of a DECIMAL."""
 JSON_NUMBERS = {kind: struct.Struct(f"<{code}") for kind, code in enumerate("hHiIqQd", 5)}
 JSON_LITERALS = ("null", "true", "false")
 JSON_LITERAL, JSON_STRING = 4, 12
@@ -21,12 +23,12 @@ DECIMAL, DATE, TIME, MOMENTS = 246, 10, 11, (7, 12)
 
 
 def integer(size: int, is_signed: bool, data: bytes, at: int) -> tuple[int, int]:
-    """Read an integer whose lowest byte is first."""
+    """Read a little-endian integer."""
     return int.from_bytes(data[at : at + size], "little", signed=is_signed), at + size
 
 
 def bits(size: int, data: bytes, at: int) -> tuple[int, int]:
-    """Read a BIT, whose highest byte is first."""
+    """Read a BIT value, which is big-endian."""
     return int.from_bytes(data[at : at + size]), at + size
 
 
@@ -36,19 +38,19 @@ def floating(form: struct.Struct, data: bytes, at: int) -> tuple[float, int]:
 
 
 def year(data: bytes, at: int) -> tuple[int, int]:
-    """Read a YEAR, in which 0 is not 1900."""
+    """Read a YEAR. It is stored as an offset from 1900, except that 0 stands for the year 0000."""
     return data[at] and 1900 + data[at], at + 1
 
 
 def counted(count_bytes: int, data: bytes, at: int) -> tuple[bytes, int]:
-    """Read bytes that follow their length."""
+    """Read bytes that are prefixed with their length, which itself takes `count_bytes` bytes."""
     start = at + count_bytes
     end = start + int.from_bytes(data[at:start], "little")
     return data[start:end], end
 
 
 def padded(size: int, data: bytes, at: int) -> tuple[bytes, int]:
-    """The log leaves out the zeros at the end of a BINARY."""
+    """Read a BINARY value, and restore the trailing zero bytes that the log leaves out."""
     content, end = counted(1, data, at)
     return content.ljust(size, b"\0"), end
 
@@ -62,15 +64,21 @@ def enum_symbol(size: int, symbols: Sequence[bytes], data: bytes, at: int) -> tu
 def set_symbols(size: int, symbols: Sequence[bytes], comma: bytes, data: bytes, at: int) -> tuple[bytes, int]:
     """Read a SET."""
     mask, end = integer(size, False, data, at)
-    return comma.join(one for bit, one in enumerate(symbols) if mask >> bit & 1), end
+    return comma.join(symbol for bit, symbol in enumerate(symbols) if mask >> bit & 1), end
 
 
 def decimal_reader(precision: int, scale: int) -> CellReader:
-    """Groups of nine digits spread from the point. The first bit is the sign, and a negative number is inverted."""
+    """Return the reader of a DECIMAL column.
+
+    The digits are stored in groups of nine, counted outwards from the decimal point. The first bit is the sign, and
+    all bits of a negative number are inverted.
+    """
     whole = precision - scale
-    widths = [one for one in (whole % 9, *[9] * (whole // 9 + scale // 9), scale % 9) if one]
-    groups = [(8 * DIGIT_BYTES[one], 10**one) for one in reversed(widths)]
-    size = sum(DIGIT_BYTES[one] for one in widths)
+    widths = [
+        digit_count for digit_count in (whole % 9, *[9] * (whole // 9 + scale // 9), scale % 9) if digit_count
+    ]
+    groups = [(8 * DIGIT_BYTES[digit_count], 10**digit_count) for digit_count in reversed(widths)]
+    size = sum(DIGIT_BYTES[digit_count] for digit_count in widths)
     sign_bit = 1 << 8 * size - 1
 
     def read(data: bytes, at: int) -> tuple[str, int]:
@@ -109,7 +117,10 @@ def _since_epoch(seconds: int) -> str:
 
 
 def time_reader(kind: str, digits: int) -> CellReader:
-    """Whole seconds and their fraction are one number, so that of a negative TIME counts from the other side."""
+    """Return the reader of a TIME, DATETIME or TIMESTAMP column with `digits` fractional digits.
+
+    The seconds and their fraction are read as one number, because the fraction of a negative TIME counts backwards.
+    """
     size, text_of = {"time": (3, _clock), "datetime": (5, _date_and_clock), "timestamp": (4, _since_epoch)}[
         kind
     ]
@@ -170,15 +181,19 @@ def _json_bytes(data: bytes, at: int) -> bytes:
 
 
 def _json_container(is_object: bool, width: int, data: bytes, start: int) -> str:
-    """After the count and the size come the names' entries, then the values'. A value that fits is in its entry."""
+    """Return a binary JSON object or array as text.
+
+    The count and the size are followed by the entries of the keys, and then those of the values. A value that is
+    small enough is stored in its entry; otherwise the entry holds its offset.
+    """
     offset = partial(integer, width, False, data)
     count, names = offset(start)[0], start + 2 * width
     entries = names + count * (width + 2) * is_object
     parts = []
     for number in range(count):
-        kind = data[entry := entries + number * (width + 1)]
-        is_inline = JSON_LITERAL <= kind <= (8 if width == 4 else 6)
-        text = _json(kind, data, entry + 1 if is_inline else start + offset(entry + 1)[0])
+        value_type = data[entry := entries + number * (width + 1)]
+        is_inline = JSON_LITERAL <= value_type <= (8 if width == 4 else 6)
+        text = _json(value_type, data, entry + 1 if is_inline else start + offset(entry + 1)[0])
         if is_object:
             at, end = offset(names + number * (width + 2))
             name = data[start + at : start + at + integer(2, False, data, end)[0]]

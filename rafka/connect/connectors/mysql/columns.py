@@ -1,4 +1,7 @@
-"""MySQL's columns for the sink: their types, and the values that the server would reinterpret without a word."""
+"""Column types for the sink `mysql`: it chooses the types of new columns, and converts values for existing ones.
+
+The converters refuse values that the server would silently reinterpret, such as the year 5 or an ENUM's index.
+"""
 
 import re
 from collections.abc import Callable, Sequence
@@ -48,7 +51,7 @@ NATIVE = re.compile(
     r"(?:\(\d{1,2}(?:,\d{1,2})?\))?(?: unsigned)?|(?:enum|set)\('(?:[^'\\]|'')*+'(?:,'(?:[^'\\]|'')*+')*\)",
     re.ASCII,
 )
-"""The source's types that a new column takes over. The name comes from a record, so nothing else is let into SQL."""
+"""The source's type names that a new column may adopt. They come from records, so nothing else may reach SQL."""
 DIGITS_MAX, PLACES_MAX = 65, 30
 INDEX_BYTES_MAX, FIXED_BYTES_MAX, KEY_CHARACTERS = 3072, 36, 255
 
@@ -57,18 +60,21 @@ def described_type(
     kind: str, declared: str, scale: int | None, digits: int | None, *, is_optional: bool
 ) -> DataType:
     """Return the type of a column, as `information_schema.columns` describes it."""
-    found: TypeKind = "float32" if kind == "float" and scale is None else KINDS.get(kind, "string")
+    type_kind: TypeKind = "float32" if kind == "float" and scale is None else KINDS.get(kind, "string")
     return DataType(
-        found,
+        type_kind,
         is_optional=is_optional,
         precision=digits,
-        scale=scale if found == "decimal" else None,
+        scale=scale if type_kind == "decimal" else None,
         native=NativeType("mysql", declared),
     )
 
 
 def _decimal_type(column: NewColumn) -> str:
-    """A decimal without limits gets the most that MySQL has, divided so that its first values fit."""
+    """Return the type for a new decimal column.
+
+    A decimal without declared limits gets MySQL's maximum precision, split so that the first values fit.
+    """
     precision, scale = column.type.precision, column.type.scale
     if precision and scale is not None:
         whole, places = max(0, precision - scale), max(0, scale)
@@ -96,14 +102,21 @@ def _declared(column: NewColumn) -> str:
 
 
 def declared_types(columns: Sequence[NewColumn], key: Sequence[str], collation: str) -> list[str]:
-    """Return the types of new columns. The key's columns of text share what an index can hold."""
-    types = {one.name: _declared(one) for one in columns}
+    """Return the SQL types of new columns.
+
+    An index has a size limit, so text and binary key columns get lengths that together stay within it.
+    """
+    types = {column.name: _declared(column) for column in columns}
     for name, declared in types.items():
         if declared.startswith("timestamp"):  # without a default, older servers set it at every update
             types[name] += " NOT NULL DEFAULT '2000-01-01'" if name in key else " NULL DEFAULT NULL"
-    long = [one for one in columns if one.name in key and types[one.name] in (TEXT, "JSON", "LONGBLOB")]
-    wanted = {one.name: one.type.precision or KEY_CHARACTERS for one in long}
-    room = (INDEX_BYTES_MAX - FIXED_BYTES_MAX * (len(key) - len(long))) // 4
+    unbounded = [
+        column
+        for column in columns
+        if column.name in key and types[column.name] in (TEXT, "JSON", "LONGBLOB")
+    ]
+    wanted = {column.name: column.type.precision or KEY_CHARACTERS for column in unbounded}
+    room = (INDEX_BYTES_MAX - FIXED_BYTES_MAX * (len(key) - len(unbounded))) // 4
     for done, name in enumerate(sorted(wanted, key=wanted.__getitem__)):
         length = max(1, min(wanted[name], room // (len(wanted) - done)))
         room -= length
@@ -142,11 +155,11 @@ def _symbol(symbols: set[str], content: Any) -> str:
 
 
 def cells_converter(column: DataType, *, may_round: bool) -> Callable[[ColumnCells], ColumnCells]:
-    """Return `SqlDatabase.converter`."""
+    """Implement `SqlDatabase.converter` for MySQL."""
     name, _, rest = column.native.name.partition("(") if column.native else ("", "", "")
     if name in ("enum", "set"):
         convert: Callable[[Any], Any] = partial(
-            _symbol, {one.replace("''", "'") for one in SYMBOL.findall(rest)}
+            _symbol, {symbol.replace("''", "'") for symbol in SYMBOL.findall(rest)}
         )
     elif name in ("bit", "year"):
         convert = partial(_bits, int(rest.removesuffix(")"))) if name == "bit" else _year

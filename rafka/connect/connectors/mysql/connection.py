@@ -1,4 +1,4 @@
-"""What the source and the sink share: the way to the server, and the meaning of its errors."""
+"""What the source and the sink `mysql` share: the connection settings, and the classification of errors."""
 
 import ssl
 from pathlib import Path
@@ -12,12 +12,15 @@ from rafka.connect.settings import check_host, check_range
 from rafka.core.config.security.secret import Secret
 
 PASSING = (1021, 1040, 1053, 1114, 1203, 1205, 1213, 1290, 1317, 2002, 2003)
-"""A full disk or table, too many connections, a shutdown, a lock, a deadlock, a read-only server, a killed query, and
-a server that is away."""
+"""The codes of temporary errors: a full disk or table, too many connections, a shutdown, a lock timeout, a
+deadlock, a read-only server, a killed query, and an unreachable server.
+"""
 BROKEN = (1158, 1159, 1160, 1161, 1927, 2006, 2013, 2055, 4031)
-"""A connection that the network or the server has ended."""
+"""The codes of a connection that the network or the server has ended."""
 DOUBTFUL = (0, 1030, 1050, 1060, 1105)
-"""No number, the storage engine's error, a table or a column that another worker may just have made, and "unknown"."""
+"""The codes of errors that may or may not be temporary: no code, a storage engine's error, a table or column that
+another worker may just have created, and "unknown error".
+"""
 
 
 def _unchecked_tls() -> ssl.SSLContext:
@@ -27,6 +30,8 @@ def _unchecked_tls() -> ssl.SSLContext:
 
 
 class _Connection(pymysql.Connection):
+    """A PyMySQL connection that does not load the system's certificates unless they are needed."""
+
     def _create_ssl_ctx(self, given: object) -> ssl.SSLContext:
         """For "prefer" PyMySQL would load the system's authorities, at each connection, and then not use them."""
         return given if isinstance(given, ssl.SSLContext) else _unchecked_tls()
@@ -34,6 +39,8 @@ class _Connection(pymysql.Connection):
 
 @attrs.frozen(kw_only=True, slots=False)
 class MysqlAccess:
+    """The settings for connecting to a MySQL or MariaDB server."""
+
     host: str = "127.0.0.1"
     port: int = 3306
     database: str
@@ -81,7 +88,7 @@ def error_code(error: Exception) -> int:
 
 
 def sorted_error(error: pymysql.Error) -> RetriableError | FatalError:
-    """Return what an error of PyMySQL means to the worker."""
+    """Translate an error of PyMySQL into one that the worker acts on."""
     text, code = " ".join(str(error).split()), error_code(error)
     if code in BROKEN or isinstance(error, pymysql.InterfaceError):
         return ConnectionBroken(text)

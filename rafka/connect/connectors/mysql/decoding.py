@@ -1,4 +1,4 @@
-"""The events of the log as records, and the position after each."""
+"""Turns the events of the binary log into records, and tracks the position after each event."""
 
 import time
 from base64 import b64decode, b64encode
@@ -57,6 +57,8 @@ def envelope_source(pipeline: str, table: TableName) -> dict[str, Any]:
 
 
 class _MappedTable(NamedTuple):
+    """A table as one TABLE_MAP event describes it, with everything needed to make records of its rows."""
+
     map: TableMap
     finisher: RowFinisher
     records: TableRecords
@@ -64,23 +66,29 @@ class _MappedTable(NamedTuple):
 
 @attrs.define
 class _Group:
-    """The events of one GTID. has_end: whether a COMMIT or the like will come; else its first statement is all."""
+    """The transaction that is being read. MySQL calls the events of one GTID a group."""
 
     gtid: Gtid
     has_end: bool
+    """Whether a COMMIT or a similar event will end it. Otherwise it consists of a single statement."""
     held: list[BinlogEvent] | None
-    """For an XA transaction, the events of the tables that are read; its outcome comes later."""
+    """For an XA transaction, the selected tables' events, held back until the outcome is known. Otherwise None."""
     xid: str = ""
     held_bytes: int = 0
     seen: dict[str, int] = attrs.field(factory=dict)
-    """By table, the changes so far."""
+    """The number of its changes so far, by table."""
 
 
 class BinlogDecoder:
-    """A transaction may span batches, so a position also counts the changes that were taken of an unfinished one.
+    """Decodes a stream of events into batches of records.
 
-    done: the finished transactions. partial: by GTID and table, those counts. prepared: by XID, the events of the XA
-    transactions that await their outcome, or None if they were too large. They stay in the position until then.
+    A transaction may span several batches, so the position has three parts:
+
+    - "gtids" is the set `done` of finished transactions.
+    - "partial" counts, by GTID and table, the changes of an unfinished transaction that are already in batches.
+      They are skipped when the transaction is read again.
+    - "prepared" has, by XID, the events of the XA transactions that await their outcome, or None if they were too
+      large to store.
     """
 
     def __init__(
@@ -89,10 +97,12 @@ class BinlogDecoder:
         self._capture, self.done, self.anchor = capture, done, anchor
         self._partial = {gtid: dict(counts) for gtid, counts in saved.get("partial", {}).items()}
         self._prepared: dict[str, list[Any] | None] = dict(saved.get("prepared", {}))
-        self._ops = {OPERATIONS[one] for one in capture.settings.wanted}
+        self._ops = {OPERATIONS[operation] for operation in capture.settings.wanted}
         self._group: _Group | None = None
         self._waiting: deque[BinlogEvent] = deque()
+        """The events of a committed XA transaction, which are processed before any more from the stream."""
         self._maps: dict[bytes, tuple[TableName, bytes] | None] = {}
+        """The current transaction's TABLE_MAP events by table id; None for a table that is not selected."""
         self._layouts: dict[bytes, _MappedTable] = {}
         self._file, self._room = "", 0
 
@@ -120,28 +130,28 @@ class BinlogDecoder:
                 return
 
     def _take(self, event: BinlogEvent, batch: SourceBatch) -> None:
-        kind = event.kind
-        if kind in ROW_EVENTS or kind == binlog.PARTIAL_UPDATE:
+        event_type = event.kind
+        if event_type in ROW_EVENTS or event_type == binlog.PARTIAL_UPDATE:
             if mapped := self._maps[event.body[:ID_BYTES]]:
                 self._rows(event, *mapped, batch)
-        elif kind == binlog.TABLE_MAP:
+        elif event_type == binlog.TABLE_MAP:
             self._map(event)
-        elif kind in binlog.GTIDS:
+        elif event_type in binlog.GTIDS:
             self._begin(event)
-        elif kind == binlog.XID:
+        elif event_type == binlog.XID:
             self._end()
-        elif kind in (binlog.QUERY, binlog.COMPRESSED_QUERY, binlog.LOAD_QUERY):
+        elif event_type in (binlog.QUERY, binlog.COMPRESSED_QUERY, binlog.LOAD_QUERY):
             self._statement(event)
-        elif kind == binlog.XA_PREPARE:
+        elif event_type == binlog.XA_PREPARE:
             self._prepare(event)
-        elif kind == binlog.ANONYMOUS_GTID:
+        elif event_type == binlog.ANONYMOUS_GTID:
             raise FatalError(
                 f"{self._file} has a transaction without a GTID: the server needs gtid_mode = 'ON'"
             )
-        elif kind not in binlog.WITHOUT_CHANGES and not event.flags & binlog.IGNORABLE:
+        elif event_type not in binlog.WITHOUT_CHANGES and not event.flags & binlog.IGNORABLE:
             what = "an incident, by which the server says that changes are missing"
             self._capture.gap(
-                f"{self._file} has {what if kind == binlog.INCIDENT else f'an unknown event ({kind})'}"
+                f"{self._file} has {what if event_type == binlog.INCIDENT else f'an unknown event ({event_type})'}"
             )
             if self._group and not self._group.has_end:
                 self._end()
@@ -190,7 +200,7 @@ class BinlogDecoder:
         group = self._group
         assert group is not None
         assert group.held is not None
-        events = [[*one[:5], b64encode(one.body).decode()] for one in group.held]
+        events = [[*held_event[:5], b64encode(held_event.body).decode()] for held_event in group.held]
         held = None if group.held_bytes > PREPARED_BYTES_MAX else events
         if event.body[0]:  # XA COMMIT … ONE PHASE
             group.held = None
@@ -205,14 +215,16 @@ class BinlogDecoder:
         self._commit(event, self._prepared.get(xid) if is_committed else [])
 
     def _commit(self, event: BinlogEvent, held: list[Any] | None) -> None:
-        """Take an XA transaction's events as if they stood here."""
+        """Replay a committed XA transaction's events at this point of the log. None means that they are unknown."""
         assert self._group is not None
         if held is None:
             self._capture.gap(
                 f"the XA transaction that {self._group.gtid} commits was prepared before the source's position,"
                 f" or has more than {PREPARED_BYTES_MAX >> 10} KiB of changes"
             )
-        self._waiting.extend(BinlogEvent._make([*one[:5], b64decode(one[5])]) for one in held or ())
+        self._waiting.extend(
+            BinlogEvent._make([*held_event[:5], b64decode(held_event[5])]) for held_event in held or ()
+        )
         self._waiting.append(event._replace(kind=binlog.XID))
 
     def _hold(self, event: BinlogEvent) -> bool:
@@ -279,6 +291,7 @@ class BinlogDecoder:
         group, label, records = self._group, self._capture.label(table), layout.records
         assert group is not None
         taken, seen = self._partial.setdefault(str(group.gtid), {}), group.seen.get(label, 0)
+        # Skip the changes of this transaction that were committed before a restart.
         first = max(0, taken.get(label, 0) - seen)
         group.seen[label] = seen + len(pairs)
         taken[label] = max(taken.get(label, 0), group.seen[label])
@@ -288,13 +301,13 @@ class BinlogDecoder:
             source |= {"snapshot": "false", "server_id": event.server_id, "gtid": str(group.gtid)}
             source |= {"file": self._file, "pos": event.offset}
         for number, (before, after) in enumerate(pairs[first:], first):
-            its = source and source | {"row": number}
+            row_source = source and source | {"row": number}
             try:
                 if before and after and records.key_of(before) != records.key_of(after):
-                    batch.records += records.of_change("d", before, None, its)
-                    batch.records += records.of_change("c", None, after, its)
+                    batch.records += records.of_change("d", before, None, row_source)
+                    batch.records += records.of_change("c", None, after, row_source)
                 else:
-                    batch.records += records.of_change(op, before, after, its)
+                    batch.records += records.of_change(op, before, after, row_source)
             except RejectedRecord as error:
                 batch.reject(ConnectRecord({"before": before, "after": after}, topic=label), str(error))
 

@@ -1,4 +1,7 @@
-"""Sets of transactions, by their global ids. Unlike a file and an offset, they mean the same on every replica."""
+"""GTIDs (global transaction ids) and sets of them, in the forms of MySQL and of MariaDB.
+
+Unlike a file name and an offset, a GTID means the same on every replica, so a position survives a failover.
+"""
 
 import struct
 from bisect import bisect_left
@@ -9,9 +12,10 @@ TAGGED_FORMAT = 1 | 1 << 56
 
 
 class Gtid(NamedTuple):
-    """origin: MySQL's "uuid" or "uuid:tag"; MariaDB's "domain-server"."""
+    """The global id of one transaction."""
 
     origin: str
+    """In MySQL "uuid" or "uuid:tag"; in MariaDB "domain-server"."""
     number: int
 
     def __str__(self) -> str:
@@ -19,7 +23,7 @@ class Gtid(NamedTuple):
 
 
 class MysqlGtids:
-    """For each origin, ranges of numbers: sorted, apart, and with both ends."""
+    """A GTID set of MySQL. For each origin it has sorted, disjoint ranges of numbers, inclusive at both ends."""
 
     def __init__(self, text: str) -> None:
         self.ranges: dict[str, list[tuple[int, int]]] = {}
@@ -42,7 +46,7 @@ class MysqlGtids:
     def add(self, gtid: Gtid) -> None:
         ranges = self.ranges.setdefault(gtid.origin, [])
         first = last = gtid.number
-        start = stop = bisect_left(ranges, first - 1, key=lambda one: one[1])
+        start = stop = bisect_left(ranges, first - 1, key=lambda interval: interval[1])
         while stop < len(ranges) and ranges[stop][0] <= gtid.number + 1:
             first, last = min(first, ranges[stop][0]), max(last, ranges[stop][1])
             stop += 1
@@ -56,7 +60,7 @@ class MysqlGtids:
         )
 
     def packed(self) -> bytes:
-        """Return the set as COM_BINLOG_DUMP_GTID takes it. Only servers that know tags know the form with them."""
+        """Encode the set for COM_BINLOG_DUMP_GTID. The tagged format is used only if needed: older servers lack it."""
         count, has_tags = len(self.ranges), any(":" in origin for origin in self.ranges)
         data = struct.pack("<Q", count << 8 | TAGGED_FORMAT if has_tags else count)
         for origin, ranges in sorted(self.ranges.items()):
@@ -68,7 +72,7 @@ class MysqlGtids:
 
 
 class MariadbGtids:
-    """For each domain, its last transaction, which stands for all before it."""
+    """A GTID position of MariaDB: the last transaction of each domain, which implies all earlier ones."""
 
     def __init__(self, text: str) -> None:
         self.last: dict[str, Gtid] = {}

@@ -1,4 +1,4 @@
-"""The server as the source sees it: its settings, its log and its catalogue."""
+"""The queries by which the source `mysql` inspects a server: its variables, its binary log and its tables."""
 
 import re
 from collections.abc import Sequence
@@ -24,7 +24,7 @@ NEEDED = {
     "binlog_row_value_options": "",
     "gtid_mode": "ON",
 }
-"""A server that lacks one of the last two has no need of it."""
+"""The required values of server variables. One that a server does not have is not required of it."""
 WHERE = "WHERE table_schema = %s AND table_name = %s"
 TABLES = """
 SELECT table_schema, table_name, table_type, engine FROM information_schema.tables
@@ -48,16 +48,20 @@ NO_SUCH_TABLE, DATABASE_DENIED, TABLE_DENIED = (1049, 1146), 1044, 1142
 
 
 class MysqlTable(NamedTuple):
-    """cascades: its foreign keys that change its rows, each with DELETE or UPDATE."""
+    """A table's definition: its columns, its key, and the tables that its foreign keys refer to (`parents`)."""
 
     columns: list[MysqlColumn]
     key: list[str]
     parents: list[TableName]
     cascades: list[tuple[str, str]]
+    """The foreign keys whose actions change this table's rows, each as its name and "DELETE" or "UPDATE"."""
 
 
 class LogAnchor(NamedTuple):
-    """An event by which a server's log is known again. After a reset, the same GTIDs name other transactions."""
+    """A reference to one event, by which the source recognises the log that it has been reading.
+
+    GTIDs are not enough, because after a reset of the log the same GTIDs name other transactions.
+    """
 
     file: str
     offset: int
@@ -74,12 +78,14 @@ def _unquoted(name: str) -> str:
 
 
 class MysqlServer:
+    """An ordinary connection to the server, for everything except streaming the log. Call `introduce` first."""
+
     def __init__(self, access: MysqlAccess) -> None:
         self._access = access
         self._connection = access.connect(init_command="SET sql_mode = '', sql_quote_show_create = 1")
 
     def introduce(self) -> None:
-        """Learn what the server is. Raises FatalError if its log is not as the source needs it."""
+        """Read the server's variables and character sets. Raises FatalError if its log is not configured as needed."""
         self.variables: dict[str, str] = dict(self.rows("SHOW GLOBAL VARIABLES"))
         self.is_mariadb = "MariaDB" in self.variables["version"]
         self.identity = self.variables["server_id" if self.is_mariadb else "server_uuid"]
@@ -88,8 +94,12 @@ class MysqlServer:
             raise FatalError(
                 f"the source needs MySQL 8.0.17 or MariaDB 10.5, not {self.variables['version']}"
             )
-        if wrong := [name for name, needed in NEEDED.items() if self.variables.get(name, needed) != needed]:
-            raise FatalError("the server needs " + ", ".join(f"{name} = '{NEEDED[name]}'" for name in wrong))
+        if misconfigured := [
+            name for name, needed in NEEDED.items() if self.variables.get(name, needed) != needed
+        ]:
+            raise FatalError(
+                "the server needs " + ", ".join(f"{name} = '{NEEDED[name]}'" for name in misconfigured)
+            )
         widths = dict(self.rows("SELECT character_set_name, maxlen FROM information_schema.character_sets"))
         collations = dict(self.rows(f"{COLLATIONS}s"))
         if self.is_mariadb:  # newer ones list the collations of several character sets only here
@@ -109,12 +119,13 @@ class MysqlServer:
         return gtid_set(text, is_mariadb=self.is_mariadb)
 
     def executed(self) -> GtidSet:
+        """Return the transactions that the server has executed so far."""
         return self.gtids(
             self.rows(f"SELECT @@global.{'gtid_binlog_pos' if self.is_mariadb else 'gtid_executed'}")[0][0]
         )
 
     def gtids_before(self, file: str, offset: int) -> GtidSet:
-        """For MariaDB."""
+        """Return the transactions before an offset of a log file. Only MariaDB supports this."""
         ((text,),) = self.rows("SELECT BINLOG_GTID_POS(%s, %s)", file, offset)
         if text is None:
             raise UnexplainedError(f"the server cannot tell the GTID at offset {offset} of {file}")
@@ -136,7 +147,7 @@ class MysqlServer:
         return anchor
 
     def refusal(self, done: GtidSet, server_id: int) -> str:
-        """Return why the server would not send its log after these transactions; nothing if it would."""
+        """Return why the server would refuse to send its log after these transactions, or "" if it would send it."""
         try:
             with closing(BinlogStream(self._access)) as stream:
                 stream.start_after(done, server_id)
@@ -150,7 +161,7 @@ class MysqlServer:
         return ""
 
     def check_locking(self, schemas: set[str]) -> None:
-        """Try the right to lock on a table that is not there, so that nobody has to wait."""
+        """Check the LOCK TABLES privilege, by locking a table that does not exist so that nobody is blocked."""
         for schema in sorted(schemas):
             try:
                 self.rows(f"LOCK TABLES {quoted(schema, 'rafka: no such table')} READ")
@@ -161,7 +172,9 @@ class MysqlServer:
                     raise
 
     def has(self, anchor: LogAnchor) -> bool:
-        """Whether this log is the one that had an event, as far as can be told once its file is purged."""
+        """Return whether the log contains the anchor's event. If its file was purged, the answer is assumed to be
+        yes.
+        """
         if anchor.file not in (files := self.files()):
             return anchor.file < min(files)
         try:
@@ -175,6 +188,7 @@ class MysqlServer:
         return False
 
     def purged(self) -> GtidSet:
+        """Return the transactions that the log no longer has."""
         if self.is_mariadb:
             return self.gtids_before(min(self.files()), FIRST_OFFSET)
         return self.gtids(self.rows("SELECT @@global.gtid_purged")[0][0])
@@ -193,7 +207,9 @@ class MysqlServer:
             if self.is_mariadb:
                 is_replica = not self.executed().covers(self.gtids(self.variables["gtid_slave_pos"]))
             else:
-                is_replica = any(self.identity not in one for one in str(self.executed()).split(",") if one)
+                is_replica = any(
+                    self.identity not in entry for entry in str(self.executed()).split(",") if entry
+                )
             if is_replica:
                 raise FatalError("a replica needs log_slave_updates = 'ON'")
 
@@ -211,7 +227,10 @@ class MysqlServer:
         }
 
     def describe(self, table: TableName) -> MysqlTable | None:
-        """Return None for a table that is gone. Only its definition shows foreign keys to a user who may just read."""
+        """Return a table's definition, or None if the table is gone.
+
+        Foreign keys are parsed from SHOW CREATE TABLE, the only place where a user with just SELECT can see them.
+        """
         try:
             definition = self.rows(f"SHOW CREATE TABLE {quoted(*table)}")[0][1]
         except pymysql.Error as error:
@@ -226,7 +245,8 @@ class MysqlServer:
         references = FOREIGN_KEY.findall(definition)
         return MysqlTable(
             [_column(row, is_document=self.is_mariadb and row[0] in documents) for row in rows],
-            indexes.get("PRIMARY") or next((one for one in indexes.values() if set(one) == in_key), []),
+            indexes.get("PRIMARY")
+            or next((columns for columns in indexes.values() if set(columns) == in_key), []),
             [(_unquoted(schema) or table[0], _unquoted(name)) for _, schema, name, _ in references],
             [
                 (_unquoted(name), event)
@@ -236,14 +256,17 @@ class MysqlServer:
         )
 
     def hints(self, table: TableName) -> dict[str, str]:
-        """Return the present types of a table's columns, where the log tells less and the user may see them."""
+        """Return a MariaDB table's current column types by name, since its log does not tell all types apart.
+
+        The result is empty for MySQL, and if the user may not see the table.
+        """
         try:
             present = self.describe(table) if self.is_mariadb else None
         except pymysql.Error as error:
             if error_code(error) != TABLE_DENIED:
                 raise
             present = None
-        return {one.name: one.type for one in present.columns} if present else {}
+        return {column.name: column.type for column in present.columns} if present else {}
 
     def close(self) -> None:
         with suppress(pymysql.Error):
@@ -251,7 +274,11 @@ class MysqlServer:
 
 
 def _column(row: Sequence[Any], *, is_document: bool) -> MysqlColumn:
-    """The catalogue has a question mark for each character of a symbol that is beyond the BMP."""
+    """Make a column of a row of the query COLUMNS.
+
+    The catalogue shows a question mark for each character of an ENUM or SET symbol that is beyond the Basic
+    Multilingual Plane, so symbols that contain one count as unknown.
+    """
     name, kind, declared, size, scale, charset, _ = row
     kind = "geometry" if SHAPES.fullmatch(kind) else FAMILIES.sub("", kind)
     if kind in ("enum", "set"):

@@ -15,6 +15,8 @@ from rafka.connect.settings import check_range
 
 @attrs.frozen(kw_only=True, slots=False)
 class MysqlSourceSettings(MysqlAccess):
+    """The settings of the source `mysql`: the connection, the tables, and how their changes become records."""
+
     tables: tuple[str, ...]
     """As "orders" in `database`, else as "shop.orders" or "shop.*"; unquoted, in their real letter case."""
     exclude: tuple[str, ...] = ()

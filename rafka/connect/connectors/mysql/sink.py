@@ -1,4 +1,7 @@
-"""The sink `mysql`. Its session is strict, so the server refuses what it would otherwise cut off."""
+"""The sink `mysql`: the MySQL and MariaDB dialect for the shared upsert sink in `sql/sink.py`.
+
+The session uses strict SQL mode, so the server refuses values that it would otherwise truncate.
+"""
 
 import ssl
 from collections.abc import Callable, Iterator, Mapping, Sequence
@@ -52,7 +55,9 @@ ROW_FAULTS = (
     3819,
     4025,
 )
-"""A null, a duplicate, a value that does not fit, a foreign key, a trigger's SIGNAL, bad JSON, a CHECK."""
+"""The codes of errors that a row causes: a null, a duplicate, a value that does not fit, a foreign key, a trigger's
+SIGNAL, bad JSON, a CHECK.
+"""
 WHERE = "WHERE table_schema = DATABASE() AND table_name = %s"
 SQL_MODE = "STRICT_ALL_TABLES,NO_AUTO_VALUE_ON_ZERO,NO_ZERO_DATE,NO_ZERO_IN_DATE,ERROR_FOR_DIVISION_BY_ZERO"
 COLUMNS = f"""
@@ -73,6 +78,8 @@ MISSING_PARENT = 1452
 
 @attrs.frozen(kw_only=True, slots=False)
 class MysqlSinkSettings(MysqlAccess, UpsertSettings):
+    """The settings of the sink `mysql`."""
+
     def options(self) -> dict[str, Any]:
         return super().options() | {
             "client_flag": CLIENT.FOUND_ROWS,
@@ -100,7 +107,7 @@ def _joined(rows: Iterator[str], separator: str) -> Iterator[str]:
 
 
 class MysqlDatabase:
-    """A SqlDatabase."""
+    """The SqlDatabase for MySQL and MariaDB."""
 
     def __init__(self, settings: MysqlSinkSettings) -> None:
         self._connection = settings.connect()
@@ -114,7 +121,9 @@ class MysqlDatabase:
         return self._run(self._connection.cursor().mogrify(statement, tuple(parameters)))
 
     def _run(self, statement: str) -> Any:
-        """The server would answer a statement that is too long by closing the connection."""
+        """Run a complete statement. One that is too long is rejected here, as the server would close the
+        connection.
+        """
         if len(statement) > STATEMENT_CHARACTERS and len(statement.encode()) + 64 > self._packet_bytes:
             raise RejectedRecord(
                 f"it is larger than the server's max_allowed_packet ({self._packet_bytes:,})"
@@ -156,16 +165,16 @@ class MysqlDatabase:
             [name],
         ):
             indexes.setdefault(index, []).append(column)
-        around = self.execute(SURROUNDINGS, [name] * 3).fetchall()
+        relations = self.execute(SURROUNDINGS, [name] * 3).fetchall()
         return TableShape(
             columns,
             tuple(indexes.get("PRIMARY", ())),
             defaulted=frozenset(row[0] for row in rows if row[6]),
             generated=frozenset(row[0] for row in rows if row[7]),
             unique=list(map(set, indexes.values())),
-            is_ordered=len(indexes) > 1 or ("trigger", "") in around,
-            is_referenced=("child", "") in around,
-            parents=frozenset(quoted(other) for role, other in around if role == "parent"),
+            is_ordered=len(indexes) > 1 or ("trigger", "") in relations,
+            is_referenced=("child", "") in relations,
+            parents=frozenset(quoted(other) for role, other in relations if role == "parent"),
         )
 
     def _checked_as_json(self, table: str, columns: Mapping[str, DataType]) -> list[str]:
@@ -214,7 +223,7 @@ class MysqlDatabase:
         return update_each(self, action, columns)
 
     def check_deferred(self) -> None:
-        """No constraint of MySQL waits."""
+        """Do nothing, since MySQL has no deferred constraints."""
 
     def refusal(self, error: Exception) -> str:
         if isinstance(error, UnicodeEncodeError):
@@ -228,6 +237,8 @@ class MysqlDatabase:
 
 
 class MysqlSink(UpsertSink):
+    """Upserts records into MySQL or MariaDB tables, exactly once."""
+
     settings: MysqlSinkSettings
     errors: type[Exception] = pymysql.Error
     retriable: ClassVar[tuple[type[Exception], ...]] = (ConnectionError, TimeoutError, ssl.SSLEOFError)

@@ -1,7 +1,7 @@
-"""Snapshots. Each reads through a view of the tables at a known point of the log.
+"""Snapshots of MySQL tables. Each reads from a "view": a consistent read at a known point of the binary log.
 
-The source reads the log up to that point, then the view, then the log again, so no key ever goes back in time. After
-an interruption a new view takes over at the last key. Nothing is written to the database.
+The source reads the log up to that point, then the view, and then the log again, so no key ever goes back in time.
+After an interruption, a new view continues after the last key. Nothing is written to the database.
 """
 
 from collections.abc import Callable, Iterator, Sequence
@@ -36,7 +36,7 @@ ALL_ROWS = 2**63 - 1
 
 
 def _selected(column: MysqlColumn) -> tuple[str, Callable[[bytes], Any] | None]:
-    """Return the expression that loses nothing of a column, and what gives its text the raw form."""
+    """Return the SQL expression that selects a column losslessly, and the function that makes its raw form."""
     name, kind = quoted(column.name), column.type
     if kind in INTEGER_BYTES or kind == "year":
         return name, int
@@ -69,24 +69,27 @@ def _literal(column: MysqlColumn, data: bytes) -> str:
 
 
 def _following(key: Sequence[MysqlColumn], after: Sequence[str]) -> str:
-    """The servers use no index for a comparison of rows."""
+    """Return the condition for the rows after a key. It is spelled out, since a row comparison uses no index."""
     name = _ordered(key[0]) if key[0].type == "set" else quoted(key[0].name)
     rest = f" OR {name} = {after[0]} AND ({_following(key[1:], after[1:])})" if key[1:] else ""
     return f"{name} > {after[0]}{rest}"
 
 
 def _query(name: TableName, table: MysqlTable, key: Sequence[MysqlColumn], place: ScanPlace) -> str:
-    """The key follows the columns. A table without one is read as it lies, which only a change alters."""
-    columns = [_selected(one)[0] for one in table.columns] + list(map(_ordered, key))
+    """Return the query for the rest of a table. It selects all columns, and then the key's columns once more.
+
+    A table without a key is read in storage order, which stays the same as long as the table does not change.
+    """
+    columns = [_selected(column)[0] for column in table.columns] + list(map(_ordered, key))
     query = f"SELECT {', '.join(columns)} FROM {quoted(*name)}"
     if not key:
         return f"{query} USE INDEX () LIMIT {place.rows}, {ALL_ROWS}"
     condition = _following(key, place.after) if place.after else "TRUE"
-    return f"{query} WHERE {condition} ORDER BY {', '.join(quoted(one.name) for one in key)}"
+    return f"{query} WHERE {condition} ORDER BY {', '.join(quoted(column.name) for column in key)}"
 
 
 class SnapshotView:
-    """The tables that are due, as they were after the transactions `point`."""
+    """A read-only transaction that shows the tables as they were after exactly the transactions in `point`."""
 
     point: GtidSet
 
@@ -107,10 +110,13 @@ class SnapshotView:
         self._run("SAVEPOINT begun")
 
     def open(self) -> None:
-        """MariaDB tells a view's point. MySQL does not, so there the tables' writers are held up for a moment."""
+        """Start the transaction, and determine `point`.
+
+        MariaDB reports a transaction's position in the log. MySQL does not, so there the tables are locked briefly.
+        """
         capture, server = self._capture, self._server
         existing = server.tables()
-        capture.due = {table: place for table, place in capture.due.items() if table in existing}
+        capture.due = {table: progress for table, progress in capture.due.items() if table in existing}
         if server.is_mariadb:
             self._begin()
             status = {
@@ -123,7 +129,9 @@ class SnapshotView:
             try:
                 if capture.due and not capture.context.is_dry_run:
                     locking.query(f"SET lock_wait_timeout = {LOCK_WAIT_S}")
-                    locking.query("LOCK TABLES " + ", ".join(f"{quoted(*one)} READ" for one in capture.due))
+                    locking.query(
+                        "LOCK TABLES " + ", ".join(f"{quoted(*table)} READ" for table in capture.due)
+                    )
             except pymysql.Error as error:
                 if error_code(error) in (LOCK_TIMEOUT, *NO_SUCH_TABLE):
                     raise RetriableError(
@@ -153,10 +161,12 @@ class SnapshotView:
         assert table is not None
         if capture.due[name].rows and list(capture.due[name].key) != table.key:
             capture.restart(name, "its key has changed")
-        key = [column for one in table.key for column in table.columns if column.name == one]
+        key = [column for key_name in table.key for column in table.columns if column.name == key_name]
         finisher = RowFinisher(table.columns, self._server.dialect.charsets, settings)
         records = TableRecords(capture.label(name), finisher.types, table.key, settings.format, SOURCE_TYPE)
-        steps = [(at, step) for at, one in enumerate(table.columns) if (step := _selected(one)[1])]
+        steps = [
+            (index, step) for index, column in enumerate(table.columns) if (step := _selected(column)[1])
+        ]
         cursor, width = self._connection.cursor(SSCursor), len(table.columns)
         cursor.execute(_query(name, table, key, capture.due[name]))
         while name in capture.due:
@@ -165,9 +175,9 @@ class SnapshotView:
             while room > 0 and len(rows) < settings.chunk_rows and (texts := cursor.fetchone()):
                 room -= sum(map(len, filter(None, texts))) + CELL_BYTES * width
                 raw = list(texts[:width])
-                for at, step in steps:
-                    if raw[at] is not None:
-                        raw[at] = step(raw[at])
+                for index, step in steps:
+                    if raw[index] is not None:
+                        raw[index] = step(raw[index])
                 rows.append(finisher.row(raw))
             if texts:
                 after = list(map(_literal, key, texts[width:]))

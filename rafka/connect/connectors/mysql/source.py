@@ -1,7 +1,11 @@
 """The source `mysql`: a snapshot, then changes from the binary log of MySQL or MariaDB.
 
-The server keeps nothing for the source. Its position has three streams, so that only the first is written with every
-batch: the GTIDs that were read and whose log that was, the snapshots that are due, and the settings that chose tables.
+The server keeps no state for the source. The position is split into three streams, so that only the first has to be
+written with every batch:
+
+- "binlog" has the GTIDs that were read, and identifies the server and the log that they came from.
+- "snapshots" has the unfinished snapshots.
+- "selection" has the settings that chose the tables, by which newly selected tables are recognised.
 """
 
 import ssl
@@ -44,6 +48,8 @@ def _sorted_errors() -> Iterator[None]:
 
 
 class MysqlSource(SourceConnector):
+    """Change data capture from MySQL or MariaDB. Each poll reads either from a snapshot or from the log."""
+
     settings: MysqlSourceSettings
     retriable: ClassVar[tuple[type[Exception], ...]] = (ConnectionError, TimeoutError, ssl.SSLEOFError)
     _server: MysqlServer
@@ -52,6 +58,7 @@ class MysqlSource(SourceConnector):
     _goal: GtidSet | None = None
     """How far the log is read before a view is opened, so that the server need not keep that view for long."""
     _failure: FatalError | None = None
+    """An error that the next poll raises, after the records before it have been committed."""
 
     def _connect(self, earlier: TableSelection | None) -> list[TableName]:
         self._server = MysqlServer(self.settings)
@@ -87,14 +94,16 @@ class MysqlSource(SourceConnector):
         self._decoder = BinlogDecoder(capture, point, anchor, {})
 
     def _resume(self, identity: Mapping[str, Any], saved: Mapping[str, Any]) -> bool:
-        """Return False after a gap, at which the source goes on from the present."""
+        """Resume from a stored position. Return False if there is a gap, so that the source starts at the present."""
         server, capture = self._server, self._capture
         is_same, anchor = identity["server"] == server.identity, LogAnchor(*identity["anchor"])
         if not is_same:
-            for table in [table for table, place in capture.due.items() if place.rows and not place.key]:
+            for table in [
+                table for table, progress in capture.due.items() if progress.rows and not progress.key
+            ]:
                 capture.restart(table, "it has no key, and this is another server")
-        if what := self._gap(identity, saved, anchor if is_same else None):
-            capture.gap(what)
+        if reason := self._gap(identity, saved, anchor if is_same else None):
+            capture.gap(reason)
             capture.request(list(capture.due))
             return False
         if not is_same:
@@ -104,10 +113,10 @@ class MysqlSource(SourceConnector):
         return True
 
     def _gap(self, identity: Mapping[str, Any], saved: Mapping[str, Any], anchor: LogAnchor | None) -> str:
-        """Return why the log does not go on after these transactions; nothing if it does."""
+        """Return why the log does not continue after the saved transactions, or "" if it does."""
         server, gtids = self._server, saved["gtids"]
         if identity["mariadb"] != server.is_mariadb or not all(
-            server.executed().covers(server.gtids(one)) for one in (gtids, *saved["partial"])
+            server.executed().covers(server.gtids(gtid_text)) for gtid_text in (gtids, *saved["partial"])
         ):
             return (
                 "the server lacks transactions that were read, so it is another one, was reset or restored,"
@@ -178,6 +187,10 @@ class MysqlSource(SourceConnector):
             self._close_view()
 
     def _positioned(self, batch: SourceBatch) -> SourceBatch | None:
+        """Add the changed positions to a batch. Return None if there is nothing to commit yet.
+
+        If only the log position has moved, it is committed at most once per heartbeat.
+        """
         settings, server, anchor = self.settings, self._server, self._decoder.anchor
         identity = {"server": server.identity, "mariadb": server.is_mariadb, "anchor": list(anchor)}
         positions = {
@@ -185,7 +198,9 @@ class MysqlSource(SourceConnector):
             SNAPSHOTS: self._capture.saved(),
             SELECTION: [list(settings.tables), list(settings.exclude), settings.database],
         }
-        batch.positions = {name: one for name, one in positions.items() if one != self._stored.get(name)}
+        batch.positions = {
+            name: position for name, position in positions.items() if position != self._stored.get(name)
+        }
         is_due = batch.positions and (
             batch.positions.keys() != {BINLOG} or time.monotonic() >= self._heartbeat_at
         )

@@ -1,4 +1,8 @@
-"""What a statement in the log has done to rows. Only its keywords and its tables are read, never its columns."""
+"""Works out how a statement in the binary log affects rows.
+
+Statements such as TRUNCATE, DROP, RENAME and ALTER are logged as text, without the rows that they change. This is
+no SQL parser: it looks only at keywords and table names.
+"""
 
 import re
 from collections.abc import Sequence
@@ -12,7 +16,7 @@ TOKEN = re.compile(
     r"""|('(?:[^'\\]|\\.)*+'|`(?:[^`]|``)*+`|"(?:[^"]|"")*+"|[\w$\x80-\uffff]+|[.,(])""",
     re.DOTALL,
 )
-"""Its group is empty for comments. What a comment with a version holds was executed."""
+"""Matches a token in its group, or a comment with an empty group. The content of a versioned comment is code."""
 WRITES = {"INSERT", "UPDATE", "DELETE", "REPLACE", "LOAD", "SELECT", "WITH", "DO", "CALL"}
 FILLERS = {"IF", "NOT", "EXISTS"}
 TABLE = ("TABLE", "TABLES")
@@ -23,14 +27,17 @@ EXACT_TYPES = {"ENUM", "SET", "VARCHAR", "TINYTEXT", "TEXT", "MEDIUMTEXT", "LONG
 
 
 class StatementEffects(NamedTuple):
-    """emptied, filled: the tables that have lost or got rows that the log does not name."""
+    """What a statement has done that the log's row events do not show."""
 
     emptied: Sequence[TableName] = ()
+    """The tables that have lost rows."""
     filled: Sequence[TableName] = ()
+    """The tables that have gained rows."""
     altered: Sequence[TableName] = ()
+    """The tables whose definitions were created or changed."""
     dropped_database: str = ""
     written: frozenset[str] = frozenset()
-    """For a change of rows that was logged as text: the default database, and each word that may be another."""
+    """For a row change that was logged as a statement: the default database, and each word that may name another."""
     changes_rows: bool = False
     """Whether the rows of the altered table may now differ from their last changes."""
     changes_key: bool = False
@@ -41,14 +48,18 @@ def _unquoted(token: str) -> str:
 
 
 class _Words:
-    """words: the tokens in upper case, among which a quoted name is no keyword."""
+    """A tokenized statement.
+
+    `words` has the tokens in upper case with their quotes, so that a quoted name never equals a keyword. `names`
+    has the same tokens as identifiers. Both end with empty strings, so that looking ahead needs no bounds checks.
+    """
 
     def __init__(self, database: str, text: str, *, folds_case: bool) -> None:
         tokens = list(filter(None, TOKEN.findall(text)))
-        if [one.upper() for one in tokens[:2]] == ["SET", "STATEMENT"]:
-            tokens = tokens[[one.upper() for one in tokens].index("FOR") + 1 :]
-        self.words = [one.upper() for one in tokens] + [""] * 3
-        self.names = [_unquoted(one.lower() if folds_case else one) for one in tokens] + [""] * 3
+        if [token.upper() for token in tokens[:2]] == ["SET", "STATEMENT"]:
+            tokens = tokens[[token.upper() for token in tokens].index("FOR") + 1 :]
+        self.words = [token.upper() for token in tokens] + [""] * 3
+        self.names = [_unquoted(token.lower() if folds_case else token) for token in tokens] + [""] * 3
         self.database = database.lower() if folds_case else database
 
     def name_at(self, at: int) -> int:
@@ -65,16 +76,20 @@ class _Words:
         )
 
     def tables_after(self, *markers: str) -> list[TableName]:
-        return [self.table(at + 1) for at, word in enumerate(self.words) if word in markers]
+        return [self.table(index + 1) for index, word in enumerate(self.words) if word in markers]
 
     def has(self, firsts: Sequence[str], second: str) -> bool:
         return any(
-            one in firsts and two == second for one, two in zip(self.words, self.words[1:], strict=False)
+            word in firsts and following == second
+            for word, following in zip(self.words, self.words[1:], strict=False)
         )
 
 
 def effects_of(database: str, text: str, *, folds_case: bool) -> StatementEffects:
-    """folds_case: whether the server keeps the names of tables in lower case."""
+    """Return the effects of a statement whose default database is `database`.
+
+    `folds_case` says whether the server stores table names in lower case.
+    """
     statement = _Words(database, text, folds_case=folds_case)
     verb, *rest = statement.words
     if verb in WRITES:
@@ -97,9 +112,11 @@ def effects_of(database: str, text: str, *, folds_case: bool) -> StatementEffect
 
 def _altered(statement: _Words, table: TableName, others: list[TableName]) -> StatementEffects:
     words = statement.words
-    for at, word in enumerate(words):
-        if word == "RENAME" and words[at + 1] not in ("COLUMN", "INDEX", "KEY"):
-            return StatementEffects([table], [statement.table(at + 1 + (words[at + 1] in ("TO", "AS")))])
+    for index, word in enumerate(words):
+        if word == "RENAME" and words[index + 1] not in ("COLUMN", "INDEX", "KEY"):
+            return StatementEffects(
+                [table], [statement.table(index + 1 + (words[index + 1] in ("TO", "AS")))]
+            )
     if statement.has(["EXCHANGE"], "PARTITION"):
         return StatementEffects([table, *others], [table, *others])
     if statement.has(["CONVERT"], "PARTITION"):
@@ -110,7 +127,7 @@ def _altered(statement: _Words, table: TableName, others: list[TableName]) -> St
         ["DISCARD"], "TABLESPACE"
     )
     is_filled = statement.has(["IMPORT"], "TABLESPACE") or statement.has(["IMPORT"], "PARTITION")
-    starts = [at for at, word in enumerate(words) if word in CLAUSES]
+    starts = [index for index, word in enumerate(words) if word in CLAUSES]
     clauses = [words[start:end] for start, end in pairwise([*starts, len(words)])]
     return StatementEffects(
         [table] * (is_emptied or "IGNORE" in words[:3]),
@@ -125,15 +142,15 @@ def _changes_rows(clause: list[str]) -> bool:
     """Whether a clause of ALTER TABLE fills, renames or converts a column."""
     if clause[:2] == ["RENAME", "COLUMN"]:
         return True
-    verb, *words = [one for one in clause if one not in ("COLUMN", "IF", "EXISTS")] + [""] * 3
+    verb, *words = [word for word in clause if word not in ("COLUMN", "IF", "EXISTS")] + [""] * 3
     if verb == "CHANGE":
         return words[0].strip("`") != words[1].strip("`") or words[2] not in EXACT_TYPES
     if verb == "MODIFY":
         return words[1] not in EXACT_TYPES
     is_column = verb == "ADD" and words[0] not in NO_COLUMNS
     return is_column and any(
-        one in ("AS", "AUTO_INCREMENT", "SERIAL")
-        or (one, two) == ("NOT", "NULL")
-        or (one == "DEFAULT" and two != "NULL")
-        for one, two in pairwise(words)
+        word in ("AS", "AUTO_INCREMENT", "SERIAL")
+        or (word, following) == ("NOT", "NULL")
+        or (word == "DEFAULT" and following != "NULL")
+        for word, following in pairwise(words)
     )

@@ -1,7 +1,8 @@
-"""The log's description of a table, which precedes each statement's rows, and those rows.
+"""Parses TABLE_MAP events, and the row events that they describe.
 
-With `binlog_row_metadata = FULL` it has names, signs, character sets, symbols and the key as they were at that moment,
-so no history of the schema is kept.
+In the binary log, a TABLE_MAP event with the table's columns precedes each statement's rows. With
+`binlog_row_metadata = FULL` it includes the names, signedness, character sets, ENUM and SET symbols, and the key as
+they were at that moment. So the source needs no schema history.
 """
 
 import struct
@@ -26,13 +27,13 @@ TYPES = {
     18: ("datetime", 1), 19: ("time", 1), 242: ("vector", 1), 245: ("json", 1), 246: ("decimal", 2), 252: ("text", 1),
     254: ("char", 2), 255: ("geometry", 1),
 }  # fmt: skip
-"""By its number in the log, a type and the bytes of its parameters."""
+"""For each type code in the log: the type's name, and the size of its parameters in bytes."""
 SYMBOLIC = {247: "enum", 248: "set"}
 BINARY = {"char": "binary", "varchar": "varbinary", "text": "blob"}
 NUMERIC = {*INTEGER_BYTES, "float", "double", "decimal", "year"}
 SIGNS, CHARSETS, NAMES, SETS, ENUMS, KEY, PREFIXED_KEY, SYMBOL_CHARSETS = 1, 2, 4, 5, 6, 8, 9, 10
 OPS: tuple[ChangeOp, ...] = ("c", "u", "d")
-ROW_EVENTS = {first + at: op for first in (23, 30, 166, 169) for at, op in enumerate(OPS)}
+ROW_EVENTS = {first + index: op for first in (23, 30, 166, 169) for index, op in enumerate(OPS)}
 WITH_EXTRAS, FIRST_COMPRESSED = (30, 31, 32, 169, 170, 171), 166
 ID_BYTES, NAMES_OFFSET = 6, 8
 
@@ -42,26 +43,27 @@ class UnreadableRows(Exception):
 
 
 class ServerDialect(NamedTuple):
-    """collations: the character set of each, by its number."""
+    """What decoding needs to know about the server."""
 
     is_mariadb: bool
     collations: Mapping[int, str]
+    """The character set of each collation, by the collation's number."""
     charsets: CharacterSets
 
 
 def mapped_name(body: bytes) -> tuple[str, str, int]:
     """Return the database and the name in a table's map, and their end."""
-    schema, at = cells.counted(1, body, NAMES_OFFSET)
-    name, at = cells.counted(1, body, at + 1)
-    return schema.decode(), name.decode(), at + 1
+    schema, position = cells.counted(1, body, NAMES_OFFSET)
+    name, position = cells.counted(1, body, position + 1)
+    return schema.decode(), name.decode(), position + 1
 
 
 def _integers(data: bytes) -> list[int]:
-    found, at = [], 0
-    while at < len(data):
-        number, at = packed_integer(data, at)
-        found.append(number)
-    return found
+    numbers, position = [], 0
+    while position < len(data):
+        number, position = packed_integer(data, position)
+        numbers.append(number)
+    return numbers
 
 
 def _string(data: bytes, at: int) -> tuple[bytes, int]:
@@ -70,28 +72,32 @@ def _string(data: bytes, at: int) -> tuple[bytes, int]:
 
 
 def _strings(data: bytes, at: int, count: int) -> tuple[list[bytes], int]:
-    found = []
+    strings = []
     for _ in range(count):
-        one, at = _string(data, at)
-        found.append(one)
-    return found, at
+        string, at = _string(data, at)
+        strings.append(string)
+    return strings, at
 
 
 def _symbol_lists(data: bytes) -> Iterator[list[bytes]]:
-    at = 0
-    while at < len(data):
-        count, at = packed_integer(data, at)
-        symbols, at = _strings(data, at, count)
+    position = 0
+    while position < len(data):
+        count, position = packed_integer(data, position)
+        symbols, position = _strings(data, position, count)
         yield symbols
 
 
 def _collations(fields: Mapping[int, bytes], field: int, count: int) -> Iterator[int]:
-    """One field has the usual collation and the exceptions; else the next one has each column's."""
+    """Yield the collation of each text column.
+
+    The metadata field `field` has a default collation with exceptions. If it is absent, the next field lists them
+    all.
+    """
     if field not in fields:
         return iter(_integers(fields.get(field + 1, b"")))
     usual, *pairs = _integers(fields[field])
     others = dict(zip(pairs[::2], pairs[1::2], strict=True))
-    return (others.get(at, usual) for at in range(count))
+    return (others.get(position, usual) for position in range(count))
 
 
 def _types(numbers: bytes, parameters: bytes) -> Iterator[tuple[str, bytes]]:
@@ -99,41 +105,46 @@ def _types(numbers: bytes, parameters: bytes) -> Iterator[tuple[str, bytes]]:
         if number not in TYPES:
             raise UnreadableRows(f"a column is compressed, or has an old or unknown type ({number})")
         name, size = TYPES[number]
-        its, parameters = parameters[:size], parameters[size:]
-        yield SYMBOLIC.get(its[0], name) if name == "char" else name, its
+        type_parameters, parameters = parameters[:size], parameters[size:]
+        yield SYMBOLIC.get(type_parameters[0], name) if name == "char" else name, type_parameters
 
 
 class TableMap:
-    """Raises UnreadableRows. hints: by column, the types of MariaDB's catalogue that its log does not tell."""
+    """A parsed TABLE_MAP event, which can decode the table's row events. The constructor raises UnreadableRows.
+
+    `hints` has MariaDB's column types by name, for the types that its log does not tell apart.
+    """
 
     def __init__(self, body: bytes, dialect: ServerDialect, hints: Mapping[str, str]) -> None:
-        numbers, at = _string(body, mapped_name(body)[2])
-        parameters, at = _string(body, at)
-        at += (len(numbers) + 7) // 8
+        numbers, position = _string(body, mapped_name(body)[2])
+        parameters, position = _string(body, position)
+        position += (len(numbers) + 7) // 8
         fields = {}
-        while at < len(body):
-            fields[body[at]], end = _string(body, at + 1)
-            at = end
+        while position < len(body):
+            fields[body[position]], end = _string(body, position + 1)
+            position = end
         if NAMES not in fields:
             raise UnreadableRows("it was logged without binlog_row_metadata = FULL")
-        names = [one.decode() for one in _strings(fields[NAMES], 0, len(numbers))[0]]
+        names = [name.decode() for name in _strings(fields[NAMES], 0, len(numbers))[0]]
         key = _integers(fields.get(KEY, b"")) or _integers(fields.get(PREFIXED_KEY, b""))[::2]
-        self.key = [names[at] for at in key]
+        self.key = [names[position] for position in key]
         self.columns: list[MysqlColumn] = []
         self._readers: list[cells.CellReader] = []
         signs = (bool(byte << bit & 128) for byte in fields.get(SIGNS, b"") for bit in range(8))
-        of_texts, of_symbols = (_collations(fields, one, len(names)) for one in (CHARSETS, SYMBOL_CHARSETS))
+        text_collations, symbol_collations = (
+            _collations(fields, field, len(names)) for field in (CHARSETS, SYMBOL_CHARSETS)
+        )
         symbols = {"enum": _symbol_lists(fields.get(ENUMS, b"")), "set": _symbol_lists(fields.get(SETS, b""))}
-        for name, (kind, its) in zip(names, _types(numbers, parameters), strict=True):
+        for name, (kind, type_parameters) in zip(names, _types(numbers, parameters), strict=True):
             column = MysqlColumn(name, kind, is_unsigned=kind in NUMERIC and next(signs))
             if kind in symbols:
-                column = column._replace(charset=dialect.collations[next(of_symbols)])
-                column, reader = _symbolic(column, its[1], next(symbols[kind]), dialect.charsets)
+                column = column._replace(charset=dialect.collations[next(symbol_collations)])
+                column, reader = _symbolic(column, type_parameters[1], next(symbols[kind]), dialect.charsets)
             elif kind in (*BINARY, "vector") or (kind == "geometry" and dialect.is_mariadb):
-                column = column._replace(charset=dialect.collations[next(of_texts)])
-                column, reader = _counted(column, its, dialect.charsets, hints.get(name, ""))
+                column = column._replace(charset=dialect.collations[next(text_collations)])
+                column, reader = _counted(column, type_parameters, dialect.charsets, hints.get(name, ""))
             else:
-                column, reader = _plain(column, its)
+                column, reader = _plain(column, type_parameters)
             self.columns.append(column)
             self._readers.append(reader)
 
@@ -141,24 +152,24 @@ class TableMap:
         """Yield an event's rows in raw form; for an update, each before and after. Raises UnreadableRows."""
         if event.kind == PARTIAL_UPDATE:
             raise UnreadableRows("it was logged with binlog_row_value_options = PARTIAL_JSON")
-        data, at, readers = event.body, NAMES_OFFSET, self._readers
+        data, position, readers = event.body, NAMES_OFFSET, self._readers
         if event.kind in WITH_EXTRAS:
-            at += int.from_bytes(data[at : at + 2], "little")
-        count, at = packed_integer(data, at)
+            position += int.from_bytes(data[position : position + 2], "little")
+        count, position = packed_integer(data, position)
         size, whole = (count + 7) // 8, (1 << len(readers)) - 1
         for _ in range(1 + (ROW_EVENTS[event.kind] == "u")):
-            present, at = cells.integer(size, False, data, at)
+            present, position = cells.integer(size, False, data, position)
             if present & whole != whole:
                 raise UnreadableRows("it was logged without binlog_row_image = FULL")
         if event.kind >= FIRST_COMPRESSED:
-            data, at = inflated(data[at:]), 0
-        while at < len(data):
-            nulls, at = cells.integer(size, False, data, at)
+            data, position = inflated(data[position:]), 0
+        while position < len(data):
+            nulls, position = cells.integer(size, False, data, position)
             row = []
             for read in readers:
                 content = None
                 if not nulls & 1:
-                    content, at = read(data, at)
+                    content, position = read(data, position)
                 row.append(content)
                 nulls >>= 1
             yield row
@@ -168,7 +179,7 @@ def _symbolic(
     column: MysqlColumn, size: int, symbols: Sequence[bytes], charsets: CharacterSets
 ) -> tuple[MysqlColumn, cells.CellReader]:
     texts = map(charsets.decoder(column.charset), symbols)
-    column = column._replace(symbols=",".join("'" + one.replace("'", "''") + "'" for one in texts))
+    column = column._replace(symbols=",".join("'" + symbol.replace("'", "''") + "'" for symbol in texts))
     if column.type == "enum":
         return column, partial(cells.enum_symbol, size, symbols)
     return column, partial(cells.set_symbols, size, symbols, ",".encode(UNICODE.get(column.charset, "ascii")))

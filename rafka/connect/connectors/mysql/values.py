@@ -1,6 +1,8 @@
-"""MySQL's columns in the shared model. A snapshot and the log both read a value to one raw form, and finish it here.
+"""Converts MySQL's column types to DataTypes, and its values to the values of records.
 
-The raw form is a number for integers, floats, BIT and YEAR; the server's text for decimals and times; else bytes.
+Snapshots and the binary log first decode a value into one common "raw form", which this module then "finishes". So
+both give identical records. The raw form is a number for integers, floats, BIT and YEAR; the server's text for
+decimals and times; and bytes for everything else.
 """
 
 import codecs
@@ -44,11 +46,13 @@ Finish: TypeAlias = Callable[[Any], Any]
 
 
 class MysqlColumn(NamedTuple):
-    """type: one of READABLE. size: its characters, bytes, bits or digits; for a time, those after the second."""
+    """A column, as the catalogue or the binary log describes it."""
 
     name: str
     type: str
+    """The type's name. The source can read those in READABLE."""
     size: int = 0
+    """The length in characters, bytes, bits or digits; for a time, the number of fractional digits."""
     scale: int = 0
     is_unsigned: bool = False
     charset: str = "binary"
@@ -67,30 +71,31 @@ def data_type(column: MysqlColumn) -> DataType:
     name, size = column.type, column.size
     declared = f"{name}({size})"
     if name in INTEGER_BYTES:
-        found = _whole_type(8 * INTEGER_BYTES[name] + column.is_unsigned)
+        base_type = _whole_type(8 * INTEGER_BYTES[name] + column.is_unsigned)
         declared = name + " unsigned" * column.is_unsigned
     elif name == "bit":
-        found = _whole_type(size + 1)
+        base_type = _whole_type(size + 1)
     elif name == "decimal":
-        found, declared = (
+        base_type, declared = (
             DataType("decimal", precision=size, scale=column.scale),
             f"decimal({size},{column.scale})",
         )
     elif name in ("time", "datetime", "timestamp"):
-        found = DataType(
+        base_type = DataType(
             "time" if name == "time" else "timestamp", precision=size, has_zone=name == "timestamp"
         )
     elif name in ("char", "varchar", "binary", "varbinary"):
-        found = DataType(KINDS[name], precision=size)
+        base_type = DataType(KINDS[name], precision=size)
     else:
-        found, declared = DataType(KINDS[name]), f"{name}({column.symbols})" if column.symbols else name
-    return attrs.evolve(found, native=NativeType("mysql", declared))
+        base_type, declared = DataType(KINDS[name]), f"{name}({column.symbols})" if column.symbols else name
+    return attrs.evolve(base_type, native=NativeType("mysql", declared))
 
 
 class CharacterSets:
-    """Decodes text as the server does, whose tables differ from Python's in places, even for latin1.
+    """Decodes text exactly as the server does. The server's character tables differ from Python's, even for latin1.
 
-    convert: has the server turn bytes of a character set into text. widths: each set's longest character.
+    `convert` asks the server to decode bytes of a character set. `widths` has each set's maximum bytes per
+    character.
     """
 
     def __init__(self, convert: Callable[[str, bytes], str], widths: Mapping[str, int]) -> None:
@@ -120,7 +125,10 @@ def _short_float(number: float) -> float:
 
 
 def _document(decode: Callable[[bytes], str], data: bytes) -> JsonText | str:
-    """MariaDB's JSON is text under a check, which is lax and can be switched off."""
+    """Return a MariaDB JSON value as JsonText, or as plain text if it is not valid JSON.
+
+    MariaDB stores JSON as text under a check constraint, which is lax and can be switched off.
+    """
     text = decode(data)
     try:
         load_json(text)
@@ -155,16 +163,18 @@ def _finish(column: MysqlColumn, charsets: CharacterSets, settings: MysqlSourceS
 
 
 class RowFinisher:
-    """Makes rows of raw values. They do not get the columns that the server keeps for its indexes."""
+    """Turns a list of raw values into a row. The hidden columns that the server keeps for indexes are dropped."""
 
     def __init__(
         self, columns: Sequence[MysqlColumn], charsets: CharacterSets, settings: MysqlSourceSettings
     ) -> None:
-        self._names = [one.name for one in columns]
+        self._names = [column.name for column in columns]
         self._hidden = [name for name in self._names if name.startswith(("!hidden!", "DB_ROW_HASH_"))]
-        shown = [one for one in columns if one.name not in self._hidden]
-        self.types = {one.name: data_type(one) for one in shown}
-        self._steps = [(one.name, step) for one in shown if (step := _finish(one, charsets, settings))]
+        shown = [column for column in columns if column.name not in self._hidden]
+        self.types = {column.name: data_type(column) for column in shown}
+        self._steps = [
+            (column.name, step) for column in shown if (step := _finish(column, charsets, settings))
+        ]
 
     def row(self, raw: Sequence[Any]) -> TableRow:
         row = dict(zip(self._names, raw, strict=True))

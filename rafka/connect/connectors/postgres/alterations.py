@@ -1,6 +1,8 @@
-"""The ALTER statements that change existing rows. The log has none of those changes, but the catalogue has traces.
+"""Detects ALTER statements that have changed a table's existing rows.
 
-A position must stay small with thousands of tables, so it holds digests of the traces.
+The write-ahead log reports no row changes for them, but they leave "traces" in the system catalogue. The source
+stores the traces in its position, and compares them later. It stores only digests, since the position must stay
+small with thousands of tables.
 """
 
 from collections.abc import Mapping, Sequence
@@ -17,18 +19,21 @@ def _digest(content: object) -> str:
 def column_traces(
     table: CapturedTable, columns: Sequence[CatalogueColumn], earlier: Mapping[str, Any]
 ) -> dict[str, Any]:
-    """Return what `alteration` will compare. columns: those that records have.
+    """Return a table's traces, for `alteration` to compare later. `columns` are those that its records have.
 
-    names: by column number. former: those that have gone, under which a copy may still hold values.
+    "names" has the digests of the column names by column number. "former" has those of columns that are gone, under
+    which a copy of the table may still hold values.
     """
-    names = {one.number: _digest(one.name) for one in columns}
-    last = max((one.number for one in table.columns), default=0)
+    names = {column.number: _digest(column.name) for column in columns}
+    last = max((column.number for column in table.columns), default=0)
     return {
         "names": " ".join(names.get(number, "-") for number in range(1, last + 1)),
         "former": " ".join(sorted(_names_ever(earlier) - {*names.values()})),
-        "entries": _digest([one.version for one in columns]),
+        "entries": _digest([column.version for column in columns]),
         "files": _digest([leaf.file for leaf in table.leaves]),
-        "labels": {one.name: [len(one.labels), _digest(one.labels)] for one in columns if one.labels},
+        "labels": {
+            column.name: [len(column.labels), _digest(column.labels)] for column in columns if column.labels
+        },
     }
 
 
@@ -37,9 +42,9 @@ def _names_ever(traces: Mapping[str, Any]) -> set[str]:
 
 
 def alteration(table: CapturedTable, columns: Sequence[CatalogueColumn], earlier: Mapping[str, Any]) -> str:
-    """Return, in words, why existing rows may differ from their last records; "" if they do not."""
+    """Return why existing rows may now differ from their last records, or "" if they do not."""
     names, used = earlier["names"].split(), _names_ever(earlier)
-    filled = {one.name for leaf in table.leaves for one in leaf.columns if one.has_missing_value}
+    filled = {column.name for leaf in table.leaves for column in leaf.columns if column.has_missing_value}
     for column in columns:
         name = f"the column {column.name} of {table.label}"
         if column.number <= len(names):

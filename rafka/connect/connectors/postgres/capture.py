@@ -1,8 +1,11 @@
-"""Which tables are read, and what has happened to them that the log does not tell.
+"""Manages the tables that the source `postgres` reads, and detects changes to them that the log does not report.
 
-The log says nothing of a table that was replaced or was out of its publication, of a partition that came, went or
-was emptied, nor of rows that an ALTER has changed. So the position has a description of each table, which is compared
-with the catalogue at every start and every heartbeat. Positions of earlier versions have only each table's oid.
+Logical replication says nothing about a table that was replaced or was temporarily out of its publication, about a
+partition that was attached, detached or truncated, or about rows that an ALTER has changed. So the position holds a
+description of each table, which is compared with the system catalogue at every start and every heartbeat. Positions
+stored by earlier versions have only each table's oid.
+
+A table's "label" is its name in positions and messages: "table" in the schema public, and otherwise "schema.table".
 """
 
 from collections.abc import Iterator, Mapping
@@ -21,15 +24,17 @@ KEYS_MAX = 4
 
 
 class SnapshotOrder(NamedTuple):
-    """A table whose rows must be read. partition: the one to which that is limited."""
+    """A request to take a snapshot of a table."""
 
     table: CapturedTable
     partition: CapturedTable | None = None
+    """The one partition to read; None for the whole table."""
     is_altered: bool = False
+    """Whether the reason is an ALTER that has changed the rows."""
 
 
 class TableCapture:
-    """tables: by label, each after those that it refers to. known: their description, for the position."""
+    """The selected tables and their publication. `known` is the tables' description as the position stores it."""
 
     def __init__(
         self,
@@ -42,9 +47,14 @@ class TableCapture:
         self.catalogue, self._settings, self.known, self._context = catalogue, settings, known, context
         self.publication = Publication(catalogue, settings, publication)
         self.tables: dict[str, CapturedTable] = {}
-        self.keys = {one["oid"]: list(map(tuple, one.get("keys", ()))) for one in self._known_tables.values()}
+        """The selected tables by label, each after the tables that it refers to."""
+        self.keys = {
+            description["oid"]: list(map(tuple, description.get("keys", ())))
+            for description in self._known_tables.values()
+        }
         """By oid, a table's key and those that it had before, by which the log may still name its rows."""
         self._said: set[str] = set()
+        """The warnings that have been logged, so that each appears only once."""
 
     @property
     def _known_tables(self) -> Mapping[str, Any]:
@@ -59,10 +69,12 @@ class TableCapture:
         self.publication = Publication(self.catalogue, self._settings, self.publication.name)
 
     def check(self, survey: TableSurvey | None = None) -> None:
-        """Find the tables, and change nothing. Raises FatalError."""
+        """Find and validate the tables, without changing the database. Raises FatalError."""
         selection = self._settings.selection
         survey = survey or self.catalogue.survey(selection)
-        for pattern in selection.unmatched([(one.schema, one.name) for one in survey.existing.values()]):
+        for pattern in selection.unmatched(
+            [(entry.schema, entry.name) for entry in survey.existing.values()]
+        ):
             self._warn(f"no table matches {pattern} yet")
         for heir in survey.heirs:
             self._warn(
@@ -83,7 +95,9 @@ class TableCapture:
                     f'{table.label} has no key: with format = "rows" its updates and deletions are rejected'
                 )
         references = {
-            oid: [roots.get(one.parent, 0) for part in table.tree() for one in part.references]
+            oid: [
+                roots.get(foreign_key.parent, 0) for part in table.tree() for foreign_key in part.references
+            ]
             for oid, table in tables.items()
         }
         self.tables = {tables[oid].label: tables[oid] for oid in parents_first(references)}
@@ -91,7 +105,10 @@ class TableCapture:
             self.keys[oid] = [*dict.fromkeys([table.key, *self.keys.get(oid, ())])][:KEYS_MAX]
 
     def _is_fit(self, table: CapturedTable) -> bool:
-        """A table that a pattern finds after the first start must not stop the others."""
+        """Return whether a table can be read. Raises FatalError if it cannot, unless it may be skipped.
+
+        A table that a pattern first matches after the first start is skipped, so that it does not stop the others.
+        """
         try:
             self.publication.check_table(table)
         except FatalError as error:
@@ -104,9 +121,9 @@ class TableCapture:
         return True
 
     def follow(self, *, is_read: bool) -> list[SnapshotOrder]:
-        """Make the publication fit the tables, and return the snapshots that are needed. Raises FatalError.
+        """Update the publication to match the tables, and return the snapshots that are needed. Raises FatalError.
 
-        is_read: whether the slot exists.
+        `is_read` says whether the replication slot already exists.
         """
         with self.catalogue.connection.transaction():
             self.catalogue.connection.execute("SET TRANSACTION ISOLATION LEVEL REPEATABLE READ")
@@ -125,7 +142,7 @@ class TableCapture:
         if missing or not self.publication.exists:
             self.publication.publish(missing, is_read=is_read)
             self._reload()
-        self._withdraw([one["oid"] for one in earlier.values()], survey)
+        self._withdraw([description["oid"] for description in earlier.values()], survey)
         self.known = {
             "selection": [list(self._settings.tables), list(self._settings.exclude)],
             "tables": {label: self._description(table) for label, table in self.tables.items()},
@@ -133,12 +150,17 @@ class TableCapture:
         return orders
 
     def _withdraw_renamed(self, survey: TableSurvey) -> None:
-        """Before any refusal, since the application may do what it likes with a table that it has set aside."""
+        """Remove renamed tables from the publication.
+
+        This comes before any check that may fail, so that the application is free to change a table that it has set
+        aside.
+        """
         label_of = self._settings.selection.label
         renamed = [
             entry.oid
-            for label, one in self._known_tables.items()
-            if (entry := survey.existing.get(one["oid"])) and label_of(entry.schema, entry.name) != label
+            for label, description in self._known_tables.items()
+            if (entry := survey.existing.get(description["oid"]))
+            and label_of(entry.schema, entry.name) != label
         ]
         self._withdraw(renamed, survey)
 
@@ -158,11 +180,14 @@ class TableCapture:
             "keys": list(map(list, self.keys[table.oid])),
             "published": self.publication.marks(table),
             "partitions": {
-                str(one.oid): [one.attachment, one.file] for one in table.tree() if one is not table
+                str(partition.oid): [partition.attachment, partition.file]
+                for partition in table.tree()
+                if partition is not table
             },
         }
 
     def _compare(self, table: CapturedTable) -> Iterator[SnapshotOrder]:
+        """Compare a table with its stored description, report what was lost, and yield the snapshots that it needs."""
         earlier, settings = self._known_tables.get(table.label), self._settings
         if earlier is None:
             tables, exclude = self.known.get("selection", ((), ()))
@@ -183,7 +208,10 @@ class TableCapture:
                 yield SnapshotOrder(table, is_altered=True)
 
     def _is_altered(self, table: CapturedTable, earlier: Mapping[str, Any]) -> bool:
-        """Report an ALTER that has changed rows. Return whether a snapshot is to mend that, and repeats no event."""
+        """Report an ALTER that has changed rows, and return whether a snapshot should repair the topic.
+
+        No snapshot is taken where consumers would mistake its rows for new events.
+        """
         settings = self._settings
         if settings.format == "outbox":
             return False
@@ -200,7 +228,7 @@ class TableCapture:
         return False
 
     def _has_gap(self, table: CapturedTable) -> bool:
-        """Report changes that may be missing. Return whether a snapshot is to mend that."""
+        """Report that changes of a table may be missing, and return whether a snapshot should repair the topic."""
         problem = (
             f"changes of {table.label} may be missing, since it was out of the publication"
             f" {self.publication.name}, or that was altered"
@@ -214,7 +242,7 @@ class TableCapture:
     def _compare_partitions(
         self, table: CapturedTable, earlier: Mapping[str, Any]
     ) -> Iterator[SnapshotOrder]:
-        parts = {str(one.oid): one for one in table.tree() if one is not table}
+        parts = {str(partition.oid): partition for partition in table.tree() if partition is not table}
         kept = {
             oid
             for oid, (attachment, _) in earlier.items()
@@ -224,8 +252,10 @@ class TableCapture:
             self.lose_rows(f"a partition of {table.label} was detached or dropped")
         if emptied := [parts[oid].label for oid in sorted(kept) if parts[oid].file != earlier[oid][1]]:
             self.lose_rows(f"the partition {emptied[0]} of {table.label} was truncated or rewritten")
-        attached = [one for oid, one in parts.items() if oid not in kept and not one.is_untouched]
-        for leaf in {leaf.oid: leaf for one in attached for leaf in one.leaves}.values():
+        attached = [
+            partition for oid, partition in parts.items() if oid not in kept and not partition.is_untouched
+        ]
+        for leaf in {leaf.oid: leaf for partition in attached for leaf in partition.leaves}.values():
             if self._settings.snapshot:
                 yield SnapshotOrder(table, leaf)
             else:
@@ -234,7 +264,7 @@ class TableCapture:
                 )
 
     def lose_rows(self, event: str) -> None:
-        """Report rows that have gone without being named. Raises FatalError if the source is to stop at that."""
+        """Report that rows were removed without a deletion in the log. Raises FatalError if `truncate` is "stop"."""
         if self._settings.truncate == "stop":
             raise FatalError(f'{event}: remove those rows from its copies, then set truncate = "skip"')
         self._context.report_gap(f"{event}; its topic keeps the rows")

@@ -1,4 +1,4 @@
-"""Connections to PostgreSQL, and the meaning of their errors."""
+"""What the source and the sink `postgres` share: the connection settings, quoting, and classifying errors."""
 
 import select
 from pathlib import Path
@@ -25,17 +25,21 @@ SESSION = {
     "synchronous_commit": "local",
     "jit": "off",
 }
-"""Values have one form whatever the server's settings, a policy that would hide rows is an error, and a watermark waits
-for no standby."""
+"""The source's session settings. They give values one text form whatever the server's defaults, make a row security
+policy an error instead of hiding rows, and let a snapshot's watermark commit without a standby.
+"""
 NO_TRANSACTION_LIMIT = (
     "SELECT set_config(name, '0', false) FROM pg_settings WHERE name = 'transaction_timeout'"
 )
-"""Before version 17 there is no such setting, and a connection that names it is refused."""
+"""Disables `transaction_timeout`. It cannot be in SESSION, because servers before version 17 would refuse that."""
 PASSING = ("08", "25006", "25P03", "40", "53", "55006", "55P03", "57")
-"""By SQLSTATE: a lost connection, a standby, a pause, a deadlock, no resources, a slot in use, a lock, a shutdown."""
+"""The SQLSTATE prefixes of temporary errors: a lost connection, a standby, an idle timeout, a deadlock, a lack of
+resources, a slot in use, a lock, a shutdown.
+"""
 DOUBTFUL = ("08P01", "25P04", "53400", "58", "XX", "42P07", "42701", "42710", "23505")
-"""A breach of the protocol, two configured limits, a disk's error, the server's own, and a name that is taken, as by
-another worker a moment ago."""
+"""The SQLSTATE prefixes of errors that may or may not be temporary: a protocol violation, two configured limits, a
+disk error, an internal error, and a name that another worker may just have taken.
+"""
 REFUSED_LOGIN = (
     "authentication failed",
     "no password supplied",
@@ -44,11 +48,13 @@ REFUSED_LOGIN = (
     "permission denied",
     "must be superuser",
 )
-"""A failed connection has no SQLSTATE. In another language than English, these are waited for like any other."""
+"""Parts of the messages of a refused login, which has no SQLSTATE. In other languages, such errors are retried."""
 
 
 @attrs.frozen(kw_only=True, slots=False)
 class PostgresAccess:
+    """The settings for connecting to a PostgreSQL server."""
+
     host: str = "127.0.0.1"
     port: int = 5432
     database: str
@@ -93,14 +99,14 @@ def reading_options() -> str:
 
 
 def sorted_error(error: psycopg.Error) -> RetriableError | FatalError:
-    """Return what an error of psycopg means to the worker."""
+    """Translate an error of psycopg into one that the worker acts on."""
     text, state = " ".join(str(error).split()), error.sqlstate or ""
     if state.startswith(DOUBTFUL):
         return UnexplainedError(text)
     if state.startswith(PASSING):
         return RetriableError(text)
     is_lost = not state and isinstance(error, psycopg.OperationalError | psycopg.InterfaceError)
-    if is_lost and not any(words in text for words in REFUSED_LOGIN):
+    if is_lost and not any(phrase in text for phrase in REFUSED_LOGIN):
         return ConnectionBroken(text)
     return FatalError(f"the database refuses: {text}")
 

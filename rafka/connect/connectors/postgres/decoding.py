@@ -1,4 +1,8 @@
-"""The messages of the log as records, and the position after each."""
+"""Turns the messages of logical replication into records, and tracks the position after each message.
+
+An update does not repeat a large (TOASTed) value that it has not changed. Depending on the setting `toast`, the
+decoder reads such values from the table, leaves them out, or writes Debezium's placeholder.
+"""
 
 import time
 from collections import deque
@@ -36,10 +40,11 @@ PATIENCE_S = 2.0
 
 
 class WalDecoder:
-    """A transaction may span batches, so a position also counts the messages that were taken of an unfinished one.
+    """Decodes the messages in `waiting` into batches of records.
 
-    lsn: all transactions that committed before it are done. partial: the next one's commit_lsn, and that count.
-    waiting: the messages that have arrived, and were not taken yet.
+    All transactions that committed before `lsn` are done. A transaction may span several batches, so `partial`
+    holds the commit LSN of the unfinished one, and the number of its messages that are already in batches. Those
+    are skipped when the transaction is read again.
     """
 
     def __init__(
@@ -52,20 +57,22 @@ class WalDecoder:
         last_commit: int | None,
     ) -> None:
         self._settings, self._context, self._snapshots = settings, context, snapshots
-        self._capture, self._ops = snapshots.capture, {OPERATIONS[one] for one in settings.wanted}
+        self._capture, self._ops = snapshots.capture, {OPERATIONS[operation] for operation in settings.wanted}
         self.lsn, self.partial, self.last_commit = lsn, partial, last_commit
         self.waiting: deque[WalMessage] = deque()
+        """The messages that have arrived and have not been processed yet."""
         self._relations: dict[int, WalRelation] = {}
         self._layouts: dict[int, TableLayout | None] = {}
         self._transaction: WalBegin | None = None
         self._seen = self._taken = 0
+        """The number of changes seen in the current transaction, and that of all messages processed so far."""
         self._reread: dict[int, RowTexts] = {}
-        """The large values of waiting updates, by the count of all messages before each."""
+        """The large values that were read ahead for waiting updates, by the value that `_taken` will have for each."""
         self._reread_bounds = ChunkBounds(REREAD_ROWS)
         self._room = 0
         """The bytes that the batch may still take, besides those of the messages."""
         self._stalled: tuple[int, float, bool] = (0, 0.0, False)
-        """The transaction that queries did not see, since when, and whether that was logged."""
+        """The transaction that queries cannot see yet, since when that is so, and whether it has been logged."""
 
     def forget_layouts(self) -> None:
         self._layouts.clear()
@@ -78,9 +85,9 @@ class WalDecoder:
         return self._layouts[oid]
 
     def take(self, batch: SourceBatch) -> bool:
-        """Add the records of waiting messages, as far as they fit and can be completed. Raises FatalError.
+        """Add the records of the waiting messages, until the batch is full or one has to wait. Raises FatalError.
 
-        Return whether the server has asked for the position, as it does to shut down.
+        Returns whether the server has asked for the position, as it does before it shuts down.
         """
         waiting, is_asked, self._room = self.waiting, False, BATCH_BYTES
         while waiting and self._room > 0:
@@ -134,7 +141,7 @@ class WalDecoder:
                 supersede(oid, after)
             self._add(batch, layout, "c", None, after, change.lsn)
             return True
-        if old is not None and any(old[at] is None for at in layout.key):
+        if old is not None and any(old[index] is None for index in layout.key):
             raise FatalError(
                 f"changes of {layout.label} in the log lack its key: rename the pipeline to begin anew"
             )
@@ -172,22 +179,25 @@ class WalDecoder:
             batch.reject(ConnectRecord({"before": before, "after": after}, topic=layout.label), str(error))
 
     def _must_reread(self, update: UpdatedRow) -> bool:
-        """No earlier record of a new key has the large values."""
+        """Return whether an update's missing large values must be read from the table.
+
+        That is always so if the key has changed, because no earlier record of the new key has them.
+        """
         return bool(update.missing) and (update.is_moved or self._settings.toast == "read")
 
     def _completed(self, layout: TableLayout, update: UpdatedRow, before: TableRow | None) -> TableRow:
         """Return an update's row, with the unchanged large values from the table, or from a snapshot's chunk."""
         texts, oid = update.texts, layout.relation.oid
-        for at, text in zip(update.missing, self._reread.pop(self._taken, ()), strict=False):
-            texts[at] = text
+        for index, text in zip(update.missing, self._reread.pop(self._taken, ()), strict=False):
+            texts[index] = text
             self._room -= len(text or "")
         after = layout.reader.row(texts)
-        known = self._snapshots.supersede(oid, after) if layout.key else {}
+        snapshot_row = self._snapshots.supersede(oid, after) if layout.key else {}
         if before is not None and (update.is_moved or not layout.key):
-            known = self._snapshots.supersede(oid, before) | known
-        for name in [layout.reader.names[at] for at in update.missing if texts[at] is None]:
-            if known.get(name) is not None:
-                after[name] = known[name]
+            snapshot_row = self._snapshots.supersede(oid, before) | snapshot_row
+        for name in [layout.reader.names[index] for index in update.missing if texts[index] is None]:
+            if snapshot_row.get(name) is not None:
+                after[name] = snapshot_row[name]
             elif self._settings.toast == "placeholder":
                 after[name] = PLACEHOLDER
             else:
@@ -195,9 +205,9 @@ class WalDecoder:
         return after
 
     def _read_ahead(self) -> bool:
-        """Read the large values of the first waiting update, and of some that follow. Return False if it has to wait.
+        """Read the missing large values of the first waiting update, and of some that follow, from the table.
 
-        The table has an older value until queries see the update's transaction.
+        Returns False if the update has to wait: until queries see its transaction, the table has an older value.
         """
         assert self._transaction is not None
         view = QueryView(self._capture.catalogue)
@@ -207,10 +217,10 @@ class WalDecoder:
         for number, layout, update in islice(self._incomplete(view), self._reread_bounds.rows):
             groups.setdefault((layout, update.missing), {})[number] = update.texts
         self._reread, size_bytes = {}, 0
-        for (layout, places), rows in groups.items():
+        for (layout, columns), rows in groups.items():
             if size_bytes < BATCH_BYTES:
                 copied = layout.present(
-                    self._capture.catalogue, places, [*rows.values()], BATCH_BYTES - size_bytes
+                    self._capture.catalogue, columns, [*rows.values()], BATCH_BYTES - size_bytes
                 )
                 self._reread.update(zip(rows, copied.rows, strict=False))
                 size_bytes += copied.size_bytes
@@ -230,7 +240,11 @@ class WalDecoder:
                     yield number, layout, update
 
     def _gives_up(self, xid: int) -> bool:
-        """A commit that takes this source for its synchronous standby would wait for it for ever."""
+        """Return whether to stop waiting for a transaction to become visible.
+
+        If the server takes this source for its synchronous standby, the commit waits for the source, and both would
+        wait forever.
+        """
         if self._stalled[0] != xid:
             self._stalled = (xid, time.monotonic(), False)
         _, since, is_logged = self._stalled
@@ -244,6 +258,7 @@ class WalDecoder:
         return gives_up
 
     def _noted(self, note: WalNote) -> list[ConnectRecord]:
+        """Handle a logical message for this pipeline: a snapshot's watermark, or a user's request for a snapshot."""
         if note.prefix != self._snapshots.prefix.encode():
             return []
         if note.content.startswith(WATERMARK):
@@ -267,7 +282,7 @@ class WalDecoder:
         return records.of_snapshot(chunk.rows, self._source(table.schema, table.name, None, self.lsn))
 
     def _source(self, schema: str, table: str, begun: WalBegin | None, lsn: int) -> dict[str, Any]:
-        """Return the envelope's `source`. begun: None for the rows of a snapshot."""
+        """Return the field `source` of Debezium's envelope. `begun` is None for the rows of a snapshot."""
         last_commit = "null" if self.last_commit is None else f'"{self.last_commit}"'
         return {
             "connector": "postgresql",

@@ -1,4 +1,7 @@
-"""A table's columns at one point of the log, and the large values that its changes do not repeat."""
+"""A table's "layout": its columns and its key at one point of the log, which may differ from the current ones.
+
+A layout also completes updates, which do not repeat the large (TOASTed) values that they have not changed.
+"""
 
 from collections.abc import Sequence
 from typing import NamedTuple
@@ -26,16 +29,18 @@ SOURCE_TYPE = struct_type(
 
 
 class UpdatedRow(NamedTuple):
-    """An update's new texts, with what its old row knows. missing: the places of those that are still unknown."""
+    """The new row of an update, completed as far as possible from its old row."""
 
     texts: WalTuple
     missing: tuple[int, ...]
+    """The indices of the columns whose unchanged large values are still unknown."""
     is_moved: bool
+    """Whether the update has changed the key."""
 
 
 @attrs.frozen(eq=False)
 class TableLayout:
-    """key: the places of the key's columns."""
+    """Everything needed to make records of a table's changes, as of one Relation message."""
 
     relation: WalRelation
     schema: str
@@ -44,43 +49,57 @@ class TableLayout:
     reader: RowReader
     records: TableRecords
     key: tuple[int, ...]
+    """The indices of the key's columns."""
     has_whole_old_rows: bool
 
     def updated(self, change: WalChange) -> UpdatedRow:
-        """A large value is never null, so a null in the old row says that the partition's identity lacks it."""
+        """Return an update's new row, with its unchanged large values taken from the old row where possible.
+
+        A large value is never null, so a null in the old row means that the replica identity lacks that column.
+        """
         old, new = change.old, change.new
         assert new is not None
         missing: tuple[int, ...] = ()
         if Toasted.UNCHANGED in new:
             pairs = zip(new, old or new, strict=True)
             new = [
-                earlier if one is Toasted.UNCHANGED and earlier is not None else one for one, earlier in pairs
+                earlier if value is Toasted.UNCHANGED and earlier is not None else value
+                for value, earlier in pairs
             ]
             missing = tuple(
-                at
-                for at, one in enumerate(new)
-                if one is Toasted.UNCHANGED and self.reader.names[at] in self.reader.types
+                index
+                for index, value in enumerate(new)
+                if value is Toasted.UNCHANGED and self.reader.names[index] in self.reader.types
             )
-            new = [None if one is Toasted.UNCHANGED else one for one in new]
-        return UpdatedRow(new, missing, old is not None and any(old[at] != new[at] for at in self.key))
+            new = [None if value is Toasted.UNCHANGED else value for value in new]
+        return UpdatedRow(
+            new, missing, old is not None and any(old[index] != new[index] for index in self.key)
+        )
 
     def present(
         self, catalogue: TableCatalogue, places: Sequence[int], rows: Sequence[WalTuple], bytes_max: int
     ) -> CopiedRows:
-        """Return some columns of rows as they are now, in their order, up to a bound.
+        """Read the current values of the columns at the indices `places` for these rows, in order, up to
+        `bytes_max`.
 
-        A value is None if its row or its column is gone, or the column has another type by now.
+        A value is None if its row or its column is gone, or if the column now has another type.
         """
         table = catalogue.describe([self.relation.oid]).get(self.relation.oid)
         types = {column.name: column.type_oid for column in table.columns} if table else {}
-        same = {at for at, one in enumerate(self.relation.columns) if types.get(one.name) == one.type_oid}
+        same = {
+            index
+            for index, column in enumerate(self.relation.columns)
+            if types.get(column.name) == column.type_oid
+        }
         names = self.reader.names
-        key = [names[at] for at in self.key]
+        key = [names[index] for index in self.key]
         if table is None or not key or not types.keys() >= set(key):
             return CopiedRows([[None] * len(places)] * len(rows), 0, is_cut=False)
-        values, is_its = matching(catalogue, table, key, [[str(row[at]) for at in self.key] for row in rows])
-        columns = ", ".join(listed([names[at]], "t.") if at in same else "NULL" for at in places)
-        row = f"SELECT {columns} FROM {table.target} t WHERE {is_its} LIMIT 1"
+        values, condition = matching(
+            catalogue, table, key, [[str(row[index]) for index in self.key] for row in rows]
+        )
+        columns = ", ".join(listed([names[index]], "t.") if index in same else "NULL" for index in places)
+        row = f"SELECT {columns} FROM {table.target} t WHERE {condition} LIMIT 1"
         query = f"SELECT r.* FROM {values} LEFT JOIN LATERAL ({row}) r ON true ORDER BY v.column1"
         return copy_rows(catalogue, query, bytes_max)
 
@@ -88,29 +107,34 @@ class TableLayout:
 def layout_of(
     relation: WalRelation, capture: TableCapture, readers: ColumnReaders, settings: PostgresSourceSettings
 ) -> TableLayout | None:
-    """Return None for a table that is not read. One that is gone is known by its name. Raises FatalError."""
-    table = next((one for one in capture.tables.values() if one.oid == relation.oid), None)
+    """Return the layout for a Relation message, or None if its table is not read. Raises FatalError.
+
+    A table that has been dropped since is recognised by its name.
+    """
+    table = next((candidate for candidate in capture.tables.values() if candidate.oid == relation.oid), None)
     if table is None and settings.selection.rank(relation.schema, relation.name) is None:
         return None
     schema, name = (table.schema, table.name) if table else (relation.schema, relation.name)
     label = settings.selection.label(schema, name)
-    now = capture.catalogue.describe([relation.oid]).get(relation.oid)
-    if table is None and now is not None and now.label == label:
+    current = capture.catalogue.describe([relation.oid]).get(relation.oid)
+    if table is None and current is not None and current.label == label:
         return (
             None  # it is new, or left out: the snapshot with which its reading begins will have this change
         )
     is_whole = relation.identity == "f" and all(
-        one.identity == "f" for one in (table.leaves if table else ())
+        leaf.identity == "f" for leaf in (table.leaves if table else ())
     )
-    key = _key(relation, [*([now.key] if now else []), *capture.keys.get(relation.oid, ())])
+    key = _key(relation, [*([current.key] if current else []), *capture.keys.get(relation.oid, ())])
     if key is None:
         raise FatalError(f"changes of {label} in the log lack its key: rename the pipeline to begin anew")
-    shown = {column.name for column in capture.publication.columns(now)} if now else set()
+    shown = {column.name for column in capture.publication.columns(current)} if current else set()
     hidden = [
-        one.name for one in (now.columns if now else ()) if one.generated and one.name not in {*shown, *key}
+        column.name
+        for column in (current.columns if current else ())
+        if column.generated and column.name not in {*shown, *key}
     ]
-    columns = {one.name: readers[one.type_oid, one.modifier] for one in relation.columns}
-    reader = RowReader(columns, [one for one in hidden if one in columns])
+    columns = {column.name: readers[column.type_oid, column.modifier] for column in relation.columns}
+    reader = RowReader(columns, [column_name for column_name in hidden if column_name in columns])
     records = TableRecords(label, reader.types, key, settings.format, SOURCE_TYPE)
     return TableLayout(
         relation, schema, name, label, reader, records, tuple(map(reader.names.index, key)), is_whole
@@ -118,7 +142,7 @@ def layout_of(
 
 
 def _key(relation: WalRelation, keys: Sequence[tuple[str, ...]]) -> tuple[str, ...] | None:
-    """Return the key that a table had at this point. keys: its present one, and those that it had before."""
+    """Return the key that a table had at this point of the log. `keys` has its current key and its earlier ones."""
     names = {column.name for column in relation.columns}
     marked = tuple(column.name for column in relation.columns if column.is_identity)
     if marked and relation.identity != "f":

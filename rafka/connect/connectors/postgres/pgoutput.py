@@ -23,16 +23,22 @@ WalTuple: TypeAlias = list[str | Toasted | None]
 
 
 class WalBegin(NamedTuple):
+    """The start of a transaction."""
+
     commit_lsn: int
     time_us: int
     xid: int
 
 
 class WalCommit(NamedTuple):
+    """The end of a transaction."""
+
     end_lsn: int
 
 
 class WalColumn(NamedTuple):
+    """A column in a Relation message. `is_identity` says whether it is part of the replica identity."""
+
     name: str
     type_oid: int
     modifier: int
@@ -40,26 +46,30 @@ class WalColumn(NamedTuple):
 
 
 class WalRelation(NamedTuple):
-    """A table's columns from here on. identity: "f" if changes name rows by all columns, else by the marked ones."""
+    """A table's columns, which apply to all its following changes."""
 
     oid: int
     schema: str
     name: str
     identity: str
+    """The replica identity. With "f", changes identify rows by all columns; otherwise by those with `is_identity`."""
     columns: list[WalColumn]
 
 
 class WalChange(NamedTuple):
-    """old: None if an update has left the identity as it was."""
+    """An insert ("c"), an update ("u") or a delete ("d") of one row."""
 
     op: Literal["c", "u", "d"]
     oid: int
     old: WalTuple | None
+    """The old row or its identity; None for an insert, and for an update that has not changed the identity."""
     new: WalTuple | None
     lsn: int
 
 
 class WalTruncate(NamedTuple):
+    """A TRUNCATE of these tables."""
+
     oids: tuple[int, ...]
 
 
@@ -71,9 +81,10 @@ class WalNote(NamedTuple):
 
 
 class WalKeepalive(NamedTuple):
-    """The server's own message. sent_lsn: every transaction that committed before it has been sent."""
+    """A keepalive message of the server."""
 
     sent_lsn: int
+    """Every transaction that committed before this position has been sent."""
     wants_reply: bool
 
 
@@ -105,16 +116,16 @@ def _tuple(data: bytes, at: int) -> tuple[WalTuple, int]:
 
 
 def _relation(data: bytes) -> WalRelation:
-    schema, at = _string(data, 5)
-    name, at = _string(data, at)
-    (identity, count), at = unpack_from("!cH", data, at), at + 3
+    schema, position = _string(data, 5)
+    name, position = _string(data, position)
+    (identity, count), position = unpack_from("!cH", data, position), position + 3
     columns = []
     for _ in range(count):
-        flags = data[at]
-        column, at = _string(data, at + 1)
-        type_oid, modifier = unpack_from("!Ii", data, at)
+        flags = data[position]
+        column, position = _string(data, position + 1)
+        type_oid, modifier = unpack_from("!Ii", data, position)
         columns.append(WalColumn(column.decode(), type_oid, modifier, bool(flags & 1)))
-        at += 8
+        position += 8
     return WalRelation(int.from_bytes(data[1:5]), schema.decode(), name.decode(), identity.decode(), columns)
 
 
@@ -123,9 +134,9 @@ def parse_message(data: bytes) -> WalMessage | None:
     if data[0] == KEEPALIVE:
         return WalKeepalive(*unpack_from("!Q8x?", data, 1))
     if (op := OPS.get(letter := data[HEADER])) is not None:
-        (lsn, oid), at = _change_head(data), HEADER + 5
-        old, at = _tuple(data, at + 1) if data[at] in b"KO" else (None, at)
-        return WalChange(op, oid, old, None if op == "d" else _tuple(data, at + 1)[0], lsn)
+        (lsn, oid), position = _change_head(data), HEADER + 5
+        old, position = _tuple(data, position + 1) if data[position] in b"KO" else (None, position)
+        return WalChange(op, oid, old, None if op == "d" else _tuple(data, position + 1)[0], lsn)
     if letter == BEGIN:
         lsn, time_us, xid = _begin(data, HEADER)
         return WalBegin(lsn, EPOCH_US + time_us, xid)
@@ -138,6 +149,6 @@ def parse_message(data: bytes) -> WalMessage | None:
         case b"T":
             return WalTruncate(unpack_from(f"!{int.from_bytes(data[1:5])}I", data, 6))
         case b"M" if data[1] & 1:
-            prefix, at = _string(data, 10)
-            return WalNote(prefix, data[at + 4 :])
+            prefix, position = _string(data, 10)
+            return WalNote(prefix, data[position + 4 :])
     return None

@@ -1,7 +1,8 @@
-"""The publication: what it carries, and what would stop the source or the application's own updates.
+"""Inspects, validates and maintains the publication from which the source `postgres` reads.
 
-PostgreSQL publishes any table, and afterwards refuses its updates if the publication cannot name its rows.
-`_check_harmless` follows the rules of its manual, "CREATE PUBLICATION", so that this is found beforehand.
+PostgreSQL lets any table be published, but afterwards refuses the application's updates if the publication cannot
+identify the table's rows. `_check_harmless` follows the rules in the manual's "CREATE PUBLICATION" to find that out
+beforehand.
 """
 
 import re
@@ -29,18 +30,22 @@ PUBLISHED = "SELECT to_jsonb(t) FROM pg_publication_tables t WHERE pubname = %s"
 
 
 class Publication:
-    """As it is now. One that does not exist has the options that it would be created with."""
+    """A publication as it was when this object was created.
+
+    If the publication does not exist yet, the object has the options that it would be created with.
+    """
 
     def __init__(self, catalogue: TableCatalogue, settings: PostgresSourceSettings, name: str) -> None:
         self._catalogue, self._settings, self.name = catalogue, settings, name
-        found = catalogue.rows(OPTIONS, name)
-        self.exists = bool(found)
+        rows = catalogue.rows(OPTIONS, name)
+        self.exists = bool(rows)
         planned = {"oid": 0, "is_own": True, "pubviaroot": True, "pubgencols": "s", "pubtruncate": True}
         self._options: dict[str, Any] = (
-            found[0][0] if found else planned | {f"pub{one}": True for one in settings.wanted}
+            rows[0][0] if rows else planned | {f"pub{operation}": True for operation in settings.wanted}
         )
         self._members: dict[int, dict[str, Any]] = dict(catalogue.rows(MEMBERS, self._options["oid"]))
         self._ways = defaultdict[int, list[str]](list)
+        """By table oid, the catalogue entries that publish the table: directly, or through its schema."""
         for oid, member in self._members.items():
             self._ways[oid].append(member["oid"])
         for oid, way in catalogue.rows(SCHEMAS, self._options["oid"]) if catalogue.version >= 15 else ():
@@ -50,7 +55,11 @@ class Publication:
         }
 
     def marks(self, table: CapturedTable) -> list[str]:
-        """Return a mark for each way in which a table is published. While one of them stays, no change is left out."""
+        """Return an id ("mark") for each way in which a table is published; none if it is not published.
+
+        A mark changes when the publication is altered, or the table is added again. So if one mark is the same at
+        two times, no change between them was left out.
+        """
         ways = [way for oid in (table.oid, *table.ancestors) for way in self._ways[oid]]
         ways += ["all"] if self._options.get("puballtables") else []
         return [f"{self._options['oid']}.{self._options['xmin']}/{way}" for way in ways]
@@ -86,7 +95,7 @@ class Publication:
         """Raise FatalError unless it exists or can be created, and carries the wanted operations."""
         settings = self._settings
         needed = [*settings.wanted, *["truncate"] * (settings.truncate == "stop")]
-        if lacking := [one for one in needed if not self._options.get(f"pub{one}")]:
+        if lacking := [operation for operation in needed if not self._options.get(f"pub{operation}")]:
             remedy = self._alter(f"publish = '{', '.join([*settings.wanted, 'truncate'])}'")
             setting = "truncate" if lacking[0] == "truncate" else "operations"
             raise FatalError(
@@ -123,6 +132,7 @@ class Publication:
             outbox_columns(table.label, [column.name for column in columns])
 
     def _check_harmless(self, table: CapturedTable, leaf: CapturedTable, name: str) -> None:
+        """Raise FatalError if publishing a table would make PostgreSQL refuse the application's updates of it."""
         harm = "or PostgreSQL refuses its updates while it is published"
         identifying = set(leaf.identifying)
         if not identifying or (
@@ -141,11 +151,13 @@ class Publication:
             raise FatalError(f"{name} needs a REPLICA IDENTITY within the publication's column list, {harm}")
         condition = self._members.get(table.oid, {}).get("prqual") or ""
         numbers = set(map(int, re.findall(r":varattno (\d+)", condition)))
-        if odd := [
-            one.name for one in table.columns if one.number in numbers and one.name not in identifying
+        if offending := [
+            column.name
+            for column in table.columns
+            if column.number in numbers and column.name not in identifying
         ]:
             raise FatalError(
-                f"{name} needs {odd[0]}, which the row filter uses, in its REPLICA IDENTITY, {harm}"
+                f"{name} needs {offending[0]}, which the row filter uses, in its REPLICA IDENTITY, {harm}"
             )
         for column in leaf.columns if self._catalogue.version >= 18 else ():
             if column.name in identifying and not self._carries(table, column):
@@ -156,11 +168,14 @@ class Publication:
                 )
 
     def _check_carried(self, table: CapturedTable) -> None:
-        if odd := [
-            one.name for one in table.columns if one.name in table.key and not self._carries(table, one)
+        """Raise FatalError unless the publication can carry a table's changes, with its key and under its name."""
+        if offending := [
+            column.name
+            for column in table.columns
+            if column.name in table.key and not self._carries(table, column)
         ]:
             raise FatalError(
-                f"the publication {self.name} cannot carry {odd[0]}, a key column of {table.label}"
+                f"the publication {self.name} cannot carry {offending[0]}, a key column of {table.label}"
             )
         if table.kind == "p" and not self._options["pubviaroot"]:
             raise FatalError(
@@ -179,7 +194,7 @@ class Publication:
             )
 
     def publish(self, tables: Sequence[CapturedTable], *, is_read: bool) -> None:
-        """Create it with these tables, or add them. is_read: whether the slot exists."""
+        """Add tables, after creating the publication if needed. `is_read` says whether the replication slot exists."""
         connection, name = self._catalogue.connection, quoted(self.name)
         targets = ", ".join(table.target for table in tables)
         options = f"publish_via_partition_root, publish = '{', '.join([*self._settings.wanted, 'truncate'])}'"
@@ -195,13 +210,17 @@ class Publication:
                 connection.execute(f"ALTER PUBLICATION {name} ADD TABLE {targets}")
 
     def withdraw(self, oids: Sequence[int]) -> list[str]:
-        """Take tables out, unless somebody else has chosen the publication or its limits. Return their names."""
+        """Remove tables from the publication, and return their labels.
+
+        A publication that the user has named or that another role owns is left alone, as is a table with a column
+        list or a row filter.
+        """
         if self._settings.publication is not None or not self._options["is_own"]:
             return []
         plain = [
             oid
             for oid in oids
-            if (one := self._members.get(oid)) and not (one.get("prattrs") or one.get("prqual"))
+            if (member := self._members.get(oid)) and not (member.get("prattrs") or member.get("prqual"))
         ]
         tables = list(self._catalogue.describe(plain).values()) if plain else []
         for table in tables:

@@ -1,4 +1,7 @@
-"""Rows from the tables, by COPY, as the texts that the log also has. No read keeps much more than BATCH_BYTES."""
+"""Reads rows from tables with COPY, which gives values in the same text form as logical replication.
+
+No read keeps much more than BATCH_BYTES in memory.
+"""
 
 import re
 from collections.abc import Sequence
@@ -21,11 +24,12 @@ TYPE_NAMES = (
 
 
 class CopiedRows(NamedTuple):
-    """is_cut: whether the query had more rows than fitted."""
+    """The result of `copy_rows`."""
 
     rows: list[RowTexts]
     size_bytes: int
     is_cut: bool
+    """Whether the query had more rows than fitted into the size limit."""
 
 
 def _unescaped(text: str) -> str | None:
@@ -40,7 +44,7 @@ def _unescaped(text: str) -> str | None:
 
 
 def copy_rows(catalogue: TableCatalogue, query: str, bytes_max: int = BATCH_BYTES) -> CopiedRows:
-    """Return a query's first rows, up to the one that crosses a bound."""
+    """Return a query's first rows, up to and including the one that reaches `bytes_max`."""
     wire = catalogue.connection.pgconn
     wire.send_query(f"COPY ({query}) TO STDOUT".encode())
     while wire.is_busy():
@@ -63,7 +67,7 @@ def copy_rows(catalogue: TableCatalogue, query: str, bytes_max: int = BATCH_BYTE
             del line
             size_bytes += size + CELL_BYTES * len(texts)
             rows.append(
-                [_unescaped(one) if "\\" in one else one for one in texts] if has_escapes else [*texts]
+                [_unescaped(text) if "\\" in text else text for text in texts] if has_escapes else [*texts]
             )
     for result in (*results, *iter(wire.get_result, None)):
         if result.status == pq.ExecStatus.FATAL_ERROR:
@@ -74,12 +78,12 @@ def copy_rows(catalogue: TableCatalogue, query: str, bytes_max: int = BATCH_BYTE
 
 
 def listed(names: Sequence[str], prefix: str = "") -> str:
-    """Return columns for a statement."""
+    """Return quoted column names, separated by commas."""
     return ", ".join(prefix + quoted(name) for name in names)
 
 
 def constants(texts: Sequence[str | None]) -> str:
-    """Return values for a statement, which the server reads as the types that they are compared with."""
+    """Return untyped SQL literals, separated by commas. The server infers their types from the context."""
     return ", ".join("NULL" if text is None else literal(text) for text in texts)
 
 
@@ -89,10 +93,14 @@ def matching(
     columns: Sequence[str],
     values: Sequence[Sequence[str | None]],
 ) -> tuple[str, str]:
-    """Return a numbered list `v` of values, and the condition on which a row `t` of the table has one of them."""
+    """Return two SQL fragments for looking up rows by the values of some columns.
+
+    The first is a VALUES list `v`, whose first column numbers its rows. The second is the condition that joins it
+    to the table `t`.
+    """
     types = dict(catalogue.rows(TYPE_NAMES, table.oid))
     rows = ", ".join(f"({number}, {constants(texts)})" for number, texts in enumerate(values))
-    casts = ", ".join(f"v.column{at}::{types[name]}" for at, name in enumerate(columns, 2))
+    casts = ", ".join(f"v.column{number}::{types[name]}" for number, name in enumerate(columns, 2))
     return f"(VALUES {rows}) v", f"({listed(columns, 't.')}) = ({casts})"
 
 
@@ -109,5 +117,5 @@ class QueryView:
         self._running = {int(xid) & XID_MASK for xid in re.findall(r"\d+", running)}
 
     def sees(self, xid: int) -> bool:
-        """xid: that of a transaction whose commit is in the log."""
+        """Return whether queries see a transaction. Its commit must already be in the log."""
         return xid not in self._running and (xid - self._limit) & XID_MASK >= 1 << 31

@@ -45,7 +45,7 @@ class WalStream:
 
     @property
     def pid(self) -> int:
-        """That of the server's process."""
+        """The process id of the server's backend for this connection."""
         return self._wire.backend_pid
 
     def identify(self) -> tuple[str, int]:
@@ -63,9 +63,10 @@ class WalStream:
         return {int(words[0]): lsn_of(words[1]) for words in lines if words and words[0].isdigit()}
 
     def create_slot(self, slot: str, waiting: Callable[[], None], *, failover: bool) -> tuple[int, str]:
-        """Return a new slot's position, and a snapshot of that moment, which is valid until the next command.
+        """Create a slot. Return its position, and the name of a snapshot of that moment.
 
-        waiting: called each second for which the server waits for open transactions. It may raise.
+        The snapshot is valid until the next command on this connection. `waiting` is called once a second while the
+        server waits for open transactions, and may raise RetriableError to cancel.
         """
         options = "(SNAPSHOT 'export', FAILOVER)" if failover else "EXPORT_SNAPSHOT"
         self._wire.send_query(f"CREATE_REPLICATION_SLOT {quoted(slot)} LOGICAL pgoutput {options}".encode())
@@ -79,7 +80,7 @@ class WalStream:
         result, *_ = iter(self._wire.get_result, None)
         if result.status != pq.ExecStatus.TUPLES_OK:
             raise self._error(result)
-        lsn, snapshot = ((result.get_value(0, at) or b"").decode() for at in (1, 2))
+        lsn, snapshot = ((result.get_value(0, column) or b"").decode() for column in (1, 2))
         return lsn_of(lsn), snapshot
 
     def allow_failover(self, slot: str) -> None:

@@ -1,4 +1,4 @@
-"""What the source needs of the server and of its slot, and whether a position is one in this server's log."""
+"""The checks of the source `postgres` on the server: its configuration, the replication slot, and its identity."""
 
 import re
 from collections.abc import Callable, Mapping
@@ -19,6 +19,8 @@ FROM unnest(pg_blocking_pids(%s)) blocker LEFT JOIN pg_stat_activity ON pid = bl
 
 
 class ReplicationSlot(NamedTuple):
+    """The state of an existing replication slot."""
+
     confirmed_lsn: int
     allows_failover: bool
 
@@ -38,13 +40,13 @@ def check_server(
     catalogue: TableCatalogue, settings: PostgresSourceSettings, log: Callable[[str], None]
 ) -> None:
     """Raise FatalError unless the server can send its changes, and log the settings that may do harm."""
-    for is_needed, version, user in (
+    for is_needed, version, feature in (
         (True, 14, "the source"),
         (settings.failover, 17, "failover"),
         (settings.generated, 18, "generated"),
     ):
         if is_needed and catalogue.version < version:
-            raise FatalError(f"{user} needs PostgreSQL {version} or later")
+            raise FatalError(f"{feature} needs PostgreSQL {version} or later")
     if catalogue.setting("wal_level") != "logical":
         raise FatalError("run ALTER SYSTEM SET wal_level = logical, and restart PostgreSQL")
     if catalogue.setting("in_hot_standby") == "on":
@@ -62,7 +64,7 @@ def check_server(
 def find_slot(
     catalogue: TableCatalogue, settings: PostgresSourceSettings, name: str
 ) -> ReplicationSlot | None:
-    """Return a slot that can be read; None if it can be created. Raises FatalError."""
+    """Return the slot if it exists and is usable, or None if it can be created. Raises FatalError otherwise."""
     slots = dict(catalogue.rows(SLOTS))
     if (slot := slots.get(name)) is None:
         if len(slots) >= int(catalogue.setting("max_replication_slots")):
@@ -81,7 +83,10 @@ def find_slot(
 def identify(
     catalogue: TableCatalogue, stream: WalStream, earlier: Mapping[str, Any], lsn: int
 ) -> dict[str, Any]:
-    """Return what the server's log is. Raises FatalError unless it continues the earlier one from a position."""
+    """Return the identity of the server's log: its system, database and timeline.
+
+    Raises FatalError unless this log continues the one identified by `earlier` from the position `lsn`.
+    """
     system, timeline = stream.identify()
     ((database,),) = catalogue.rows("SELECT oid FROM pg_database WHERE datname = current_database()")
     if (earlier.get("system", system), earlier.get("database", database)) != (system, database):

@@ -18,6 +18,8 @@ SLOT_NAME = re.compile(r"[a-z0-9_]{1,63}")
 
 @attrs.frozen(kw_only=True, slots=False)
 class PostgresSourceSettings(PostgresAccess):
+    """The settings of the source `postgres`: the connection, the tables, and how their changes become records."""
+
     tables: tuple[str, ...]
     """As "orders" in the schema public, else as "shop.orders" or "shop.*"; unquoted, in their real letter case."""
     exclude: tuple[str, ...] = ()

@@ -1,4 +1,8 @@
-"""The sink `postgres`. Each column of a statement is one array of text, which the server reads as the column's type."""
+"""The sink `postgres`: the PostgreSQL dialect for the shared upsert sink in `sql/sink.py`.
+
+A statement writes many rows at once. Each column is passed as one text array, which the server unnests and casts to
+the column's type.
+"""
 
 import re
 from collections.abc import Callable, Sequence
@@ -28,7 +32,7 @@ from rafka.formats.strict_json import JsonText
 
 NAME_BYTES_MAX = 63
 NULL, BETWEEN = "\ud800", "\0"
-"""No text that the server takes has these, so they mark nulls and the gaps while a whole column is escaped at once."""
+"""Markers for nulls and separators while a whole column is escaped at once. No valid text contains either."""
 TYPES: dict[TypeKind, str] = {
     "boolean": "boolean",
     "int8": "smallint",
@@ -51,7 +55,7 @@ KINDS: dict[int, TypeKind] = {
     701: "float64", 1042: "string", 1043: "string", 1082: "date", 1083: "time", 1114: "timestamp", 1184: "timestamp",
     1266: "time", 1700: "decimal", 2950: "uuid", 3802: "json",
 }  # fmt: skip
-"""By oid. Any other type is a union here: the server knows which texts it takes."""
+"""The kind of each built-in type, by oid. Any other type counts as a union, and the server judges its values."""
 ZONED = (1184, 1266)
 TYPE_NAME = re.compile(r'[\w ."]+(?:\(\d+(?:,-?\d+)?\))?[a-z ]*(?:\[\])*')
 ROW_FAULTS = ("21", "22", "23", "44", "54000", "P0001")
@@ -81,6 +85,8 @@ FROM pg_type WHERE oid = %s
 
 @attrs.frozen(kw_only=True, slots=False)
 class PostgresSinkSettings(PostgresAccess, UpsertSettings):
+    """The settings of the sink `postgres`."""
+
     schema: str = "public"
     """The schema of the tables, and of rafka_offsets."""
     schemas: tuple[str, ...] = ()
@@ -90,7 +96,7 @@ class PostgresSinkSettings(PostgresAccess, UpsertSettings):
 def _array(texts: Sequence[str | None], delimiter: str = ",") -> str:
     """Return the literal of an array of one dimension. Raises psycopg.DataError."""
     nulls = texts.count(None)
-    joined = BETWEEN.join([NULL if one is None else one for one in texts] if nulls else texts)  # type: ignore[arg-type]
+    joined = BETWEEN.join([NULL if cell is None else cell for cell in texts] if nulls else texts)  # type: ignore[arg-type]
     if joined.count(BETWEEN) > max(0, len(texts) - 1) or joined.count(NULL) > nulls:
         raise psycopg.DataError("its text has a NUL character, or is not valid Unicode")
     joined = joined.replace("\\", "\\\\").replace('"', '\\"').replace(BETWEEN, f'"{delimiter}"')
@@ -106,15 +112,15 @@ def _texts(cells: ColumnCells) -> ColumnCells:
     if classes <= {str, type(None)}:
         return cells
     text = _text if bytes in classes else str
-    return [None if one is None else text(one) for one in cells]
+    return [None if cell is None else text(cell) for cell in cells]
 
 
 def _has_dimensions(item: DataType, cells: list[Any]) -> bool:
     """Whether lists in a list are a further dimension, and not elements that are lists themselves."""
-    if not cells or not all(isinstance(one, list) for one in cells):
+    if not cells or not all(isinstance(element, list) for element in cells):
         return False
     if item.kind == "json":
-        return any(isinstance(one, JsonText) for row in cells for one in row) or any(
+        return any(isinstance(element, JsonText) for row in cells for element in row) or any(
             _has_dimensions(item, row) for row in cells
         )
     return item.kind != "array"
@@ -159,7 +165,7 @@ def _cast(action: RowAction, name: str) -> str:
 
 
 class PostgresDatabase:
-    """A SqlDatabase."""
+    """The SqlDatabase for PostgreSQL."""
 
     def __init__(self, connection: psycopg.Connection[Any], settings: PostgresSinkSettings) -> None:
         self._connection, self._settings = connection, settings
@@ -167,7 +173,9 @@ class PostgresDatabase:
         self._types: dict[tuple[int, int], DataType] = {}
         self._takes_copy: dict[str, bool] = {}
         self._targets: dict[str, str] = {}
-        """Each table for UPDATE and DELETE: without its heirs, unless a trigger or a rule may send rows there."""
+        """How UPDATE and DELETE name each table: with ONLY, unless a trigger or a rule may route rows to child
+        tables.
+        """
 
     def execute(self, statement: str, parameters: Sequence[object] = ()) -> Any:
         return self._connection.execute(statement, parameters)
@@ -179,7 +187,10 @@ class PostgresDatabase:
         return self._qualified(name).replace("%", "%%")
 
     def _qualified(self, name: str) -> str:
-        """A table that has the dot in its own name comes first."""
+        """Return the quoted, schema-qualified name of a table.
+
+        "a.b" means the table b in the schema a, unless the default schema has a table that is itself called "a.b".
+        """
         if name not in self._tables:
             settings, (schema, _, rest) = self._settings, name.partition(".")
             table = f"{quoted(settings.schema)}.{quoted(name)}"
@@ -208,8 +219,8 @@ class PostgresDatabase:
         table = self._qualified(name)
         if not (rows := self.execute(COLUMNS, [table]).fetchall()):
             return None
-        around = self.execute(SURROUNDINGS, [table]).fetchone()
-        is_plain, has_heirs, has_triggers, is_referenced, parents = around
+        properties = self.execute(SURROUNDINGS, [table]).fetchone()
+        is_plain, has_heirs, has_triggers, is_referenced, parents = properties
         self._takes_copy[name] = is_plain
         self._targets[name] = "ONLY " * (has_heirs and is_plain and not has_triggers) + self.table(name)
         return TableShape(
@@ -223,30 +234,30 @@ class PostgresDatabase:
             fixed=frozenset(row[0] for row in rows if row[7]),
             is_ordered=has_triggers or not is_plain,
             is_referenced=is_referenced,
-            parents=frozenset(".".join(map(self.quoted, one)) for one in parents),
+            parents=frozenset(".".join(map(self.quoted, parent)) for parent in parents),
         )
 
     def _type(self, oid: int, modifier: int) -> DataType:
-        """The native name is that of the base type without a length: a cast to a length would cut text off."""
+        """Return a column's type. Its native name has no length, since a cast to a length would truncate text."""
         if (oid, modifier) not in self._types:
             base, base_modifier, item, name = self.execute(TYPE, [oid]).fetchone()
-            found = DataType(
+            data_type = DataType(
                 KINDS.get(oid, "union"), has_zone=oid in ZONED, native=NativeType("postgres", name)
             )
             if base:
-                found = self._type(base, base_modifier)
+                data_type = self._type(base, base_modifier)
             elif item:
-                found = attrs.evolve(found, kind="array", item=self._type(item, modifier))
-            elif modifier >= 0 and found.kind == "decimal":  # the scale is eleven bits with a sign
-                found = attrs.evolve(found, scale=((modifier - 4) & 0x7FF ^ 0x400) - 0x400)
-            elif modifier >= 0 and found.kind in ("time", "timestamp"):
-                found = attrs.evolve(found, precision=modifier)
-            self._types[oid, modifier] = found
+                data_type = attrs.evolve(data_type, kind="array", item=self._type(item, modifier))
+            elif modifier >= 0 and data_type.kind == "decimal":  # the scale is eleven bits with a sign
+                data_type = attrs.evolve(data_type, scale=((modifier - 4) & 0x7FF ^ 0x400) - 0x400)
+            elif modifier >= 0 and data_type.kind in ("time", "timestamp"):
+                data_type = attrs.evolve(data_type, precision=modifier)
+            self._types[oid, modifier] = data_type
         return self._types[oid, modifier]
 
     def column_types(self, columns: Sequence[NewColumn], key: Sequence[str]) -> list[str]:
         del key
-        return [self._native(one.type) or _declared(one.type) for one in columns]
+        return [self._native(column.type) or _declared(column.type) for column in columns]
 
     def _native(self, column: DataType) -> str:
         """Return the source's own type, if this database has it. The name comes from a record, so it is checked."""
@@ -265,7 +276,7 @@ class PostgresDatabase:
         return f"ON CONFLICT ({', '.join(map(self.quoted, key))}) DO {f'UPDATE SET {updates}' if others else 'NOTHING'}"
 
     def begin(self) -> None:
-        """A worker that freezes in its transaction must not hold the offsets' rows for ever."""
+        """Begin a transaction, with an idle timeout so that a frozen worker cannot lock the offsets forever."""
         self._connection.execute(
             "BEGIN; SET CONSTRAINTS ALL DEFERRED; SET LOCAL idle_in_transaction_session_timeout = '2min';"
             " SET LOCAL array_nulls = on;"
@@ -314,7 +325,7 @@ class PostgresDatabase:
                     copy.write_row(row)
 
     def update(self, action: RowAction, columns: Sequence[ColumnCells]) -> list[int]:
-        found = self._over_rows(
+        cursor = self._over_rows(
             "UPDATE {table} t SET {changes} FROM {rows} WHERE {same} RETURNING v.n"
             if action.updated
             else "SELECT v.n FROM {table} t, {rows} WHERE {same}",
@@ -323,7 +334,7 @@ class PostgresDatabase:
             changes=", ".join(self._equated(action, action.updated, "{} = {}")),
             same=" AND ".join(self._equated(action, action.key, "t.{} = {}")),
         )
-        existing = {number - 1 for (number,) in found.fetchall()}
+        existing = {number - 1 for (number,) in cursor.fetchall()}
         return [number for number in range(len(columns[0])) if number not in existing]
 
     def check_deferred(self) -> None:
@@ -340,6 +351,8 @@ class PostgresDatabase:
 
 
 class PostgresSink(UpsertSink):
+    """Upserts records into PostgreSQL tables, exactly once."""
+
     settings: PostgresSinkSettings
     errors: type[Exception] = psycopg.Error
 

@@ -1,12 +1,18 @@
-"""Snapshots of tables, in chunks by key, or by place for a table without one.
+"""Snapshots of PostgreSQL tables. They are read in chunks, by key, or by ctid for a table without a key.
 
-The first snapshot reads the state at the slot's creation, before any change. Any other, and the rest of a first one
-that was interrupted, runs beside the changes, in the manner of Netflix's DBLog: a chunk is read, and a watermark is
-written to the log. Until the watermark arrives, each change removes its row from the chunk, since the change carries
-that row. The rest is then as new as the log, so no key ever goes back in time. A change from before an ALTER does
-not carry the row as it is now, so the snapshot after an ALTER first waits for a watermark without a chunk.
+The first snapshot reads the state at the slot's creation, before any change. Any later snapshot, and the rest of an
+interrupted first one, is interleaved with the changes, in the manner of Netflix's DBLog:
 
-A row comes after those that it refers to, so that a copy with the same foreign keys takes it.
+  read a chunk -> write a watermark to the log -> ... changes ... -> the watermark arrives
+                  |<-------------------------- window --------------------------------->|
+
+Within the window, each change removes its row from the chunk, since the change itself carries that row. When the
+watermark arrives, the rest of the chunk is as new as the log and is emitted, so no key ever goes back in time.
+
+A change from before an ALTER does not carry the row as it is now. So a snapshot after an ALTER first waits for a
+"barrier", which is a watermark without a chunk.
+
+A row is emitted after the rows that it refers to, so that a copy with the same foreign keys accepts it.
 """
 
 from collections.abc import Sequence
@@ -42,31 +48,34 @@ KeyTexts: TypeAlias = tuple[str | None, ...]
 
 
 class RowChunk(NamedTuple):
-    """after: where the snapshot goes on; None if it has ended."""
+    """Some consecutive rows of a snapshot."""
 
     table: CapturedTable
     reader: RowReader
     rows: list[TableRow]
     after: list[str] | None
+    """Where the snapshot continues: the last key, or a file and a ctid. None if the snapshot is complete."""
 
 
 class _TableScan:
-    """Reads one entry of `due`."""
+    """Reads the chunks of one snapshot. `entry` is its key in `TableSnapshots.due`."""
 
     def __init__(self, capture: TableCapture, readers: ColumnReaders, entry: str, chunk_rows: int) -> None:
         self._capture, self._catalogue, self._readers, self.entry = capture, capture.catalogue, readers, entry
         self._bounds = ChunkBounds(chunk_rows)
         self._early: set[KeyTexts] = set()
-        """The keys of rows that were read before their turn. One that is forgotten is only read again."""
+        """The keys of rows that were read early, as parents of other rows. Forgetting one only causes a repeat."""
 
     def chunk(self, after: Sequence[str]) -> RowChunk:
         label, _, part = self.entry.partition(PART)
-        known = self._capture.tables[label]
-        table = self._catalogue.describe([known.oid]).get(known.oid)
-        if table is None or (table.label, table.key) != (label, known.key):
+        captured = self._capture.tables[label]
+        table = self._catalogue.describe([captured.oid]).get(captured.oid)
+        if table is None or (table.label, table.key) != (label, captured.key):
             raise RetriableError(f"the table {label} has changed during its snapshot")
         columns = self._capture.publication.columns(table)
-        reader = RowReader({one.name: self._readers[one.type_oid, one.modifier] for one in columns})
+        reader = RowReader(
+            {column.name: self._readers[column.type_oid, column.modifier] for column in columns}
+        )
         condition = f"({self._capture.publication.row_filter(table)})"
         if part and int(part) != table.oid:
             ((bounds,),) = self._catalogue.rows("SELECT pg_get_partition_constraintdef(%s::oid)", part)
@@ -75,10 +84,10 @@ class _TableScan:
             rows, last = self._by_key(table, reader.names, condition, after)
         else:
             rows, last = self._by_place(table, int(part), reader.names, condition, after)
-        return RowChunk(known, reader, list(map(reader.row, rows)), last)
+        return RowChunk(captured, reader, list(map(reader.row, rows)), last)
 
     def _copy(self, query: str) -> tuple[list[RowTexts], bool]:
-        """Also return whether more rows may follow."""
+        """Return the next rows of a query, and whether more may follow."""
         count = self._bounds.rows
         copied = copy_rows(self._catalogue, f"{query} LIMIT {count}")
         self._bounds.note(len(copied.rows), copied.size_bytes)
@@ -87,77 +96,98 @@ class _TableScan:
     def _by_key(
         self, table: CapturedTable, names: Sequence[str], condition: str, after: Sequence[str]
     ) -> tuple[list[RowTexts], list[str] | None]:
-        key, places = listed(table.key), [names.index(name) for name in table.key]
+        key, key_indices = listed(table.key), [names.index(name) for name in table.key]
         following = f"({key}) > ({constants(after)})" if len(after) == len(table.key) else "true"
         rows, has_more = self._copy(
             f"SELECT {listed(names)} FROM {table.target} WHERE {following} AND {condition} ORDER BY {key}"
         )
-        last = [rows[-1][at] or "" for at in places] if has_more else None
+        last = [rows[-1][index] or "" for index in key_indices] if has_more else None
         later = last and f"({key}) > ({constants(last)}) AND {condition}"
         return self._with_parents(table, names, rows, later or ""), last
 
     def _with_parents(
         self, table: CapturedTable, names: Sequence[str], rows: list[RowTexts], later: str
     ) -> list[RowTexts]:
-        """Order the rows of a table that refers to itself, and add their ancestors among the `later` ones."""
-        places = {one.number: names.index(one.name) for one in table.columns if one.name in names}
+        """Order the rows of a table that refers to itself, parents first.
+
+        Ancestors that belong to later chunks, which the SQL condition `later` selects, are added now.
+        """
+        index_by_number = {
+            column.number: names.index(column.name) for column in table.columns if column.name in names
+        }
         links = [
-            ([places[number] for number in one.columns], [places[number] for number in one.targets])
-            for one in table.references
-            if one.parent == table.oid and places.keys() >= {*one.columns, *one.targets}
+            (
+                [index_by_number[number] for number in foreign_key.columns],
+                [index_by_number[number] for number in foreign_key.targets],
+            )
+            for foreign_key in table.references
+            if foreign_key.parent == table.oid
+            and index_by_number.keys() >= {*foreign_key.columns, *foreign_key.targets}
         ]
         if not links:
             return rows
         key = [names.index(name) for name in table.key]
-        found = {_at(row, key): row for row in rows if _at(row, key) not in self._early}
+        rows_by_key = {_at(row, key): row for row in rows if _at(row, key) not in self._early}
         self._early.difference_update(_at(row, key) for row in rows)
-        fresh, room = list(found.values()), BATCH_BYTES
+        fresh, room = list(rows_by_key.values()), BATCH_BYTES
         for _ in range(ANCESTORS_DEPTH if later else 0):
             children, fresh = fresh, []
             for columns, targets in links:
                 if room > 0 and (
-                    wanted := [*{one for row in children if None not in (one := _at(row, columns))}]
+                    wanted := [*{row_key for row in children if None not in (row_key := _at(row, columns))}]
                 ):
-                    values, is_one = matching(self._catalogue, table, [names[at] for at in targets], wanted)
+                    values, condition = matching(
+                        self._catalogue, table, [names[index] for index in targets], wanted
+                    )
                     query = f"SELECT {listed(names)} FROM {table.target} t WHERE {later}"
                     copied = copy_rows(
-                        self._catalogue, f"{query} AND EXISTS (SELECT FROM {values} WHERE {is_one})", room
+                        self._catalogue, f"{query} AND EXISTS (SELECT FROM {values} WHERE {condition})", room
                     )
                     room -= copied.size_bytes
-                    new = {one: row for row in copied.rows if (one := _at(row, key)) not in self._early}
-                    fresh += [row for one, row in new.items() if one not in found]
-                    found |= new
+                    new = {
+                        row_key: row for row in copied.rows if (row_key := _at(row, key)) not in self._early
+                    }
+                    fresh += [row for row_key, row in new.items() if row_key not in rows_by_key]
+                    rows_by_key |= new
                     self._early.update(new if len(self._early) < EARLY_ROWS_MAX else ())
             if not fresh:
                 break
-        owners = [{_at(row, targets): one for one, row in found.items()} for _, targets in links]
+        owners = [
+            {_at(row, targets): row_key for row_key, row in rows_by_key.items()} for _, targets in links
+        ]
         parents = {
-            one: [keys.get(_at(row, columns), ()) for keys, (columns, _) in zip(owners, links, strict=True)]
-            for one, row in found.items()
+            row_key: [
+                keys.get(_at(row, columns), ()) for keys, (columns, _) in zip(owners, links, strict=True)
+            ]
+            for row_key, row in rows_by_key.items()
         }
-        return [found[one] for one in parents_first(parents)]
+        return [rows_by_key[row_key] for row_key in parents_first(parents)]
 
     def _by_place(
         self, table: CapturedTable, leaf: int, names: Sequence[str], condition: str, after: Sequence[str]
     ) -> tuple[list[RowTexts], list[str] | None]:
-        """A place holds only in its file: VACUUM FULL moves rows without a word in the log."""
+        """Read the next chunk of a table without a key, in ctid order.
+
+        A ctid is valid only for one file of the table. VACUUM FULL moves the rows to a new file without logging
+        them, and the scan then starts again.
+        """
         ((file, pages),) = self._catalogue.rows(STORAGE, leaf, leaf)
-        place = after[1] if after and after[0] == file else "(0,0)"
-        end = int(place[1:].partition(",")[0]) + CHUNK_PAGES
+        ctid = after[1] if after and after[0] == file else "(0,0)"
+        end = int(ctid[1:].partition(",")[0]) + CHUNK_PAGES
         rows, has_more = self._copy(
             f"SELECT {listed([*names, 'ctid'])} FROM {table.target}"
-            f" WHERE ctid > '{place}' AND ctid < '({end},0)' AND {condition} ORDER BY ctid"
+            f" WHERE ctid > '{ctid}' AND ctid < '({end},0)' AND {condition} ORDER BY ctid"
         )
-        places = [row.pop() or "" for row in rows]
+        ctids = [row.pop() or "" for row in rows]
         if self._catalogue.rows(STORAGE, leaf, leaf)[0][0] != file:
             return [], []
         if has_more:
-            return rows, [file, places[-1]]
+            return rows, [file, ctids[-1]]
         return rows, [file, f"({end},0)"] if end < (pages or 0) else None
 
 
 def _at(row: RowTexts, places: Sequence[int]) -> KeyTexts:
-    return tuple(row[at] for at in places)
+    return tuple(row[index] for index in places)
 
 
 def _name_of(table: CapturedTable, row: TableRow) -> str:
@@ -166,30 +196,37 @@ def _name_of(table: CapturedTable, row: TableRow) -> str:
 
 @attrs.define
 class _Window:
-    """rows: by their keys; without a key by all values, which several rows may share."""
+    """A chunk that waits for its watermark to arrive in the log."""
 
     entry: str
     chunk: RowChunk
     rows: dict[str, list[TableRow]]
+    """The rows that no change has replaced yet, by key. Without a key, by all values, which several rows may share."""
     watermark: bytes
 
 
 @attrs.define
 class TableSnapshots:
-    """due: by table or partition, where its snapshot goes on; prefix: that of this pipeline's notes in the log."""
+    """The unfinished snapshots of a source. They are read one at a time."""
 
     capture: TableCapture
     readers: ColumnReaders
     due: dict[str, list[str]]
+    """Where each snapshot continues. The keys are table labels, followed by PART and an oid for a single partition."""
     chunk_rows: int
     prefix: str
+    """The prefix of this pipeline's logical messages in the log."""
     unseen_xids: list[int]
     """The transactions that the log has delivered, and that queries may not see yet."""
     _scan: _TableScan | None = None
     _window: _Window | None = None
     _is_behind: bool = attrs.field(default=attrs.Factory(lambda self: bool(self.due), takes_self=True))
-    """Whether changes from before an ALTER may still come. The position does not say why a snapshot is due."""
+    """Whether changes from before an ALTER may still arrive.
+
+    After a restart this is assumed for any unfinished snapshot, since the position does not store its reason.
+    """
     _barrier: bytes | None = None
+    """The watermark whose arrival ends `_is_behind`."""
 
     def request(self, order: SnapshotOrder) -> None:
         """Begin a snapshot, or begin it again."""
@@ -200,13 +237,15 @@ class TableSnapshots:
         if part is None:
             self._forget(table.label)
         for entry in (
-            [f"{table.label}{PART}{one.oid}" for one in parts] if part or not table.key else [table.label]
+            [f"{table.label}{PART}{partition.oid}" for partition in parts]
+            if part or not table.key
+            else [table.label]
         ):
             self.due[entry] = []
             self._abandon(entry)
 
     def fit(self, keys: dict[int, tuple[str, ...]]) -> None:
-        """Drop the snapshots of tables that are no longer read, and restart those whose key is not among these."""
+        """Drop the snapshots of tables that are no longer read, and restart those whose key differs from `keys`."""
         for label in dict.fromkeys(entry.partition(PART)[0] for entry in self.due):
             if (table := self.capture.tables.get(label)) is None:
                 self._forget(label)
@@ -235,18 +274,23 @@ class TableSnapshots:
             self.due[entry] = after
 
     def read_directly(self) -> RowChunk:
-        """Return the next rows, while no changes are read."""
+        """Return the next chunk without a watermark. This is valid only before any changes are read."""
         entry, chunk = self._next()
         self._move(entry, chunk.after)
         return chunk
 
     def forget_seen(self) -> None:
+        """Remove the transactions that queries now see from `unseen_xids`."""
         if self.unseen_xids:
             view = QueryView(self.capture.catalogue)
             self.unseen_xids = [xid for xid in set(self.unseen_xids) if not view.sees(xid)]
 
     def open_window(self) -> None:
-        """Read the next chunk and write its watermark, unless one is on its way, or the chunk would be too old."""
+        """Read the next chunk and write its watermark.
+
+        Nothing happens while a window is open, or while queries do not yet see a transaction that the log has
+        delivered: the chunk would then be older than records that were already emitted.
+        """
         if not self.due or self._window is not None or self.unseen_xids:
             return
         if self._is_behind and self.capture.tables[next(iter(self.due)).partition(PART)[0]].key:
@@ -265,7 +309,7 @@ class TableSnapshots:
         return watermark
 
     def supersede(self, oid: int, row: TableRow) -> TableRow:
-        """Remove a changed row from the chunk, and return it; nothing if it is not there."""
+        """Remove a changed row from the open window's chunk, and return it; an empty dict if it is not there."""
         if (window := self._window) is None or window.chunk.table.oid != oid:
             return {}
         rows = window.rows.get(_name_of(window.chunk.table, row))
@@ -276,7 +320,7 @@ class TableSnapshots:
             self._window.rows.clear()
 
     def close_window(self, watermark: bytes) -> RowChunk | None:
-        """Return what is left of the chunk; None for the watermark of an earlier life."""
+        """Return what is left of the chunk when its watermark arrives; None for any other watermark."""
         if watermark == self._barrier:
             self._is_behind, self._barrier = False, None
         window = self._window

@@ -1,8 +1,12 @@
 """The source `postgres`: a snapshot, then changes by logical replication.
 
-The position in the cluster is the truth. The slot is told of it after each commit, and so is never ahead of it. It has
-three streams, so that only the first is written with every batch: how far the log and the snapshots are read, whose log
-that is, and what the tables were.
+The position stored in the Kafka cluster is authoritative. It is confirmed to the replication slot after each
+commit, so the slot is never ahead of it. It is split into three streams, so that only the first has to be written
+with every batch:
+
+- "wal" says how far the log and the snapshots have been read.
+- "server" identifies the server whose log that is.
+- "catalogue" describes the tables, so that `capture.py` can detect changes to them.
 """
 
 import time
@@ -47,6 +51,8 @@ def _sorted_errors() -> Iterator[None]:
 
 
 class PostgresSource(SourceConnector):
+    """Change data capture from PostgreSQL. It uses an ordinary connection and a replication connection."""
+
     settings: PostgresSourceSettings
     _connections: ExitStack | None = None
 
@@ -102,7 +108,7 @@ class PostgresSource(SourceConnector):
         self._decoder = WalDecoder(settings, self.context, self._snapshots, lsn, partial, wal.get("commit"))
 
     def _attach(self, wal: Mapping[str, Any]) -> int:
-        """Make the publication and the slot, or check them. Return the position."""
+        """Create or verify the publication and the slot, and return the LSN from which to read."""
         name, failover = self._slot, self.settings.failover
         if (slot := find_slot(self._catalogue, self.settings, name)) is None:
             if wal:
@@ -130,7 +136,10 @@ class PostgresSource(SourceConnector):
     def _follow(self, *, is_read: bool) -> bool:
         """Compare the tables with the catalogue, and begin the needed snapshots. Return whether any differed."""
         capture = self._capture
-        earlier, keys = capture.known, {oid: its[0] for oid, its in capture.keys.items() if its}
+        earlier, keys = (
+            capture.known,
+            {oid: table_keys[0] for oid, table_keys in capture.keys.items() if table_keys},
+        )
         orders = capture.follow(is_read=is_read)
         self._snapshots.fit(keys)
         for order in orders:
@@ -141,7 +150,11 @@ class PostgresSource(SourceConnector):
         return capture.known != earlier
 
     def _read_as_of(self, snapshot: str) -> None:
-        """The locks keep out the ALTER TABLE that would make a table look empty to this snapshot."""
+        """Start a transaction on the slot's exported snapshot, for the first snapshot of the tables.
+
+        Each table is locked at once, because an ALTER TABLE that rewrites it would make it look empty to this
+        snapshot.
+        """
         connection = self._catalogue.connection
         connection.execute("BEGIN ISOLATION LEVEL REPEATABLE READ READ ONLY")
         connection.execute(sql.SQL("SET TRANSACTION SNAPSHOT {}").format(snapshot))

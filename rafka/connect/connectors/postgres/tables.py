@@ -1,4 +1,4 @@
-"""The selected tables as the catalogue has them, with all their partitions."""
+"""Reads the definitions of the selected tables, with all their partitions, from PostgreSQL's system catalogue."""
 
 from collections import defaultdict
 from collections.abc import Iterator, Sequence
@@ -48,24 +48,25 @@ FROM pg_class c JOIN pg_namespace n ON n.oid = c.relnamespace WHERE c.oid = ANY 
 
 
 class CatalogueColumn(NamedTuple):
-    """generated: "s" if it is stored, "v" if it is virtual, else empty."""
+    """A column, as `pg_attribute` describes it."""
 
     name: str
     number: int
     type_oid: int
     modifier: int
     generated: str
+    """"s" for a stored generated column, "v" for a virtual one, and otherwise ""."""
     is_readable: bool
     version: str
-    """The transaction that has last written its entry."""
+    """The id of the transaction that last wrote the column's catalogue entry."""
     has_missing_value: bool
     """Whether the rows that are older than the column have its default."""
     labels: list[str]
-    """Those of its enum, from the oldest on."""
+    """If the column's type is an enum, its labels, the oldest first."""
 
 
 class ForeignKey(NamedTuple):
-    """Columns, by their numbers, and those of another table that they refer to."""
+    """A foreign key: its `columns` refer to the columns `targets` of the table `parent`. Columns are numbers."""
 
     parent: int
     columns: list[int]
@@ -74,15 +75,18 @@ class ForeignKey(NamedTuple):
 
 @attrs.define(kw_only=True)
 class CapturedTable:
-    """A table or a partition. kind, identity: PostgreSQL's letters, as in pg_class."""
+    """The definition of a table or a partition."""
 
     oid: int
     schema: str
     name: str
     kind: str
+    """`pg_class.relkind`: "r" for an ordinary table, "p" for a partitioned one, "f" for a foreign one."""
     is_logged: bool
     identity: str
+    """`pg_class.relreplident`: "d" for the primary key, "i" for an index, "f" for all columns, "n" for none."""
     file: int
+    """`pg_class.relfilenode`, which changes when the table is truncated or rewritten."""
     primary_key: list[str]
     """Empty if it is deferrable, since two rows may then share it for a moment."""
     identity_index: list[str]
@@ -93,8 +97,11 @@ class CapturedTable:
     is_untouched: bool
     """Whether a column's entry is still the one that CREATE TABLE wrote. ATTACH PARTITION writes them all anew."""
     is_own: bool
+    """Whether the source's user has the privileges of the table's owner."""
     is_reachable: bool
+    """Whether the source's user may use the table's schema."""
     has_policy: bool
+    """Whether row security applies to the source's user."""
     partitions: list["CapturedTable"] = attrs.field(factory=list)
     ancestors: list[int] = attrs.field(factory=list)
 
@@ -140,6 +147,8 @@ class CapturedTable:
 
 
 class CatalogueEntry(NamedTuple):
+    """The few facts that are read of every table in the database, selected or not."""
+
     oid: int
     schema: str
     name: str
@@ -149,15 +158,18 @@ class CatalogueEntry(NamedTuple):
 
 
 class TableSurvey(NamedTuple):
-    """tables: the selected ones, in the order of their entries. heirs: those left out that inherit from one."""
+    """The result of `TableCatalogue.survey`."""
 
     tables: list[CapturedTable]
+    """The selected tables, in the order of the setting `tables`."""
     existing: dict[int, CatalogueEntry]
+    """All tables of the database, by oid."""
     heirs: list[CatalogueEntry]
+    """The tables that inherit from a selected table, but are not selected themselves."""
 
 
 class TableCatalogue:
-    """The ordinary connection of a source."""
+    """The source's ordinary (not replication) connection, with the queries on the system catalogue."""
 
     def __init__(self, connection: psycopg.Connection[Any]) -> None:
         self.connection = connection
@@ -170,26 +182,28 @@ class TableCatalogue:
         return str(self.rows("SELECT current_setting(%s)", name)[0][0])
 
     def describe(self, oids: Sequence[int]) -> dict[int, CapturedTable]:
-        """Return those of some tables that still exist, without their partitions."""
+        """Return the definitions of the tables with these oids that still exist, without their partitions."""
         tables = {}
-        for found in self.connection.cursor(row_factory=psycopg.rows.dict_row).execute(DETAILS, [list(oids)]):
-            found["columns"] = list(map(CatalogueColumn._make, found["columns"]))
-            found["references"] = list(map(ForeignKey._make, found["references"]))
-            tables[found["oid"]] = CapturedTable(**found)
+        for fields in self.connection.cursor(row_factory=psycopg.rows.dict_row).execute(
+            DETAILS, [list(oids)]
+        ):
+            fields["columns"] = list(map(CatalogueColumn._make, fields["columns"]))
+            fields["references"] = list(map(ForeignKey._make, fields["references"]))
+            tables[fields["oid"]] = CapturedTable(**fields)
         return tables
 
     def survey(self, selection: TableSelection) -> TableSurvey:
         """Find the selected tables, without taking a lock. For a pattern, a partition goes with its parent."""
         existing = {row[0]: CatalogueEntry(*row) for row in self.rows(RELATIONS)}
         ancestors = {oid: _ancestors(existing, oid) for oid in existing}
-        excluded = {oid for oid, one in existing.items() if selection.is_excluded(one.schema, one.name)}
+        excluded = {oid for oid, entry in existing.items() if selection.is_excluded(entry.schema, entry.name)}
         ranks = {
             oid: rank
-            for oid, one in existing.items()
-            if (rank := selection.rank(one.schema, one.name)) is not None
+            for oid, entry in existing.items()
+            if (rank := selection.rank(entry.schema, entry.name)) is not None
             and (
-                selection.is_named(one.schema, one.name)
-                or (one.kind != "f" and excluded.isdisjoint(ancestors[oid]))
+                selection.is_named(entry.schema, entry.name)
+                or (entry.kind != "f" and excluded.isdisjoint(ancestors[oid]))
             )
         }
         below = {oid for oid, above in ancestors.items() if not ranks.keys().isdisjoint(above)}
@@ -205,15 +219,15 @@ class TableCatalogue:
             if table.oid not in below or selection.is_named(table.schema, table.name)
         ]
         heirs = [
-            one
-            for oid, one in existing.items()
-            if not one.is_partition and oid not in ranks and not ranks.keys().isdisjoint(one.parents)
+            entry
+            for oid, entry in existing.items()
+            if not entry.is_partition and oid not in ranks and not ranks.keys().isdisjoint(entry.parents)
         ]
         return TableSurvey(tables, existing, heirs)
 
 
 def _ancestors(existing: dict[int, CatalogueEntry], oid: int) -> list[int]:
-    """Return the tables of which one is a partition, from the nearest on."""
+    """Return the tables of which a table is a partition, the nearest first."""
     entry = existing[oid]
     return (
         [*entry.parents, *_ancestors(existing, entry.parents[0])]

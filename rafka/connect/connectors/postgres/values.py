@@ -1,4 +1,7 @@
-"""PostgreSQL's types and the text of their values, in the shared model. Snapshots and the log both use it."""
+"""Converts PostgreSQL's types to DataTypes, and the text of its values to the values of records.
+
+Snapshots and logical replication both deliver values as text, so both use this module.
+"""
 
 import re
 from collections.abc import Callable, Mapping, Sequence
@@ -24,10 +27,11 @@ FROM pg_type WHERE oid = %s
 
 
 class ColumnReader(NamedTuple):
-    """read: None if the text is the value."""
+    """A column's type, and the function that parses its text."""
 
     type: DataType
     read: ValueReader | None = None
+    """None if the text itself is the value."""
 
 
 def _number(text: str) -> ExactDecimal | str:
@@ -39,12 +43,12 @@ def _float(text: str) -> float | str:
 
 
 def _moment(text: str) -> str:
-    """A time BC stays as it is."""
+    """Convert a timestamp to ISO 8601. One that ends in "BC" is left as it is."""
     return text if text[-1] == "C" else text.replace(" ", "T").replace("+00", "Z")
 
 
 def _array(element: ValueReader, text: str) -> Any:
-    """An array with bounds of its own stays text."""
+    """Parse an array literal into nested lists. One with explicit bounds, such as [0:1]={a,b}, stays text."""
     if text[0] == "[":
         return text
     stack: list[list[Any]] = [[]]
@@ -112,9 +116,9 @@ class ColumnReaders:
         return self._known[declared]
 
     def _look_up(self, oid: int, modifier: int) -> ColumnReader:
-        if (found := self._connection.execute(TYPE, [modifier, oid]).fetchone()) is None:
+        if (row := self._connection.execute(TYPE, [modifier, oid]).fetchone()) is None:
             return AS_TEXT  # it was dropped after the change
-        name, base, base_modifier, element = found
+        name, base, base_modifier, element = row
         if base:
             return self[base, base_modifier]
         native = NativeType("postgres", name)
@@ -126,12 +130,14 @@ class ColumnReaders:
 
 
 class RowReader:
-    """Makes rows of the texts of some columns. hidden: those of them that rows do not get."""
+    """Turns the texts of a row's columns into a dict of values. The columns in `hidden` are left out."""
 
     def __init__(self, columns: Mapping[str, ColumnReader], hidden: Sequence[str] = ()) -> None:
         self.names, self._hidden = tuple(columns), hidden
-        self.types = {name: one.type for name, one in columns.items() if name not in hidden}
-        self._readers = [(name, one.read) for name, one in columns.items() if one.read and name not in hidden]
+        self.types = {name: column.type for name, column in columns.items() if name not in hidden}
+        self._readers = [
+            (name, column.read) for name, column in columns.items() if column.read and name not in hidden
+        ]
 
     def row(self, texts: Sequence[Any]) -> TableRow:
         row = dict(zip(self.names, texts, strict=True))

@@ -1,7 +1,7 @@
-"""Arrow's types in the shared model, both ways.
+"""Converts between Arrow's types and values and Rafka's, for reading and writing Parquet.
 
-Times pass as counts, because Python's classes hold neither nanoseconds nor all years. One that they can hold is read
-as such a class, and any other as text.
+Dates and times are taken from Arrow as integer counts, because Python's classes hold neither nanoseconds nor all
+years. A value becomes a Python date or time if that can hold it, and otherwise text.
 """
 
 import math
@@ -46,37 +46,42 @@ PLAIN: dict[TypeKind, Any] = {
 
 
 class ArrowReading(NamedTuple):
-    """storage: the type with counts in place of times. type: None if the values must tell."""
+    """How to read the values of one Arrow type."""
 
     storage: Any
+    """The Arrow type to cast to first. It has integers in place of dates and times."""
     type: DataType | None
+    """The values' DataType; None if it has to be inferred from the values."""
     convert: Conversion = None
 
 
 class ArrowWriting(NamedTuple):
-    """A type of Arrow, and what makes a value fit it."""
+    """How to write the values of one DataType: the Arrow type, and the conversion of a value for it."""
 
     type: Any
     convert: Conversion = None
 
     def array(self, cells: Sequence[Any]) -> Any:
-        """Raises ArrowException and any of MISFITS."""
+        """Convert values into an Arrow array. Raises ArrowException and any of MISFITS."""
         convert = self.convert
         return pa.array(
-            [one if one is None else convert(one) for one in cells] if convert else cells, self.type
+            [cell if cell is None else convert(cell) for cell in cells] if convert else cells, self.type
         )
 
 
 def parquet_rows(source: BinaryIO) -> Iterator[tuple[dict[str, DataType], list[dict[str, Any]], int]]:
-    """Yield the known types of a file's columns, some of its rows, and their mean size. Raises RejectedRecord."""
+    """Read a Parquet file in batches. Raises RejectedRecord.
+
+    Yields, for each batch, the known types of the columns, the rows, and the mean size of a row in bytes.
+    """
     try:
         # As nanoseconds, the INT96 times of Spark and Hive would overflow outside the years 1677 to 2262.
         with pq.ParquetFile(source, coerce_int96_timestamp_unit="us") as file:
-            leaves = (one.converted_type for one in file.schema)
-            reading, stored = _struct_reading(file.schema_arrow, leaves), file.metadata
+            leaves = (column.converted_type for column in file.schema)
+            reading, metadata = _struct_reading(file.schema_arrow, leaves), file.metadata
             assert reading.type is not None
-            size = sum(stored.row_group(index).total_byte_size for index in range(stored.num_row_groups))
-            count = min(READ_ROWS, max(1, READ_BYTES * stored.num_rows // max(1, size)))
+            size = sum(metadata.row_group(index).total_byte_size for index in range(metadata.num_row_groups))
+            count = min(READ_ROWS, max(1, READ_BYTES * metadata.num_rows // max(1, size)))
             for batch in filter(len, file.iter_batches(count, use_threads=False)):
                 rows = batch.cast(pa.schema(reading.storage)).to_pylist()
                 converted = list(map(reading.convert, rows)) if reading.convert else rows
@@ -86,7 +91,10 @@ def parquet_rows(source: BinaryIO) -> Iterator[tuple[dict[str, DataType], list[d
 
 
 def _reading(found: Any, leaves: Iterator[str]) -> ArrowReading:
-    """leaves: Parquet's own types for the columns of plain values, from this one on."""
+    """Return the reading of an Arrow type.
+
+    `leaves` yields Parquet's own type of each leaf column. One is consumed for each leaf within this type.
+    """
     kinds = pa.types
     if kinds.is_dictionary(found):
         return _reading(found.value_type, leaves)
@@ -123,18 +131,22 @@ def _plain_reading(found: Any) -> ArrowReading:
     plain = (
         pa.binary() if is_binary else pa.string() if found in (pa.large_string(), pa.string_view()) else found
     )
-    kind = "uuid" if found == pa.uuid() else next((kind for kind, one in PLAIN.items() if one == plain), None)
+    kind = (
+        "uuid"
+        if found == pa.uuid()
+        else next((kind for kind, candidate in PLAIN.items() if candidate == plain), None)
+    )
     return ArrowReading(found, kind and DataType(kind))
 
 
 def _struct_reading(fields: Any, leaves: Iterator[str]) -> ArrowReading:
-    readings = {one.name: _reading(one.type, leaves) for one in fields}
+    readings = {field.name: _reading(field.type, leaves) for field in fields}
     if len(readings) < len(fields):
         raise ValueError("two of its columns have one name")
     return ArrowReading(
-        pa.struct((name, one.storage) for name, one in readings.items()),
-        struct_type({name: one.type for name, one in readings.items() if one.type}),
-        each_field({name: one.convert for name, one in readings.items()}),
+        pa.struct((name, reading.storage) for name, reading in readings.items()),
+        struct_type({name: reading.type for name, reading in readings.items() if reading.type}),
+        each_field({name: reading.convert for name, reading in readings.items()}),
     )
 
 
@@ -156,7 +168,8 @@ def _time_reading(found: Any) -> ArrowReading:
 
 def _pair(key: Conversion, item: Conversion, pair: tuple[Any, Any]) -> list[Any]:
     return [
-        one if one is None or step is None else step(one) for step, one in zip((key, item), pair, strict=True)
+        value if value is None or step is None else step(value)
+        for step, value in zip((key, item), pair, strict=True)
     ]
 
 
@@ -235,17 +248,17 @@ def arrow_writing(declared: DataType) -> ArrowWriting | None:
 
 
 def _struct_writing(declared: DataType) -> ArrowWriting | None:
-    fields = {name: writing for name, one in declared.fields if (writing := arrow_writing(one))}
+    fields = {name: writing for name, field_type in declared.fields if (writing := arrow_writing(field_type))}
     if not fields or len(fields) < len(declared.fields):
         return None
-    each = each_field({name: one.convert for name, one in fields.items()})
+    each = each_field({name: writing.convert for name, writing in fields.items()})
 
     def convert(content: Any) -> Any:
         if not content.keys() <= fields.keys():
             raise TypeError("Arrow would leave a field out")
         return each(content) if each else content
 
-    return ArrowWriting(pa.struct((name, one.type) for name, one in fields.items()), convert)
+    return ArrowWriting(pa.struct((name, writing.type) for name, writing in fields.items()), convert)
 
 
 def cell_text(content: Any) -> str:

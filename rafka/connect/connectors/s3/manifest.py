@@ -1,8 +1,11 @@
-"""A partition's manifest: the one object whose replacement commits files together with the next offset.
+"""The manifests by which the sink `s3` writes exactly once. Each partition has one: a small JSON object.
 
-Files are uploaded under hidden names, committed by a conditional write of the manifest, and only then copied to their
-real names. So a reader that lists the folder sees every record once, and needs no knowledge of manifests. A worker
-that takes over raises the epoch, which makes its predecessor's next commit fail, and finishes the last commit.
+Files are uploaded under hidden ("staged") names. A conditional write of the manifest then commits them together
+with the next offset, and only after that are they copied to their real names. So a reader that lists the folder
+sees every record once, without knowing about manifests.
+
+A worker that takes over a partition raises the manifest's epoch, which makes its predecessor's next commit fail,
+and completes the copies of the last commit.
 """
 
 import json
@@ -22,17 +25,19 @@ FOLDER = "_rafka"
 
 
 class PartitionManifest:
-    """offset: None before the first commit. The methods raise the library's errors and RetriableError."""
+    """The manifest of one partition. The methods raise the storage library's errors, and RetriableError."""
 
     def __init__(self, store: S3Store, pipeline: str, place: TopicPartition) -> None:
         self._store, self._folder = store, f"{FOLDER}/{pipeline}/{place.topic}+{place.partition}"
         self._path = f"{self._folder}/manifest"
         self._tag: str | None = None
+        """The ETag of the manifest as this worker last read or wrote it; None if it does not exist."""
         self._epoch = self._generation = 0
         self.offset: SinkOffset | None = None
+        """The committed offset; None before the first commit."""
 
     def generation_of(self, offset: SinkOffset) -> int:
-        """Return how often the topic was made anew. It is in the files' names, since the offsets begin again."""
+        """Return how often the topic has been recreated. File names include this, since the offsets start again."""
         is_new = self.offset is not None and self.offset.topic_tag not in (0, offset.topic_tag)
         return self._generation + is_new
 
@@ -40,10 +45,10 @@ class PartitionManifest:
         """Fence the worker before, publish what it has committed, and delete what it has not."""
         files: dict[str, str] = {}
         with suppress(FileNotFoundError):
-            found = self._store.get(self._path)
-            self._tag = found.meta["e_tag"]
+            response = self._store.get(self._path)
+            self._tag = response.meta["e_tag"]
             try:
-                content = json.loads(bytes(found.bytes()))
+                content = json.loads(bytes(response.bytes()))
                 self._epoch, files = content["epoch"], content["files"]
                 self._generation = content.get("generation", 0)
                 if content["next_offset"] is not None:
@@ -54,10 +59,10 @@ class PartitionManifest:
         self._replace(self.offset, files)
         for staged, name in files.items():
             self._publish(staged, name)
-        for one in self._store.list(f"{self._folder}/staged").collect():
-            epoch = one["path"].rpartition("/")[2].partition("-")[0]
+        for listed in self._store.list(f"{self._folder}/staged").collect():
+            epoch = listed["path"].rpartition("/")[2].partition("-")[0]
             if epoch.isdecimal() and int(epoch) < self._epoch:
-                self._delete(one["path"])
+                self._delete(listed["path"])
 
     def commit(self, contents: Iterable[tuple[str, bytes]], offset: SinkOffset) -> None:
         """Store files under their names, all or none."""

@@ -1,4 +1,7 @@
-"""Rows of JSON as a Parquet file."""
+"""Writes rows as a Parquet file, for the sink `s3`.
+
+A column's type comes from the setting `columns`, or else from the source's declared type, or else from its values.
+"""
 
 from collections.abc import Callable, Mapping, Sequence
 from contextlib import suppress
@@ -81,7 +84,7 @@ def typed_row(fields: Mapping[str, Any], columns: Mapping[str, ParquetType]) -> 
 def _inferred(cells: Sequence[Any]) -> Any:
     """Return a column of the narrowest type that changes none of its values."""
     kinds = set(map(type, cells)) - {type(None)}
-    numbers = [one for one in cells if type(one) is int]
+    numbers = [cell for cell in cells if type(cell) is int]
     largest = max(map(abs, numbers), default=0)
     if not kinds:
         return pa.nulls(len(cells))
@@ -91,11 +94,11 @@ def _inferred(cells: Sequence[Any]) -> Any:
         return pa.array(cells, pa.int64())
     if kinds <= {int, float, ExactFloat} and largest <= EXACT_IN_DOUBLE:
         return pa.array(cells, pa.float64())
-    return pa.array([None if one is None else cell_text(one) for one in cells], pa.string())
+    return pa.array([None if cell is None else cell_text(cell) for cell in cells], pa.string())
 
 
 def _column(cells: Sequence[Any], declared: DataType | None) -> Any:
-    """Return a column of its source's type, unless that has no Parquet type or a value does not fit, as `infinity`."""
+    """Return a column of the declared type, or of an inferred one if Parquet lacks that or a value does not fit."""
     if declared is not None and (writing := arrow_writing(declared)):
         with suppress(pa.ArrowException, *MISFITS):
             return writing.array(cells)
@@ -107,7 +110,7 @@ def parquet_file(
     columns: Mapping[str, ParquetType],
     types: Mapping[str, DataType] | None = None,
 ) -> bytes:
-    """Return a file of rows that `typed_row` has made. types: of the fields whose source knows them."""
+    """Return a Parquet file of rows that `typed_row` has made. `types` has the fields' declared types, if known."""
     arrays = {}
     for name in dict.fromkeys(columns) | dict.fromkeys(name for row in rows for name in row):
         cells = [row.get(name) for row in rows]

@@ -1,4 +1,4 @@
-"""Files of Parquet or JSON lines in a bucket, exactly once."""
+"""The sink `s3`, which writes files of Parquet or JSON lines to a bucket exactly once (see `manifest.py`)."""
 
 import gzip
 import re
@@ -46,6 +46,8 @@ METADATA: dict[str, ParquetType] = {
 
 @attrs.frozen(kw_only=True)
 class S3SinkSettings(BucketSettings):
+    """The settings of the sink `s3`."""
+
     format: Literal["parquet", "jsonl", "jsonl.gz"] = "parquet"
     folders: Literal["none", "day", "hour"] = "day"
     """Folders below each topic's, by the records' timestamps in UTC."""
@@ -72,6 +74,8 @@ class S3SinkSettings(BucketSettings):
 
 
 class S3Sink(SinkConnector):
+    """Writes each batch as one file for each partition and folder, and commits each partition by its manifest."""
+
     settings: S3SinkSettings
     takes_types = True
 
@@ -92,17 +96,19 @@ class S3Sink(SinkConnector):
 
     def stored_offsets(self, partitions: Sequence[TopicPartition]) -> Mapping[TopicPartition, SinkOffset]:
         offsets = {}
-        for place in partitions:
-            manifest = self._manifests[place] = PartitionManifest(self._store, self.context.pipeline, place)
+        for topic_partition in partitions:
+            manifest = self._manifests[topic_partition] = PartitionManifest(
+                self._store, self.context.pipeline, topic_partition
+            )
             with connector_errors():
                 manifest.take_over()
             if manifest.offset is not None:
-                offsets[place] = manifest.offset
+                offsets[topic_partition] = manifest.offset
         return offsets
 
     def write(self, batch: SinkBatch) -> None:
         rows: dict[TopicPartition, dict[str, list[Any]]] = {
-            place: defaultdict(list) for place in batch.offsets
+            topic_partition: defaultdict(list) for topic_partition in batch.offsets
         }
         names: dict[str, set[str]] = defaultdict(set)
         for record in batch.records:
@@ -114,17 +120,17 @@ class S3Sink(SinkConnector):
                 except RejectedRecord as error:
                     batch.reject(record, str(error))
                 else:
-                    place = TopicPartition(record.origin.topic, record.origin.partition)
-                    rows[place][folder].append((row, record.value_schema))
-        for place, covered in batch.offsets.items():
-            manifest = self._manifests[place]
-            offset = self.context.ledger.advanced(place, covered, manifest.offset)
+                    topic_partition = TopicPartition(record.origin.topic, record.origin.partition)
+                    rows[topic_partition][folder].append((row, record.value_schema))
+        for topic_partition, covered in batch.offsets.items():
+            manifest = self._manifests[topic_partition]
+            offset = self.context.ledger.advanced(topic_partition, covered, manifest.offset)
             generation = manifest.generation_of(offset)
-            stem = f"{self.context.pipeline}+{place.topic}+{place.partition}+{covered.start:020}"
+            stem = f"{self.context.pipeline}+{topic_partition.topic}+{topic_partition.partition}+{covered.start:020}"
             stem += f"+{generation}" if generation else ""
             files = (
-                (f"{folder}{stem}.{self.settings.format}", self._file(some))
-                for folder, some in rows[place].items()
+                (f"{folder}{stem}.{self.settings.format}", self._file(folder_rows))
+                for folder, folder_rows in rows[topic_partition].items()
             )
             with connector_errors():
                 manifest.commit(files, offset)
@@ -136,21 +142,27 @@ class S3Sink(SinkConnector):
         fields = {*self._columns, *(record.value if isinstance(record.value, dict) else ())}
         taken = {str(name).lower() for name in fields}
         # Readers take a folder's value for that of the field with its name.
-        prefix = next((one for one in ("", "record_") if taken.isdisjoint(one + key for key in keys)), None)
+        prefix = next(
+            (candidate for candidate in ("", "record_") if taken.isdisjoint(candidate + key for key in keys)),
+            None,
+        )
         if prefix is None:
             raise RejectedRecord('its fields have the names of its folders: set folders = "none"')
         return f"{topic}/" + "".join(f"{prefix}{key}={when:{pattern}}/" for key, pattern in keys.items())
 
     def _row(self, record: ConnectRecord, names: set[str]) -> Any:
-        """Return a line, or a Parquet row. names: the columns so far. Raises RejectedRecord."""
+        """Return a record as a line of JSON, or as a Parquet row. Raises RejectedRecord.
+
+        `names` has the Parquet columns of this batch so far, and is extended with the record's.
+        """
         is_parquet, content = self.settings.format == "parquet", record.value
         if is_parquet or self.settings.metadata:
             content = {} if content is None else fields_of(record)
         if self.settings.metadata:
             assert record.origin is not None
             key = header_text(record.key) if isinstance(record.key, bytes) else record.key
-            place = (key, _time_ms(record), record.origin.partition, record.origin.offset)
-            content = content | dict(zip(METADATA, place, strict=True))
+            metadata = (key, _time_ms(record), record.origin.partition, record.origin.offset)
+            content = content | dict(zip(METADATA, metadata, strict=True))
         line = to_bytes(to_json(content) + "\n")  # for Parquet it shows that each cell can be written
         if not is_parquet:
             return line
@@ -171,7 +183,7 @@ class S3Sink(SinkConnector):
 
 
 def _types(schemas: Sequence[DataType | None]) -> dict[str, DataType]:
-    """Return the type of each field. One with several is a union, and so typed by its values."""
+    """Return the type of each field. A field with conflicting types becomes a union, so its values decide."""
     types: dict[str, DataType] = {}
     for schema in dict.fromkeys(schemas):
         for name, declared in schema.fields if schema else ():

@@ -1,6 +1,7 @@
-"""The objects of a bucket as records. Each is downloaded, and read like any file.
+"""The source `s3`, which reads the objects of a bucket as records.
 
-The temporary file has no name, so the system frees it even when the process is killed.
+Each object is downloaded to a temporary file, and parsed like a file of the source `file`. The temporary file has
+no name, so the system frees it even when the process is killed.
 """
 
 import re
@@ -48,7 +49,7 @@ BATCH_RECORDS, BATCH_BYTES = 5000, 8 << 20
 CHUNK_BYTES = 1 << 20
 HIVE_NULL = "__HIVE_DEFAULT_PARTITION__"
 SINKS_FILE = re.compile(r"[^+]+\+[^+]+\+\d+\+\d{20}\b")
-"""A name that the sink gives. Its folders hold the records' timestamps, and no field."""
+"""Matches the file names of the sink `s3`. Their folders are named after timestamps, so they add no fields."""
 
 ObjectEntry = tuple[ConnectRecord, str, int]
 """A record, the reason to reject it if any, and about its size."""
@@ -56,6 +57,8 @@ ObjectEntry = tuple[ConnectRecord, str, int]
 
 @attrs.frozen(kw_only=True)
 class S3SourceSettings(BucketSettings):
+    """The settings of the source `s3`."""
+
     match: str = "*"
     """A pattern with * and ? for the names below the prefix. Names and folders that begin with _ or . are skipped."""
     format: Literal["parquet", "csv", "json", "jsonl", "lines"] | None = None
@@ -90,7 +93,11 @@ class S3SourceSettings(BucketSettings):
 
 
 class S3Source(SourceConnector):
-    """The position of each object holds its ETag, the number of its records that are read, and whether that is all."""
+    """Lists a bucket periodically, and reads its new and changed objects in the order of their names.
+
+    Each object's position holds its ETag, the number of its records that were read, and whether that is all of
+    them.
+    """
 
     settings: S3SourceSettings
 
@@ -125,29 +132,36 @@ class S3Source(SourceConnector):
     def _list(self) -> set[str]:
         """Find the objects that are new or changed, and forget and return those that are gone."""
         gone, unread = set(self._positions), []
-        for one in (one for page in self._store.list(chunk_size=1000) for one in page):
-            path, known = one["path"], self._positions.get(one["path"], {})
+        for listed in (listed for page in self._store.list(chunk_size=1000) for listed in page):
+            path, position = listed["path"], self._positions.get(listed["path"], {})
             gone.discard(path)
             is_wanted = fnmatchcase(path, self.settings.match) and not any(
-                p[:1] in "_." for p in path.split("/")
+                part[:1] in "_." for part in path.split("/")
             )
-            if is_wanted and one["size"] and not (known.get("done") and known["tag"] == one["e_tag"]):
-                unread.append(one)
-        self._unread = deque(sorted(unread, key=lambda one: one["path"]))
+            if (
+                is_wanted
+                and listed["size"]
+                and not (position.get("done") and position["tag"] == listed["e_tag"])
+            ):
+                unread.append(listed)
+        self._unread = deque(sorted(unread, key=lambda listed: listed["path"]))
         for path in gone:
-            if not (known := self._positions.pop(path))["done"]:
-                self.context.report_gap(f"{path} is gone, and was read only to record {known['records']:,}")
+            if not (position := self._positions.pop(path))["done"]:
+                self.context.report_gap(
+                    f"{path} is gone, and was read only to record {position['records']:,}"
+                )
         return gone
 
     def _read(self, path: str, tag: str) -> SourceBatch:
-        known = self._positions.get(path, {})
-        count = known["records"] if known.get("tag") == tag else 0
-        if known and known["tag"] != tag and not known["done"]:
-            self.context.report_gap(f"{path} was replaced after only {known['records']:,} of its records")
+        position = self._positions.get(path, {})
+        count = position["records"] if position.get("tag") == tag else 0
+        if position and position["tag"] != tag and not position["done"]:
+            self.context.report_gap(f"{path} was replaced after only {position['records']:,} of its records")
         batch, size_bytes, is_done = SourceBatch(), 0, True
         try:
             if self._entries is None:
                 self._entries = self._entries_of(path, tag)
+                # Skip the records that were committed before a restart.
                 deque(islice(self._entries, count), maxlen=0)
             for index, (record, problem, size) in enumerate(self._entries, 1):
                 if problem:
@@ -167,20 +181,20 @@ class S3Source(SourceConnector):
         return batch
 
     def _entries_of(self, path: str, tag: str) -> Generator[ObjectEntry, None, None]:
-        """Raises RejectedRecord for the rest of an object that cannot be read."""
+        """Download an object, and yield its entries. Raises RejectedRecord where the rest cannot be read."""
         suffix = suffix_of(path)
-        kind = self.settings.format or ("parquet" if suffix == ".parquet" else FORMATS.get(suffix))
-        if kind is None:
+        file_format = self.settings.format or ("parquet" if suffix == ".parquet" else FORMATS.get(suffix))
+        if file_format is None:
             raise RejectedRecord("its extension names no format: set format, or match")
-        columns = _folder_columns(path) if self.settings.folder_columns and kind != "lines" else {}
+        columns = _folder_columns(path) if self.settings.folder_columns and file_format != "lines" else {}
         with TemporaryFile() as stored:
             self._download(path, tag, stored)
             try:
                 with unpacked(stored, path, self._check_size) as file:
-                    if kind == "parquet":
+                    if file_format == "parquet":
                         yield from self._rows(path, file, columns)
                     else:
-                        yield from self._texts(path, file, kind, columns)
+                        yield from self._texts(path, file, file_format, columns)
             except (PackingError, FatalError) as error:
                 raise RejectedRecord(str(error).replace(f"{path}:", "line ", 1)) from error
 
@@ -207,17 +221,18 @@ class S3Source(SourceConnector):
             if columns and not problem and value and value.startswith(b"{"):
                 fields = fields_of(record)
                 record = attrs.evolve(
-                    record, value=fields | {n: v for n, v in columns.items() if n not in fields}
+                    record,
+                    value=fields | {name: text for name, text in columns.items() if name not in fields},
                 )
             yield record, problem, len(value or b"")
 
     def _download(self, path: str, tag: str, file: BinaryIO) -> None:
         try:
-            found = self._store.get(path, options={"if_match": tag})
+            response = self._store.get(path, options={"if_match": tag})
         except PreconditionError as error:
             raise FileNotFoundError(f"{path} has changed since it was listed") from error
-        self._check_size(found.meta["size"])
-        file.writelines(found.stream(CHUNK_BYTES))
+        self._check_size(response.meta["size"])
+        file.writelines(response.stream(CHUNK_BYTES))
         file.flush()
 
     def _check_size(self, size: int) -> None:
@@ -225,7 +240,7 @@ class S3Source(SourceConnector):
             raise RejectedRecord(f"it is larger than max_object ({self.settings.max_object:,} bytes)")
 
     def lag(self) -> dict[str, int]:
-        return {"bytes": sum(one["size"] for one in self._unread)}
+        return {"bytes": sum(listed["size"] for listed in self._unread)}
 
     def close(self) -> None:
         if self._entries is not None:
@@ -240,6 +255,8 @@ def _folder_columns(path: str) -> dict[str, str | None]:
     """Return the values in the names of an object's folders, as Hive and Spark write them."""
     *folders, name = path.split("/")
     pairs = (
-        map(unquote, one.split("=", 1)) for one in folders if "=" in one[1:] and not SINKS_FILE.match(name)
+        map(unquote, folder.split("=", 1))
+        for folder in folders
+        if "=" in folder[1:] and not SINKS_FILE.match(name)
     )
     return {column: None if value == HIVE_NULL else value for column, value in pairs}

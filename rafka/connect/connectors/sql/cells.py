@@ -1,4 +1,8 @@
-"""One rule for all databases: a field reaches its column unchanged, or is refused. Nothing is rounded in silence."""
+"""Converts field values ("cells") for SQL columns, in the same way for all databases.
+
+A value either reaches its column unchanged, or is refused with ValueError. Nothing is rounded unless the setting
+`rounding` allows it.
+"""
 
 import re
 import struct
@@ -33,14 +37,18 @@ def json_cell(content: Any) -> str:
 
 
 def scalar_cell(content: Any) -> Any:
-    """Return a field for a column of anything but JSON, in which a document stays the text that it is."""
+    """Unwrap a field for a column that is not JSON. A JSON object or array keeps its original text."""
     if isinstance(content, JsonText) and content.data.lstrip().startswith((b"{", b"[")):
         return content.data.decode()
     return opened(content)
 
 
 def whole_cell(content: Any) -> int | str:
-    """Refuse a fraction, which some databases would round. What is no number stays text, for them to judge."""
+    """Convert a field for an integer column.
+
+    A fraction is refused, since some databases would round it. A value that is no number is passed on as text, for
+    the database to judge.
+    """
     if isinstance(content, int):
         return int(content)
     try:
@@ -60,7 +68,7 @@ def bytes_cell(content: Any) -> bytes:
 
 
 def places_of(number: Decimal) -> int:
-    """Return the digits that a number needs after its point; those of 1200 are -2."""
+    """Return how many digits a number needs after the decimal point. For 1200 that is -2."""
     _, digits, exponent = number.as_tuple()
     zeros = next((count for count, digit in enumerate(reversed(digits)) if digit), 0)
     return -int(exponent) - zeros if number else 0
@@ -97,17 +105,17 @@ def _single(content: Any) -> str:
 
 
 def _moment(column: DataType, may_round: bool, content: Any) -> str:
-    """A time without an offset is in UTC, and so is a column without a zone."""
-    if not (found := MOMENT.fullmatch(text := text_of_field(content))):
+    """Convert a field for a date or time column. Values without an offset, and columns without a zone, are UTC."""
+    if not (match := MOMENT.fullmatch(text := text_of_field(content))):
         return text
     digits = 6 if column.precision is None else column.precision
-    if not may_round and (found["places"] or "")[digits:].strip("0"):
+    if not may_round and (match["places"] or "")[digits:].strip("0"):
         raise ValueError(f"that has {digits} digits after the second; {ROUNDING}")
     if column.has_zone:
-        return text if found["zone"] else f"{text}Z"
-    if found["zone"] and found["day"]:
+        return text if match["zone"] else f"{text}Z"
+    if match["zone"] and match["day"]:
         text = timestamp_text(timestamp_ticks(text, DIGITS_MAX), DIGITS_MAX, has_zone=False)
-    elif found["zone"]:
+    elif match["zone"]:
         text = time_text(time_ticks(text, DIGITS_MAX) % (DAY_S * 10**DIGITS_MAX), DIGITS_MAX)
     if not may_round and column.kind == "date" and text[11:].strip("0:."):
         raise ValueError(f"that has no time of day; {ROUNDING}")
@@ -115,7 +123,10 @@ def _moment(column: DataType, may_round: bool, content: Any) -> str:
 
 
 def cell_converter(column: DataType, *, may_round: bool) -> Callable[[Any], Any]:
-    """Return what makes text, an integer or bytes of a field that `scalar_cell` has passed. It raises ValueError."""
+    """Return the function that converts a field for a column, after `scalar_cell` has unwrapped it.
+
+    That function returns text, an integer or bytes, and raises ValueError.
+    """
     if column.kind in INTEGER_BITS:
         return whole_cell
     if column.kind in ("date", "time", "timestamp"):
@@ -128,7 +139,7 @@ def cell_converter(column: DataType, *, may_round: bool) -> Callable[[Any], Any]
 
 
 def _usual_text(column: DataType) -> re.Pattern[str] | None:
-    """Return the form of the text that `cell_converter` would leave as it is, if it changes or refuses any."""
+    """Return a pattern for the texts that `cell_converter` leaves unchanged; None if the column has no such rule."""
     digits = 6 if column.precision is None else column.precision
     clock = r"\d\d:\d\d:\d\d" + (rf"(?:\.\d{{1,{digits}}})?" if digits else "")
     clock += r"(?:Z|[+-]\d\d(?::\d\d)?)" * column.has_zone
@@ -141,21 +152,22 @@ def _usual_text(column: DataType) -> re.Pattern[str] | None:
 
 
 def column_converter(column: DataType, convert: Callable[[Any], Any]) -> Callable[[ColumnCells], ColumnCells]:
-    """Apply a converter to the cells that are not null, and skip it where a glance shows that it changes nothing.
+    """Return a function that applies `convert` to the non-null cells of a column.
 
-    Integers, doubles and booleans stay what they are in columns of their own kind.
+    As a fast path, it returns the cells as they are if their classes or their form show that nothing would change.
+    So integers, doubles and booleans stay what they are in columns of their own kind.
     """
     if column.kind == "json":
-        return lambda cells: [None if one is None else json_cell(one) for one in cells]
-    usual, kept = _usual_text(column), set[type]([type(None)])
+        return lambda cells: [None if cell is None else json_cell(cell) for cell in cells]
+    usual, unchanged_classes = _usual_text(column), set[type]([type(None)])
     if column.kind in INTEGER_BITS:
-        kept.add(int)
+        unchanged_classes.add(int)
     elif usual is None and column.kind not in ("bytes", "float32"):
-        kept |= {"boolean": {str, bool}, "float64": {str, float}}.get(column.kind, {str})
+        unchanged_classes |= {"boolean": {str, bool}, "float64": {str, float}}.get(column.kind, {str})
 
     def converted(cells: ColumnCells) -> ColumnCells:
         classes = set(map(type, cells))
-        if classes <= kept:
+        if classes <= unchanged_classes:
             return cells
         if (
             usual
@@ -166,6 +178,6 @@ def column_converter(column: DataType, convert: Callable[[Any], Any]) -> Callabl
             return cells
         if classes & {JsonText, UnionValue}:
             cells = list(map(opened if column.kind == "array" else scalar_cell, cells))
-        return [None if one is None else convert(one) for one in cells]
+        return [None if cell is None else convert(cell) for cell in cells]
 
     return converted

@@ -1,4 +1,8 @@
-"""A table's changes as records: plain, in Debezium's envelope, or as the events of an outbox."""
+"""Makes records of a table's rows and changes, for the sources `postgres` and `mysql`.
+
+There are three formats. With "rows", the value is the row, and a deletion is a tombstone. With "debezium", the
+value is Debezium's envelope. With "outbox", each row inserted into an outbox table becomes an event.
+"""
 
 import re
 import time
@@ -35,22 +39,27 @@ def times_of(time_ns: int) -> dict[str, int]:
 
 def outbox_columns(table: str, columns: Iterable[str]) -> dict[str, str]:
     """Return an outbox's columns by Debezium's names, which may be spelt with underscores. Raises FatalError."""
-    found = {name.replace("_", "").lower(): name for name in columns}
-    if missing := [name for name in OUTBOX_COLUMNS if name not in found]:
+    by_standard_name = {name.replace("_", "").lower(): name for name in columns}
+    if missing := [name for name in OUTBOX_COLUMNS if name not in by_standard_name]:
         raise FatalError(f"{table} is no outbox: it has no column {missing[0]}")
-    return found
+    return by_standard_name
 
 
 def _key_type(column: DataType) -> DataType:
-    """A key's bytes name its schema, and choose its partition. So they must survive the widening of a text column."""
+    """Return a key column's type without its length.
+
+    A key's bytes include its schema id and choose its partition, so they must not change when a column is widened.
+    """
     is_sized = column.kind in ("string", "bytes")
     return attrs.evolve(column, native=None, precision=None) if is_sized else column
 
 
 class TableRecords:
-    """Makes the records of a table for as long as its columns stay. Raises FatalError if it is no outbox, and must be.
+    """Makes the records of one table. A new instance is needed when the table's columns change.
 
-    key: empty for a table without one. source_type: that of the envelope's `source`, whose fields each system chooses.
+    `key` is empty for a table without one. `source_type` is the type of the envelope's field `source`, which
+    differs between databases. The constructor raises FatalError if the format is "outbox" and the table lacks its
+    columns.
     """
 
     def __init__(
@@ -64,7 +73,9 @@ class TableRecords:
         self._table, self._topic, self._key, self._form = table, topic_of_table(table), key, form
         required = {name: attrs.evolve(columns[name], is_optional=False) for name in key}
         self._key_type = (
-            struct_type({name: _key_type(one) for name, one in required.items()}) if key else None
+            struct_type({name: _key_type(column_type) for name, column_type in required.items()})
+            if key
+            else None
         )
         self._value_type = row = struct_type({**columns, **required})
         if form == "debezium":
@@ -116,10 +127,10 @@ class TableRecords:
     def _event(self, row: TableRow) -> ConnectRecord:
         """Route as Debezium's outbox event router does by default."""
         columns = self._outbox
-        kind, key, payload = (row[columns[name]] for name in OUTBOX_COLUMNS)
+        aggregate_type, key, payload = (row[columns[name]] for name in OUTBOX_COLUMNS)
         headers = tuple(
             (name, to_bytes(text_of_field(row[columns[name]]))) for name in ("id", "type") if name in columns
         )
-        topic = f"outbox.event.{topic_of_table(text_of_field(kind))}"
+        topic = f"outbox.event.{topic_of_table(text_of_field(aggregate_type))}"
         key = None if key is None else text_of_field(key)
         return ConnectRecord(payload, key, topic, headers, value_schema=self._value_type, key_schema=TEXT)

@@ -1,4 +1,4 @@
-"""The size and the order of a snapshot's chunks."""
+"""Helpers for table snapshots, which are read in chunks: the size of a chunk, and the order of tables and rows."""
 
 from collections.abc import Hashable, Iterable, Mapping
 from typing import TypeVar
@@ -6,9 +6,9 @@ from typing import TypeVar
 import attrs
 
 BATCH_BYTES = 4 << 20
-"""Of the values in a batch, as the database sends them. The row that crosses this bound is the last."""
+"""The limit on the size of a batch's values, as the database sends them. The row that exceeds it is the last."""
 CELL_BYTES = 32
-"""What each value counts besides, since even a null takes memory, and has its column's name in the record."""
+"""The overhead counted for each value. Even a null takes memory, and has its column's name in the record."""
 FIRST_ROWS = 64
 T = TypeVar("T", bound=Hashable)
 
@@ -32,7 +32,10 @@ class ChunkBounds:
 
 
 def parents_first(parents: Mapping[T, Iterable[T]]) -> list[T]:
-    """Return tables or rows in their order, but each after those that it refers to, unless they form a circle."""
+    """Sort tables or rows so that each comes after those that it refers to.
+
+    Otherwise the order is kept. A cycle is no error: it is broken where it is found.
+    """
     ordered: list[T] = []
     seen: set[T] = set()
     for first, its_parents in parents.items():

@@ -1,4 +1,4 @@
-"""What the upsert sink needs of a database, and the settings that all such sinks share."""
+"""The interface between the shared upsert sink (`sink.py`) and each database's dialect, and the shared settings."""
 
 from collections.abc import Callable, Mapping, Sequence
 from typing import Any, Literal, NamedTuple, Protocol, TypeAlias
@@ -20,6 +20,8 @@ def _check_table(_settings: object, _field: object, table: str) -> None:
 
 @attrs.frozen(kw_only=True, slots=False)
 class UpsertSettings:
+    """The settings that all SQL sinks have."""
+
     table: str = attrs.field(default="{topic}", validator=_check_table)
     """The table. {topic} in it stands for each record's topic."""
     key: tuple[str, ...] = ()
@@ -38,25 +40,29 @@ class UpsertSettings:
 
 @attrs.frozen
 class TableShape:
+    """What the sink needs to know about a target table."""
+
     columns: Mapping[str, DataType]
-    """One that is not optional needs a value in every INSERT."""
+    """The columns' types. A column whose type is not optional needs a value in every INSERT."""
     key: tuple[str, ...]
     generated: frozenset[str] = frozenset()
     defaulted: frozenset[str] = frozenset()
-    """The columns for which null and no value differ in an INSERT."""
+    """The columns that have a default, so that leaving them out of an INSERT differs from giving null."""
     fixed: frozenset[str] = frozenset()
     """The columns that no UPDATE may set."""
     unique: Sequence[set[str]] | None = None
-    """The columns of each unique index, if the database would insert where an upsert's key has none."""
+    """The columns of each unique index; None if the database itself refuses an upsert whose key has no such index."""
     is_ordered: bool = False
-    """Whether the order of rows with different keys can show, as it does to a trigger."""
+    """Whether the order of writes to different rows can be observed, for example by a trigger."""
     is_referenced: bool = False
-    """Whether a deletion can reach other rows."""
+    """Whether foreign keys refer to the table, so that a deletion can affect other rows."""
     parents: frozenset[str] = frozenset()
     """The tables that its foreign keys refer to, as `SqlDatabase.table` writes them."""
 
 
 class NewColumn(NamedTuple):
+    """A column that the sink is about to create."""
+
     name: str
     type: DataType
     cells: ColumnCells = ()
@@ -65,15 +71,20 @@ class NewColumn(NamedTuple):
 
 @attrs.frozen(eq=False)
 class RowAction:
-    """What rows have in common that one statement can write. key: () for a plain insert."""
+    """A kind of write: an insert, upsert or delete of certain columns of a table.
+
+    Rows with the same action can be written by one statement. `TableWriter` makes one object for each action, so
+    actions are compared by identity.
+    """
 
     table: str
     shape: TableShape
     columns: tuple[str, ...]
     key: tuple[str, ...]
+    """The columns that identify a row; empty for a plain insert."""
     is_deletion: bool
     is_ordered: bool
-    """Whether no other action may change places with it."""
+    """Whether it must keep its order relative to other actions."""
     converters: tuple[Callable[[ColumnCells], ColumnCells], ...]
 
     @property
@@ -84,9 +95,13 @@ class RowAction:
     @property
     def lacking(self) -> list[DataType]:
         """The columns that an upsert leaves as they are."""
-        given = {*self.columns, *self.shape.generated}
+        written = {*self.columns, *self.shape.generated}
         is_upsert = self.key and not self.is_deletion
-        return [one for name, one in self.shape.columns.items() if name not in given] if is_upsert else []
+        return (
+            [column_type for name, column_type in self.shape.columns.items() if name not in written]
+            if is_upsert
+            else []
+        )
 
 
 class SqlDatabase(Protocol):
@@ -105,7 +120,7 @@ class SqlDatabase(Protocol):
         """Whether a column can have this very name."""
 
     def is_table_name(self, name: str) -> bool:
-        """Whether a table can."""
+        """Whether a table can have this very name."""
 
     def describe(self, name: str) -> TableShape | None:
         """Return a table's shape; None if there is no such table."""

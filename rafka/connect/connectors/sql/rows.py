@@ -1,6 +1,7 @@
-"""Records as changes of a table: its shape follows their fields, or refuses them before anything is written.
+"""Maps records to changes of a table, and creates or extends the table to fit their fields.
 
-Whatever depends only on the names of a record's fields is decided once for each such layout.
+A record's "layout" is the tuple of its field names. Everything that depends only on those names is decided once for
+each layout.
 """
 
 from collections.abc import Callable, Hashable, Sequence
@@ -25,13 +26,15 @@ from rafka.formats.datatypes import INTEGER_BITS, DataType, type_of_values
 
 COLUMNS_MAX = 1000
 COMPARABLE = {*INTEGER_BITS, "string", "uuid"}
-"""The kinds of key columns in which two spellings of one value are known to be one."""
+"""The kinds of key columns for which `_identity` reliably recognises two spellings of the same value."""
 
 RowChange: TypeAlias = tuple[RowAction, Hashable, Sequence[Any], ConnectRecord]
-"""An action, what tells the row from others, its cells, and their record."""
+"""One change of a row: its action, the row's normalized identity, its cells, and the record that it came from."""
 
 
 class _RowPlan(NamedTuple):
+    """How the records of one layout are written: the action, and functions that pick the cells and the key's cells."""
+
     action: RowAction
     cells: Callable[[dict[str, Any]], Sequence[Any]]
     key: Callable[[dict[str, Any]], Sequence[Any]]
@@ -40,10 +43,12 @@ class _RowPlan(NamedTuple):
 
 @attrs.define
 class _NewField:
-    """A field without a column. name: its first spelling. type: None once its records disagree, or lack one."""
+    """A field that has no column yet."""
 
     name: str
+    """The spelling with which it first appeared."""
     type: DataType | None
+    """Its declared type; None if its records disagree about that, or declare none."""
     cells: list[Any] = attrs.field(factory=list)
 
 
@@ -52,7 +57,7 @@ def _getter(names: Sequence[str]) -> Callable[[dict[str, Any]], Sequence[Any]]:
 
 
 def _identity(content: Any) -> Hashable:
-    """Return what is equal for all spellings of a key's cell, and may be so for different cells too."""
+    """Normalize a key value, so that `1` and `1.0`, or `a` and `A`, compare equal. Different keys may collide."""
     text = text_of_field(content).strip().casefold()
     return Decimal(text) if NUMBER.fullmatch(text) else text
 
@@ -63,13 +68,16 @@ def _field_type(record: ConnectRecord, name: str) -> DataType | None:
 
 
 class TableWriter:
-    """Plans one batch's changes of one table: `fields` of each record, `check`, `follow`, and `change` of each."""
+    """Plans the changes that one batch makes to one table.
+
+    Call `fields` for each record, then `check` and `follow` once, and then `change` for each record.
+    """
 
     def __init__(self, database: SqlDatabase, settings: UpsertSettings, name: str) -> None:
         self._database, self._settings, self._name = database, settings, name
         self._adopt(database.describe(name))
         self._new: dict[str, _NewField] = {}
-        """By their folded names."""
+        """The fields without a column, by their case-folded names."""
         self._keys_of_records: dict[tuple[str, ...], DataType | None] = {}
         """The fields of the keys that are objects, in the order in which they first occur, each with its type."""
         self._unknown: dict[tuple[str, ...], list[str]] = {}
@@ -118,18 +126,18 @@ class TableWriter:
             if fields[name] is not None or (takes_nulls and types[name] and self._database.is_name(name))
         ]
         if fresh := {name.casefold(): name for name in names if name.casefold() not in self._new}:
-            if odd := [name for name in fresh.values() if not self._database.is_name(name)]:
-                raise RejectedRecord(f"its field {odd[0][:80]!r} cannot be the name of a column")
+            if invalid := [name for name in fresh.values() if not self._database.is_name(name)]:
+                raise RejectedRecord(f"its field {invalid[0][:80]!r} cannot be the name of a column")
             if len(self._shape.columns if self._shape else ()) + len(self._new) + len(fresh) > COLUMNS_MAX:
                 raise RejectedRecord(
                     f"it would give the table {self._name} more than {COLUMNS_MAX:,} columns"
                 )
             self._new |= {folded: _NewField(name, types[name]) for folded, name in fresh.items()}
         for name in names:
-            new, found = self._new[name.casefold()], types[name]
+            new, declared = self._new[name.casefold()], types[name]
             new.cells.append(fields[name])
-            if new.type is not found:  # the later of two declarations is that of an altered column
-                new.type = found if new.type and found and new.type.kind == found.kind else None
+            if new.type is not declared:  # the later of two declarations is that of an altered column
+                new.type = declared if new.type and declared and new.type.kind == declared.kind else None
 
     def check(self) -> None:
         """Raise FatalError if the table would have to change, and may not."""
@@ -152,7 +160,7 @@ class TableWriter:
         """Create the table or add its columns. Raises FatalError."""
         if self._new:  # under another spelling of its name, the table may just have got these columns
             self._adopt(self._database.describe(self._name))
-            self._new = {folded: one for folded, one in self._new.items() if not self._column(folded)}
+            self._new = {folded: field for folded, field in self._new.items() if not self._column(folded)}
         if self._new:
             self._extend()
         self._filled = {self._column(name) for layout in self._unknown for name in layout}
@@ -160,7 +168,11 @@ class TableWriter:
             self._check_primary_key(self._shape.key)
 
     def _check_primary_key(self, primary: tuple[str, ...]) -> None:
-        """Stop if rows could overwrite each other: by a wider key, or by another that is a source table's."""
+        """Raise FatalError if different rows could overwrite each other.
+
+        That is so if the records' key has more columns than the primary key, or is a source table's key with other
+        columns.
+        """
         for key, declared in self._keys_of_records.items():
             columns = set(map(self._column, key))
             is_of_a_table = declared is not None and any(field.native for _, field in declared.fields)
@@ -177,18 +189,18 @@ class TableWriter:
         is_keyed = self._shape is None and self._settings.mode == "upsert"
         key = (self._settings.key or next(filter(None, self._keys_of_records), ())) if is_keyed else ()
         if missing := [name for name in key if name.casefold() not in self._new]:
-            names = [one.name for one in self._new.values()]
+            names = [field.name for field in self._new.values()]
             raise FatalError(
                 f"the records have no field {missing[0]} for the key; {suggestion(missing[0], names)}"
             )
         keys = [self._new[name.casefold()].name for name in key]
         new = [
-            NewColumn(one.name, one.type or type_of_values(one.cells), one.cells)
-            for one in self._new.values()
+            NewColumn(field.name, field.type or type_of_values(field.cells), field.cells)
+            for field in self._new.values()
         ]
         columns = [
-            f"{database.quoted(one.name)} {declared}"
-            for one, declared in zip(new, database.column_types(new, keys), strict=True)
+            f"{database.quoted(column.name)} {declared}"
+            for column, declared in zip(new, database.column_types(new, keys), strict=True)
         ]
         if self._shape is None:
             constraint = [f"PRIMARY KEY ({', '.join(map(database.quoted, keys))})"] if keys else []
@@ -213,10 +225,10 @@ class TableWriter:
                 ' set key, or mode = "insert" to keep every version'
             )
         identity: list[Hashable] = [table]
-        for one in key_cells(fields):
-            if one is None:
+        for cell in key_cells(fields):
+            if cell is None:
                 raise RejectedRecord(f"it has no value for the key column {action.key[len(identity) - 1]}")
-            identity.append(one if type(one) is int else _identity(one))
+            identity.append(cell if type(cell) is int else _identity(cell))
         return action, tuple(identity), cells(fields), record
 
     def _plan(self, layout: tuple[str, ...], is_deletion: bool) -> _RowPlan:
@@ -236,7 +248,11 @@ class TableWriter:
             raise RejectedRecord(f"it has no value for the key column {missing[0]}")
         # In a plain insert null stands for a missing field, so that sparse records share a statement.
         nulls = set() if key else self._filled - shape.defaulted - shape.generated
-        columns = key if is_deletion else tuple(one for one in shape.columns if one in names or one in nulls)
+        columns = (
+            key
+            if is_deletion
+            else tuple(column for column in shape.columns if column in names or column in nulls)
+        )
         sources: list[Any] = [names.get(column) for column in columns]
         return _RowPlan(
             self._action(shape, columns, key, is_deletion),
@@ -248,11 +264,11 @@ class TableWriter:
     def _action(
         self, shape: TableShape, columns: tuple[str, ...], key: tuple[str, ...], is_deletion: bool
     ) -> RowAction:
-        if (found := (columns, key, is_deletion)) not in self._actions:
+        if (signature := (columns, key, is_deletion)) not in self._actions:
             is_ordered = shape.is_ordered or (is_deletion and shape.is_referenced)
             is_ordered |= any(shape.columns[name].kind not in COMPARABLE for name in key)
             converters = tuple(self._database.converter(shape.columns[name]) for name in columns)
-            self._actions[found] = RowAction(
+            self._actions[signature] = RowAction(
                 self._name, shape, columns, key, is_deletion, is_ordered, converters
             )
-        return self._actions[found]
+        return self._actions[signature]

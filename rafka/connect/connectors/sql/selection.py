@@ -1,4 +1,4 @@
-"""The tables that a source of changes reads: by names and patterns, each with a topic of its own."""
+"""Selects the tables that a change data capture source reads, by names and patterns."""
 
 import re
 from collections.abc import Iterable, Sequence
@@ -17,7 +17,10 @@ def _fits(pattern: str, name: str) -> bool:
 
 @attrs.frozen
 class TableSelection:
-    """An entry is "schema.table", or "table" in the default schema. In either part, * stands for any characters."""
+    """The settings `tables` and `exclude` of a source.
+
+    Each entry is "schema.table", or "table" for the default schema. In either part, * matches any characters.
+    """
 
     tables: Sequence[str]
     exclude: Sequence[str]
@@ -41,18 +44,27 @@ class TableSelection:
         return any(self._means(entry, schema, name) for entry in self.exclude)
 
     def rank(self, schema: str, name: str) -> int | None:
-        """Return the number of the first entry that selects a table. No pattern selects a sink's offsets."""
+        """Return the index of the first entry that selects a table, or None if the table is not selected.
+
+        A sink's offsets table is selected only by its name, never by a pattern.
+        """
         if name == OFFSETS_TABLE and not self.is_named(schema, name):
             return None
         if self.is_excluded(schema, name):
             return None
-        return next((at for at, entry in enumerate(self.tables) if self._means(entry, schema, name)), None)
+        return next(
+            (index for index, entry in enumerate(self.tables) if self._means(entry, schema, name)), None
+        )
 
     def unmatched(self, existing: Sequence[tuple[str, str]]) -> list[str]:
-        """Return the patterns that fit none of these schemas and names. Raises FatalError for such a plain name."""
-        entries = [entry for entry in self.tables if not any(self._means(entry, *one) for one in existing)]
+        """Return the patterns that match none of the existing tables. Raises FatalError if a plain name matches
+        none.
+        """
+        entries = [
+            entry for entry in self.tables if not any(self._means(entry, *table) for table in existing)
+        ]
         if missing := [entry for entry in entries if "*" not in entry]:
-            hint = suggestion(missing[0], [self.label(*one) for one in existing[:10_000]])
+            hint = suggestion(missing[0], [self.label(*table) for table in existing[:10_000]])
             raise FatalError(f"there is no table {missing[0]}; {hint[:500]}")
         return entries
 

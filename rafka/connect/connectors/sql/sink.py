@@ -1,6 +1,8 @@
-"""The upsert sink of all SQL databases. A batch's rows and its offsets are committed in one SQL transaction.
+"""The upsert sink that PostgreSQL, MySQL and SQLite share.
 
-Names are always quoted, and values bound or escaped.
+A batch's rows and its offsets are committed in one SQL transaction, so each record is written exactly once.
+`rows.py` maps records to changes, and `statements.py` groups those into statements. Names are always quoted, and
+values bound or escaped.
 """
 
 from abc import ABC, abstractmethod
@@ -19,7 +21,7 @@ from rafka.formats.datatypes import DataType
 
 
 class UpsertSink(SinkConnector, ABC):
-    """A subclass supplies the connection, and says which errors pass."""
+    """The base class of the SQL sinks. A subclass supplies the connection, and classifies the database's errors."""
 
     errors: type[Exception]
     """The base class of the database library's errors."""
@@ -64,10 +66,17 @@ class UpsertSink(SinkConnector, ABC):
     def stored_offsets(self, partitions: Sequence[TopicPartition]) -> Mapping[TopicPartition, SinkOffset]:
         with self._connection() as database:
             stored = self._offsets(database)
-        return {place: stored[place] for place in partitions if place in stored}
+        return {
+            topic_partition: stored[topic_partition]
+            for topic_partition in partitions
+            if topic_partition in stored
+        }
 
     def _offsets(self, database: SqlDatabase) -> dict[TopicPartition, SinkOffset]:
-        """Return the pipeline's offsets. The topic's tag for partition n is in the row of partition -1 - n."""
+        """Return the pipeline's stored offsets.
+
+        The table has no column for topic tags. The tag for partition n is stored as the offset of partition -1 - n.
+        """
         rows = database.execute(
             f"SELECT topic, part, next_offset FROM {database.table(OFFSETS_TABLE)} WHERE pipeline = %s",
             [self.context.pipeline],
@@ -88,21 +97,21 @@ class UpsertSink(SinkConnector, ABC):
             database.execute("COMMIT")
 
     def _claim(self, database: SqlDatabase, batch: SinkBatch) -> None:
-        """Move the offsets. Their rows stay locked until the commit, so of two workers only one writes a record."""
+        """Advance the offsets. Their rows stay locked until the commit, so two workers cannot both write a record."""
 
         def upsert(topic: str, part: int, number: int, changed: str) -> None:
             ending = database.on_conflict(["pipeline", "topic", "part"], [changed])
             statement = f"INSERT INTO {database.table(OFFSETS_TABLE)} VALUES (%s, %s, %s, %s) {ending}"
             database.execute(statement, [self.context.pipeline, topic, part, number])
 
-        for place in sorted(batch.offsets):
-            upsert(*place, 0, "part")  # it only locks the row, before the transaction's first read
+        for topic_partition in sorted(batch.offsets):
+            upsert(*topic_partition, 0, "part")  # it only locks the row, before the transaction's first read
         stored = self._offsets(database)
-        for place, covered in batch.offsets.items():
-            new = self.context.ledger.advanced(place, covered, stored[place])
-            upsert(*place, new.next, "next_offset")
-            if new.topic_tag != stored[place].topic_tag:
-                upsert(place.topic, -1 - place.partition, new.topic_tag, "next_offset")
+        for topic_partition, covered in batch.offsets.items():
+            new = self.context.ledger.advanced(topic_partition, covered, stored[topic_partition])
+            upsert(*topic_partition, new.next, "next_offset")
+            if new.topic_tag != stored[topic_partition].topic_tag:
+                upsert(topic_partition.topic, -1 - topic_partition.partition, new.topic_tag, "next_offset")
 
     def close(self) -> None:
         if self._database is not None:

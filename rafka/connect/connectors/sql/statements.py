@@ -1,8 +1,8 @@
-"""A batch's changes as few statements, with the result that one statement for each record would have.
+"""Writes a batch's changes with few statements, but with the same result as one statement for each record.
 
-Changes of different rows may change places. So the batch is cut into rounds in which no row occurs twice, and a round
-has one statement for each action. Whenever the database refuses anything, all is undone and tried by halves, in order,
-until the one record at fault is found.
+Changes of different rows may be reordered. So the batch is cut into "rounds" in which no row occurs twice, and a
+round has one statement for each action (see RowAction). If the database refuses anything, the changes are rolled
+back and their two halves are tried in order, until the record at fault is found.
 """
 
 from collections.abc import Hashable, Iterator, Sequence
@@ -27,7 +27,10 @@ _Round: TypeAlias = dict[RowAction, list[Sequence[Any]]]
 def planned(
     database: SqlDatabase, settings: UpsertSettings, batch: SinkBatch, fallback: str
 ) -> list[RowChange]:
-    """Make the tables fit the records, and return the changes. fallback: the topic of a record without one."""
+    """Create or extend the tables to fit the records, and return the changes to write.
+
+    `fallback` stands in for the topic of a record that has none.
+    """
     writers: dict[str, TableWriter] = {}
     readable = []
     for record in batch.records:
@@ -70,13 +73,13 @@ def apply_changes(database: SqlDatabase, changes: Sequence[RowChange], batch: Si
 
 
 def _attempt(database: SqlDatabase, changes: Sequence[RowChange], *, updates_first: bool) -> str:
-    """Write all changes or none; return the reason for none."""
+    """Write all the changes or none. Return "" on success, and otherwise the reason for the refusal."""
     database.execute("SAVEPOINT rafka")
     reason = ""
     try:
-        for found in _rounds(changes):
-            for action in _in_order(database, found):
-                _write(database, action, found[action], updates_first=updates_first)
+        for this_round in _rounds(changes):
+            for action in _in_order(database, this_round):
+                _write(database, action, this_round[action], updates_first=updates_first)
         database.check_deferred()
     except RejectedRecord as error:
         reason = str(error)
@@ -91,32 +94,37 @@ def _attempt(database: SqlDatabase, changes: Sequence[RowChange], *, updates_fir
 
 
 def _rounds(changes: Sequence[RowChange]) -> Iterator[_Round]:
-    """Rows without a key all have their table's identity, so they too keep their order."""
-    found: _Round = {}
+    """Cut changes into rounds. A new round starts where a row repeats, or where an action must keep its order.
+
+    Rows without a key all have their table as their identity, so they keep their order too.
+    """
+    this_round: _Round = {}
     seen: dict[Hashable, RowAction] = {}
     is_closed = False
     for action, identity, cells, _ in changes:
-        rows, earlier = found.get(action), seen.get(identity)
+        rows, earlier = this_round.get(action), seen.get(identity)
         is_repeated = earlier is not None and (earlier is not action or bool(action.key))
-        if is_repeated or (rows is None and found and (is_closed or action.is_ordered)):
-            yield found
-            found, seen, rows = {}, {}, None
+        if is_repeated or (rows is None and this_round and (is_closed or action.is_ordered)):
+            yield this_round
+            this_round, seen, rows = {}, {}, None
         if rows is None:
-            rows = found[action] = []
+            rows = this_round[action] = []
             is_closed = action.is_ordered
         rows.append(cells)
         seen[identity] = action
-    yield found
+    yield this_round
 
 
 def _in_order(database: SqlDatabase, found: _Round) -> list[RowAction]:
     """Deletions go first, since they free unique values; then parents go before their children."""
     ranks: dict[str, int] = {}
-    parents = {(table := database.table(one.table)): one.shape.parents - {table} for one in found}
+    parents = {(table := database.table(action.table)): action.shape.parents - {table} for action in found}
     if len(parents) > 1:
         with suppress(CycleError):
             ranks = {table: rank for rank, table in enumerate(TopologicalSorter(parents).static_order())}
-    return sorted(found, key=lambda one: (not one.is_deletion, ranks.get(database.table(one.table), 0)))
+    return sorted(
+        found, key=lambda action: (not action.is_deletion, ranks.get(database.table(action.table), 0))
+    )
 
 
 def _write(
@@ -153,6 +161,6 @@ def key_condition(database: SqlDatabase, action: RowAction) -> str:
 
 
 def insertion(database: SqlDatabase, action: RowAction) -> tuple[str, str]:
-    """Return what stands before the rows of an INSERT, and what after them."""
+    """Return the parts of an INSERT statement that come before and after its rows."""
     head = f"INSERT INTO {database.table(action.table)} ({', '.join(map(database.quoted, action.columns))})"
     return head, database.on_conflict(action.key, action.updated) if action.key else ""

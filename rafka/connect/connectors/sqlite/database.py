@@ -1,4 +1,4 @@
-"""A SQLite file, and its dialect."""
+"""The connection to a SQLite file, and the SQLite dialect for the shared upsert sink in `sql/sink.py`."""
 
 import re
 import sqlite3
@@ -23,7 +23,7 @@ PASSING = (
     sqlite3.SQLITE_CANTOPEN,
 )
 JSON = "JSON TEXT"
-"""Under a type that is only named JSON, SQLite would make a number of the document 1.10."""
+"""The type of JSON columns. Without the word TEXT, SQLite would convert the document 1.10 to a number."""
 TYPES = {"boolean": "BOOLEAN", "float32": "REAL", "float64": "REAL", "bytes": "BLOB"}
 TYPES |= dict.fromkeys(INTEGER_BITS, "BIGINT") | dict.fromkeys(("json", "array", "map", "struct"), JSON)
 NUMERAL = re.compile(r"\s*[+-]?(?:\d+\.?\d*|\.\d+)(?:[eE][+-]?\d+)?\s*", re.ASCII)
@@ -44,7 +44,11 @@ def _with_question_marks(statement: str) -> str:
 
 
 def _kind(declared: str) -> TypeKind:
-    """By SQLite's rules of affinity. A union holds whatever it is given; a decimal makes numbers of numerals."""
+    """Return the kind of a declared column type, by SQLite's rules of type affinity.
+
+    "union" stands for a column that stores any value as it is, and "decimal" for one that turns numerals into
+    numbers.
+    """
     if declared in ("BLOB", JSON):
         return "bytes" if declared == "BLOB" else "json"
     if "INT" in declared:
@@ -76,7 +80,7 @@ def _parameter(kind: TypeKind, content: Any) -> object:
 
 
 class SqliteDatabase:
-    """A SqlDatabase."""
+    """The SqlDatabase for SQLite. The source uses it too, in read-only mode."""
 
     def __init__(self, path: Path, mode: Literal["ro", "rw", "rwc"], *, may_round: bool = False) -> None:
         self._may_round = may_round
@@ -133,10 +137,10 @@ class SqliteDatabase:
             return convert
         check = str if self._may_round else _unrounded
         return lambda cells: [
-            check(str(one))
-            if type(one) is str or (type(one) is int and not -(1 << 63) <= one < 1 << 63)
-            else one
-            for one in convert(cells)
+            check(str(cell))
+            if type(cell) is str or (type(cell) is int and not -(1 << 63) <= cell < 1 << 63)
+            else cell
+            for cell in convert(cells)
         ]
 
     def write(self, action: RowAction, columns: Sequence[ColumnCells]) -> None:

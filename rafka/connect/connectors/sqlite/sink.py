@@ -12,11 +12,15 @@ from rafka.connect.connectors.sqlite.database import SqliteDatabase, is_passing
 
 @attrs.frozen(kw_only=True)
 class SqliteSinkSettings(UpsertSettings):
+    """The settings of the sink `sqlite`."""
+
     path: Path
     """The database, which is created if it is missing."""
 
 
 class SqliteSink(UpsertSink):
+    """Upserts records into the tables of a SQLite file, exactly once."""
+
     settings: SqliteSinkSettings
     errors: type[Exception] = sqlite3.Error
 

@@ -1,4 +1,7 @@
-"""The source `sqlite`. SQLite has one writer at a time, so rows become visible in the order of a rising column."""
+"""The source `sqlite`, which polls a table for rows with a higher value in a "cursor" column.
+
+That misses no rows, because SQLite has one writer at a time: rows become visible in the order of a rising column.
+"""
 
 import math
 import sqlite3
@@ -25,6 +28,8 @@ STEP_ROWS = 32
 
 @attrs.frozen(kw_only=True)
 class SqliteSourceSettings:
+    """The settings of the source `sqlite`."""
+
     path: Path
     """The database. It is only read."""
     table: str
@@ -41,7 +46,10 @@ class SqliteSourceSettings:
 
 
 class SqliteSource(SourceConnector):
-    """Its position is the last row's cursor, followed by its key, which orders rows of equal cursors."""
+    """Reads a table in the order of its cursor column.
+
+    The position is the last row's cursor value, followed by its key, which orders rows with equal cursor values.
+    """
 
     settings: SqliteSourceSettings
     _database: SqliteDatabase | None = None
@@ -123,9 +131,11 @@ class SqliteSource(SourceConnector):
         size_bytes = 0
         with closing(self._table.rows("t.*", ">", self._after, self.settings.batch_rows)) as cursor:
             names = [column[0] for column in cursor.description[width:]]
-            while size_bytes < BATCH_BYTES and (some := cursor.fetchmany(min(STEP_ROWS, len(rows) + 1))):
-                rows += some
-                size_bytes += sum([len(one) for row in some for one in row if type(one) in (str, bytes)])
+            while size_bytes < BATCH_BYTES and (fetched := cursor.fetchmany(min(STEP_ROWS, len(rows) + 1))):
+                rows += fetched
+                size_bytes += sum(
+                    [len(value) for row in fetched for value in row if type(value) in (str, bytes)]
+                )
         if rows:
             self._after = place_of(rows[-1][:width])
         self._identity = self._table.identity(self._after)
@@ -136,7 +146,7 @@ class SqliteSource(SourceConnector):
 
     def _record(self, names: list[str], row: tuple[Any, ...]) -> ConnectRecord:
         if math.inf in row or -math.inf in row:
-            row = tuple(str(one) if one in (math.inf, -math.inf) else one for one in row)
+            row = tuple(str(value) if value in (math.inf, -math.inf) else value for value in row)
         fields = dict(zip(names, row, strict=True))
         return ConnectRecord(fields, {name: fields.get(name) for name in self._key} or None, self._topic)
 

@@ -1,7 +1,11 @@
-"""A SQLite table has no id, and one that is made anew may even get the old one's pages. So a position names rows.
+"""Detects that the SQLite table that a source reads was recreated or refilled.
 
-Its witnesses are the last rows up to it and the table's first, each with a digest. After a change of the schema or the
-file, or when the table no longer reaches the position, reading goes on behind the last witness that is still the same.
+A SQLite table has no id, and a recreated one may even reuse the old one's pages. So the position stores
+"witnesses": the last rows that were read and the table's first row, each with a digest of its content. If the
+schema or the file has changed, or the table no longer reaches the position, reading continues after the last
+witness that is unchanged.
+
+A row's "place" is its position in the reading order: its cursor value and its key.
 """
 
 from collections.abc import Callable, Sequence
@@ -18,19 +22,21 @@ RowPlace: TypeAlias = list[Any]
 
 def place_of(values: Sequence[Any]) -> RowPlace:
     """Return a row's place, given its first values."""
-    return [{"hex": one.hex()} if isinstance(one, bytes) else one for one in values]
+    return [{"hex": value.hex()} if isinstance(value, bytes) else value for value in values]
 
 
 def _parameters(place: RowPlace) -> list[Any]:
-    return [bytes.fromhex(one["hex"]) if isinstance(one, dict) else one for one in place]
+    return [bytes.fromhex(value["hex"]) if isinstance(value, dict) else value for value in place]
 
 
 class TableIdentity(NamedTuple):
-    """epoch: the file's inode and the schema's version. witnesses: places with digests, from the last to the first."""
+    """What a position stores to recognise its table."""
 
     epoch: list[int]
+    """The file's inode and the schema's version. While both stay the same, the table has not been recreated."""
     columns: list[str]
     witnesses: list[list[Any]]
+    """Pairs of a row's place and its digest, the last row first."""
 
 
 class OrderedTable:
@@ -40,12 +46,16 @@ class OrderedTable:
         self._database, self._name, self._order, self._inode = database, name, order, inode
 
     def rows(self, columns: str, comparison: str, place: RowPlace, limit: int, direction: str = "") -> Any:
-        """Return a cursor over the rows that compare so with a place, or over all. Each begins with its own place."""
+        """Return a cursor over the rows whose place satisfies `comparison` (such as ">") with `place`.
+
+        If `place` is empty, all rows are selected. Each result row begins with its own place, followed by
+        `columns`.
+        """
         order, marks = ", ".join(self._order), ", ".join(["%s"] * len(place))
         condition = f"({order}) {comparison} ({marks})" if place else f"{self._order[0]} IS NOT NULL"
         return self._database.execute(
             f"SELECT {order}, {columns} FROM {self._database.table(self._name)} t WHERE {condition}"
-            f" ORDER BY {', '.join(f'{one} {direction}' for one in self._order)} LIMIT %s",
+            f" ORDER BY {', '.join(f'{expression} {direction}' for expression in self._order)} LIMIT %s",
             [*_parameters(place), limit],
         )
 
@@ -59,7 +69,7 @@ class OrderedTable:
         return TableIdentity(self._epoch(), columns, witnesses)
 
     def follow(self, known: TableIdentity, place: RowPlace, report_gap: Callable[[str], None]) -> RowPlace:
-        """Return the place behind which to read, now that the table may have changed."""
+        """Return the place after which to continue reading, given that the table may have changed since `known`."""
         is_same_schema, name = known.epoch == self._epoch(), f"the table {self._name}"
         if not self._exists("<=", place) or not place:
             if place and not is_same_schema:
@@ -68,8 +78,12 @@ class OrderedTable:
         if not set(known.columns) <= set(self._columns()):
             report_gap(f"{name} has lost columns: if it was made anew, its first rows are being skipped")
             return place
-        same = (one for one in known.witnesses if self._digests(known.columns, "=", one[0], 1) == [one])
-        witness = next(same, None)
+        unchanged = (
+            candidate
+            for candidate in known.witnesses
+            if self._digests(known.columns, "=", candidate[0], 1) == [candidate]
+        )
+        witness = next(unchanged, None)
         if is_same_schema and self._exists(">=", place):  # updates look the same as a refill
             if witness is None and len(known.witnesses) > 1 and self._exists("=", place):
                 report_gap(
@@ -80,12 +94,12 @@ class OrderedTable:
             end: RowPlace = self._digests(known.columns, "", [], 1, "DESC")[0][0]
             report_gap(f"{name} has lost its last rows: any that have taken their places since are skipped")
             return end
-        found: RowPlace | None = resumed(
+        resume_place: RowPlace | None = resumed(
             position_in(known, witness and witness[0]), lambda _: witness is not None, name, report_gap
         )
-        if found and self._digests(known.columns, "<=", place, 1, "DESC")[0][0] != found:
+        if resume_place and self._digests(known.columns, "<=", place, 1, "DESC")[0][0] != resume_place:
             report_gap(f"the last rows that were read of {name} have changed, and are read again")
-        return found or []
+        return resume_place or []
 
     def _exists(self, comparison: str, place: RowPlace) -> bool:
         return self.rows("1", comparison, place, 1).fetchone() is not None
@@ -100,7 +114,7 @@ class OrderedTable:
     def _digests(
         self, columns: Sequence[str], comparison: str, place: RowPlace, limit: int, direction: str = ""
     ) -> list[list[Any]]:
-        names, width = ", ".join(f"t.{self._database.quoted(one)}" for one in columns), len(self._order)
+        names, width = ", ".join(f"t.{self._database.quoted(column)}" for column in columns), len(self._order)
         return [
             [place_of(row[:width]), sha256(ascii(row[width:]).encode()).hexdigest()[:12]]
             for row in self.rows(names, comparison, place, limit, direction)
