@@ -140,8 +140,10 @@ class BinlogStream:
         self._buffer = bytearray()
         self._pieces: list[bytes] = []
         self._unpacking: Iterator[BinlogEvent] = iter(())
-        self._has_checksums, self._silent_s = False, 0.0
-        self.file, self.offset, self.has_begun = "", 0, False
+        self._has_checksums = False
+        self._silent_s = 0.0
+        self.file, self.offset = "", 0
+        self.has_begun = False
 
     def start_after(self, done: GtidSet, server_id: int) -> None:
         """Ask the server for all transactions that are not in `done`, including future ones."""

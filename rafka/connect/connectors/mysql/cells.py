@@ -145,14 +145,14 @@ def document(count_bytes: int, data: bytes, at: int) -> tuple[bytes, int]:
     return (_json(content[0], content, 1) if content else "null").encode(errors="surrogateescape"), end
 
 
-def _json(kind: int, data: bytes, at: int) -> str:
-    if kind < JSON_LITERAL:
-        return _json_container(kind < 2, 4 if kind & 1 else 2, data, at)
-    if kind == JSON_LITERAL:
+def _json(value_type: int, data: bytes, at: int) -> str:
+    if value_type < JSON_LITERAL:
+        return _json_container(value_type < 2, 4 if value_type & 1 else 2, data, at)
+    if value_type == JSON_LITERAL:
         return JSON_LITERALS[data[at]]
-    if kind in JSON_NUMBERS:
-        return _json_number(JSON_NUMBERS[kind].unpack_from(data, at)[0])
-    if kind == JSON_STRING:
+    if value_type in JSON_NUMBERS:
+        return _json_number(JSON_NUMBERS[value_type].unpack_from(data, at)[0])
+    if value_type == JSON_STRING:
         return _json_string(_json_bytes(data, at))
     return _json_opaque(data[at], _json_bytes(data, at + 1))
 
@@ -188,7 +188,7 @@ def _json_container(is_object: bool, width: int, data: bytes, start: int) -> str
     """
     offset = partial(integer, width, False, data)
     count, names = offset(start)[0], start + 2 * width
-    entries = names + count * (width + 2) * is_object
+    entries = names + count * (width + 2) if is_object else names
     parts = []
     for number in range(count):
         value_type = data[entry := entries + number * (width + 1)]
@@ -212,5 +212,9 @@ def _json_opaque(column_type: int, content: bytes) -> str:
     whole, fraction = divmod(abs(packed), 1 << 24)
     if column_type == DATE:
         return f'"{_date_and_clock(whole)[:10]}"'
-    text = "-" * (packed < 0) + _clock(whole) if column_type == TIME else _date_and_clock(whole)
+    if column_type == TIME:
+        sign = "-" if packed < 0 else ""
+        text = sign + _clock(whole)
+    else:
+        text = _date_and_clock(whole)
     return f'"{text}.{fraction:06}"'

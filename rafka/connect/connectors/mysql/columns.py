@@ -168,4 +168,5 @@ def cells_converter(column: DataType, *, may_round: bool) -> Callable[[ColumnCel
         return column_converter(
             column, _integer if is_integer else cell_converter(column, may_round=may_round)
         )
-    return column_converter(DataType("bytes"), convert)  # for bytes no cell is passed at a glance
+    # The type "bytes" disables the fast path that lets cells pass unconverted.
+    return column_converter(DataType("bytes"), convert)

@@ -104,7 +104,9 @@ class BinlogDecoder:
         self._maps: dict[bytes, tuple[TableName, bytes] | None] = {}
         """The current transaction's TABLE_MAP events by table id; None for a table that is not selected."""
         self._layouts: dict[bytes, _MappedTable] = {}
-        self._file, self._room = "", 0
+        self._file = ""
+        self._room = 0
+        """The bytes that the current batch may still take."""
 
     @property
     def is_between_transactions(self) -> bool:
@@ -233,7 +235,8 @@ class BinlogDecoder:
         assert group is not None
         if group.held is not None:
             group.held_bytes += len(event.body)
-            group.held += [event] * (group.held_bytes <= PREPARED_BYTES_MAX)
+            if group.held_bytes <= PREPARED_BYTES_MAX:
+                group.held.append(event)
         return group.held is not None
 
     def _map(self, event: BinlogEvent) -> None:

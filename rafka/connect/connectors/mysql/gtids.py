@@ -65,7 +65,9 @@ class MysqlGtids:
         data = struct.pack("<Q", count << 8 | TAGGED_FORMAT if has_tags else count)
         for origin, ranges in sorted(self.ranges.items()):
             uuid, _, tag = origin.partition(":")
-            data += UUID(uuid).bytes + (bytes([len(tag) << 1]) + tag.encode()) * has_tags
+            data += UUID(uuid).bytes
+            if has_tags:
+                data += bytes([len(tag) << 1]) + tag.encode()
             data += struct.pack("<Q", len(ranges))
             data += b"".join(struct.pack("<QQ", first, last + 1) for first, last in ranges)
         return data

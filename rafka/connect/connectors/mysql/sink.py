@@ -228,7 +228,7 @@ class MysqlDatabase:
     def refusal(self, error: Exception) -> str:
         if isinstance(error, UnicodeEncodeError):
             return str(error)
-        hint = " (see foreign_keys)" * (error_code(error) == MISSING_PARENT)
+        hint = " (see foreign_keys)" if error_code(error) == MISSING_PARENT else ""
         return f"{error.args[1]}{hint}" if error_code(error) in ROW_FAULTS else ""
 
     def close(self) -> None:

@@ -65,7 +65,8 @@ def _literal(column: MysqlColumn, data: bytes) -> str:
         return f"_{column.charset} X'{data.hex()}'"
     if column.type in ("date", "time", "datetime", "timestamp", *PACKED_BYTES):
         return f"'{data.decode()}'"
-    return data.decode() + "e0" * (column.type in ("float", "double") and b"e" not in data)
+    needs_exponent = column.type in ("float", "double") and b"e" not in data
+    return data.decode() + ("e0" if needs_exponent else "")
 
 
 def _following(key: Sequence[MysqlColumn], after: Sequence[str]) -> str:
@@ -75,7 +76,7 @@ def _following(key: Sequence[MysqlColumn], after: Sequence[str]) -> str:
     return f"{name} > {after[0]}{rest}"
 
 
-def _query(name: TableName, table: MysqlTable, key: Sequence[MysqlColumn], place: ScanPlace) -> str:
+def _query(name: TableName, table: MysqlTable, key: Sequence[MysqlColumn], progress: ScanPlace) -> str:
     """Return the query for the rest of a table. It selects all columns, and then the key's columns once more.
 
     A table without a key is read in storage order, which stays the same as long as the table does not change.
@@ -83,8 +84,8 @@ def _query(name: TableName, table: MysqlTable, key: Sequence[MysqlColumn], place
     columns = [_selected(column)[0] for column in table.columns] + list(map(_ordered, key))
     query = f"SELECT {', '.join(columns)} FROM {quoted(*name)}"
     if not key:
-        return f"{query} USE INDEX () LIMIT {place.rows}, {ALL_ROWS}"
-    condition = _following(key, place.after) if place.after else "TRUE"
+        return f"{query} USE INDEX () LIMIT {progress.rows}, {ALL_ROWS}"
+    condition = _following(key, progress.after) if progress.after else "TRUE"
     return f"{query} WHERE {condition} ORDER BY {', '.join(quoted(column.name) for column in key)}"
 
 
@@ -155,8 +156,8 @@ class SnapshotView:
 
     def _scan(self, name: TableName) -> Iterator[list[ConnectRecord]]:
         capture, settings = self._capture, self._capture.settings
-        self._run("ROLLBACK TO begun")  # lets the last table be altered
-        self._run(f"SELECT 1 FROM {quoted(*name)} LIMIT 0")  # and not this one
+        self._run("ROLLBACK TO begun")  # releases the previous table's metadata lock
+        self._run(f"SELECT 1 FROM {quoted(*name)} LIMIT 0")  # takes this table's, which blocks ALTER TABLE
         table = self._server.describe(name)
         assert table is not None
         if capture.due[name].rows and list(capture.due[name].key) != table.key:

@@ -95,7 +95,8 @@ def effects_of(database: str, text: str, *, folds_case: bool) -> StatementEffect
     if verb in WRITES:
         return StatementEffects(written=frozenset([statement.database, *statement.names]))
     if verb == "TRUNCATE":
-        return StatementEffects(emptied=[statement.table(1 + (rest[0] == "TABLE"))])
+        name_index = 2 if rest[0] == "TABLE" else 1
+        return StatementEffects(emptied=[statement.table(name_index)])
     if verb == "DROP" and rest[0] in ("DATABASE", "SCHEMA"):
         return StatementEffects(dropped_database=statement.names[statement.name_at(2)])
     if verb == "DROP" and rest[0] in TABLE:
@@ -107,16 +108,20 @@ def effects_of(database: str, text: str, *, folds_case: bool) -> StatementEffect
     table, *others = statement.tables_after("TABLE")
     if verb == "ALTER":
         return _altered(statement, table, others)
-    return StatementEffects([table] * (rest[0] == "OR"), [table] * ("SELECT" in rest), [table])
+    is_replacement = rest[0] == "OR"  # CREATE OR REPLACE TABLE
+    return StatementEffects(
+        emptied=[table] if is_replacement else [],
+        filled=[table] if "SELECT" in rest else [],
+        altered=[table],
+    )
 
 
 def _altered(statement: _Words, table: TableName, others: list[TableName]) -> StatementEffects:
     words = statement.words
     for index, word in enumerate(words):
         if word == "RENAME" and words[index + 1] not in ("COLUMN", "INDEX", "KEY"):
-            return StatementEffects(
-                [table], [statement.table(index + 1 + (words[index + 1] in ("TO", "AS")))]
-            )
+            name_index = index + 2 if words[index + 1] in ("TO", "AS") else index + 1
+            return StatementEffects(emptied=[table], filled=[statement.table(name_index)])
     if statement.has(["EXCHANGE"], "PARTITION"):
         return StatementEffects([table, *others], [table, *others])
     if statement.has(["CONVERT"], "PARTITION"):
@@ -130,9 +135,9 @@ def _altered(statement: _Words, table: TableName, others: list[TableName]) -> St
     starts = [index for index, word in enumerate(words) if word in CLAUSES]
     clauses = [words[start:end] for start, end in pairwise([*starts, len(words)])]
     return StatementEffects(
-        [table] * (is_emptied or "IGNORE" in words[:3]),
-        [table] * is_filled,
-        [table],
+        emptied=[table] if is_emptied or "IGNORE" in words[:3] else [],
+        filled=[table] if is_filled else [],
+        altered=[table],
         changes_rows=any(map(_changes_rows, clauses)),
         changes_key=statement.has(["PRIMARY"], "KEY"),
     )

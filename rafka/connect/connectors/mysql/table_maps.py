@@ -66,17 +66,17 @@ def _integers(data: bytes) -> list[int]:
     return numbers
 
 
-def _string(data: bytes, at: int) -> tuple[bytes, int]:
-    size, at = packed_integer(data, at)
-    return data[at : at + size], at + size
+def _string(data: bytes, position: int) -> tuple[bytes, int]:
+    size, position = packed_integer(data, position)
+    return data[position : position + size], position + size
 
 
-def _strings(data: bytes, at: int, count: int) -> tuple[list[bytes], int]:
+def _strings(data: bytes, position: int, count: int) -> tuple[list[bytes], int]:
     strings = []
     for _ in range(count):
-        string, at = _string(data, at)
+        string, position = _string(data, position)
         strings.append(string)
-    return strings, at
+    return strings, position
 
 
 def _symbol_lists(data: bytes) -> Iterator[list[bytes]]:
@@ -157,7 +157,8 @@ class TableMap:
             position += int.from_bytes(data[position : position + 2], "little")
         count, position = packed_integer(data, position)
         size, whole = (count + 7) // 8, (1 << len(readers)) - 1
-        for _ in range(1 + (ROW_EVENTS[event.kind] == "u")):
+        images_per_row = 2 if ROW_EVENTS[event.kind] == "u" else 1
+        for _ in range(images_per_row):
             present, position = cells.integer(size, False, data, position)
             if present & whole != whole:
                 raise UnreadableRows("it was logged without binlog_row_image = FULL")
@@ -200,7 +201,8 @@ def _counted(
         return column._replace(type=hint if PACKED_BYTES.get(hint) == size else kind), partial(
             cells.padded, size
         )
-    return column, partial(cells.counted, 1 + (size > 255))
+    length_bytes = 2 if size > 255 else 1
+    return column, partial(cells.counted, length_bytes)
 
 
 def _plain(column: MysqlColumn, parameters: bytes) -> tuple[MysqlColumn, cells.CellReader]:

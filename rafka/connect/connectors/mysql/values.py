@@ -71,15 +71,14 @@ def data_type(column: MysqlColumn) -> DataType:
     name, size = column.type, column.size
     declared = f"{name}({size})"
     if name in INTEGER_BYTES:
-        base_type = _whole_type(8 * INTEGER_BYTES[name] + column.is_unsigned)
-        declared = name + " unsigned" * column.is_unsigned
+        bits = 8 * INTEGER_BYTES[name]
+        base_type = _whole_type(bits + 1 if column.is_unsigned else bits)
+        declared = f"{name} unsigned" if column.is_unsigned else name
     elif name == "bit":
         base_type = _whole_type(size + 1)
     elif name == "decimal":
-        base_type, declared = (
-            DataType("decimal", precision=size, scale=column.scale),
-            f"decimal({size},{column.scale})",
-        )
+        base_type = DataType("decimal", precision=size, scale=column.scale)
+        declared = f"decimal({size},{column.scale})"
     elif name in ("time", "datetime", "timestamp"):
         base_type = DataType(
             "time" if name == "time" else "timestamp", precision=size, has_zone=name == "timestamp"
@@ -87,7 +86,8 @@ def data_type(column: MysqlColumn) -> DataType:
     elif name in ("char", "varchar", "binary", "varbinary"):
         base_type = DataType(KINDS[name], precision=size)
     else:
-        base_type, declared = DataType(KINDS[name]), f"{name}({column.symbols})" if column.symbols else name
+        base_type = DataType(KINDS[name])
+        declared = f"{name}({column.symbols})" if column.symbols else name
     return attrs.evolve(base_type, native=NativeType("mysql", declared))
 
 
@@ -151,7 +151,8 @@ def _finish(column: MysqlColumn, charsets: CharacterSets, settings: MysqlSourceS
             JsonText if column.charset == "binary" else partial(_document, charsets.decoder(column.charset))
         )
     if column.type in ("date", "datetime", "timestamp"):
-        return partial(_moment, "Z" * (column.type == "timestamp"), settings.zero_dates == "text")
+        zone = "Z" if column.type == "timestamp" else ""
+        return partial(_moment, zone, settings.zero_dates == "text")
     others: dict[str, Finish | None] = {
         "decimal": ExactDecimal if settings.decimals == "number" else None,
         "float": _short_float,

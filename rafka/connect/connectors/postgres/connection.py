@@ -114,7 +114,8 @@ def sorted_error(error: psycopg.Error) -> RetriableError | FatalError:
 def receive(wire: pq.abc.PGconn, timeout_s: float) -> bool:
     """Wait for the server, and take in what it has sent. Return whether there was anything."""
     poller = select.poll()
-    poller.register(wire.socket, select.POLLIN | select.POLLOUT * wire.flush())
+    has_unsent_data = wire.flush()
+    poller.register(wire.socket, select.POLLIN | select.POLLOUT if has_unsent_data else select.POLLIN)
     if not poller.poll(timeout_s * 1000):
         return False
     wire.consume_input()

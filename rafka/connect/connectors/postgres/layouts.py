@@ -118,9 +118,8 @@ def layout_of(
     label = settings.selection.label(schema, name)
     current = capture.catalogue.describe([relation.oid]).get(relation.oid)
     if table is None and current is not None and current.label == label:
-        return (
-            None  # it is new, or left out: the snapshot with which its reading begins will have this change
-        )
+        # The table is new or left out. The snapshot with which its reading begins will include this change.
+        return None
     is_whole = relation.identity == "f" and all(
         leaf.identity == "f" for leaf in (table.leaves if table else ())
     )

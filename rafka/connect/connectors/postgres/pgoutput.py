@@ -96,23 +96,23 @@ _change_head = Struct("!xQ17xI").unpack_from
 _length = Struct("!xI").unpack_from
 
 
-def _string(data: bytes, at: int) -> tuple[bytes, int]:
-    end = data.index(0, at)
-    return data[at:end], end + 1
+def _string(data: bytes, position: int) -> tuple[bytes, int]:
+    end = data.index(0, position)
+    return data[position:end], end + 1
 
 
-def _tuple(data: bytes, at: int) -> tuple[WalTuple, int]:
-    count, at = data[at] << 8 | data[at + 1], at + 2
+def _tuple(data: bytes, position: int) -> tuple[WalTuple, int]:
+    count, position = data[position] << 8 | data[position + 1], position + 2
     values: WalTuple = []
     for _ in range(count):
-        if (kind := data[at]) == AS_TEXT:
-            start = at + 5
-            at = start + _length(data, at)[0]
-            values.append(data[start:at].decode())
+        if (kind := data[position]) == AS_TEXT:
+            start = position + 5
+            position = start + _length(data, position)[0]
+            values.append(data[start:position].decode())
         else:
-            at += 1
+            position += 1
             values.append(Toasted.UNCHANGED if kind == AS_UNCHANGED else None)
-    return values, at
+    return values, position
 
 
 def _relation(data: bytes) -> WalRelation:

@@ -94,7 +94,9 @@ class Publication:
     def check(self) -> None:
         """Raise FatalError unless it exists or can be created, and carries the wanted operations."""
         settings = self._settings
-        needed = [*settings.wanted, *["truncate"] * (settings.truncate == "stop")]
+        needed = list(settings.wanted)
+        if settings.truncate == "stop":
+            needed.append("truncate")
         if lacking := [operation for operation in needed if not self._options.get(f"pub{operation}")]:
             remedy = self._alter(f"publish = '{', '.join([*settings.wanted, 'truncate'])}'")
             setting = "truncate" if lacking[0] == "truncate" else "operations"

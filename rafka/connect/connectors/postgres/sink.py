@@ -222,7 +222,8 @@ class PostgresDatabase:
         properties = self.execute(SURROUNDINGS, [table]).fetchone()
         is_plain, has_heirs, has_triggers, is_referenced, parents = properties
         self._takes_copy[name] = is_plain
-        self._targets[name] = "ONLY " * (has_heirs and is_plain and not has_triggers) + self.table(name)
+        excludes_heirs = has_heirs and is_plain and not has_triggers
+        self._targets[name] = ("ONLY " if excludes_heirs else "") + self.table(name)
         return TableShape(
             {
                 column: attrs.evolve(self._type(oid, modifier), is_optional=has_default or not is_required)
@@ -342,7 +343,7 @@ class PostgresDatabase:
 
     def refusal(self, error: Exception) -> str:
         if isinstance(error, psycopg.Error) and (error.sqlstate or "").startswith(ROW_FAULTS):
-            hint = " (see foreign_keys)" * (error.sqlstate == FOREIGN_KEY_VIOLATION)
+            hint = " (see foreign_keys)" if error.sqlstate == FOREIGN_KEY_VIOLATION else ""
             return (error.diag.message_primary or str(error)) + hint
         return str(error) if isinstance(error, psycopg.DataError | UnicodeEncodeError) else ""
 

@@ -186,8 +186,8 @@ class _TableScan:
         return rows, [file, f"({end},0)"] if end < (pages or 0) else None
 
 
-def _at(row: RowTexts, places: Sequence[int]) -> KeyTexts:
-    return tuple(row[index] for index in places)
+def _at(row: RowTexts, indices: Sequence[int]) -> KeyTexts:
+    return tuple(row[index] for index in indices)
 
 
 def _name_of(table: CapturedTable, row: TableRow) -> str:

@@ -99,7 +99,10 @@ class PostgresSource(SourceConnector):
             f"rafka.{self.context.pipeline}",
             list(wal.get("unseen", ())),
         )
-        self._is_direct, self._heartbeat_at, self._pause_s = self.context.is_dry_run, 0.0, UNSEEN_S
+        self._is_direct = self.context.is_dry_run
+        """Whether snapshots are read without watermarks, which is possible before any changes are read."""
+        self._heartbeat_at = 0.0
+        self._pause_s = UNSEEN_S
         if self.context.is_dry_run:
             self._capture.check()
             for table in self._capture.tables.values():

@@ -90,53 +90,61 @@ def parquet_rows(source: BinaryIO) -> Iterator[tuple[dict[str, DataType], list[d
         raise RejectedRecord(f"it cannot be read as Parquet: {error}") from error
 
 
-def _reading(found: Any, leaves: Iterator[str]) -> ArrowReading:
+def _reading(arrow_type: Any, leaves: Iterator[str]) -> ArrowReading:
     """Return the reading of an Arrow type.
 
     `leaves` yields Parquet's own type of each leaf column. One is consumed for each leaf within this type.
     """
     kinds = pa.types
-    if kinds.is_dictionary(found):
-        return _reading(found.value_type, leaves)
-    if isinstance(found, pa.BaseExtensionType) and kinds.is_nested(found.storage_type):
-        return _reading(found.storage_type, leaves)
-    if kinds.is_struct(found):
-        return _struct_reading(found, leaves)
-    if kinds.is_map(found):  # a list of pairs, since its keys need not be text
-        key, item = _reading(found.key_type, leaves), _reading(found.item_type, leaves)
+    if kinds.is_dictionary(arrow_type):
+        return _reading(arrow_type.value_type, leaves)
+    if isinstance(arrow_type, pa.BaseExtensionType) and kinds.is_nested(arrow_type.storage_type):
+        return _reading(arrow_type.storage_type, leaves)
+    if kinds.is_struct(arrow_type):
+        return _struct_reading(arrow_type, leaves)
+    if kinds.is_map(arrow_type):  # a list of pairs, since its keys need not be text
+        key, item = _reading(arrow_type.key_type, leaves), _reading(arrow_type.item_type, leaves)
         pair = partial(_pair, key.convert, item.convert)
         return ArrowReading(pa.map_(key.storage, item.storage), None, lambda pairs: list(map(pair, pairs)))
-    if kinds.is_nested(found):  # Parquet has no unions, so this is one of Arrow's lists
-        item = _reading(found.value_type, leaves)
+    if kinds.is_nested(arrow_type):  # Parquet has no unions, so this is one of Arrow's lists
+        item = _reading(arrow_type.value_type, leaves)
         declared = item.type and DataType("array", item=item.type)
         return ArrowReading(pa.large_list(item.storage), declared, each_item(item.convert, DataType("array")))
     if next(leaves) == "INTERVAL":  # Arrow takes it for bytes
-        return ArrowReading(found, DataType("duration", precision=3), _interval)
-    return _plain_reading(found)
+        return ArrowReading(arrow_type, DataType("duration", precision=3), _interval)
+    return _plain_reading(arrow_type)
 
 
-def _plain_reading(found: Any) -> ArrowReading:
+def _plain_reading(arrow_type: Any) -> ArrowReading:
     kinds = pa.types
-    if kinds.is_temporal(found) and not kinds.is_interval(found):
-        return _time_reading(found)
-    if kinds.is_floating(found):
-        return ArrowReading(found, DataType("float64" if found.bit_width == 64 else "float32"), _finite)
-    if kinds.is_decimal(found):
-        return ArrowReading(found, DataType("decimal", precision=found.precision, scale=found.scale))
-    if kinds.is_integer(found):
-        bits = found.bit_width * (2 if kinds.is_unsigned_integer(found) else 1)
+    if kinds.is_temporal(arrow_type) and not kinds.is_interval(arrow_type):
+        return _time_reading(arrow_type)
+    if kinds.is_floating(arrow_type):
+        return ArrowReading(
+            arrow_type, DataType("float64" if arrow_type.bit_width == 64 else "float32"), _finite
+        )
+    if kinds.is_decimal(arrow_type):
+        return ArrowReading(
+            arrow_type, DataType("decimal", precision=arrow_type.precision, scale=arrow_type.scale)
+        )
+    if kinds.is_integer(arrow_type):
+        bits = arrow_type.bit_width * (2 if kinds.is_unsigned_integer(arrow_type) else 1)
         wide = DataType("decimal", precision=20, scale=0)
-        return ArrowReading(found, DataType(cast("TypeKind", f"int{bits}")) if bits <= 64 else wide)
-    is_binary = kinds.is_fixed_size_binary(found) or found in (pa.large_binary(), pa.binary_view())
+        return ArrowReading(arrow_type, DataType(cast("TypeKind", f"int{bits}")) if bits <= 64 else wide)
+    is_binary = kinds.is_fixed_size_binary(arrow_type) or arrow_type in (pa.large_binary(), pa.binary_view())
     plain = (
-        pa.binary() if is_binary else pa.string() if found in (pa.large_string(), pa.string_view()) else found
+        pa.binary()
+        if is_binary
+        else pa.string()
+        if arrow_type in (pa.large_string(), pa.string_view())
+        else arrow_type
     )
     kind = (
         "uuid"
-        if found == pa.uuid()
+        if arrow_type == pa.uuid()
         else next((kind for kind, candidate in PLAIN.items() if candidate == plain), None)
     )
-    return ArrowReading(found, kind and DataType(kind))
+    return ArrowReading(arrow_type, kind and DataType(kind))
 
 
 def _struct_reading(fields: Any, leaves: Iterator[str]) -> ArrowReading:
@@ -150,17 +158,17 @@ def _struct_reading(fields: Any, leaves: Iterator[str]) -> ArrowReading:
     )
 
 
-def _time_reading(found: Any) -> ArrowReading:
-    storage = pa.int32() if found.bit_width == 32 else pa.int64()
-    if pa.types.is_date(found):
-        per_day = 1 if found.bit_width == 32 else temporal.DAY_S * 1000
+def _time_reading(arrow_type: Any) -> ArrowReading:
+    storage = pa.int32() if arrow_type.bit_width == 32 else pa.int64()
+    if pa.types.is_date(arrow_type):
+        per_day = 1 if arrow_type.bit_width == 32 else temporal.DAY_S * 1000
         return ArrowReading(storage, DataType("date"), lambda count: _date(count // per_day))
-    digits = DIGITS[found.unit]
-    if pa.types.is_timestamp(found):
-        zone = found.tz and pa.scalar(0, pa.timestamp("s", found.tz)).as_py().tzinfo
+    digits = DIGITS[arrow_type.unit]
+    if pa.types.is_timestamp(arrow_type):
+        zone = arrow_type.tz and pa.scalar(0, pa.timestamp("s", arrow_type.tz)).as_py().tzinfo
         declared = DataType("timestamp", precision=digits, has_zone=bool(zone))
         return ArrowReading(storage, declared, partial(_timestamp, digits, zone))
-    if pa.types.is_time(found):
+    if pa.types.is_time(arrow_type):
         return ArrowReading(storage, DataType("time", precision=digits), partial(_time, digits))
     seconds = DataType("decimal", precision=19 + digits, scale=digits)
     return ArrowReading(storage, seconds, partial(_seconds, digits))
@@ -210,7 +218,9 @@ def _time(digits: int, ticks: int) -> time | str:
 
 def _seconds(digits: int, ticks: int) -> float | Decimal:
     whole, places = divmod(abs(ticks), 10**digits)
-    return exact_number(f"{'-' * (ticks < 0)}{whole}.{f'{places:0{digits}d}'.rstrip('0') or 0}")
+    sign = "-" if ticks < 0 else ""
+    fraction = f"{places:0{digits}d}".rstrip("0") or "0"
+    return exact_number(f"{sign}{whole}.{fraction}")
 
 
 @lru_cache(SCHEMAS_MAX)

@@ -39,7 +39,7 @@ class PartitionManifest:
     def generation_of(self, offset: SinkOffset) -> int:
         """Return how often the topic has been recreated. File names include this, since the offsets start again."""
         is_new = self.offset is not None and self.offset.topic_tag not in (0, offset.topic_tag)
-        return self._generation + is_new
+        return self._generation + 1 if is_new else self._generation
 
     def take_over(self) -> None:
         """Fence the worker before, publish what it has committed, and delete what it has not."""

@@ -212,10 +212,8 @@ class S3Source(SourceConnector):
     def _texts(
         self, path: str, file: BinaryIO, kind: FileFormat, columns: dict[str, str | None]
     ) -> Iterator[ObjectEntry]:
-        headers, this_round = (
-            _headers(path),
-            FileRound(path, self.settings.reading(kind), FileMark(), self.context.log),
-        )
+        headers = _headers(path)
+        this_round = FileRound(path, self.settings.reading(kind), FileMark(), self.context.log)
         for key, value, problem in this_round.entries(file):
             record = ConnectRecord(value, key, headers=headers)
             if columns and not problem and value and value.startswith(b"{"):

@@ -142,7 +142,8 @@ def _usual_text(column: DataType) -> re.Pattern[str] | None:
     """Return a pattern for the texts that `cell_converter` leaves unchanged; None if the column has no such rule."""
     digits = 6 if column.precision is None else column.precision
     clock = r"\d\d:\d\d:\d\d" + (rf"(?:\.\d{{1,{digits}}})?" if digits else "")
-    clock += r"(?:Z|[+-]\d\d(?::\d\d)?)" * column.has_zone
+    if column.has_zone:
+        clock += r"(?:Z|[+-]\d\d(?::\d\d)?)"
     forms = {"date": r"\d{4}-\d\d-\d\d", "time": clock, "timestamp": rf"\d{{4}}-\d\d-\d\d[T ]{clock}"}
     if column.kind in forms:
         return re.compile(forms[column.kind], re.ASCII)

@@ -115,15 +115,17 @@ def _rounds(changes: Sequence[RowChange]) -> Iterator[_Round]:
     yield this_round
 
 
-def _in_order(database: SqlDatabase, found: _Round) -> list[RowAction]:
+def _in_order(database: SqlDatabase, this_round: _Round) -> list[RowAction]:
     """Deletions go first, since they free unique values; then parents go before their children."""
     ranks: dict[str, int] = {}
-    parents = {(table := database.table(action.table)): action.shape.parents - {table} for action in found}
+    parents = {
+        (table := database.table(action.table)): action.shape.parents - {table} for action in this_round
+    }
     if len(parents) > 1:
         with suppress(CycleError):
             ranks = {table: rank for rank, table in enumerate(TopologicalSorter(parents).static_order())}
     return sorted(
-        found, key=lambda action: (not action.is_deletion, ranks.get(database.table(action.table), 0))
+        this_round, key=lambda action: (not action.is_deletion, ranks.get(database.table(action.table), 0))
     )
 
 

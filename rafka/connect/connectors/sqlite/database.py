@@ -122,7 +122,10 @@ class SqliteDatabase:
         )
 
     def column_types(self, columns: Sequence[NewColumn], key: Sequence[str]) -> list[str]:
-        return [TYPES.get(one.type.kind, "TEXT") + " NOT NULL" * (one.name in key) for one in columns]
+        return [
+            TYPES.get(column.type.kind, "TEXT") + (" NOT NULL" if column.name in key else "")
+            for column in columns
+        ]
 
     def on_conflict(self, key: Sequence[str], others: Sequence[str]) -> str:
         updates = ", ".join(f"{name} = excluded.{name}" for name in map(self.quoted, others))

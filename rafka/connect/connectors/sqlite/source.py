@@ -81,9 +81,8 @@ class SqliteSource(SourceConnector):
                     name
                     for (name,) in database.execute("SELECT name FROM sqlite_schema WHERE type = 'table'")
                 ]
-                problem = (
-                    UnexplainedError if self._has_read else FatalError
-                )  # it may be about to be made anew
+                # A table that was read before may just be in the middle of being recreated.
+                problem = UnexplainedError if self._has_read else FatalError
                 raise problem(f"there is no table {table}; {suggestion(table, names)}")
         if cursor is not None and cursor.casefold() not in map(str.casefold, shape.columns):
             raise FatalError(f"the table {table} has no column {cursor}; {suggestion(cursor, shape.columns)}")
