@@ -1,6 +1,10 @@
-"""The memory that the adapter shares with Python. Only the pages that are used take room.
+"""The layout of the memory that the adapter (`adapter.wat`) shares with Python.
 
-`adapter.wat` names these constants in braces. Numbers are little-endian, and a column has one for each record.
+`adapter.wat` refers to these constants by their names in braces. Most of them are byte addresses. The IN_ areas
+hold the records that Python passes to the module, and the OUT_ areas the results. Apart from IN_DATA and OUT_DATA,
+each is an array of little-endian numbers, with one entry for each record.
+
+The memory is large, but only the pages that are touched take up room.
 """
 
 from typing import Final

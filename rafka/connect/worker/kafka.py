@@ -438,8 +438,8 @@ class KafkaInput:
         self, runs: Sequence[TailRun], letters: Sequence[EncodedRecord], unread: Mapping[TopicPartition, int]
     ) -> None:
         """Like `forward`, for encoded records. The partitions in `unread` are first rewound to the given offsets."""
-        for place, offset in unread.items():
-            self._consumer.seek(place, offset)
+        for topic_partition, offset in unread.items():
+            self._consumer.seek(topic_partition, offset)
         self._writer.prepare(letters)
         self._guard.kept([EncodedRecord(run.place.topic, None, None, timestamp=run.times[0]) for run in runs])
         with self._writer.producer.transaction(self._consumer):

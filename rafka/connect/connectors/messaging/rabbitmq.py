@@ -505,8 +505,8 @@ class RabbitSink(SinkConnector):
             else:
                 headers[name] = texts[0] if len(texts) == 1 else texts
         last_values = dict(message.headers)
-        given = ((name, last_values.get(f"amqp.{name}", "")) for name in TEXT_PROPERTIES)
-        properties: dict[str, Any] = {name: text for name, text in given if 0 < len(text) < 256}
+        candidates = ((name, last_values.get(f"amqp.{name}", "")) for name in TEXT_PROPERTIES)
+        properties: dict[str, Any] = {name: text for name, text in candidates if 0 < len(text) < 256}
         if self.settings.content_type is not None:
             properties["content_type"] = self.settings.content_type
         if re.fullmatch(r"\d{1,9}|[0-3]\d{9}", seconds := last_values.get("amqp.timestamp", "")):

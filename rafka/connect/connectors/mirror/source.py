@@ -229,9 +229,12 @@ class MirrorSource(SourceConnector):
             settings = ", ".join(f"{key}={value}" for key, value in changes.items())
             self.context.log(f"{name} has got {settings}, to take records that its original holds")
         moved = {}
-        for place in reads:
-            copy = self._copies[place]
-            moved[_stream(place)] = self._positions[_stream(place)] | {"next": copy.next, "end": copy.end}
+        for partition in reads:
+            copy = self._copies[partition]
+            moved[_stream(partition)] = self._positions[_stream(partition)] | {
+                "next": copy.next,
+                "end": copy.end,
+            }
         self._positions |= moved
         return SourceBatch(positions=moved, written=len(records))
 

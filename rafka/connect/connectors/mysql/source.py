@@ -86,7 +86,7 @@ class MysqlSource(SourceConnector):
         tables, capture = self._connect(earlier), self._capture
         capture.restore(positions.get(SNAPSHOTS) or ())
         if self.settings.snapshot or self.context.is_dry_run:
-            capture.request(one for one in tables if earlier is None or earlier.rank(*one) is None)
+            capture.request(table for table in tables if earlier is None or earlier.rank(*table) is None)
         if BINLOG in positions and self._resume(*split_position(positions[BINLOG])):
             return
         anchor = self._server.anchor()
