@@ -66,7 +66,8 @@ class FileSource(SourceConnector):
             self.context.stopping.wait(timeout_s)
             self._idle_polls += 1
             if self._idle_polls > len(folder.marks) // FILES_PER_POLL:
-                self._idle_polls, self._due = 0, deque(folder.scan())
+                self._idle_polls = 0
+                self._due = deque(folder.scan())
         else:
             batch.is_last = True
         while folder.unsaved:

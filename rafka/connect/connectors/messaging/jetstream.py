@@ -428,7 +428,8 @@ class NatsSource(SourceConnector):
             self.context.report_gap(
                 f"the stream {self.settings.stream} removed {count:,} messages before they were read{qualifier}"
             )
-            self._seen, self._unsaved = end - 1, True
+            self._seen = end - 1
+            self._unsaved = True
 
     def acknowledge(self, batch: SourceBatch) -> None:
         async def confirm() -> None:
@@ -447,7 +448,8 @@ class NatsSource(SourceConnector):
         end = link.run(link.streams.stream_info(stream)).state.last_seq if is_filtered else 0
         info = link.run(link.streams.consumer_info(stream, self._consumer))
         if end > self._seen and not info.num_pending and not info.num_ack_pending:
-            self._seen, self._unsaved = end, True  # those messages have other subjects
+            self._seen = end  # those messages have other subjects
+            self._unsaved = True
         return {"records": info.num_pending or 0}
 
     def close(self) -> None:

@@ -81,7 +81,8 @@ class MysqlSource(SourceConnector):
 
     @_sorted_errors()
     def open(self, positions: SourcePositions) -> None:
-        self._stored, self._heartbeat_at = dict(positions), 0.0
+        self._stored = dict(positions)
+        self._heartbeat_at = 0.0
         earlier = TableSelection(*positions[SELECTION]) if SELECTION in positions else None
         tables, capture = self._connect(earlier), self._capture
         capture.restore(positions.get(SNAPSHOTS) or ())
@@ -182,7 +183,8 @@ class MysqlSource(SourceConnector):
         try:
             self._decoder.take(self._stream, batch, timeout_s, self._view.point if self._view else self._goal)
         except FatalError as error:
-            self._failure, self._heartbeat_at = error, 0.0  # what came before it is committed first
+            self._failure = error
+            self._heartbeat_at = 0.0  # so that the position before the failure is committed at once
         if self._capture.requests != requests:
             self._close_view()
 

@@ -216,7 +216,8 @@ class WalDecoder:
         groups: dict[tuple[TableLayout, tuple[int, ...]], dict[int, WalTuple]] = {}
         for number, layout, update in islice(self._incomplete(view), self._reread_bounds.rows):
             groups.setdefault((layout, update.missing), {})[number] = update.texts
-        self._reread, size_bytes = {}, 0
+        self._reread = {}
+        size_bytes = 0
         for (layout, columns), rows in groups.items():
             if size_bytes < BATCH_BYTES:
                 copied = layout.present(

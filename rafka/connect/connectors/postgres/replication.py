@@ -95,7 +95,8 @@ class WalStream:
         )
         if result.status != pq.ExecStatus.COPY_BOTH:
             raise self._error(result)
-        self.is_started, self._heard_at = True, time.monotonic()
+        self.is_started = True
+        self._heard_at = time.monotonic()
 
     def _error(self, result: pq.abc.PGresult | None) -> Exception:
         if result is not None and result.error_field(pq.DiagnosticField.SQLSTATE):
