@@ -1,7 +1,9 @@
-"""The base of the producer's, consumer's and admin's state machines, and their interface to a driver.
+"""The base class of the producer's, consumer's and admin's state machines, and their interface to a driver.
 
-A turn is any number of `connected`, `received`, `lost` and application calls, then `tick`, then `drain`. The driver
-performs the drained outputs, and starts the next turn at an event or at `deadline`.
+A machine does no I/O. Its driver owns the sockets and the clock, and runs the machine in turns. A turn is any
+number of `connected`, `received`, `lost` and application calls, then `tick`, then `drain`. The driver performs the
+drained outputs, and starts the next turn at an event or at `deadline`. A link is one connection to a broker,
+identified by a number.
 """
 
 from collections.abc import Callable
@@ -38,7 +40,7 @@ class DrivenMachine(Protocol):
 
 
 class ClientMachine:
-    """One client. is_closed: whether it has ended, and refuses further operations."""
+    """The part that all clients share: the connections, the cached metadata and the running scripts (`script.py`)."""
 
     def __init__(self, settings: ClientSettings, entropy: Entropy, *, may_create: bool = False) -> None:
         self.settings = settings
@@ -47,6 +49,7 @@ class ClientMachine:
         self.cluster = NetworkClient(settings, entropy, self.out, may_create=may_create)
         self.scripts = ScriptRunner(self.cluster, self.out)
         self.is_closed = False
+        """Whether the client has ended, and refuses further operations."""
         self.unsent_bytes: Callable[[], int] = lambda: 0
         """Returns the bytes that the driver still holds because brokers have not read them."""
         self._needs_tick = False
@@ -94,8 +97,8 @@ class ClientMachine:
             return MonoNs(0)
         if self.is_closed:
             return None
-        dues = [self.cluster.deadline(), self.scripts.deadline(), self._due()]
-        return min((due for due in dues if due is not None), default=None)
+        deadlines = [self.cluster.deadline(), self.scripts.deadline(), self._due()]
+        return min((due for due in deadlines if due is not None), default=None)
 
     def abandon(self) -> None:
         """Close all links at once. Pending operations fail with Closed."""

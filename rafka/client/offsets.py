@@ -60,31 +60,31 @@ def ask_leaders(
     topology: Topology, wanted: Mapping[TopicPartition, int], isolation: int = 0, replica_id: int = CONSUMER
 ) -> Steps[tuple[dict[TopicPartition, OffsetAndTimestamp], list[ClientError]]]:
     """Send one request to each leader; return the offsets and the errors. The topology must know the topics."""
-    found: dict[TopicPartition, OffsetAndTimestamp] = {}
+    offsets: dict[TopicPartition, OffsetAndTimestamp] = {}
     errors: list[ClientError] = []
     by_node: dict[int, dict[TopicPartition, int]] = {}
-    for place, timestamp in wanted.items():
-        leader = _leader(topology, place)
+    for partition, timestamp in wanted.items():
+        leader = _leader(topology, partition)
         if isinstance(leader, ClientError):
             errors.append(leader)
             continue
-        by_node.setdefault(leader, {})[place] = timestamp
-    asks = [
+        by_node.setdefault(leader, {})[partition] = timestamp
+    requests = [
         RequestStep(offsets_request(times, isolation, replica_id), node) for node, times in by_node.items()
     ]
-    for reply in (yield asks) if asks else ():
+    for reply in (yield requests) if requests else ():
         if isinstance(reply, ClientError):
             errors.append(reply)
             continue
         assert isinstance(reply, ListOffsetsResponse)
-        for reported in reply.topics:
-            for part in reported.partitions:
-                place = TopicPartition(reported.name, part.partition_index)
-                if part.error_code:
-                    errors.append(BrokerError(part.error_code, str(place)))
+        for topic in reply.topics:
+            for result in topic.partitions:
+                partition = TopicPartition(topic.name, result.partition_index)
+                if result.error_code:
+                    errors.append(BrokerError(result.error_code, str(partition)))
                 else:
-                    found[place] = OffsetAndTimestamp(part.offset, part.timestamp)
-    return found, errors
+                    offsets[partition] = OffsetAndTimestamp(result.offset, result.timestamp)
+    return offsets, errors
 
 
 def _leader(topology: Topology, place: TopicPartition) -> int | BrokerError:

@@ -18,7 +18,7 @@ T = TypeVar("T")
 
 
 class Pending(Generic[T]):
-    """A future result. waiter: the driver's object for waking callers; None while no caller waits."""
+    """The result of an operation that may not have finished yet, like a future."""
 
     __slots__ = ("_value", "error", "is_done", "waiter")
 
@@ -26,6 +26,7 @@ class Pending(Generic[T]):
         self.is_done = False
         self.error: ClientError | None = None
         self.waiter: object | None = None
+        """The driver's object for waking the callers that wait. None while no caller waits."""
         self._value: T | None = None
 
     def result(self) -> T:
@@ -38,10 +39,11 @@ class Pending(Generic[T]):
 
 @mutable
 class WriteFailure:
-    """The error of a write. is_reported: whether the application has read it."""
+    """The error of a failed write."""
 
     error: ClientError
     is_reported: bool = False
+    """Whether the application has read the error."""
 
 
 class WriteResult(Pending[T]):
@@ -72,9 +74,10 @@ class WriteResult(Pending[T]):
 
 
 class UnreportedFailures:
-    """The failed writes whose errors the application has not read.
+    """Tracks the failed writes whose errors the application has not read, so that they do not pass silently.
 
-    It may still read those whose results it holds. Of the others only the first is kept, so memory stays bounded.
+    The application may still read the error of a result that it holds. Of the results that it has dropped, only the
+    first error and a count are kept, so memory stays bounded.
     """
 
     def __init__(self) -> None:
@@ -91,7 +94,10 @@ class UnreportedFailures:
                 self._sweep(is_final=False)
 
     def check(self, *, is_final: bool = False) -> None:
-        """Raise the first error that can no longer be read, once. is_final: count those of held results too."""
+        """Raise, once, the first error that the application can no longer read.
+
+        With `is_final`, the unread errors of results that the application still holds count too.
+        """
         self._sweep(is_final=is_final)
         error, count, self._first, self._count = self._first, self._count, None, 0
         if error is not None:
@@ -100,9 +106,9 @@ class UnreportedFailures:
 
     def _sweep(self, *, is_final: bool) -> None:
         held, self._held = self._held, []
-        for result, failure in held:
-            if result() is not None and not is_final and not failure.is_reported:
-                self._held.append((result, failure))
+        for result_ref, failure in held:
+            if result_ref() is not None and not is_final and not failure.is_reported:
+                self._held.append((result_ref, failure))
             elif not failure.is_reported:
                 self._first, self._count = self._first or failure.error, self._count + 1
         self._sweep_at = 2 * len(self._held) + 64
@@ -110,7 +116,7 @@ class UnreportedFailures:
 
 @value
 class Dial:
-    """Connect."""
+    """Open a connection to a broker. `link` is the number by which the machine refers to the connection."""
 
     link: int
     host: str

@@ -20,7 +20,7 @@ T = TypeVar("T")
 R = TypeVar("R", bound=Message)
 
 GENERAL: Final = ""
-"""The lane of all requests that need no connection of their own."""
+"""The lane of all requests that need no connection of their own. A client has one connection per broker and lane."""
 PROBE_MS: Final = 5_000
 """The timeout of a report's request to a broker that may be down."""
 
@@ -31,6 +31,7 @@ class RequestStep:
 
     request: Message
     node: int | None = None
+    """The broker to ask, or None for any."""
     lane: str = GENERAL
     timeout_ms: int | None = None
     version_max: int | None = None
@@ -38,15 +39,16 @@ class RequestStep:
 
 @value
 class Sleep:
-    """Wait. ms: None for the backoff after `failures` in a row; error: the last one, reported at a timeout.
-
-    limit_ms: raise the error instead of waiting, once the first failed request is this old.
-    """
+    """Wait for a fixed time, or for the backoff before a retry."""
 
     ms: int | None = None
+    """The time to wait, or None for the backoff that belongs to `failures`."""
     failures: int = 1
+    """The number of consecutive failures."""
     error: ClientError | None = None
+    """The last error, which is reported if the script times out."""
     limit_ms: int | None = None
+    """If the first failed request is at least this old, `error` is raised instead of waiting."""
 
 
 @value

@@ -1,4 +1,8 @@
-"""Continuous SQL as any client can read it: the definitions, and a view's rows. Both are in compacted topics."""
+"""Reads the definitions and the rows of continuous SQL queries, with nothing but an ordinary client.
+
+A view is a query whose result table is kept up to date in a compacted topic. The definitions of all continuous
+queries are in the compacted topic `_rafka_views`.
+"""
 
 import json
 import re
@@ -27,10 +31,12 @@ _COMMITTED: Final = 1
 
 @attrs.frozen
 class ViewLineage:
-    """The topics that rows come from, and the case-folded names of the fields that each column may be made of."""
+    """The origin of a query's output, which each output record carries in a header."""
 
     topics: list[str]
+    """The topics that the rows come from."""
     columns: dict[str, list[str]]
+    """For each column, the case-folded names of the source fields that it may be computed from."""
 
     def header(self) -> tuple[str, bytes]:
         return LINEAGE_HEADER, json.dumps([self.topics, self.columns], separators=(",", ":")).encode()
@@ -40,7 +46,9 @@ class ViewLineage:
         """Return what the headers of a record say, if a continuous query has written it."""
         try:
             topics, columns = json.loads(dict(headers).get(LINEAGE_HEADER) or b"")
-            return cls(list(map(str, topics)), {name: list(map(str, one)) for name, one in columns.items()})
+            return cls(
+                list(map(str, topics)), {name: list(map(str, origins)) for name, origins in columns.items()}
+            )
         except (ValueError, TypeError, AttributeError, RecursionError):
             return None
 
@@ -52,11 +60,13 @@ class ViewLineage:
 
 @attrs.frozen
 class ViewSource:
-    """A table of a query. columns: their SQL types; fields: the field of each column that has one."""
+    """A source table of a continuous query."""
 
     topic: str
     columns: dict[str, str]
+    """The SQL type of each column."""
     fields: dict[str, str]
+    """The record field that each column is read from, for the columns that have one."""
     key_format: str = "text"
     is_latest: bool = False
     """Whether it has the latest record of each key, and not all records."""
@@ -68,18 +78,19 @@ class ViewSource:
 
 @attrs.frozen
 class ViewDefinition:
-    """A continuous query that writes the topic `name`. application: its group, and the prefix of its own topics."""
+    """The stored definition of a continuous query, which writes to the topic `name`."""
 
     name: str
     is_view: bool
     query: str
     application: str
+    """The query's consumer group, which is also the prefix of its internal topics."""
     partitions: int
     sources: dict[str, ViewSource]
     columns: dict[str, str]
     lineage: ViewLineage
     topic_ids: dict[str, str] = attrs.Factory(dict)
-    """Of the topics whose records its state stands for, as they were when it was made."""
+    """The ids of the topics that the query's state was computed from, as they were when the query was created."""
 
     @property
     def failed_topic(self) -> str:
@@ -90,20 +101,20 @@ class ViewDefinition:
 
     @classmethod
     def decode(cls, data: bytes) -> "ViewDefinition | None":
-        """Return None for what this version cannot read, or what claims the group and topics of another."""
+        """Decode a definition. Return None if it is unreadable, or names another query's application as its own."""
         try:
             fields: dict[str, Any] = json.loads(data)
-            fields["sources"] = {name: ViewSource(**one) for name, one in fields["sources"].items()}
+            fields["sources"] = {name: ViewSource(**source) for name, source in fields["sources"].items()}
             fields["lineage"] = ViewLineage(**fields["lineage"])
             view = cls(**fields)
             is_own = re.fullmatch(
                 f"{APPLICATION_PREFIX}{re.escape(view.name)}-[0-9a-f]{{8}}", view.application
             )
             texts = [view.query, *view.columns.values(), *view.topic_ids.values()]
-            texts += [one.topic for one in view.sources.values()]
+            texts += [source.topic for source in view.sources.values()]
         except (ValueError, TypeError, LookupError, AttributeError, RecursionError):
             return None
-        return view if is_own and all(isinstance(one, str) for one in texts) else None
+        return view if is_own and all(isinstance(text, str) for text in texts) else None
 
 
 class ViewTooLarge(RafkaError):
@@ -122,22 +133,27 @@ class LatestRecords:
     _size_bytes: int = 0
 
     def refresh(self, topology: Topology, codecs: Codecs) -> Steps[None]:
-        """Raises BrokerError and ViewTooLarge. The brokers check the reader's rights each time."""
-        (found,) = (yield from fetch_metadata([self.topic], topology)).topics
-        check_exists(found.error_code, self.topic)
-        if found.topic_id != self._topic_id:
-            self.rows, self._positions, self._topic_id, self._size_bytes = {}, {}, found.topic_id, 0
-        places = [TopicPartition(self.topic, one.partition_index) for one in found.partitions]
-        starts = yield from _offsets(topology, places, EARLIEST)
-        ends = yield from _offsets(topology, places, LATEST)
-        for place in sorted(places):
-            at = max(starts[place], self._positions.get(place, 0))
-            while batches := (yield from fetch_batches(topology, place, at, FETCH_BYTES, _COMMITTED)):
-                for one in batches:
-                    for row in one.rows(codecs, at, one.header.last_offset + 1):
-                        self._take(place.partition, row)
-                at = self._positions[place] = max(at, batches[-1].header.last_offset) + 1
-                if self._size_bytes > self.bytes_max or at >= ends[place]:
+        """Read the new records. Raises BrokerError and ViewTooLarge. The brokers check the reader's rights each
+        time.
+        """
+        (metadata,) = (yield from fetch_metadata([self.topic], topology)).topics
+        check_exists(metadata.error_code, self.topic)
+        if metadata.topic_id != self._topic_id:
+            self.rows, self._positions, self._topic_id, self._size_bytes = {}, {}, metadata.topic_id, 0
+        partitions = [
+            TopicPartition(self.topic, partition_metadata.partition_index)
+            for partition_metadata in metadata.partitions
+        ]
+        starts = yield from _offsets(topology, partitions, EARLIEST)
+        ends = yield from _offsets(topology, partitions, LATEST)
+        for partition in sorted(partitions):
+            offset = max(starts[partition], self._positions.get(partition, 0))
+            while batches := (yield from fetch_batches(topology, partition, offset, FETCH_BYTES, _COMMITTED)):
+                for batch in batches:
+                    for row in batch.rows(codecs, offset, batch.header.last_offset + 1):
+                        self._take(partition.partition, row)
+                offset = self._positions[partition] = max(offset, batches[-1].header.last_offset) + 1
+                if self._size_bytes > self.bytes_max or offset >= ends[partition]:
                     break
             if self._size_bytes > self.bytes_max:
                 self._topic_id = None
@@ -160,19 +176,19 @@ def _weight(row: RecordRow | None) -> int:
 def _offsets(
     topology: Topology, places: list[TopicPartition], timestamp: int
 ) -> Steps[Mapping[TopicPartition, int]]:
-    found, errors = yield from ask_leaders(topology, dict.fromkeys(places, timestamp), _COMMITTED)
+    offsets, errors = yield from ask_leaders(topology, dict.fromkeys(places, timestamp), _COMMITTED)
     if errors:
         raise errors[0]
-    return {place: one.offset for place, one in found.items()}
+    return {partition: result.offset for partition, result in offsets.items()}
 
 
 def read_definitions(topology: Topology, codecs: Codecs) -> Steps[list[ViewDefinition]]:
     """Return the continuous queries of a cluster by name. Raises BrokerError."""
-    (found,) = (yield from fetch_metadata([VIEWS_TOPIC], topology)).topics
-    if found.error_code == ErrorCode.UNKNOWN_TOPIC_OR_PARTITION:
+    (metadata,) = (yield from fetch_metadata([VIEWS_TOPIC], topology)).topics
+    if metadata.error_code == ErrorCode.UNKNOWN_TOPIC_OR_PARTITION:
         return []
     records = LatestRecords(VIEWS_TOPIC)
     yield from records.refresh(topology, codecs)
     stored = ((key, ViewDefinition.decode(row[1] or b"")) for (_, key), row in records.rows.items())
-    definitions = (one for key, one in stored if one and one.name == key.decode(errors="replace"))
-    return sorted(definitions, key=lambda one: one.name)
+    definitions = (view for key, view in stored if view and view.name == key.decode(errors="replace"))
+    return sorted(definitions, key=lambda view: view.name)

@@ -1,4 +1,4 @@
-"""The consumer's automatic commits: of which offsets, and when."""
+"""The consumer's automatic commits (`enable_auto_commit`): which offsets are committed, and when."""
 
 from collections.abc import Iterable
 
@@ -14,12 +14,16 @@ from rafka.core.types import MonoNs, Now
 
 
 class AutoCommitter:
-    """Commits processed offsets at intervals. It does nothing without a group, or with `enable_auto_commit` off."""
+    """Commits the offsets of processed records at intervals.
+
+    It does nothing without a group, or with `enable_auto_commit` off.
+    """
 
     def __init__(
         self, machine: ClientMachine, consuming: ConsumerSettings, group: CoordinatorClient | None
     ) -> None:
         self.due = MonoNs(0)
+        """The time of the next automatic commit."""
         self.left: Positions = {}
         """Processed offsets of an earlier manual assignment that are not committed yet."""
         self._machine = machine
@@ -33,10 +37,12 @@ class AutoCommitter:
         return self._group is not None
 
     def offsets(self, states: Iterable[AssignedPartition]) -> Positions:
-        """Return what may be committed now. It is never below a commit of the application's."""
+        """Return the offsets that may be committed now. None is below the application's own last commit."""
         if self._group is None:
             return {}
-        return {one.place: one.at(max(one.safe, one.committed)) for one in states if one.has_position}
+        return {
+            state.place: state.at(max(state.safe, state.committed)) for state in states if state.has_position
+        }
 
     def restart(self, now: Now) -> None:
         """Begin a new interval."""

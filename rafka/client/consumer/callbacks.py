@@ -15,13 +15,14 @@ from rafka.core.shape import field, mutable, value
 
 @value
 class Assigned:
-    """The group assigned partitions to this member, in addition to those that it has kept.
+    """The group assigned partitions to this member, in addition to those that the member has kept.
 
-    In the classic protocol it keeps none. generation: counted from 1; with KIP-848, the member epoch.
+    In the classic group protocol a member keeps no partitions across a rebalance.
     """
 
     partitions: list[TopicPartition]
     generation: int
+    """The group's generation, counted from 1. With the protocol of KIP-848, the member epoch."""
 
 
 @value
@@ -53,7 +54,7 @@ def callbacks_of(
 ) -> Callbacks[C]:
     """Return the given callbacks by their kind of notice. Raises ConfigError for one that could never run."""
     callbacks: Callbacks[C] = {}
-    for name, kind, callback in (
+    for name, notice_type, callback in (
         ("on_assign", Assigned, on_assign),
         ("on_revoke", Revoked, on_revoke),
         ("on_lost", Lost, on_lost),
@@ -66,15 +67,16 @@ def callbacks_of(
             )
         if group_id is None:
             raise ConfigError(name, repr(callback), "only a group rebalances", "set group_id")
-        callbacks[kind] = callback
+        callbacks[notice_type] = callback
     return callbacks
 
 
 @mutable
 class CallbackQueue:
-    """The callbacks that are due. kinds: the notices that the user has a callback for."""
+    """The rebalance callback that is waiting to run or running. At most one is waiting at a time."""
 
     kinds: tuple[type[Notice], ...] = ()
+    """The types of notice for which the user has given a callback."""
     is_running: bool = False
     _due: Notice | None = None
     _revoked: set[TopicPartition] = field(factory=set)
@@ -86,14 +88,18 @@ class CallbackQueue:
         return self.is_running or self._due is not None
 
     def announce(self, notice: Notice) -> None:
-        """Queue a callback. A partition is revoked once, and not at all if its assignment was still to be told."""
+        """Queue the callback for a notice, in place of a callback that is still waiting.
+
+        The user is told only once that a partition is revoked, and is not told about the end of an assignment whose
+        own callback never ran.
+        """
         if isinstance(notice, Assigned):
             self._revoked.clear()
         else:
-            untold = set(self._due.partitions) if isinstance(self._due, Assigned) else set()
-            self._revoked |= untold
-            skipped = self._revoked if isinstance(notice, Revoked) else untold
-            notice = type(notice)([place for place in notice.partitions if place not in skipped])
+            unannounced = set(self._due.partitions) if isinstance(self._due, Assigned) else set()
+            self._revoked |= unannounced
+            skipped = self._revoked if isinstance(notice, Revoked) else unannounced
+            notice = type(notice)([partition for partition in notice.partitions if partition not in skipped])
         is_wanted = isinstance(notice, self.kinds) and (isinstance(notice, Assigned) or notice.partitions)
         self._due = notice if is_wanted else None
 

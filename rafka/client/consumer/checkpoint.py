@@ -10,14 +10,14 @@ from rafka.client.offsets import Position, TopicPartition
 
 
 class ConsumerCheckpoint:
-    """The position that each partition had before its first record that no transaction has committed."""
+    """Remembers, for each partition, the position of the first returned record that no transaction has committed."""
 
     def __init__(self) -> None:
         self._starts: dict[AssignedPartition, Position] = {}
         self._committing: dict[AssignedPartition, Position] = {}
-        """The same for the records of the transaction that is being committed."""
+        """The start positions of the records in the transaction that is being committed."""
         self.lost: TopicPartition | None = None
-        """A partition that was given up with such records."""
+        """A partition that the consumer gave up while it had uncommitted records. The transaction must then abort."""
 
     def note_reading(self, state: AssignedPartition) -> None:
         """Note that records of a partition are about to be returned."""
@@ -31,16 +31,20 @@ class ConsumerCheckpoint:
             self.lost = state.place
 
     def positions(self) -> dict[TopicPartition, Position]:
-        """Return the positions after the records."""
+        """Begin a commit, and return the position after the last returned record of each partition."""
         self._committing, self._starts = self._starts | self._committing, {}
-        return {one.place: one.at(one.position) for one in self._committing if one.has_position}
+        return {state.place: state.at(state.position) for state in self._committing if state.has_position}
 
     def advance(self) -> None:
         """Note that the last `positions` are committed."""
         self._committing.clear()
 
     def rewind(self, *, is_in_doubt: bool) -> None:
-        """Go back to the uncommitted records. is_in_doubt: ask the group, which answers once the outcome is known."""
+        """Go back to the first uncommitted record of each partition.
+
+        If `is_in_doubt`, the transaction may have committed after all. The positions are then fetched from the
+        group's coordinator, which answers once the outcome is known.
+        """
         for state, start in (self._starts | self._committing).items():
             if is_in_doubt:
                 state.clear_position(None, ignores_committed=False)

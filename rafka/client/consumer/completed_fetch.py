@@ -1,4 +1,4 @@
-"""The records of one partition in a fetch response, for a caller that keeps no reader."""
+"""Decodes one partition's records in a fetch response, for callers that do not buffer them in a `BatchReader`."""
 
 from collections.abc import Iterable
 
@@ -17,10 +17,12 @@ def records_from(
     aborted: list[AbortedTransaction] | None = None,
     high_watermark: int = -1,
 ) -> tuple[list[Record], int]:
-    """Return the records from `offset` on, and the next fetch offset, which is `offset` without a whole batch.
+    """Return the records from `offset` on, and the next offset to fetch (`offset` itself if no batch is complete).
 
-    Raises CorruptRecord if the first batch is damaged. At a later damaged batch the earlier records are returned, so
-    the next fetch begins at the damage. aborted: the transactions to leave out. high_watermark: as in `batches_in`.
+    The records of the `aborted` transactions are left out. `high_watermark` is passed on to `batches_in`.
+
+    Raises CorruptRecord if the first batch is damaged. If a later batch is damaged, the records before it are
+    returned, so the next fetch begins at the damage.
     """
     records, after = records_in(batches_in(data, offset, aborted, high_watermark), Position(offset), codecs)
     return records, after.offset
@@ -34,12 +36,12 @@ def records_in(
     after = at
     for batch in batches:
         try:
-            found = [] if batch.is_hidden else records_of(batch.data, codecs)
+            batch_records = [] if batch.is_hidden else records_of(batch.data, codecs)
         except CorruptRecord:
             if after is at:
                 raise
             break
-        records += (record for record in found if record.offset >= after.offset)
+        records += (record for record in batch_records if record.offset >= after.offset)
         if batch.header.last_offset >= after.offset:
             after = Position(batch.header.last_offset + 1, batch.header.leader_epoch)
     return records, after

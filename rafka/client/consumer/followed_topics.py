@@ -1,4 +1,4 @@
-"""The topics of a consumer without a group, of which it reads all partitions, later ones too."""
+"""Lets a consumer follow topics: read all their partitions, including those added later, without joining a group."""
 
 from collections.abc import Container, Iterable
 
@@ -11,12 +11,14 @@ from rafka.core.errors import ErrorCode
 
 
 class FollowedTopics:
-    """names: empty until `start` has ended, and after a manual assignment."""
+    """The topics that a consumer follows. Detects their new partitions in the cached metadata."""
 
     def __init__(self, cluster: NetworkClient) -> None:
         self.names: list[str] = []
+        """The topic names. Empty until `start` has finished, and after a manual assignment."""
         self._cluster = cluster
         self._version = -1
+        """The version of the cached metadata that `added` last examined."""
 
     def start(self, topics: Iterable[str], *, may_be_missing: bool) -> Steps[None]:
         """Wait for the topics' metadata. Raises BrokerError."""
@@ -34,11 +36,11 @@ class FollowedTopics:
         self.names, self._version = names, -1
 
     def added(self, assigned: Container[TopicPartition]) -> list[TopicPartition]:
-        """Return the partitions of new metadata that are not assigned yet."""
+        """Return the partitions that are not assigned yet, or nothing if the metadata has not changed."""
         topology = self._cluster.topology
         if not self.names or topology.version == self._version:
             return []
         self._version = topology.version
         counts = topology.counts(self.names)
-        places = (TopicPartition(name, index) for name, count in counts.items() for index in range(count))
-        return [place for place in places if place not in assigned]
+        partitions = (TopicPartition(name, index) for name, count in counts.items() for index in range(count))
+        return [partition for partition in partitions if partition not in assigned]

@@ -42,7 +42,7 @@ AnyMembership: TypeAlias = "ConsumerMembership | HeartbeatMembership"
 
 
 class ConsumerMachine(ClientMachine):
-    """A consumer without I/O."""
+    """A consumer as a state machine without I/O. The blocking and the asynchronous `Consumer` both wrap it."""
 
     def __init__(
         self, settings: ClientSettings, consuming: ConsumerSettings, entropy: Entropy, codecs: Codecs
@@ -54,8 +54,10 @@ class ConsumerMachine(ClientMachine):
         self._topics: list[str] = []
         """The subscribed topics; empty with manual assignment."""
         self.listener = CallbackQueue()
+        """The queue of rebalance callbacks, which the wrapping `Consumer` runs."""
         self._checkpoint = ConsumerCheckpoint()
         self._reconciler: AssignmentReconciler | None = None
+        """Applies incremental rebalances. None unless the group uses the protocol of KIP-848."""
         self._member = None if consuming.group_id is None else self._new_member()
         self._joining: Pending[MemberAssignment] | None = None
         self._is_processing = False
@@ -68,10 +70,13 @@ class ConsumerMachine(ClientMachine):
         self._fenced: Fenced | None = None
         """Raised by every poll until the user subscribes again: joining would fence the other consumer in turn."""
         self._refusals = 0
+        """The number of errors from the coordinator since the last successful join. It determines the backoff."""
         self._rejoin_at = MonoNs(0)
         self._readers: list[Pending[None]] = []
+        """The results that callers of `readable` are waiting for."""
         self._notices: list[Notice] = []
         self._error: ClientError | None = None
+        """An error for the next poll to raise."""
         self._auto_commit = AutoCommitter(self, consuming, self._member)
         self._followed = FollowedTopics(self.cluster)
         self._will_close = False
@@ -145,13 +150,13 @@ class ConsumerMachine(ClientMachine):
 
     def pause(self, partitions: Iterable[TopicPartition]) -> None:
         """Stop returning records of these partitions until `resume`. Raises ClientError if one is not assigned."""
-        for place in partitions:
-            self._state_of(place).is_paused = True
+        for partition in partitions:
+            self._state_of(partition).is_paused = True
 
     def resume(self, partitions: Iterable[TopicPartition]) -> None:
         """Resume paused partitions. Raises ClientError if one is not assigned."""
-        for place in partitions:
-            self._state_of(place).is_paused = False
+        for partition in partitions:
+            self._state_of(partition).is_paused = False
 
     def seek(self, place: TopicPartition, offset: int) -> None:
         """Set the offset of the next record to read. Raises ClientError if the partition is not assigned."""
@@ -160,8 +165,8 @@ class ConsumerMachine(ClientMachine):
 
     def seek_to(self, partitions: Iterable[TopicPartition], timestamp: int) -> None:
         """Seek to the start (EARLIEST), the end (LATEST) or the first record at a timestamp."""
-        for place in partitions:
-            self._state_of(place).clear_position(timestamp, ignores_committed=True)
+        for partition in partitions:
+            self._state_of(partition).clear_position(timestamp, ignores_committed=True)
         self._forget_offset_error()
 
     def _forget_offset_error(self) -> None:
@@ -199,13 +204,13 @@ class ConsumerMachine(ClientMachine):
             raise error
         states = [state for state in self._assigned.values() if state.has_records and not state.is_paused]
         try:
-            given = take(map(self._reading, states))
-            self._is_processing = bool(given)
+            records = take(map(self._reading, states))
+            self._is_processing = bool(records)
         except (KeyboardInterrupt, SystemExit):  # `close` would commit records that nobody has seen
             for state in states:
                 state.seek(*state.at(state.safe))
             raise
-        return given
+        return records
 
     def _reading(self, state: AssignedPartition) -> AssignedPartition:
         self._checkpoint.note_reading(state)
@@ -239,8 +244,10 @@ class ConsumerMachine(ClientMachine):
 
     def _wake_readers(self) -> None:
         has_news = self._error is not None or self._fenced is not None or self.listener.is_busy
-        is_there = has_news or any(one.has_records and not one.is_paused for one in self._assigned.values())
-        if is_there and self._readers and not self._will_close:
+        is_readable = has_news or any(
+            state.has_records and not state.is_paused for state in self._assigned.values()
+        )
+        if is_readable and self._readers and not self._will_close:
             for pending in self._readers:
                 self.out.settle(pending, None)
             self._readers.clear()
@@ -252,24 +259,25 @@ class ConsumerMachine(ClientMachine):
         return self.run(self._position(place), now, f"the position in {place}")
 
     def commit(self, now: Now, offsets: CommitArgument = None) -> Pending[None]:
-        """Commit the offsets of the next records to read, or the one after a record; None: the current positions.
+        """Commit offsets to the group. Fails with CommitFailed if the group is in another generation.
 
-        Fails with CommitFailed if the group is in another generation.
+        `offsets` is a mapping from partitions to the next offsets to read, or a record (which commits the offset
+        after it), or None for the current positions.
         """
         self._needs_tick = True
         if isinstance(offsets, ConsumerRecord):
             offsets = {TopicPartition(offsets.topic, offsets.partition): offsets.offset + 1}
-        chosen = self._positions() if offsets is None else self._with_epochs(offsets)
-        for place, position in chosen.items():
-            self._auto_commit.left.pop(place, None)
-            if place in self._assigned:
-                self._assigned[place].committed = position.offset
-        return self.run(self._commit_as_member(self._with_group(), chosen), now, "a commit")
+        positions = self._positions() if offsets is None else self._with_epochs(offsets)
+        for partition, position in positions.items():
+            self._auto_commit.left.pop(partition, None)
+            if partition in self._assigned:
+                self._assigned[partition].committed = position.offset
+        return self.run(self._commit_as_member(self._with_group(), positions), now, "a commit")
 
     def committed(self, partitions: Iterable[TopicPartition], now: Now) -> Pending[dict[TopicPartition, int]]:
         """Return the group's committed offsets. Partitions without one are left out."""
-        places = [TopicPartition(*place) for place in partitions]
-        return self.run(_committed(self._with_group(), places), now, "the committed offsets")
+        topic_partitions = [TopicPartition(*partition) for partition in partitions]
+        return self.run(_committed(self._with_group(), topic_partitions), now, "the committed offsets")
 
     def offsets_for(
         self, times: Mapping[TopicPartition, int], now: Now
@@ -305,7 +313,7 @@ class ConsumerMachine(ClientMachine):
         )
 
     def end_transaction(self, state: str) -> None:
-        """Follow the `state` of a transaction that has ended: unless it is committed, read its records again."""
+        """Handle the end of a transaction: unless its `state` is "committed", read its records again."""
         self._needs_tick = True
         if state == "committed":
             self._checkpoint.advance()
@@ -324,7 +332,10 @@ class ConsumerMachine(ClientMachine):
             self.listener.announce(Revoked(list(self._assigned)))
 
     def close(self, now: Now, *, is_processed: bool = True) -> Pending[None]:
-        """Auto-commit, leave the group and close. is_processed: whether the last poll's records are committed."""
+        """Commit automatically, leave the group and close.
+
+        `is_processed` says whether the records of the last poll count as processed, and so are committed.
+        """
         self._needs_tick = True
         if self.is_closed:
             self.out.settle(self._closed, None)
@@ -371,31 +382,32 @@ class ConsumerMachine(ClientMachine):
         states = list(self._assigned.values())
         self._needs_tick |= self._lookup.tick(states, now)
         self._fetcher.tick(states, now)
-        for part in (self._lookup, self._fetcher):
-            if part.error is not None:
-                self._error, part.error = part.error, None
+        for component in (self._lookup, self._fetcher):
+            if component.error is not None:
+                self._error, component.error = component.error, None
         self._wake_readers()
 
     def _on_refusal(self, error: ClientError) -> None:
-        topics = {*self._topics, *self._followed.names, *(place.topic for place in self._assigned)}
+        topics = {*self._topics, *self._followed.names, *(partition.topic for partition in self._assigned)}
         if not isinstance(error, NotAuthorized) or error.resource in topics:
             self._error = error
 
     def _due(self) -> MonoNs | None:
         if self._closing is not None:
             return None
-        dues = [] if self._member is None else [self._member.deadline(), self._rejoin_at]
+        deadlines = [] if self._member is None else [self._member.deadline(), self._rejoin_at]
         if self._assigned and self._auto_commit.is_enabled:
-            dues.append(self._auto_commit.due)
+            deadlines.append(self._auto_commit.due)
         if self._member is not None and self._member.is_stable:
-            dues.append(self._poll_deadline())
-        dues += [state.retry_at for state in self._assigned.values() if state.failures]
+            deadlines.append(self._poll_deadline())
+        deadlines += [state.retry_at for state in self._assigned.values() if state.failures]
         # Work that was due at the last tick is done, or waits for a response.
-        return min((due for due in dues if due is not None and due > self._ticked_at), default=None)
+        return min((due for due in deadlines if due is not None and due > self._ticked_at), default=None)
 
     # ---- the group -------------------------------------------------------------------------------------
 
     def _tick_group(self, now: Now, *, is_in_poll: bool) -> None:
+        """Keep the membership going: finish a join, send heartbeats, handle a lost membership, start a rebalance."""
         member = self._member
         if member is None or not self._topics or self._closing is not None:
             return
@@ -420,7 +432,10 @@ class ConsumerMachine(ClientMachine):
             self._reconciler.tick(now, may_revoke=is_in_poll or self._may_rejoin_between_polls(member, now))
 
     def _may_rejoin_between_polls(self, member: AnyMembership, now: Now) -> bool:
-        """Return whether the application holds no records that it may still commit."""
+        """Return whether a rebalance can start without waiting for a poll.
+
+        That requires that the application holds no records that it may still commit.
+        """
         if member.is_lost or self._refusals or self._is_processing or self._poll_deadline() <= now.mono:
             return False
         return not self._assigned or (self.consuming.enable_auto_commit and not self.listener.kinds)
@@ -463,8 +478,10 @@ class ConsumerMachine(ClientMachine):
         self._auto_commit.restart(now)
         self._is_processing, self._needs_tick = False, True
         if self._reconciler is None:
-            places = [TopicPartition(topic, n) for topic, indexes in assignment.items() for n in indexes]
-            self._add(Assigned(places, member.generation))
+            partitions = [
+                TopicPartition(topic, index) for topic, indexes in assignment.items() for index in indexes
+            ]
+            self._add(Assigned(partitions, member.generation))
         else:
             self._reconciler.reset()
 
@@ -475,9 +492,13 @@ class ConsumerMachine(ClientMachine):
 
     def _revoke(self, places: list[TopicPartition], now: Now) -> Pending[None]:
         revoked = set(places)
-        offsets = {place: at for place, at in self._offsets_to_commit().items() if place in revoked}
+        offsets = {
+            partition: position
+            for partition, position in self._offsets_to_commit().items()
+            if partition in revoked
+        }
         self._notices.append(Revoked(places))
-        self._set_assignment([place for place in self._assigned if place not in revoked])
+        self._set_assignment([partition for partition in self._assigned if partition not in revoked])
         return self.run(self._with_group().commit(offsets), now, "a last commit", CLOSE_MS)
 
     def _give_up(self, kind: type[Revoked] | type[Lost]) -> None:
@@ -504,25 +525,32 @@ class ConsumerMachine(ClientMachine):
     # ---- committing ------------------------------------------------------------------------------------
 
     def _positions(self) -> Positions:
-        return {place: r.at(r.position) for place, r in self._assigned.items() if r.has_position}
+        return {
+            partition: state.at(state.position)
+            for partition, state in self._assigned.items()
+            if state.has_position
+        }
 
     def _with_epochs(self, offsets: Mapping[TopicPartition, int]) -> Positions:
+        """Add to each offset the leader epoch that the consumer knows for it."""
         return {
-            place: self._assigned[place].at(offset) if place in self._assigned else Position(offset)
-            for place, offset in _by_place(offsets).items()
+            partition: self._assigned[partition].at(offset)
+            if partition in self._assigned
+            else Position(offset)
+            for partition, offset in _by_place(offsets).items()
         }
 
     def _commit_as_member(self, member: AnyMembership, offsets: Positions) -> Steps[None]:
         """Commit, but never for a subscriber without a generation: an empty group would accept that from anyone."""
         has_lost_records = member.is_lost and self._joining is None
         if self._topics and member.generation < 0 and (offsets or has_lost_records):
-            why = "has not joined it yet; poll first"
+            reason = "has not joined it yet; poll first"
             if member.is_lost:
-                why = (
+                reason = (
                     "was removed from it, so uncommitted records will be read again; "
                     "if processing is slow, raise max_poll_interval_ms or lower max_poll_records"
                 )
-            raise CommitFailed(f"cannot commit to group {member.group_id}: this consumer {why}")
+            raise CommitFailed(f"cannot commit to group {member.group_id}: this consumer {reason}")
         yield from member.commit(offsets)
 
     def _offsets_to_commit(self) -> Positions:
@@ -533,20 +561,20 @@ class ConsumerMachine(ClientMachine):
     def _set_assignment(self, places: Iterable[TopicPartition]) -> None:
         before = self._assigned
         self._assigned = {
-            place: self._assigned.get(place) or self._new_partition(place)
-            for place in (TopicPartition(*place) for place in places)
+            partition: self._assigned.get(partition) or self._new_partition(partition)
+            for partition in (TopicPartition(*partition) for partition in places)
         }
         self._is_processing &= bool(self._topics and self._assigned)
         self._needs_tick = True
-        for place, state in before.items():
-            if place not in self._assigned:
+        for partition, state in before.items():
+            if partition not in self._assigned:
                 self._checkpoint.note_removal(state)
                 state.clear_position(None, ignores_committed=False)  # invalidates requests in flight
-        topics = {place.topic for place in self._assigned}
-        for name in dict.fromkeys(place.topic for place in before):
+        topics = {partition.topic for partition in self._assigned}
+        for name in dict.fromkeys(partition.topic for partition in before):
             if name not in topics and name not in self._topics:
                 self.cluster.untrack(name)
-        self.cluster.track(place.topic for place in self._assigned)
+        self.cluster.track(partition.topic for partition in self._assigned)
 
     def _state_of(self, place: TopicPartition) -> AssignedPartition:
         self._must_be_open()
@@ -572,11 +600,11 @@ class ConsumerMachine(ClientMachine):
 
 def _committed(member: AnyMembership, places: list[TopicPartition]) -> Steps[dict[TopicPartition, int]]:
     committed = yield from member.committed(places)
-    return {place: position.offset for place, position in committed.items()}
+    return {partition: position.offset for partition, position in committed.items()}
 
 
 def _by_place(numbers: Mapping[TopicPartition, int]) -> dict[TopicPartition, int]:
-    """Take plain tuples for partitions, too."""
+    """Return the mapping with TopicPartition keys, since the user may pass plain tuples."""
     if not hasattr(numbers, "items"):
         raise TypeError(f"expected a dict with a number for each partition, not {type(numbers).__name__}")
-    return {TopicPartition(*place): number for place, number in numbers.items()}
+    return {TopicPartition(*partition): number for partition, number in numbers.items()}

@@ -1,4 +1,8 @@
-"""The consumer's partitions: readers whose position may be unknown, and what they do when it is out of range."""
+"""The consumer's state of each assigned partition, and the fetcher that fills the partitions' buffers.
+
+A partition has no position after its assignment, a seek by time or an offset out of range, until a look-up
+(`position_lookup.py`) has found one.
+"""
 
 from collections.abc import Iterable
 from typing import Final
@@ -21,20 +25,22 @@ UNKNOWN: Final = -(1 << 63)
 
 
 class AssignedPartition(BatchReader):
-    """may_rewind: whether truncation moves the position back, or is an error.
+    """A partition that is assigned to the consumer: its buffered records, its position and its offset to commit.
 
-    safe: the offset that may be committed, set by the poll after the one that returned the records. version: counts
-    seeks, to detect stale look-ups. reset: the timestamp (or EARLIEST, LATEST) to look up; None for the committed
-    offset, or else `auto_offset_reset`.
+    If the leader's log was truncated below the position, the position moves back with `may_rewind`. Without
+    `may_rewind`, the truncation is an error.
     """
 
     def __init__(self, place: TopicPartition, codecs: Codecs, *, may_rewind: bool) -> None:
         super().__init__(place, codecs, Position(UNKNOWN))
         self.safe = UNKNOWN
+        """The offset that may be committed. It moves past records at the poll after the one that returned them."""
         self.committed = UNKNOWN
         """The offset of the application's last commit, unless the position has been set since."""
         self.version = 0
+        """The number of seeks. A look-up that began before the last seek is ignored."""
         self.reset: int | None = None
+        """The timestamp, EARLIEST or LATEST to look up. None for the committed offset, or else `auto_offset_reset`."""
         self.ignores_committed = False
         """Whether the look-up skips the committed offset, after a seek or an offset out of range."""
         self.fallback: Position | None = None
@@ -57,9 +63,10 @@ class AssignedPartition(BatchReader):
         self.safe, self.committed, self.reset, self.refused = offset, UNKNOWN, None, None
 
     def found(self, position: Position, leader_epoch: int) -> None:
-        """Take the result of a look-up, during which the application may have committed.
+        """Set the position that a look-up has found, and keep any commit that the application made meanwhile.
 
-        If the leader has changed meanwhile, a refused position is tried again: the new one may have deleted less.
+        If the look-up replaces a position that was out of range and the leader has changed since, that position is
+        tried again, because the new leader may have deleted fewer records.
         """
         if self.refused is not None and 0 <= self.refused[1] < leader_epoch:
             position = self.refused[0]
@@ -73,12 +80,15 @@ class AssignedPartition(BatchReader):
         self.reset, self.fallback, self.ignores_committed = reset, None, ignores_committed
 
     def add(self, data: PartitionData, leader_epoch: int = -1) -> None:
-        """Note the high watermark too."""
+        """Buffer the data of a fetch response, and note its high watermark."""
         self.high_watermark = data.high_watermark
         super().add(data, leader_epoch)
 
     def truncate(self, end: Position) -> None:
-        """Raise LogTruncated if returned records are lost, and the position may not move back."""
+        """Handle a log that was truncated to `end`.
+
+        Raises LogTruncated if records that were already returned are lost and the position may not move back.
+        """
         if end.offset < self.position and not self._may_rewind:
             super().truncate(self.at(self.position))
             raise LogTruncated(*self.place, end.offset)
@@ -91,32 +101,32 @@ def take_records(limit: int, states: Iterable[AssignedPartition]) -> list[Consum
 
     A later corrupt batch is fetched again, and raised by a poll that has nothing to return.
     """
-    given: list[ConsumerRecord] = []
+    taken: list[ConsumerRecord] = []
     for state in states if limit > 0 else ():
         try:
-            while state.has_records and len(given) < limit:
-                rows = state.peek(limit - len(given))
+            while state.has_records and len(taken) < limit:
+                rows = state.peek(limit - len(taken))
                 state.advance(len(rows))
-                given += records_at(state.place, rows)
+                taken += records_at(state.place, rows)
         except ClientError:
-            if not given:
+            if not taken:
                 raise
-        if len(given) >= limit:
+        if len(taken) >= limit:
             break
-    return given
+    return taken
 
 
 def take_batches(states: Iterable[AssignedPartition]) -> list[ConsumerBatch]:
     """Remove and return all buffered batches."""
-    given = []
+    taken = []
     for state in states:
         while state.has_records:
-            given.append(state.take_batch())
-    return given
+            taken.append(state.take_batch())
+    return taken
 
 
 class ConsumerFetcher(BatchFetcher[AssignedPartition]):
-    """Buffers at most one response plus `max_poll_records` records of each partition."""
+    """The consumer's fetcher. It buffers at most one response plus `max_poll_records` records of each partition."""
 
     def __init__(self, cluster: NetworkClient, consuming: ConsumerSettings) -> None:
         wait_ms = consuming.fetch_max_wait_ms

@@ -17,7 +17,7 @@ Positions = dict[TopicPartition, Position]
 
 
 class PositionLookup:
-    """Finds positions, one look-up at a time. policy: EARLIEST, LATEST or None; error: for the next poll to raise."""
+    """Finds the positions of the assigned partitions that have none, with one look-up running at a time."""
 
     def __init__(
         self,
@@ -28,14 +28,16 @@ class PositionLookup:
         isolation: int,
     ) -> None:
         self.error: ClientError | None = None
+        """A permanent error of a look-up, for the next poll to raise."""
         self._cluster = cluster
         self._scripts = scripts
         self._group = group
         self._policy = policy
+        """`auto_offset_reset` as EARLIEST or LATEST. None if a missing offset is an error."""
         self._isolation = isolation
         self._pending: Pending[Positions] | None = None
         self._versions: dict[AssignedPartition, int] = {}
-        """The partitions that are being looked up. A seek or a revocation changes their version."""
+        """The version of each partition when its look-up began. A seek or a revocation changes the version."""
 
     def tick(self, states: list[AssignedPartition], now: Now) -> bool:
         """Look up the positions that are unknown. Return whether a look-up has ended, which needs another turn."""
@@ -45,15 +47,19 @@ class PositionLookup:
                 return False
             self._take(self._pending, now)
             self._pending = None
-        lost = [state for state in states if not state.has_position and state.retry_at <= now.mono]
+        unpositioned = [state for state in states if not state.has_position and state.retry_at <= now.mono]
         topics = self._cluster.topology.topics
-        there = [one for one in lost if one.place.topic in topics and not topics[one.place.topic].error]
-        lost = there or lost  # a missing topic holds up no other
-        self._versions = {state: state.version for state in lost}
-        if lost:
+        in_known_topics = [
+            state
+            for state in unpositioned
+            if state.place.topic in topics and not topics[state.place.topic].error
+        ]
+        unpositioned = in_known_topics or unpositioned  # a missing topic holds up no other
+        self._versions = {state: state.version for state in unpositioned}
+        if unpositioned:
             timeout_ms = self._cluster.settings.operation_timeout_ms
             self._pending = self._scripts.run(
-                self._look_up(lost), now, "finding the starting offsets", timeout_ms
+                self._look_up(unpositioned), now, "finding the starting offsets", timeout_ms
             )
             has_ended |= self._pending.is_done
         return has_ended
@@ -61,33 +67,39 @@ class PositionLookup:
     def _look_up(self, lost: list[AssignedPartition]) -> Steps[Positions]:
         """Return the starting offsets of the partitions whose leaders answer."""
         times = {state.place: state.reset for state in lost}
-        found = {state.place: state.fallback for state in lost if state.fallback is not None}
+        positions = {state.place: state.fallback for state in lost if state.fallback is not None}
         if self._group is not None:
-            asked = [r.place for r in lost if not r.ignores_committed and r.reset is None]
-            found |= yield from self._group.committed(asked, is_final=True)
+            asked = [state.place for state in lost if not state.ignores_committed and state.reset is None]
+            positions |= yield from self._group.committed(asked, is_final=True)
         wanted: dict[TopicPartition, int] = {}
-        for place, time in times.items():
-            if place not in found:
-                chosen = self._policy if time is None else time
-                if chosen is None:
-                    raise NoOffset(f"{place}: no valid offset, and auto_offset_reset is none; seek to one")
-                wanted[place] = chosen
+        for partition, time in times.items():
+            if partition not in positions:
+                timestamp = self._policy if time is None else time
+                if timestamp is None:
+                    raise NoOffset(
+                        f"{partition}: no valid offset, and auto_offset_reset is none; seek to one"
+                    )
+                wanted[partition] = timestamp
         listed = yield from try_list_offsets(self._cluster, wanted, self._isolation)
-        found |= {
-            place: Position(reported.offset) for place, reported in listed.items() if reported.offset >= 0
+        positions |= {
+            partition: Position(reported.offset)
+            for partition, reported in listed.items()
+            if reported.offset >= 0
         }
-        missing = [place for place in listed if place not in found]  # no record of that time or later
+        missing = [
+            partition for partition in listed if partition not in positions
+        ]  # no record of that time or later
         ends = yield from try_list_offsets(self._cluster, dict.fromkeys(missing, LATEST), self._isolation)
-        return found | {place: Position(reported.offset) for place, reported in ends.items()}
+        return positions | {partition: Position(reported.offset) for partition, reported in ends.items()}
 
     def _take(self, pending: Pending[Positions], now: Now) -> None:
         error = pending.error
-        found = pending.result() if error is None else {}
+        positions = pending.result() if error is None else {}
         for state, version in self._versions.items():
             if state.version != version:
                 continue
-            if state.place in found:
-                state.found(found[state.place], self._cluster.topology.epoch(*state.place))
+            if state.place in positions:
+                state.found(positions[state.place], self._cluster.topology.epoch(*state.place))
                 continue
             back_off(state, self._cluster, now)
             if error is not None and not isinstance(error, TimedOut) and not is_retriable(error):

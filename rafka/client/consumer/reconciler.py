@@ -1,7 +1,9 @@
-"""The incremental rebalance of KIP-848: revoke the surplus, commit it, release it, then take the new partitions.
+"""The consumer's side of the incremental rebalance of KIP-848.
 
-The partitions that stay keep their positions and buffered records.
-Each round ends with an `Assigned`, even an empty one.
+The coordinator sends a target assignment. The partitions that the consumer holds but that are not in the target are
+its surplus. In one round the consumer revokes the surplus, commits its offsets, releases it to the coordinator, and
+then takes the new partitions. The partitions that stay keep their positions and buffered records. Each round ends
+with an `Assigned` notice, even an empty one.
 """
 
 from collections.abc import Callable
@@ -16,12 +18,14 @@ from rafka.core.types import Now
 
 @mutable
 class AssignmentReconciler:
-    """Moves a consumer to its target. revoke: stops reading partitions, and returns their commit; add: starts."""
+    """Moves a consumer from its current assignment to the target assignment."""
 
     member: HeartbeatMembership
     listener: CallbackQueue
     revoke: Callable[[list[TopicPartition], Now], Pending[None]]
+    """Makes the consumer stop reading partitions, and returns the pending commit of their offsets."""
     add: Callable[[Assigned], None]
+    """Makes the consumer start reading partitions."""
     _revoking: list[TopicPartition] = field(factory=list)
     """The surplus at the start of the round. The target may change again meanwhile."""
     _commit: Pending[None] | None = None
@@ -31,7 +35,10 @@ class AssignmentReconciler:
         self._revoking, self._commit = [], None
 
     def tick(self, now: Now, *, may_revoke: bool) -> None:
-        """Go as far as possible. may_revoke: whether the application holds no records that it may still commit."""
+        """Continue the round as far as possible.
+
+        `may_revoke` says that the application holds no records that it may still commit.
+        """
         member = self.member
         if member.is_reconciled or self.listener.is_busy:
             return

@@ -28,11 +28,14 @@ from rafka.core.errors import ErrorCode
 
 T = TypeVar("T")
 GROUP_LANE = "group"
-"""The lane for JoinGroup, SyncGroup and Heartbeat."""
+"""The lane (a separate connection to a broker) for JoinGroup, SyncGroup and Heartbeat."""
 
 
 class CoordinatorClient:
-    """The client of one group. node: the coordinator, None while unknown; member_id, generation: set for a member."""
+    """The client of one group's coordinator. It finds the coordinator, and commits and fetches offsets.
+
+    The classes for group members derive from it.
+    """
 
     requires_stable = False
     """Whether fetching offsets waits for commits in open transactions (KIP-447)."""
@@ -51,8 +54,11 @@ class CoordinatorClient:
         self.group_id = group_id
         self.instance_id = instance_id
         self.node: int | None = None
+        """The coordinator's node id. None while it is unknown."""
         self.member_id = ""
+        """Empty unless the client is a member of the group."""
         self.generation = -1
+        """The member's generation, or -1 if the client is not a member."""
 
     def coordinator(self) -> Steps[int]:
         """Return the coordinator's node; ask for it if it is unknown. Raises ClientError."""
@@ -81,54 +87,62 @@ class CoordinatorClient:
     # ---- offsets ---------------------------------------------------------------------------------------
 
     def commit(self, offsets: Mapping[TopicPartition, Position], *, is_final: bool = False) -> Steps[None]:
-        """Commit offsets as the current member. is_final: do not retry. Raises CommitFailed in another generation."""
+        """Commit offsets as the current member, with retries unless `is_final`.
+
+        Raises CommitFailed if the group is in another generation.
+        """
         if not offsets:
             return
         repeat = self.once if is_final else self.persist
         # A retry after a rebalance must not commit in the name of the new generation.
         member = self.member_id, self.generation
-        left = dict(offsets)
-        yield from repeat(lambda: self._commit_once(left, *member))
+        remaining = dict(offsets)
+        yield from repeat(lambda: self._commit_once(remaining, *member))
 
     def _commit_once(
         self, left: dict[TopicPartition, Position], member_id: str, generation: int
     ) -> Steps[None]:
-        """Commit the offsets in `left`, and remove those that succeed. Raises the first error."""
+        """Commit the `remaining` offsets, and remove those that succeed from it. Raises the first error."""
         failure: ClientError | None = None
-        names = list(dict.fromkeys(place.topic for place in left))
+        names = list(dict.fromkeys(partition.topic for partition in left))
         try:
             yield from await_metadata(self.cluster, names)
         except BrokerError as error:
             failure = error  # a deleted topic does not block the others
-        there = self.cluster.topology.counts(names)
-        offsets = {place: offset for place, offset in left.items() if place.topic in there}
+        existing_topics = self.cluster.topology.counts(names)
+        offsets = {
+            partition: offset for partition, offset in left.items() if partition.topic in existing_topics
+        }
         if failure is not None and not offsets:
             raise failure
         node = yield from self.coordinator()
         request = commit_request(
             self.cluster.topology, self.group_id, offsets, member_id, generation, self.instance_id
         )
-        answer = yield from call(request, OffsetCommitResponse, node=node)
-        for reported in answer.topics:
-            name = self.cluster.topology.name_of(reported.name, reported.topic_id)
-            for result in reported.partitions:
+        response = yield from call(request, OffsetCommitResponse, node=node)
+        for topic_result in response.topics:
+            name = self.cluster.topology.name_of(topic_result.name, topic_result.topic_id)
+            for result in topic_result.partitions:
                 if result.error_code in STALE_MEMBER:
                     code = ErrorCode(result.error_code).name
                     raise CommitFailed(
                         f"group {self.group_id} refused the commit, its members have changed: {code}"
                     )
-                place = TopicPartition(name, result.partition_index)
+                partition = TopicPartition(name, result.partition_index)
                 if result.error_code:
-                    failure = failure or BrokerError(result.error_code, f"the offset of {place}")
+                    failure = failure or BrokerError(result.error_code, f"the offset of {partition}")
                 else:
-                    left.pop(place, None)
+                    left.pop(partition, None)
         if failure is not None:
             raise failure
 
     def committed(
         self, places: Iterable[TopicPartition] | None, *, is_final: bool = False
     ) -> Steps[dict[TopicPartition, Position]]:
-        """Return the committed offsets that exist for these partitions, or for all. is_final: do not retry."""
+        """Return the committed offsets of these partitions (None: of all), with retries unless `is_final`.
+
+        Partitions without a committed offset are left out.
+        """
         wanted = None if places is None else list(places)
         if wanted is not None and not wanted:
             return {}
@@ -137,7 +151,7 @@ class CoordinatorClient:
 
     def _committed_once(self, places: list[TopicPartition] | None) -> Steps[dict[TopicPartition, Position]]:
         if places is not None:
-            yield from await_metadata(self.cluster, [place.topic for place in places])
+            yield from await_metadata(self.cluster, [partition.topic for partition in places])
         topology = self.cluster.topology
         request = offset_fetch_request(topology, self.group_id, places, require_stable=self.requires_stable)
         node = yield from self.coordinator()

@@ -1,8 +1,9 @@
 """A member of a group whose coordinator assigns the partitions: a consumer group of KIP-848, or a share group.
 
-One request joins, stays and leaves. Its response may carry a new target assignment. The member reports a partition as
-owned from the moment it is in the target until the consumer has released it, so the coordinator never hands on a
-partition that the consumer is about to take.
+The member joins, stays and leaves with the same heartbeat request, and any response may carry a new target
+assignment. The member reports a partition as owned from the moment it is in the target until the consumer has
+released it, so the coordinator never reassigns a partition that the consumer is about to take.
+
 Sources: KIP-848, KIP-932, KIP-1082 (the member chooses its id).
 """
 
@@ -37,15 +38,20 @@ from rafka.core.message import Message
 from rafka.core.types import MonoNs, Now, Uuid
 
 JOIN: Final = 0
+"""The member epoch of a heartbeat that joins the group. The next two epochs leave it."""
 LEAVE: Final = -1
 LEAVE_STATIC: Final = -2
 REMOVED: Final = (ErrorCode.UNKNOWN_MEMBER_ID, ErrorCode.FENCED_MEMBER_EPOCH, ErrorCode.GROUP_ID_NOT_FOUND)
 STALE_COMMITS_MAX: Final = 6
-"""The attempts of a commit that has overtaken the heartbeat response with the new epoch."""
+"""The attempts of a commit that is refused because the heartbeat response with the new epoch has not arrived yet."""
 
 
 class HeartbeatMembership(CoordinatorClient):
-    """One member, with the attributes of `ConsumerMembership`. generation: its member epoch."""
+    """The membership of one consumer in such a group.
+
+    `is_stable`, `must_rejoin`, `is_lost` and `error` mean the same as in `ConsumerMembership`, and `generation` is
+    the member epoch.
+    """
 
     requires_stable = True
 
@@ -65,7 +71,9 @@ class HeartbeatMembership(CoordinatorClient):
         self.is_reconciled = True
         """Whether the consumer has taken the target assignment."""
         self.held: dict[tuple[Uuid, int], TopicPartition] = {}
+        """The partitions that the consumer has taken, by topic id and partition index."""
         self._target: dict[tuple[Uuid, int], None] = {}
+        """The coordinator's target assignment, as an ordered set of topic ids and partition indexes."""
         self._consuming = consuming
         self._scripts = scripts
         self._topics: list[str] = []
@@ -154,12 +162,15 @@ class HeartbeatMembership(CoordinatorClient):
         self._changes += 1
 
     def _beat(self, epoch: int) -> Steps[None]:
+        """Send one heartbeat, and take the member epoch and the target assignment from its response."""
         is_full, self._has_news = self._has_news or epoch == JOIN, False
-        answer = yield from self._send(self._request(epoch, is_full=is_full), GROUP_LANE)
-        self.generation, self._interval_ms = answer.member_epoch, max(answer.heartbeat_interval_ms, 1)
-        if answer.assignment is not None:
-            topics = answer.assignment.topic_partitions
-            target = dict.fromkeys((Uuid(bytes(one.topic_id)), n) for one in topics for n in one.partitions)
+        response = yield from self._send(self._request(epoch, is_full=is_full), GROUP_LANE)
+        self.generation, self._interval_ms = response.member_epoch, max(response.heartbeat_interval_ms, 1)
+        if response.assignment is not None:
+            topics = response.assignment.topic_partitions
+            target = dict.fromkeys(
+                (Uuid(bytes(topic.topic_id)), index) for topic in topics for index in topic.partitions
+            )
             if target != self._target:
                 self._target, self.is_reconciled, self._has_news = target, False, True
 
@@ -167,12 +178,12 @@ class HeartbeatMembership(CoordinatorClient):
         self, request: Message, lane: str
     ) -> Steps[ConsumerGroupHeartbeatResponse | ShareGroupHeartbeatResponse]:
         node = yield from self.coordinator()
-        answer = yield RequestStep(request, node, lane)
-        assert isinstance(answer, ConsumerGroupHeartbeatResponse | ShareGroupHeartbeatResponse)
-        if answer.error_code == ErrorCode.FENCED_INSTANCE_ID:
-            raise Fenced(answer.error_code, f"member {self.instance_id}", answer.error_message)
-        check(answer.error_code, f"group {self.group_id}", answer.error_message)
-        return answer
+        response = yield RequestStep(request, node, lane)
+        assert isinstance(response, ConsumerGroupHeartbeatResponse | ShareGroupHeartbeatResponse)
+        if response.error_code == ErrorCode.FENCED_INSTANCE_ID:
+            raise Fenced(response.error_code, f"member {self.instance_id}", response.error_message)
+        check(response.error_code, f"group {self.group_id}", response.error_message)
+        return response
 
     def _request(self, epoch: int, *, is_full: bool) -> Message:
         consuming, topics = self._consuming, self._topics if is_full else None
@@ -201,12 +212,12 @@ class HeartbeatMembership(CoordinatorClient):
 
     def surplus(self) -> list[TopicPartition]:
         """Return the partitions that the consumer must give up."""
-        return [place for key, place in self.held.items() if key not in self._target]
+        return [partition for key, partition in self.held.items() if key not in self._target]
 
     def release(self, places: Iterable[TopicPartition]) -> None:
         """Let the coordinator hand these partitions on."""
         if released := set(places):
-            self.held = {key: place for key, place in self.held.items() if place not in released}
+            self.held = {key: partition for key, partition in self.held.items() if partition not in released}
             self._has_news = True
             self._changes += 1
 

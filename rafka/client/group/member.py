@@ -46,10 +46,7 @@ LOST = frozenset((ErrorCode.UNKNOWN_MEMBER_ID, ErrorCode.ILLEGAL_GENERATION))
 
 
 class ConsumerMembership(CoordinatorClient):
-    """One member. is_stable: it has an assignment; must_rejoin: a rebalance is needed.
-
-    is_lost: its partitions may belong to other members; error: the permanent error of a heartbeat.
-    """
+    """The membership of one consumer in a classic consumer group."""
 
     requires_stable = True
 
@@ -58,9 +55,13 @@ class ConsumerMembership(CoordinatorClient):
         super().__init__(cluster, consuming.group_id, consuming.group_instance_id)
         self.consuming = consuming
         self.is_stable = False
+        """Whether the member has joined and has an assignment."""
         self.must_rejoin = False
+        """Whether the member must join again, for a rebalance or a new subscription."""
         self.is_lost = False
+        """Whether the member was removed from the group, so that its partitions may belong to other members."""
         self.error: ClientError | None = None
+        """The permanent error of a heartbeat, for the consumer to raise."""
         self._scripts = scripts
         self._heartbeat: Pending[int] | None = None
         self._heartbeat_due = MonoNs(0)
@@ -70,6 +71,7 @@ class ConsumerMembership(CoordinatorClient):
         self._names: list[str] = []
         """On the leader: all subscribed topics, including missing ones."""
         self._seen = 0
+        """On the leader: the version of the cached metadata that `_counts` was last compared with."""
 
     # ---- joining -------------------------------------------------------------------------------------
 
@@ -122,27 +124,30 @@ class ConsumerMembership(CoordinatorClient):
         check(joined.error_code, f"joining group {self.group_id}")
         self.member_id = joined.member_id
         self.generation = joined.generation_id
-        shares: list[SyncGroupRequestAssignment] = []
+        assignments: list[SyncGroupRequestAssignment] = []
         self._counts = None
         if joined.leader == joined.member_id:
-            shares = yield from self._assign(joined)
-        assignment = yield from self._sync(node, [] if joined.skip_assignment else shares, timeout_ms)
+            assignments = yield from self._assign(joined)
+        assignment = yield from self._sync(node, [] if joined.skip_assignment else assignments, timeout_ms)
         if joined.skip_assignment:
             yield from self._count_assigned(node)
         return assignment
 
     def _count_assigned(self, node: int) -> Steps[None]:
         """As a restarted static leader (KIP-814), find out whether topics have grown since the last assignment."""
-        answer = yield from call(
+        response = yield from call(
             DescribeGroupsRequest(groups=[self.group_id]), DescribeGroupsResponse, node=node
         )
-        (group,) = answer.groups
+        (group,) = response.groups
         if group.error_code:
             return
         assigned: Counter[str] = Counter()
         for member in group.members:
             assigned.update(
-                {name: len(some) for name, some in read_assignment(member.member_assignment).items()}
+                {
+                    name: len(partitions)
+                    for name, partitions in read_assignment(member.member_assignment).items()
+                }
             )
         self.must_rejoin |= dict(assigned) != self._counts
 
@@ -158,11 +163,11 @@ class ConsumerMembership(CoordinatorClient):
             protocol_name=RANGE,
             assignments=shares,
         )
-        answer = yield from call(
+        response = yield from call(
             request, SyncGroupResponse, node=node, lane=GROUP_LANE, timeout_ms=timeout_ms
         )
-        check(answer.error_code, f"the assignment of group {self.group_id}")
-        return read_assignment(answer.assignment)
+        check(response.error_code, f"the assignment of group {self.group_id}")
+        return read_assignment(response.assignment)
 
     def _assign(self, joined: JoinGroupResponse) -> Steps[list[SyncGroupRequestAssignment]]:
         """As the leader, assign the partitions of all subscribed topics."""
@@ -174,10 +179,10 @@ class ConsumerMembership(CoordinatorClient):
         self._names = names
         self._counts = topology.counts(names)
         self._seen = topology.version
-        given = assign_by_range(subscriptions, self._counts)
+        assignments = assign_by_range(subscriptions, self._counts)
         return [
-            SyncGroupRequestAssignment(member_id=member, assignment=assignment_of(share))
-            for member, share in given.items()
+            SyncGroupRequestAssignment(member_id=member, assignment=assignment_of(assignment))
+            for member, assignment in assignments.items()
         ]
 
     def _may_try_again(self, error: ClientError) -> bool:
@@ -203,8 +208,10 @@ class ConsumerMembership(CoordinatorClient):
             return
         if self._heartbeat is None and self._heartbeat_due <= now.mono:
             self._heartbeat_due = MonoNs(now.mono + self.consuming.heartbeat_interval_ms * MS)
-            limit = self.consuming.session_timeout_ms
-            self._heartbeat = self._scripts.run(self.once(self._send_heartbeat), now, "a heartbeat", limit)
+            timeout_ms = self.consuming.session_timeout_ms
+            self._heartbeat = self._scripts.run(
+                self.once(self._send_heartbeat), now, "a heartbeat", timeout_ms
+            )
         topology = self.cluster.topology
         if self._counts is not None and self._seen != topology.version:
             self._seen = topology.version
@@ -228,8 +235,8 @@ class ConsumerMembership(CoordinatorClient):
     def _leave_once(self, request: LeaveGroupRequest) -> Steps[None]:
         node = yield from self.coordinator()
         # Not on the group lane, where a pending join would block the response.
-        answer = yield from call(request, LeaveGroupResponse, node=node)
-        check(answer.error_code, f"leaving group {self.group_id}")
+        response = yield from call(request, LeaveGroupResponse, node=node)
+        check(response.error_code, f"leaving group {self.group_id}")
 
     def _send_heartbeat(self) -> Steps[int]:
         node = yield from self.coordinator()
@@ -239,15 +246,15 @@ class ConsumerMembership(CoordinatorClient):
             member_id=self.member_id,
             group_instance_id=self.instance_id,
         )
-        answer = yield from call(
+        response = yield from call(
             request,
             HeartbeatResponse,
             node=node,
             lane=GROUP_LANE,
             timeout_ms=self.consuming.session_timeout_ms,
         )
-        check(answer.error_code, f"group {self.group_id}")
-        return answer.error_code
+        check(response.error_code, f"group {self.group_id}")
+        return response.error_code
 
     def _handle_heartbeat(self, beat: Pending[int], now: Now) -> None:
         error = beat.error

@@ -36,12 +36,14 @@ def read_subscription(data: Buffer) -> list[str]:
 
 def read_owned(data: Buffer) -> MemberAssignment:
     """Return the partitions that a subscription says its member still has. Raises RemoteProtocolError."""
-    return {one.topic: list(one.partitions) for one in _subscription(data).owned_partitions}
+    return {entry.topic: list(entry.partitions) for entry in _subscription(data).owned_partitions}
 
 
 def assignment_of(partitions: Mapping[str, Sequence[int]]) -> bytes:
     """Return the bytes of an assignment."""
-    assigned = [TopicPartition(topic=topic, partitions=list(some)) for topic, some in partitions.items()]
+    assigned = [
+        TopicPartition(topic=topic, partitions=list(indexes)) for topic, indexes in partitions.items()
+    ]
     return VERSION.to_bytes(2) + encode(ConsumerProtocolAssignment(assigned_partitions=assigned), VERSION)
 
 
@@ -51,27 +53,28 @@ def read_assignment(data: Buffer) -> MemberAssignment:
         return {}
     version, view = _version(data, ConsumerProtocolAssignment.VERSIONS)
     message, _ = codec(ConsumerProtocolAssignment, version).decode(view, 2)
-    return {one.topic: list(one.partitions) for one in message.assigned_partitions}
+    return {entry.topic: list(entry.partitions) for entry in message.assigned_partitions}
 
 
 def assign_by_range(
     subscriptions: Mapping[str, Sequence[str]], partitions: Mapping[str, int]
 ) -> dict[str, MemberAssignment]:
-    """Give each member a run of each topic's partitions; the first members get one more when they do not divide.
+    """Give each member a contiguous range of each topic's partitions.
 
-    subscriptions: topics by member id; partitions: how many each topic has; one that is missing has none.
+    If the partitions do not divide evenly, the first members get one more. `subscriptions` has the topics of each
+    member id, and `partitions` has the partition count of each topic. A topic without a count has no partitions.
     """
-    shares: dict[str, MemberAssignment] = {member: {} for member in subscriptions}
+    assignments: dict[str, MemberAssignment] = {member: {} for member in subscriptions}
     for topic in sorted({topic for topics in subscriptions.values() for topic in topics}):
-        readers = sorted(member for member, topics in subscriptions.items() if topic in topics)
-        size, extra = divmod(partitions.get(topic, 0), len(readers))
+        subscribers = sorted(member for member, topics in subscriptions.items() if topic in topics)
+        size, extra = divmod(partitions.get(topic, 0), len(subscribers))
         start = 0
-        for index, member in enumerate(readers):
+        for index, member in enumerate(subscribers):
             end = start + size + (index < extra)
             if end > start:
-                shares[member][topic] = list(range(start, end))
+                assignments[member][topic] = list(range(start, end))
             start = end
-    return shares
+    return assignments
 
 
 def _subscription(data: Buffer) -> ConsumerProtocolSubscription:

@@ -44,10 +44,13 @@ def find_coordinator(topology: Topology, key: str, key_type: int = GROUP_KEY) ->
     if len(key.encode(errors="replace")) > STRING_LENGTH_MAX:  # a broker would only close the connection
         raise ClientError(f"{kind} {key[:40]}...: use a name of at most {STRING_LENGTH_MAX} bytes")
     request = FindCoordinatorRequest(key_type=key_type, coordinator_keys=[key])
-    (found,) = (yield from call(request, FindCoordinatorResponse)).coordinators
-    check(found.error_code, f"the coordinator of {kind} {key}", found.error_message, key)
-    topology.addresses[found.node_id] = found.host, found.port  # the address may have changed
-    return found.node_id
+    (coordinator,) = (yield from call(request, FindCoordinatorResponse)).coordinators
+    check(coordinator.error_code, f"the coordinator of {kind} {key}", coordinator.error_message, key)
+    topology.addresses[coordinator.node_id] = (
+        coordinator.host,
+        coordinator.port,
+    )  # the address may have changed
+    return coordinator.node_id
 
 
 def commit_request(
@@ -100,12 +103,12 @@ def read_offsets(
     """Return the committed offsets, without those of unknown topic ids. Raises BrokerError."""
     (group,) = response.groups
     check(group.error_code, f"the offsets of group {group_id}", resource=group_id)
-    found: dict[TopicPartition, Position] = {}
+    offsets: dict[TopicPartition, Position] = {}
     for topic in group.topics:
         name = topology.name_of(topic.name, topic.topic_id)
-        for one in topic.partitions if name else ():
-            place = TopicPartition(name, one.partition_index)
-            check(one.error_code, f"the offset of {place}", resource=str(place))
-            if one.committed_offset >= 0:
-                found[place] = Position(one.committed_offset, one.committed_leader_epoch)
-    return found
+        for result in topic.partitions if name else ():
+            partition = TopicPartition(name, result.partition_index)
+            check(result.error_code, f"the offset of {partition}", resource=str(partition))
+            if result.committed_offset >= 0:
+                offsets[partition] = Position(result.committed_offset, result.committed_leader_epoch)
+    return offsets

@@ -20,17 +20,22 @@ class ResponseHandler(Protocol):
 
 @mutable
 class InFlightRequest:
-    """One request. due: its deadline; answer, error: its outcome, once it is complete."""
+    """One request, from the time it is queued until its owner is told the outcome."""
 
     request: Message
     owner: ResponseHandler
     node: int | None
+    """The broker to ask, or None for any."""
     lane: str
+    """The name of the connection to use. The client has one connection for each broker and lane."""
     due: MonoNs
+    """The deadline for the response."""
     wants_answer: bool = True
     version_max: int | None = None
     answer: Message | None = None
+    """The response, once it has arrived."""
     error: ClientError | None = None
+    """The reason why there will be no response."""
     is_cancelled: bool = False
     """Whether the response is to be discarded."""
 
@@ -47,12 +52,13 @@ class LinkState(Enum):
 
 @mutable
 class BrokerLink:
-    """One connection. due: the time to connect (WAITING), or the timeout of the setup."""
+    """One connection to a broker, with the requests that wait for it or are in flight on it."""
 
     number: int
     node: int
     lane: str
     due: MonoNs
+    """While WAITING, the time to connect. After that, the deadline of the connection's setup."""
     connection: ClientSession
     state: LinkState = LinkState.WAITING
     address: tuple[str, int] | None = None
@@ -82,11 +88,11 @@ class BrokerLink:
 
     def next_due(self) -> MonoNs | None:
         """Return the earliest deadline of the link and its requests."""
-        dues = [call.due for call in self.in_flight]
+        deadlines = [call.due for call in self.in_flight]
         if self.waiting:
-            dues += [call.due for call in self.waiting]
+            deadlines += [call.due for call in self.waiting]
         if self.state is not LinkState.READY:
-            dues.append(self.due)
+            deadlines.append(self.due)
         if self.throttled_until:
-            dues.append(self.throttled_until)
-        return min(dues) if dues else None
+            deadlines.append(self.throttled_until)
+        return min(deadlines) if deadlines else None

@@ -50,28 +50,35 @@ PROBE_AFTER: Final = 3
 
 
 class NetworkClient:
-    """Sends requests to brokers. topology: the cached metadata; may_create: whether fetching it may create topics."""
+    """Sends requests to the brokers of a cluster, and keeps the metadata of the tracked topics up to date."""
 
     def __init__(
         self, settings: ClientSettings, entropy: Entropy, out: ClientOutbox, *, may_create: bool = False
     ) -> None:
         self.topology = Topology()
+        """The cached metadata."""
         self.settings = settings
         self.entropy = entropy
         self._out = out
         self._may_create = may_create
+        """Whether a Metadata request may create topics."""
         self._bootstrap = {-2 - n: pair for n, pair in enumerate(addresses_of(settings.bootstrap_servers))}
         """The bootstrap addresses, under negative node ids."""
         self._links: dict[int, BrokerLink] = {}
         self._by_node: dict[tuple[int, str], BrokerLink] = {}
         self._last_link = 0
         self._failures: dict[int, int] = {}
+        """The number of consecutive failures to connect, by node."""
         self._dial_after: dict[int, MonoNs] = {}
+        """The earliest time of the next connection attempt, by node."""
         self._anywhere: deque[InFlightRequest] = deque()
+        """The requests for any broker that wait for a ready link."""
         self._failed: deque[InFlightRequest] = deque()
         """Completed requests whose owners are notified at the next tick."""
         self._tracked: dict[str, None] = {}
+        """The topics whose metadata is kept up to date, as an ordered set."""
         self._asked_for: set[str] = set()
+        """The topics in the last Metadata request."""
         self._metadata: InFlightRequest | None = None
         self._metadata_after = MonoNs(0)
         """The earliest time of the next Metadata request, except for a new topic."""
@@ -109,7 +116,8 @@ class NetworkClient:
     ) -> InFlightRequest:
         """Send a request to a node, or to any node. Its owner is notified once of the outcome.
 
-        timeout_ms: None for `request_timeout_ms`. wants_answer: False for a request that is complete once sent.
+        `timeout_ms` defaults to `request_timeout_ms`. Without `wants_answer`, the request is complete once it is
+        sent.
         """
         limit = self.settings.request_timeout_ms if timeout_ms is None else timeout_ms
         call = InFlightRequest(
@@ -196,7 +204,7 @@ class NetworkClient:
         self._send_waiting(link, now)
 
     def token_fetched(self, number: int, token: str, now: Now) -> None:
-        """Begin a link's login. token: "" if the mechanism needs none."""
+        """Begin a link's login. The token is empty if the mechanism needs none."""
         link = self._links.get(number)
         if link is not None and self.settings.security is not None:
             link.connection.authenticate(self.settings.security.login(token, self.entropy, now.mono))
@@ -208,8 +216,8 @@ class NetworkClient:
         if link is None:
             return
         if isinstance(error, AuthenticationFailed):
-            kind = type(error) if isinstance(error, HandshakeRefused) else AuthenticationFailed
-            refusal = kind(self._with_address(link, str(error)))
+            error_type = type(error) if isinstance(error, HandshakeRefused) else AuthenticationFailed
+            refusal = error_type(self._with_address(link, str(error)))
             refusal.__cause__ = error.__cause__
             self.refusals.append(refusal)
             for calls in (link.waiting, self._anywhere):
@@ -236,13 +244,13 @@ class NetworkClient:
         """Return the time of the next tick."""
         if self._failed or any(link.unsent for link in self._links.values()):
             return MonoNs(0)
-        dues = [due for link in self._links.values() if (due := link.next_due()) is not None]
-        dues += [call.due for call in self._anywhere]
+        deadlines = [due for link in self._links.values() if (due := link.next_due()) is not None]
+        deadlines += [call.due for call in self._anywhere]
         if self._anywhere and not self._has_general_link():
-            dues.append(min(self._dial_after.get(node, MonoNs(0)) for node in self._candidates()))
+            deadlines.append(min(self._dial_after.get(node, MonoNs(0)) for node in self._candidates()))
         if self._metadata is None and (self._is_stale or self._tracked):
-            dues.append(self._metadata_after if self._is_stale else self._metadata_old)
-        return min(dues) if dues else None
+            deadlines.append(self._metadata_after if self._is_stale else self._metadata_old)
+        return min(deadlines) if deadlines else None
 
     def flush(self) -> None:
         """Move the unsent bytes to the outbox, as one output per link."""
@@ -436,10 +444,10 @@ class NetworkClient:
                 link.enqueue(self._anywhere.popleft(), now)
             self._send_waiting(link, now)
         elif not general:
-            after = {node: self._dial_after.get(node, MonoNs(0)) for node in self._candidates()}
-            first = min(after.values())
-            if first <= now.mono:
-                nodes = [node for node, at in after.items() if at == first]
+            dial_times = {node: self._dial_after.get(node, MonoNs(0)) for node in self._candidates()}
+            earliest = min(dial_times.values())
+            if earliest <= now.mono:
+                nodes = [node for node, dial_time in dial_times.items() if dial_time == earliest]
                 self._new_link(nodes[self.entropy.below(len(nodes))], GENERAL, now)
 
     def _tick_anywhere(self, now: Now) -> None:
@@ -453,9 +461,9 @@ class NetworkClient:
 
     def _rebootstrap(self, now: Now) -> None:
         """Dial the bootstrap servers again, since all brokers may have moved (KIP-899)."""
-        known = self.topology.addresses.values()
+        known_addresses = self.topology.addresses.values()
         for node, address in self._bootstrap.items():
-            if known and address not in known and (node, GENERAL) not in self._by_node:
+            if known_addresses and address not in known_addresses and (node, GENERAL) not in self._by_node:
                 self._new_link(node, GENERAL, now)
 
     # ---- metadata ----------------------------------------------------------------------------------

@@ -14,29 +14,29 @@ LOOK_MS, LOOK_MS_MAX = 4, 250
 def await_metadata(cluster: NetworkClient, names: Iterable[str]) -> Steps[None]:
     """Wait for the metadata of topics. Raises BrokerError if a fresh response has an error for one."""
     wanted = list(dict.fromkeys(names))
-    ours = cluster.track(wanted)
-    heard, earlier_error = cluster.topology.version, cluster.metadata_error
+    newly_tracked = cluster.track(wanted)
+    version_at_start, earlier_error = cluster.topology.version, cluster.metadata_error
     missing = wanted
-    looks = 0
+    polls = 0
     try:
         while True:
-            known = cluster.topology.topics
-            missing = [name for name in wanted if name not in known or known[name].error]
+            topics = cluster.topology.topics
+            missing = [name for name in wanted if name not in topics or topics[name].error]
             if not missing:
                 return
             error = cluster.metadata_error
             if isinstance(error, AuthenticationFailed) and error is not earlier_error:
                 raise error
-            if looks == 0:
+            if polls == 0:
                 cluster.refresh()  # a cached error may be out of date
             for name in missing:
-                if name in known and cluster.topology.version > heard:
-                    check(known[name].error, name)
-            yield Sleep(min(LOOK_MS << min(looks, 10), LOOK_MS_MAX))
-            looks += 1
+                if name in topics and cluster.topology.version > version_at_start:
+                    check(topics[name].error, name)
+            yield Sleep(min(LOOK_MS << min(polls, 10), LOOK_MS_MAX))
+            polls += 1
     finally:
         for name in missing:
-            if name in ours:
+            if name in newly_tracked:
                 cluster.untrack(name)  # stop polling for a missing topic
 
 
@@ -44,17 +44,17 @@ def list_offsets(
     cluster: NetworkClient, wanted: Mapping[TopicPartition, int], isolation: int = 0
 ) -> Steps[dict[TopicPartition, OffsetAndTimestamp]]:
     """Look up offsets by time, ms, EARLIEST or LATEST; repeated until each partition's leader has answered."""
-    found: dict[TopicPartition, OffsetAndTimestamp] = {}
+    offsets: dict[TopicPartition, OffsetAndTimestamp] = {}
 
     def ask_for_the_rest() -> Steps[None]:
-        rest = {place: time for place, time in wanted.items() if place not in found}
+        rest = {partition: time for partition, time in wanted.items() if partition not in offsets}
         reported, errors = yield from _ask_leaders(cluster, rest, isolation)
-        found.update(reported)
+        offsets.update(reported)
         if errors:
             raise errors[0]
 
     yield from persist(ask_for_the_rest)
-    return found
+    return offsets
 
 
 def try_list_offsets(
@@ -71,8 +71,8 @@ def try_list_offsets(
 def _ask_leaders(
     cluster: NetworkClient, wanted: Mapping[TopicPartition, int], isolation: int = 0
 ) -> Steps[tuple[dict[TopicPartition, OffsetAndTimestamp], list[ClientError]]]:
-    yield from await_metadata(cluster, [place.topic for place in wanted])
-    found, errors = yield from ask_leaders(cluster.topology, wanted, isolation)
+    yield from await_metadata(cluster, [partition.topic for partition in wanted])
+    offsets, errors = yield from ask_leaders(cluster.topology, wanted, isolation)
     if errors:
         cluster.refresh()
-    return found, errors
+    return offsets, errors

@@ -16,17 +16,22 @@ T = TypeVar("T")
 
 @mutable
 class RunningScript(Generic[T]):
-    """A running script. pending: its result; due: its deadline."""
+    """A script that has started, and the step that it is waiting for."""
 
     steps: Steps[T]
     pending: Pending[T]
+    """The script's result."""
     about: str
+    """The name of the operation, for the message of a timeout."""
     due: MonoNs
+    """The script's deadline."""
     wakes_at: MonoNs | None = None
     until: Until | None = None
     calls: list[InFlightRequest] = field(factory=list)
     missing: int = 0
+    """The number of `calls` that have no outcome yet."""
     is_list: bool = False
+    """Whether the script yielded a list of requests, and so expects a list of outcomes."""
     last_error: ClientError | None = None
     asked_at: MonoNs = MonoNs(0)
     retrying_since: MonoNs = MonoNs(0)
@@ -48,7 +53,9 @@ class ScriptRunner:
         return len(self._running)
 
     def run(self, steps: Steps[T], now: Now, about: str, timeout_ms: int | None = None) -> Pending[T]:
-        """Start a script. about: the operation's name in a timeout error; timeout_ms: None for no limit."""
+        """Start a script. `about` names the operation in a timeout error, and a `timeout_ms` of None means no
+        limit.
+        """
         due = ENDLESS if timeout_ms is None else MonoNs(now.mono + timeout_ms * MS)
         script = RunningScript(steps, Pending[T](), about, due)
         self._count += 1
@@ -70,7 +77,7 @@ class ScriptRunner:
 
     def answered(self, call: InFlightRequest, now: Now) -> None:
         """Handle the outcome of a script's request."""
-        script = next((s for s in self._running.values() if call in s.calls), None)
+        script = next((running for running in self._running.values() if call in running.calls), None)
         if script is None:
             return
         script.missing -= 1
@@ -97,8 +104,11 @@ class ScriptRunner:
 
     def deadline(self) -> MonoNs | None:
         """Return the time of the next tick."""
-        dues = [s.due if s.wakes_at is None else min(s.due, s.wakes_at) for s in self._running.values()]
-        return min(dues) if dues else None
+        deadlines = [
+            running.due if running.wakes_at is None else min(running.due, running.wakes_at)
+            for running in self._running.values()
+        ]
+        return min(deadlines) if deadlines else None
 
     def _advance(self, script: RunningScript[T], reply: object, now: Now) -> None:
         """Run a script until it yields or ends."""
@@ -154,8 +164,8 @@ class ScriptRunner:
         assert asks, "a script asks for something"
 
     def _finish(self, script: RunningScript[Any]) -> None:
-        for key in [key for key, one in self._running.items() if one is script]:
+        for key in [key for key, running in self._running.items() if running is script]:
             del self._running[key]
-        for asked in script.calls:
-            self._cluster.cancel(asked)
+        for call in script.calls:
+            self._cluster.cancel(call)
         script.steps.close()

@@ -16,13 +16,16 @@ from rafka.core.types import ZERO_UUID, Uuid
 
 @value
 class TopicLeaders:
-    """A topic's last known metadata. error: its error code; leaders: node id by partition, -1 for none."""
+    """A topic's last known metadata."""
 
     name: str
     topic_id: Uuid
     error: int
+    """The topic's error code, or 0."""
     leaders: dict[int, int]
+    """The leader's node id by partition, or -1 for a partition without a leader."""
     epochs: dict[int, int]
+    """The leader epoch by partition."""
 
     @property
     def is_settled(self) -> bool:
@@ -33,10 +36,11 @@ class TopicLeaders:
 
 
 class Topology:
-    """Brokers and topics. version: the number of updates, by which callers detect a change."""
+    """The client's cache of the cluster's brokers and topics."""
 
     def __init__(self) -> None:
         self.version = 0
+        """The number of updates so far, by which callers detect a change."""
         self.cluster_id: str | None = None
         self.controller_id = -1
         self.addresses: dict[int, tuple[str, int]] = {}
@@ -82,17 +86,17 @@ class Topology:
 
     def _learn_topic(self, name: str, reported: MetadataResponseTopic) -> None:
         topic_id = Uuid(bytes(reported.topic_id))
-        known = self.topics.get(name) or TopicLeaders(name, ZERO_UUID, 0, {}, {})
+        cached = self.topics.get(name) or TopicLeaders(name, ZERO_UUID, 0, {}, {})
         if topic_id == ZERO_UUID and reported.error_code:
-            topic_id = known.topic_id  # a broker that is starting may not know it yet
-        epochs = dict(known.epochs) if known.topic_id == topic_id != ZERO_UUID else {}
+            topic_id = cached.topic_id  # a broker that is starting may not know it yet
+        epochs = dict(cached.epochs) if cached.topic_id == topic_id != ZERO_UUID else {}
         leaders = {}
-        for part in reported.partitions:
-            index, epoch = part.partition_index, part.leader_epoch
+        for partition in reported.partitions:
+            index, epoch = partition.partition_index, partition.leader_epoch
             if epoch < epochs.get(index, -1):  # stale metadata (KIP-320)
-                leaders[index] = known.leaders.get(index, -1)
+                leaders[index] = cached.leaders.get(index, -1)
             else:
-                leaders[index], epochs[index] = part.leader_id, epoch
+                leaders[index], epochs[index] = partition.leader_id, epoch
         self.topics[name] = TopicLeaders(name, topic_id, reported.error_code, leaders, epochs)
         if topic_id != ZERO_UUID:
             self.names[topic_id] = name

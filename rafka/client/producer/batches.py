@@ -1,4 +1,8 @@
-"""The producer's batches for one partition, kept in order while they fill, wait, are sent and are retried."""
+"""The producer's batches, the queue that keeps them in order for each partition, and the results of sends.
+
+A delivery is the pending result of a send. It is settled once its records are acknowledged or have failed. Records
+that the application sends in one call are kept as columns: one list each for keys, values, headers and timestamps.
+"""
 
 from collections import deque
 from collections.abc import Iterable, Mapping, Sequence
@@ -24,10 +28,10 @@ RETRY_NOW = MonoNs(0)
 
 
 class Delivery(WriteResult[None]):
-    """The result of sending one record. partition: -1 until it is chosen; offset: -1 until acknowledged, or if unknown.
+    """The result of sending one record.
 
-    timestamp: ms, the record's own, or the broker's where the topic says so. `result` raises ClientError when the
-    record was not acknowledged; it may still have been written if that is a TimedOut.
+    `result` raises ClientError if the record was not acknowledged. After a TimedOut the record may still have been
+    written.
     """
 
     __slots__ = ("offset", "partition", "timestamp", "topic")
@@ -36,8 +40,11 @@ class Delivery(WriteResult[None]):
         super().__init__()
         self.topic = topic
         self.partition = -1
+        """The record's partition, or -1 until it is chosen."""
         self.offset = -1
+        """The record's offset, or -1 until the record is acknowledged. It stays -1 if the offset is unknown."""
         self.timestamp = timestamp
+        """The record's timestamp in ms, or the broker's if the topic uses the log append time."""
 
     def __repr__(self) -> str:
         state = f"at {self.offset}" if self.failure is None else self.failure.error
@@ -47,8 +54,9 @@ class Delivery(WriteResult[None]):
 class BatchDelivery(WriteResult[None]):
     """The result of sending many records, which is done when each is acknowledged or has failed.
 
-    Records fail in the batches that they travel in, so others may be stored. `result` raises the first error.
-    The methods return an item for each record, in the order given.
+    Records fail batch by batch, so some may be stored although others fail. `result` raises the first error.
+    `partitions`, `offsets` and `errors` return one item for each record, in the order in which the records were
+    given.
     """
 
     __slots__ = ("_count", "_first_error", "_parts", "_unsettled", "topic")
@@ -62,19 +70,21 @@ class BatchDelivery(WriteResult[None]):
 
     def partitions(self) -> list[int]:
         """Return the partitions: -1 until they are chosen."""
-        found = {index: part.partition for part in self._parts for index in part.indices}
-        return [found.get(index, -1) for index in range(self._count)]
+        by_index = {index: part.partition for part in self._parts for index in part.indices}
+        return [by_index.get(index, -1) for index in range(self._count)]
 
     def offsets(self) -> list[int]:
         """Return the offsets: -1 until acknowledged, or if unknown."""
         stored = [part for part in self._parts if part.offset >= 0]
-        found = {index: at for part in stored for at, index in enumerate(part.indices, part.offset)}
-        return [found.get(index, -1) for index in range(self._count)]
+        by_index = {
+            index: offset for part in stored for offset, index in enumerate(part.indices, part.offset)
+        }
+        return [by_index.get(index, -1) for index in range(self._count)]
 
     def errors(self) -> list[ClientError | None]:
         """Return the errors: None for a record that has not failed."""
-        found = {index: part.error for part in self._parts for index in part.indices}
-        return [found.get(index, self.error) for index in range(self._count)]
+        by_index = {index: part.error for part in self._parts for index in part.indices}
+        return [by_index.get(index, self.error) for index in range(self._count)]
 
     def new_part(self, partition: int, indices: Sequence[int]) -> "BatchPart":
         """Return the delivery of the records at these indices."""
@@ -86,8 +96,10 @@ class BatchDelivery(WriteResult[None]):
         self._unsettled -= len(part.indices)
         self._first_error = self._first_error or part.error
         if not self._unsettled:
-            for one in self._parts:
-                del one.whole  # without this cycle, `flush` sees at once that the application has dropped it
+            for settled_part in self._parts:
+                del (
+                    settled_part.whole
+                )  # without this cycle, `flush` sees at once that the application has dropped it
             if self._first_error is None:
                 out.settle(self, None)
             else:
@@ -95,7 +107,9 @@ class BatchDelivery(WriteResult[None]):
 
 
 class BatchPart(Delivery):
-    """The delivery of the records of a `BatchDelivery` that share a batch. offset: that of the first."""
+    """The delivery of those records of a `BatchDelivery` that share one batch. `offset` is that of the first
+    record.
+    """
 
     __slots__ = ("indices", "whole")
 
@@ -133,8 +147,8 @@ HeadersArgument = Mapping[str, bytes | str | None] | Sequence[tuple[str, bytes |
 
 def _header_pairs(headers: HeadersArgument) -> tuple[tuple[str, bytes | None], ...]:
     pairs = []
-    given: Iterable[object] = headers.items() if isinstance(headers, Mapping) else headers or ()
-    for header in given:
+    entries: Iterable[object] = headers.items() if isinstance(headers, Mapping) else headers or ()
+    for header in entries:
         match header:
             case (str(name), bytes() | str() | None as content):
                 pairs.append((name, content.encode() if isinstance(content, str) else content))
@@ -152,6 +166,7 @@ def record_of(
 ) -> Record:
     """Make a record. Raises TypeError or ValueError now, since an encoding error later would fail other records too."""
     pairs = _header_pairs(headers) if headers else ()
+    # Encoding a header name, or the topic below, raises now if it is not valid Unicode.
     for name, _ in pairs:
         name.encode()
     if not isinstance(topic, str) or not isinstance(timestamp, int):  # type: ignore[redundant-expr]
@@ -192,7 +207,9 @@ def columns_of(
     records = RecordColumns(
         None if keys is None else _column("keys", keys),
         _column("values", values),
-        None if headers is None else [record_of(topic, None, None, one, 0).headers for one in headers],
+        None
+        if headers is None
+        else [record_of(topic, None, None, record_headers, 0).headers for record_headers in headers],
         timestamps if isinstance(timestamps, int) else list(timestamps),
         isinstance(values, EncodedTails),
     )
@@ -209,26 +226,27 @@ def columns_of(
 
 @mutable
 class ProducerBatch:
-    """A batch of one partition.
-
-    number: its order in the queue; the halves of a split batch have (…, 0) and (…, 1). sequence: that of the first
-    record, -1 until assigned. size_bytes: an upper bound, uncompressed. due: the delivery deadline.
-    """
+    """A batch of records for one partition, from its first record until it is acknowledged or has failed."""
 
     number: tuple[int, ...]
+    """Its order in the queue. The halves of a split batch append 0 and 1 to the number of the original."""
     created: MonoNs
     due: MonoNs
+    """The delivery deadline."""
     records: list[Record] = field(factory=list)
     deliveries: list[Delivery] = field(factory=list)
     columns: tuple[RecordColumns, BatchPart] | None = None
     """Records that were sent together, in place of `records`. Their part is the only delivery."""
     size_bytes: int = 0
+    """An upper bound of the uncompressed size."""
     sequence: int = -1
+    """The sequence number of the first record, or -1 until it is assigned."""
     is_sealed: bool = False
+    """Whether the batch accepts no more records."""
     is_settled: bool = False
     """Whether its deliveries are settled. The batch may still be in flight."""
     sent_to: int = -1
-    """The node, while it is in flight."""
+    """The node to which the batch is in flight, or -1."""
     data: bytearray | None = None
     """The bytes last sent; None if the batch must be encoded again."""
     last_error: str = ""
@@ -278,28 +296,32 @@ class ProducerBatch:
         """Split the batch in two, dividing its sequence numbers."""
         middle = self.count // 2
         assert middle, "one record is not split"
-        parts = []
+        halves = []
         for index, part in enumerate((slice(None, middle), slice(middle, None))):
             half = ProducerBatch((*self.number, index), self.created, self.due, is_sealed=True)
             if self.columns is None:
                 half.records, half.deliveries = self.records[part], self.deliveries[part]
                 half.size_bytes = sum(map(size_of, half.records))
             else:
-                records, old = self.columns
-                some = records.select(range(self.count)[part])
-                half.fill(some, old.whole.new_part(old.partition, old.indices[part]), sum(sizes_of(some)))
+                records, old_part = self.columns
+                selected = records.select(range(self.count)[part])
+                half.fill(
+                    selected,
+                    old_part.whole.new_part(old_part.partition, old_part.indices[part]),
+                    sum(sizes_of(selected)),
+                )
             half.is_in_doubt = self.is_in_doubt
             if self.sequence >= 0:
                 half.sequence = sequence_after(self.sequence, index * middle)
-            parts.append(half)
+            halves.append(half)
         if self.columns is not None:
             self.columns[1].indices = ()
-        return parts[0], parts[1]
+        return halves[0], halves[1]
 
 
 @mutable
 class BatchQueue:
-    """The unsettled batches of one partition. batches: waiting, oldest first; in_flight: sent, oldest first.
+    """The batches of one partition that are not acknowledged yet, and the partition's sequence numbers.
 
     A batch to retry returns to its position. Nothing is sent until all batches in flight have returned, so none
     overtakes it.
@@ -308,7 +330,9 @@ class BatchQueue:
     topic: str
     partition: int
     batches: deque[ProducerBatch] = field(factory=deque)
+    """The batches that wait to be sent, oldest first."""
     in_flight: list[ProducerBatch] = field(factory=list)
+    """The batches that were sent and have no response yet, oldest first."""
     identity: ProducerIdentity = NO_IDENTITY
     """The producer id and epoch of its sequence numbers."""
     must_renew: bool = True
@@ -324,6 +348,7 @@ class BatchQueue:
     """The number of consecutive failures."""
     retry_at: MonoNs = RETRY_NOW
     is_recovering: bool = False
+    """Whether a batch was put back for a retry. Nothing is then sent while any batch is in flight."""
     has_gap: bool = False
     """Whether the broker found a sequence gap. Later batches are not in the log, and need new sequences."""
 
@@ -334,7 +359,9 @@ class BatchQueue:
 
     def next_due(self) -> MonoNs:
         """Return the deadline of the oldest unsettled batch; 0 if all batches in flight have expired."""
-        return next((one.due for one in (*self.in_flight, *self.batches) if not one.is_settled), MonoNs(0))
+        return next(
+            (batch.due for batch in (*self.in_flight, *self.batches) if not batch.is_settled), MonoNs(0)
+        )
 
     def tail(self, size_bytes: int, limit: int, now: Now, timeout_ns: int) -> ProducerBatch:
         """Return the batch that the next record goes into: the last, if it has room."""
@@ -434,7 +461,11 @@ class BatchQueue:
             self.acknowledged = max(self.acknowledged, batch.number)
 
     def failed(self, batch: ProducerBatch, *, is_refused: bool) -> None:
-        """Note that a batch was given up. The next one takes its sequence if it was the last, and is not written."""
+        """Note that a batch has failed for good.
+
+        If it had the latest sequence numbers and was certainly not written, the next batch reuses them. Otherwise
+        there may be a gap, and the queue needs a new producer id.
+        """
         if batch.sequence >= 0:
             self.sequenced -= 1
             is_last = sequence_after(batch.sequence, batch.count) == self.next_sequence

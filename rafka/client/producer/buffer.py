@@ -1,8 +1,8 @@
-"""The producer's account of `buffer_memory`, and the callers that wait for space.
+"""The producer's accounting of `buffer_memory`, and the queue of callers that wait for space.
 
-They are served in the order of arrival, and nobody passes them. Otherwise a stream of small records would hold up a
-large call for ever. A woken caller runs only some time later, so it can have its space reserved until then.
-No operation visits the whole line, because a program may have a task for each record.
+Callers are served strictly in the order of arrival. Otherwise a stream of small records could delay a large call
+for ever. A caller that is woken runs only some time later, so it can have its space reserved until then. No
+operation visits the whole queue, because a program may have a task for each record.
 """
 
 from collections import OrderedDict
@@ -17,7 +17,7 @@ if TYPE_CHECKING:
 
 
 class Reservation(Pending[None]):
-    """A caller's place in the line, and then its space. transaction: the one in which the call began to wait."""
+    """A caller's position in the queue for buffer space, and then the space that is reserved for the caller."""
 
     __slots__ = ("kept_bytes", "transaction")
 
@@ -25,19 +25,24 @@ class Reservation(Pending[None]):
         super().__init__()
         self.kept_bytes = 0
         self.transaction: ProducerTransaction | None = None
+        """The transaction that was open when the call began to wait."""
 
 
 class ProducerBuffer:
-    """held_bytes: the size of all unsettled records. counts_unsent: with acks=0, the driver's bytes count too."""
+    """Counts the bytes that a producer holds, and makes callers wait while they would exceed the limit."""
 
     def __init__(self, client: ClientMachine, limit_bytes: int, *, counts_unsent: bool) -> None:
         self.held_bytes = 0
+        """The size of all records that are neither acknowledged nor failed."""
         self.waiters: OrderedDict[Pending[None], int] = OrderedDict()
         """The callers that wait, oldest first, with the bytes that each needs."""
         self._reserved_bytes = 0
         self._client = client
         self._limit_bytes = limit_bytes
         self._counts_unsent = counts_unsent
+        """Whether bytes that the driver has not sent yet count too. They do with acks=0, where nothing else holds
+        them.
+        """
 
     def take(self, size_bytes: int, reservation: Reservation | None) -> None:
         """Account for records, in reserved space if there is any. Raises BufferFull."""

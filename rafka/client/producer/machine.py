@@ -73,7 +73,10 @@ LOOK_MS = 1_000
 
 
 class ProducerMachine(ClientMachine):
-    """A producer without I/O."""
+    """A producer as a state machine without I/O. The blocking and the asynchronous `Producer` both wrap it.
+
+    A record or batch is settled once it is acknowledged or has failed. A record is unplaced until it is in a batch.
+    """
 
     def __init__(
         self, settings: ClientSettings, producing: ProducerSettings, entropy: Entropy, codecs: Codecs
@@ -91,6 +94,7 @@ class ProducerMachine(ClientMachine):
         self._busy: dict[tuple[str, int], BatchQueue] = {}
         """The queues that have batches, in round-robin order."""
         self._unplaced: dict[str, UnplacedQueue] = {}
+        """The records that are not in a batch yet, by topic. Most of them wait for metadata."""
         self._partitioner = StickyPartitioner(producing.batch_size, entropy)
         self._requests: dict[InFlightRequest, list[tuple[BatchQueue, ProducerBatch]]] = {}
         self._requests_of: dict[int, int] = {}
@@ -98,6 +102,7 @@ class ProducerMachine(ClientMachine):
         self._open: dict[ProducerBatch, int] = {}
         """The unsettled batches with their creation numbers. The halves of a split batch share one."""
         self._serial = 0
+        """The creation number of the latest batch."""
         self._identity = produce.NO_IDENTITY
         """The latest producer id and epoch."""
         self._id_request: Pending[produce.ProducerIdentity] | None = None
@@ -139,7 +144,10 @@ class ProducerMachine(ClientMachine):
         timestamp: int | None = None,
         reservation: Reservation | None = None,
     ) -> Delivery:
-        """Accept a record. timestamp: ms, None for now; partition: None to choose by key, or any without a key.
+        """Accept a record for sending.
+
+        `timestamp` is in ms, and None means now. If `partition` is None, the key determines the partition, and a
+        record without a key may go to any.
 
         Raises: TypeError, ValueError, BufferFull (see `room`), Closed, BrokerError for a record above
         `max_request_size`, or the producer's fatal error.
@@ -168,6 +176,7 @@ class ProducerMachine(ClientMachine):
         return delivery
 
     def _admit(self, topic: str, largest: int, reservation: Reservation | None) -> None:
+        """Raise unless the producer can accept records now. `largest` is the size of the largest, in bytes."""
         self._must_be_open()
         if self._closing is not None:
             raise Closed("the producer is being closed")
@@ -196,7 +205,7 @@ class ProducerMachine(ClientMachine):
             for queue in self._busy.values():
                 if queue.batches and not queue.batches[-1].trim():
                     self._open.pop(queue.batches.pop(), None)
-            waiting = (one.size_bytes for unplaced in self._unplaced.values() for one in unplaced.records)
+            waiting = (entry.size_bytes for unplaced in self._unplaced.values() for entry in unplaced.records)
             self._buffer.held_bytes = sum(waiting) + sum(batch.size_bytes for batch in self._open)
             raise
 
@@ -204,11 +213,11 @@ class ProducerMachine(ClientMachine):
         self, record: Submitted, delivery: AnyDelivery, size: int, partition: int | None, now: Now
     ) -> None:
         topic = delivery.topic
-        found = self.cluster.topology.topics.get(topic)
-        leaders = {} if found is None or found.error else found.leaders
+        metadata = self.cluster.topology.topics.get(topic)
+        leaders = {} if metadata is None or metadata.error else metadata.leaders
         # Dividing many records takes long, so it is left to `_tick`, in a thread that Ctrl-C does not interrupt.
-        waits = topic in self._unplaced or isinstance(record, SizedColumns)
-        if waits or not leaders or (partition is not None and partition not in leaders):
+        must_wait = topic in self._unplaced or isinstance(record, SizedColumns)
+        if must_wait or not leaders or (partition is not None and partition not in leaders):
             wait_ms = self.producing.topic_timeout_ms
             due = MonoNs(now.mono + (min(LOOK_MS, wait_ms) if leaders else wait_ms) * MS)
             self.cluster.track([topic])
@@ -218,7 +227,7 @@ class ProducerMachine(ClientMachine):
             self._place(record, delivery, size, partition, now)
 
     def room(self, size_bytes: int, reservation: Reservation | None = None) -> Pending[None]:
-        """Wait for buffer space. reservation: a new one, which keeps the space until it is sent or cancelled."""
+        """Wait for buffer space. A new `reservation` keeps the space until the records are sent or it is cancelled."""
         if reservation is not None and self._transactions is not None:
             reservation.transaction = self._transactions.current
         self._next_work = MonoNs(0)
@@ -266,6 +275,7 @@ class ProducerMachine(ClientMachine):
     def _place(
         self, record: Submitted, delivery: AnyDelivery, size: int, partition: int | None, now: Now
     ) -> None:
+        """Add records to the batches of their partitions. The topic's metadata must be known."""
         topic, producing = self.cluster.topology.topics[delivery.topic], self.producing
         if partition is not None and partition not in topic.leaders:
             about = f"{topic.name}-{partition}"
@@ -307,11 +317,11 @@ class ProducerMachine(ClientMachine):
     # ---- periodic work ---------------------------------------------------------------------------------
 
     def _tick(self, now: Now) -> None:
-        for one, error in resolved(self._unplaced, self.cluster, now):
+        for entry, error in resolved(self._unplaced, self.cluster, now):
             if error is None:
-                self._place(one.record, one.delivery, one.size_bytes, one.partition, now)
+                self._place(entry.record, entry.delivery, entry.size_bytes, entry.partition, now)
             else:
-                self._fail_unplaced(one.delivery, one.size_bytes, error)
+                self._fail_unplaced(entry.delivery, entry.size_bytes, error)
         if now.mono >= self._next_expiry:
             self._next_expiry = MonoNs(now.mono + EXPIRY_STEP_NS)
             self._expire(now)
@@ -372,6 +382,9 @@ class ProducerMachine(ClientMachine):
             self._end(error)
 
     def _expire(self, now: Now) -> None:
+        """Fail the batches whose delivery deadline has passed, and withdraw unsent requests that hold only such
+        batches.
+        """
         for key, queue in list(self._busy.items()):
             for batch in [batch for batch in (*queue.in_flight, *queue.batches) if batch.due <= now.mono]:
                 if batch.is_settled:
@@ -393,21 +406,24 @@ class ProducerMachine(ClientMachine):
     def _send_ready(self, now: Now) -> None:
         """Send the ready batches: one per partition in each request, up to `max_in_flight` requests per node."""
         while True:
-            parts: dict[int, list[tuple[BatchQueue, ProducerBatch]]] = {}
-            sizes: dict[int, int] = {}
+            batches_by_node: dict[int, list[tuple[BatchQueue, ProducerBatch]]] = {}
+            bytes_by_node: dict[int, int] = {}
             for key, queue in list(self._busy.items()):
                 node = self._ready(queue, now)
                 if node < 0 or self._requests_of.get(node, 0) >= self.producing.max_in_flight:
                     continue
                 head = queue.batches[0]
-                if node in sizes and sizes[node] + head.size_bytes > self.producing.max_request_size:
+                if (
+                    node in bytes_by_node
+                    and bytes_by_node[node] + head.size_bytes > self.producing.max_request_size
+                ):
                     continue
-                sizes[node] = sizes.get(node, 0) + head.size_bytes
-                parts.setdefault(node, []).append((queue, head))
+                bytes_by_node[node] = bytes_by_node.get(node, 0) + head.size_bytes
+                batches_by_node.setdefault(node, []).append((queue, head))
                 self._busy[key] = self._busy.pop(key)  # rotate, for fairness
-            if not parts:
+            if not batches_by_node:
                 return
-            for node, pairs in parts.items():
+            for node, pairs in batches_by_node.items():
                 self._send(node, pairs, now)
 
     def in_flight_max(self, queue: BatchQueue) -> int:
@@ -441,16 +457,16 @@ class ProducerMachine(ClientMachine):
     def _send(self, node: int, pairs: list[tuple[BatchQueue, ProducerBatch]], now: Now) -> None:
         encoded = {}
         for queue, _ in pairs:
-            place = TopicPartition(queue.topic, queue.partition)
-            encoded[place] = queue.encode(queue.take_first(node), self.producing, self._codecs)
+            partition = TopicPartition(queue.topic, queue.partition)
+            encoded[partition] = queue.encode(queue.take_first(node), self.producing, self._codecs)
         topic_id, timeout_ms = self.cluster.topology.topic_id, self.settings.request_timeout_ms
         request = produce.produce_request(encoded, topic_id, timeout_ms=timeout_ms, acks=self._acks)
         request.transactional_id = self.producing.transactional_id
-        limit = None if self._transactions is None else self._transactions.requests.produce_version_max
-        asked = self.cluster.ask(
-            request, self, now, node=node, wants_answer=self._acks != 0, version_max=limit
+        version_max = None if self._transactions is None else self._transactions.requests.produce_version_max
+        call = self.cluster.ask(
+            request, self, now, node=node, wants_answer=self._acks != 0, version_max=version_max
         )
-        self._requests[asked] = pairs
+        self._requests[call] = pairs
         self._requests_of[node] = self._requests_of.get(node, 0) + 1
 
     # ---- responses -------------------------------------------------------------------------------------
@@ -482,6 +498,7 @@ class ProducerMachine(ClientMachine):
     def _take(
         self, queue: BatchQueue, batch: ProducerBatch, result: PartitionProduceResponse, now: Now
     ) -> None:
+        """Handle the broker's result for one batch. The module's docstring has the rules."""
         code = known(result.error_code)
         about = f"{queue.topic}-{queue.partition}"
         batch.is_in_doubt |= code in MAYBE_WRITTEN
@@ -507,6 +524,7 @@ class ProducerMachine(ClientMachine):
             self._give_up(queue, batch, BrokerError(code, about, result.error_message), is_refused=True)
 
     def _lost(self, queue: BatchQueue, batch: ProducerBatch, error: ClientError, now: Now) -> None:
+        """Handle a batch whose request got no response, so that the batch may or may not have been written."""
         batch.is_in_doubt = True
         if queue.has_gap and batch.sequence >= 0:  # it follows a gap, so it cannot have been written
             queue.clear_sequence(batch)
@@ -529,7 +547,10 @@ class ProducerMachine(ClientMachine):
     def _withdraw_later(self, queue: BatchQueue, batch: ProducerBatch, now: Now) -> None:
         """Withdraw the unsent requests behind a batch. A broker without the producer's state would accept them."""
         for request, pairs in list(self._requests.items()):
-            follows = any(one is queue and other.number > batch.number for one, other in pairs)
+            follows = any(
+                other_queue is queue and other_batch.number > batch.number
+                for other_queue, other_batch in pairs
+            )
             if follows and request in self._requests and self.cluster.withdraw(request):
                 self.answered(request, now)
 
@@ -543,7 +564,7 @@ class ProducerMachine(ClientMachine):
     def _give_up(
         self, queue: BatchQueue, batch: ProducerBatch, error: ClientError, *, is_refused: bool = False
     ) -> None:
-        """Fail a batch's deliveries. is_refused: whether the broker says that it has not written it."""
+        """Fail a batch's deliveries. `is_refused` means that the broker reported that it has not written the batch."""
         if self._transactions is not None:
             error = self._transactions.fail(error)
         for delivery in batch.deliveries:
@@ -588,8 +609,8 @@ class ProducerMachine(ClientMachine):
     def fail_records(self, error: ClientError) -> None:
         """Fail all unsettled records."""
         for unplaced in self._unplaced.values():
-            for one in unplaced.records:
-                self._fail_unplaced(one.delivery, one.size_bytes, error)
+            for entry in unplaced.records:
+                self._fail_unplaced(entry.delivery, entry.size_bytes, error)
         self._unplaced.clear()
         for queue in self._busy.values():
             for batch in [*queue.in_flight, *queue.batches]:

@@ -1,4 +1,7 @@
-"""The partitioning of records, and records and flushes that wait for metadata."""
+"""The producer's choice of partitions, and the records and flushes that wait for metadata.
+
+A record is unplaced from its acceptance until its partition is known and it is added to a batch.
+"""
 
 from bisect import bisect_right
 from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
@@ -31,22 +34,26 @@ AnyDelivery = Delivery | BatchDelivery
 
 @mutable
 class UnplacedRecord:
-    """Records that wait for metadata. partition: as requested; due: the deadline; number: the order of arrival."""
+    """A record, or records sent together, that wait to be added to a batch."""
 
     record: Submitted
     delivery: AnyDelivery
     size_bytes: int
     partition: int | None
+    """The partition that the application asked for, if any."""
     due: MonoNs
+    """The time at which waiting for metadata ends."""
     number: int
+    """The order of arrival: the number of records that the producer had accepted, including these."""
 
 
 @mutable
 class UnplacedQueue:
-    """A topic's records that wait for metadata, in order. due: their earliest deadline."""
+    """A topic's unplaced records, in the order of arrival."""
 
     records: list[UnplacedRecord]
     due: MonoNs
+    """The earliest deadline of the records."""
 
 
 def set_aside(unplaced: dict[str, UnplacedQueue], one: UnplacedRecord) -> None:
@@ -64,9 +71,11 @@ def divided(
     """Divide a topic's records into those to partition or fail now, and those that wait for a new partition."""
     ready: list[UnplacedRecord] = []
     waiting: list[UnplacedRecord] = []
-    for one in records:
-        may_come = one.partition is not None and one.partition not in partitions and one.due > now.mono
-        (waiting if may_come else ready).append(one)
+    for record in records:
+        may_come = (
+            record.partition is not None and record.partition not in partitions and record.due > now.mono
+        )
+        (waiting if may_come else ready).append(record)
     return ready, waiting
 
 
@@ -75,25 +84,25 @@ def resolved(
 ) -> Iterator[tuple[UnplacedRecord, ClientError | None]]:
     """Remove and yield the records whose metadata has arrived and, with an error, those that have timed out."""
     for topic, queue in list(unplaced.items()):
-        found, records = cluster.topology.topics.get(topic), queue.records
-        if found is not None and not found.error:
+        metadata, records = cluster.topology.topics.get(topic), queue.records
+        if metadata is not None and not metadata.error:
             del unplaced[topic]
-            ready, waiting = divided(records, found.leaders, now)
-            yield from ((one, None) for one in ready)
+            ready, waiting = divided(records, metadata.leaders, now)
+            yield from ((record, None) for record in ready)
             if waiting:
                 unplaced[topic] = _queue_of(waiting)
                 cluster.refresh()
             continue
-        is_final = found is not None and known(found.error) not in RETRIABLE
+        is_final = metadata is not None and known(metadata.error) not in RETRIABLE
         if not is_final and queue.due > now.mono:
             continue  # there may be a turn for each record, so it must not visit them all
-        if found is None:
+        if metadata is None:
             why = cluster.failure or "no broker returned metadata within topic_timeout_ms"
             error: ClientError = TimedOut(f"{topic}: {why}")
         else:
-            error = BrokerError(found.error, topic)
-        yield from ((one, error) for one in records if is_final or one.due <= now.mono)
-        if waiting := [one for one in records if not is_final and one.due > now.mono]:
+            error = BrokerError(metadata.error, topic)
+        yield from ((record, error) for record in records if is_final or record.due <= now.mono)
+        if waiting := [record for record in records if not is_final and record.due > now.mono]:
             unplaced[topic] = _queue_of(waiting)
         else:
             del unplaced[topic]
@@ -102,19 +111,25 @@ def resolved(
 
 
 def _queue_of(records: list[UnplacedRecord]) -> UnplacedQueue:
-    return UnplacedQueue(records, min(one.due for one in records))
+    return UnplacedQueue(records, min(record.due for record in records))
 
 
 @mutable
 class Flush:
-    """A flush that waits for all records up to `last_record`. last_batch: None until each of them is in a batch."""
+    """A flush that waits for all the records that were accepted before it."""
 
     pending: Pending[None]
     last_record: int
+    """The number of records that the producer had accepted when the flush began."""
     last_batch: int | None = None
+    """The creation number of the last batch to wait for. None until each of the records is in a batch."""
 
     def is_done(self, unplaced: Mapping[str, UnplacedQueue], latest: int, unsettled: Iterable[int]) -> bool:
-        """Return whether all its records are settled. latest, unsettled: creation numbers of batches."""
+        """Return whether all records of the flush are acknowledged or have failed.
+
+        `latest` is the creation number of the producer's newest batch, and `unsettled` has those of its open
+        batches.
+        """
         if self.last_batch is None and not self._awaits_metadata(unplaced):
             self.last_batch = latest
         last = self.last_batch
@@ -143,12 +158,14 @@ class StickyPartitioner:
 
     def choose(self, topic: TopicLeaders, size_bytes: int) -> int:
         """Return the partition for records without a key: one that has a leader, if any has."""
-        partition, left = self._chosen.get(topic.name, (-1, 0))
-        if left <= 0 or topic.leaders.get(partition, -1) < 0:
-            choice = [index for index, leader in topic.leaders.items() if leader >= 0] or list(topic.leaders)
-            if left <= 0 or partition not in choice:
-                partition, left = choice[self.entropy.below(len(choice))], self.batch_bytes
-        self._chosen[topic.name] = (partition, left - size_bytes)
+        partition, bytes_left = self._chosen.get(topic.name, (-1, 0))
+        if bytes_left <= 0 or topic.leaders.get(partition, -1) < 0:
+            candidates = [index for index, leader in topic.leaders.items() if leader >= 0] or list(
+                topic.leaders
+            )
+            if bytes_left <= 0 or partition not in candidates:
+                partition, bytes_left = candidates[self.entropy.below(len(candidates))], self.batch_bytes
+        self._chosen[topic.name] = (partition, bytes_left - size_bytes)
         return partition
 
     def batches(
@@ -160,16 +177,16 @@ class StickyPartitioner:
             for start, end, size in _runs(sizes, self.batch_bytes):
                 yield self.choose(topic, size) if partition is None else partition, range(start, end), size
             return
-        chosen: dict[bytes | None, int] = {
+        partition_by_key: dict[bytes | None, int] = {
             key: partition_of(key, len(topic.leaders)) for key in set(keys) if key is not None
         }
         if None in keys:
-            chosen[None] = self.choose(
+            partition_by_key[None] = self.choose(
                 topic, sum(size for key, size in zip(keys, sizes, strict=True) if key is None)
             )
         groups: dict[int, list[int]] = {}
         for index, key in enumerate(keys):
-            groups.setdefault(chosen[key], []).append(index)
+            groups.setdefault(partition_by_key[key], []).append(index)
         for target, indices in groups.items():
             for start, end, size in _runs(map(sizes.__getitem__, indices), self.batch_bytes):
                 yield target, indices[start:end], size

@@ -11,12 +11,10 @@ from rafka.core.shape import field, mutable
 
 @mutable
 class ProducerTransaction:
-    """A transaction of a producer.
-
-    state: "unknown" from the request to commit until its answer, which may come after a timeout or a cancellation.
-    """
+    """A transaction of a producer."""
 
     state: Literal["open", "unknown", "committed", "aborted"] = "open"
+    """"unknown" from the commit request until its response, which may come after a timeout or a cancellation."""
     failure: TransactionAborted | None = None
     """The first reason for which it cannot commit."""
     offsets: list[ConsumedOffsets] = field(factory=list, repr=False)
@@ -32,5 +30,5 @@ class ProducerTransaction:
         for offset in offsets.values():
             if type(offset) is not int or not 0 <= offset < 1 << 63:
                 raise ValueError(f"{offset!r} is not an offset")
-        positions = {TopicPartition(*place): Position(offset) for place, offset in offsets.items()}
+        positions = {TopicPartition(*partition): Position(offset) for partition, offset in offsets.items()}
         self.offsets.append(ConsumedOffsets(group_id, positions))

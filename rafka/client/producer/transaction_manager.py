@@ -66,7 +66,7 @@ class RecordSender(Protocol):
 
 
 class TransactionManager:
-    """Runs one script at a time. current: the transaction, from `begin` until the next one can begin."""
+    """Drives the transactions of one producer, with one exchange with a coordinator in progress at a time."""
 
     def __init__(self, sender: RecordSender, producing: ProducerSettings) -> None:
         name = producing.transactional_id
@@ -75,6 +75,7 @@ class TransactionManager:
             name, producing.transaction_timeout_ms, producing.transaction_version_max
         )
         self.current: ProducerTransaction | None = None
+        """The current transaction, from `begin` until the next one can begin."""
         self._sender = sender
         self._timeout_ms = sender.cluster.settings.operation_timeout_ms
         self._coordinator = CoordinatorClient(sender.cluster, name, key_type=TRANSACTION_KEY)
@@ -91,6 +92,7 @@ class TransactionManager:
         """The number of requests with an unknown result in this epoch."""
         self._last_error: ClientError | None = None
         self._waiters: list[tuple[Pending[None], MonoNs]] = []
+        """The callers that wait in `ready`, with their deadlines."""
         self._outcome_due: MonoNs | None = None
         self._needs_tick = True
 
@@ -117,7 +119,8 @@ class TransactionManager:
     ) -> Pending[None]:
         """Flush and commit. Fails with TransactionAborted, CommitUnknown, or the producer's fatal error.
 
-        consumed: the result of `ConsumerMachine.consumed`.
+        `consumed` is the result of `ConsumerMachine.consumed`, if the transaction also commits a consumer's
+        offsets.
         """
         if not transaction.is_ending:
             if isinstance(consumed, CommitFailed):
@@ -153,12 +156,15 @@ class TransactionManager:
         return self.current is not None and not self.current.outcome.is_done
 
     def check_open(self, reservation: Reservation | None) -> None:
-        """Raise ClientError unless a record may join a transaction now. One that has waited joins only its own."""
+        """Raise ClientError unless a record may join a transaction now.
+
+        A record that has waited for buffer space may join only the transaction in which it began to wait.
+        """
         if reservation is not None:
-            own = reservation.transaction
-            if own is not None and own.failure is not None:
-                raise own.failure.with_traceback(None)
-            if own is None or own.is_ending:
+            original = reservation.transaction
+            if original is not None and original.failure is not None:
+                raise original.failure.with_traceback(None)
+            if original is None or original.is_ending:
                 raise ClientError("the transaction ended while this call waited for space in the buffer")
         if self.current is None or self.current.is_ending:
             raise ClientError(
@@ -221,10 +227,10 @@ class TransactionManager:
         """Return the time of the next tick, or the producer's other deadline if that is earlier."""
         if self._needs_tick:
             return MonoNs(0)
-        dues = [due for _, due in self._waiters] + ([] if other is None else [other])
+        deadlines = [due for _, due in self._waiters] + ([] if other is None else [other])
         if self.is_busy and self._outcome_due is not None:
-            dues.append(self._outcome_due)
-        return min(dues, default=None)
+            deadlines.append(self._outcome_due)
+        return min(deadlines, default=None)
 
     def _take_results(self) -> None:
         if self._adding is not None and self._adding.is_done:
@@ -243,6 +249,7 @@ class TransactionManager:
             self._doubts = 0
 
     def _advance(self, transaction: ProducerTransaction, now: Now) -> None:
+        """Start the transaction's next step: register partitions, add offsets, or end the transaction."""
         if transaction.failure is not None:
             self._sender.fail_records(transaction.failure)
         if self._adding is not None or self._finishing is not None:
@@ -302,23 +309,25 @@ class TransactionManager:
                 yield from request(node)
             except ClientError as error:
                 self._last_error = error
-                is_void = node is None or (isinstance(error, BrokerError) and error.code in NOT_ATTEMPTED)
-                self._doubts += is_retriable(error) and not is_void
+                had_no_effect = node is None or (
+                    isinstance(error, BrokerError) and error.code in NOT_ATTEMPTED
+                )
+                self._doubts += is_retriable(error) and not had_no_effect
                 raise
 
         return target.persist(attempt)
 
     def _add_partitions(self) -> Steps[None]:
-        places = [place for place, is_added in self._partitions.items() if not is_added]
-        yield from self._ask(partial(self.requests.add_partitions, places))
-        self._partitions |= dict.fromkeys(places, True)
+        partitions = [partition for partition, is_added in self._partitions.items() if not is_added]
+        yield from self._ask(partial(self.requests.add_partitions, partitions))
+        self._partitions |= dict.fromkeys(partitions, True)
 
     def _add_offsets(self, consumed: ConsumedOffsets) -> Steps[None]:
         if not consumed.offsets:
             return
         self._is_started = True
         cluster, group_id = self._sender.cluster, consumed.group_id
-        names = dict.fromkeys(place.topic for place in consumed.offsets)
+        names = dict.fromkeys(partition.topic for partition in consumed.offsets)
         is_retry = False
 
         def commit(node: int) -> Steps[None]:
@@ -351,6 +360,7 @@ class TransactionManager:
         try:
             yield from self._end(commits=True)
         except BrokerError as refusal:
+            # The refusal proves that nothing was committed only if no earlier attempt has an unknown result.
             if self._doubts == doubts and refusal.code != ErrorCode.UNKNOWN_SERVER_ERROR:
                 self.fail(refusal)
             yield from self._end(commits=False)  # succeeds only if no attempt has committed

@@ -48,12 +48,16 @@ REASONS: Final[dict[int, str]] = {
 
 
 class TransactionRequests:
-    """The requests of one transactional id. version: the transaction version in use; node: always its coordinator."""
+    """Sends the requests of one transactional id, and keeps its producer id and epoch.
+
+    The `node` argument of each method is the id's transaction coordinator.
+    """
 
     def __init__(self, transactional_id: str, timeout_ms: int, version_max: int = 2) -> None:
         self.transactional_id = transactional_id
         self.producer_id = self.epoch = -1
         self.version = 1
+        """The transaction version in use: 1 or 2."""
         self._timeout_ms = timeout_ms
         self._version_max = version_max
 
@@ -65,17 +69,17 @@ class TransactionRequests:
     def initialize(self, node: int) -> Steps[None]:
         """Choose the transaction version and get a new epoch, which fences all earlier ones."""
         greeting = ApiVersionsRequest(client_software_name="rafka", client_software_version="unknown")
-        served = yield from call(greeting, ApiVersionsResponse, node=node)
-        levels = {one.name: one.max_version_level for one in served.finalized_features}
+        versions = yield from call(greeting, ApiVersionsResponse, node=node)
+        levels = {feature.name: feature.max_version_level for feature in versions.finalized_features}
         request = InitProducerIdRequest(
             transactional_id=self.transactional_id,
             transaction_timeout_ms=self._timeout_ms,
             producer_id=self.producer_id,
             producer_epoch=self.epoch,
         )
-        answer = yield from call(request, InitProducerIdResponse, node=node)
-        self._check(answer.error_code)
-        self.producer_id, self.epoch = answer.producer_id, answer.producer_epoch
+        response = yield from call(request, InitProducerIdResponse, node=node)
+        self._check(response.error_code)
+        self.producer_id, self.epoch = response.producer_id, response.producer_epoch
         self.version = max(1, min(levels.get("transaction.version", 0), self._version_max))
 
     def add_partitions(self, places: Iterable[tuple[str, int]], node: int) -> Steps[None]:
@@ -85,17 +89,18 @@ class TransactionRequests:
             v3_and_below_producer_id=self.producer_id,
             v3_and_below_producer_epoch=self.epoch,
             v3_and_below_topics=[
-                AddPartitionsToTxnTopic(name=name, partitions=some) for name, some in grouped(places).items()
+                AddPartitionsToTxnTopic(name=name, partitions=indexes)
+                for name, indexes in grouped(places).items()
             ],
         )
-        answer = yield from call(
+        response = yield from call(
             request, AddPartitionsToTxnResponse, node=node, version_max=ADD_PARTITIONS_V1
         )
         errors = [
-            BrokerError(code, f"{topic.name}-{one.partition_index}", REASONS.get(code))
-            for topic in answer.results_by_topic_v3_and_below
-            for one in topic.results_by_partition
-            if (code := one.partition_error_code)
+            BrokerError(code, f"{topic.name}-{result.partition_index}", REASONS.get(code))
+            for topic in response.results_by_topic_v3_and_below
+            for result in topic.results_by_partition
+            if (code := result.partition_error_code)
         ]
         if errors:
             raise min(errors, key=lambda error: error.code == ErrorCode.OPERATION_NOT_ATTEMPTED)
@@ -113,8 +118,8 @@ class TransactionRequests:
     def commit_offsets(self, topology: Topology, consumed: ConsumedOffsets, group_node: int) -> Steps[None]:
         """Write offsets that take effect with the commit. Raises CommitFailed if the group has rebalanced."""
         topics: dict[str, TxnOffsetCommitRequestTopic] = {}
-        for place, (offset, epoch) in consumed.offsets.items():
-            name, index = place
+        for partition, (offset, epoch) in consumed.offsets.items():
+            name, index = partition
             if name not in topics:
                 topics[name] = TxnOffsetCommitRequestTopic(name=name, topic_id=topology.topic_id(name))
             topics[name].partitions.append(
@@ -122,7 +127,7 @@ class TransactionRequests:
                     partition_index=index,
                     committed_offset=offset,
                     committed_leader_epoch=epoch,
-                    committed_metadata=(consumed.metadata or {}).get(place, ""),
+                    committed_metadata=(consumed.metadata or {}).get(partition, ""),
                 )
             )
         request = TxnOffsetCommitRequest(
@@ -135,9 +140,9 @@ class TransactionRequests:
             group_instance_id=consumed.instance_id,
             topics=list(topics.values()),
         )
-        limit = self._limit(OFFSET_COMMIT_V1)
-        answer = yield from call(request, TxnOffsetCommitResponse, node=group_node, version_max=limit)
-        for code in (one.error_code for topic in answer.topics for one in topic.partitions):
+        version_max = self._limit(OFFSET_COMMIT_V1)
+        response = yield from call(request, TxnOffsetCommitResponse, node=group_node, version_max=version_max)
+        for code in (result.error_code for topic in response.topics for result in topic.partitions):
             if code in STALE_MEMBER or code == ErrorCode.STALE_MEMBER_EPOCH:
                 raise CommitFailed(
                     f"the members of group {consumed.group_id} have changed: {ErrorCode(code).name}"
@@ -152,10 +157,10 @@ class TransactionRequests:
             producer_epoch=self.epoch,
             committed=commits,
         )
-        answer = yield from call(request, EndTxnResponse, node=node, version_max=self._limit(END_V1))
-        self._check(answer.error_code)
-        if answer.producer_id >= 0:
-            self.producer_id, self.epoch = answer.producer_id, answer.producer_epoch
+        response = yield from call(request, EndTxnResponse, node=node, version_max=self._limit(END_V1))
+        self._check(response.error_code)
+        if response.producer_id >= 0:
+            self.producer_id, self.epoch = response.producer_id, response.producer_epoch
 
     def _limit(self, last_of_version_1: int) -> int | None:
         return last_of_version_1 if self.version == 1 else None

@@ -30,7 +30,7 @@ NOT_LOCKED = "its lock has expired, the connection was lost, or it was acknowled
 
 
 class ShareConsumerMachine(ClientMachine):
-    """A share consumer without I/O."""
+    """A share consumer as a state machine without I/O."""
 
     def __init__(
         self, settings: ClientSettings, sharing: ShareConsumerSettings, entropy: Entropy, codecs: Codecs
@@ -126,7 +126,7 @@ class ShareConsumerMachine(ClientMachine):
     # ---- acknowledging -------------------------------------------------------------------------------
 
     def acknowledge(self, record: ShareRecord, kind: AcknowledgeKind, now: Now) -> Pending[None]:
-        """Acknowledge a record in the background. The result fails with CommitFailed."""
+        """Acknowledge a record in the background. The result fails with CommitFailed if the acknowledgement does."""
         self._must_be_open()
         if kind is AcknowledgeKind.ACCEPT and self._is_implicit:
             raise ClientError(
@@ -169,7 +169,10 @@ class ShareConsumerMachine(ClientMachine):
     # ---- closing -------------------------------------------------------------------------------------
 
     def close(self, now: Now, *, is_processed: bool = True) -> Pending[None]:
-        """Send the acknowledgements, release all other records and leave. is_processed: accept as a poll would."""
+        """Send the acknowledgements, release all other records and leave the group.
+
+        With `is_processed`, implicit mode first accepts the records of the last poll, as another poll would.
+        """
         if not self.is_closed and self._closing is None:
             if is_processed:
                 self._accept_implicitly(now)
@@ -226,11 +229,11 @@ class ShareConsumerMachine(ClientMachine):
         self._inbox.error = error
 
     def _due(self) -> MonoNs | None:
-        dues = [self._member.deadline(), self._rejoin_at, self._poll_deadline]
-        dues += [session.retry_at for session in self._sessions.values()]
+        deadlines = [self._member.deadline(), self._rejoin_at, self._poll_deadline]
+        deadlines += [session.retry_at for session in self._sessions.values()]
         if len(self._sessions) > 1:
-            dues += [session.overdue_at for session in self._sessions.values() if session.is_busy]
-        return min((due for due in dues if due is not None and due > self._ticked_at), default=None)
+            deadlines += [session.overdue_at for session in self._sessions.values() if session.is_busy]
+        return min((due for due in deadlines if due is not None and due > self._ticked_at), default=None)
 
     def _tick_group(self, now: Now) -> None:
         member = self._member
@@ -264,9 +267,9 @@ class ShareConsumerMachine(ClientMachine):
 
     def _fetch(self, now: Now) -> None:
         by_node: dict[int, dict[tuple[Uuid, int], TopicPartition]] = {}
-        for key, place in self._member.held.items():
-            if place.topic in self._topics:
-                by_node.setdefault(self.cluster.topology.leader(*place), {})[key] = place
+        for key, partition in self._member.held.items():
+            if partition.topic in self._topics:
+                by_node.setdefault(self.cluster.topology.leader(*partition), {})[key] = partition
         if by_node.pop(-1, None):
             self.cluster.refresh()
         for node in by_node:
@@ -282,10 +285,18 @@ class ShareConsumerMachine(ClientMachine):
 
     def _fetch_in_turn(self, by_node: dict[int, dict[tuple[Uuid, int], TopicPartition]], now: Now) -> None:
         """Fetch from the broker that has waited longest. A fetch waits for records only if no broker had any."""
-        ready = [one for one in self._sessions.values() if one.node in by_node and one.is_available(now)]
-        if ready and not ready[0].is_busy and not any(one.is_fetching for one in ready):
+        ready = [
+            session
+            for session in self._sessions.values()
+            if session.node in by_node and session.is_available(now)
+        ]
+        if ready and not ready[0].is_busy and not any(session.is_fetching for session in ready):
             node = ready[0].node
-            wait_ms = self.sharing.fetch_max_wait_ms // len(ready) if all(one.is_dry for one in ready) else 0
+            wait_ms = (
+                self.sharing.fetch_max_wait_ms // len(ready)
+                if all(session.is_dry for session in ready)
+                else 0
+            )
             self._sessions[node] = self._sessions.pop(node)  # to the end of the line
             self._sessions[node].fetch(by_node[node], self._demand, wait_ms, now)
 

@@ -1,4 +1,4 @@
-"""Scripts that read and set the start offsets of a share group. node: the group's coordinator."""
+"""Scripts that read and set the start offsets of a share group. Their `node` argument is the group's coordinator."""
 
 from collections.abc import Iterable
 
@@ -25,14 +25,14 @@ def start_offsets(node: int, group_id: str) -> Steps[dict[TopicPartition, tuple[
     )
     (group,) = (yield from call(request, DescribeShareGroupOffsetsResponse, node=node)).groups
     check(group.error_code, f"the offsets of group {group_id}", group.error_message, group_id)
-    found = {}
+    offsets = {}
     for topic in group.topics:
-        for one in topic.partitions:
-            place = TopicPartition(topic.topic_name, one.partition_index)
-            check(one.error_code, str(place), one.error_message)
-            if one.start_offset >= 0:
-                found[place] = one.start_offset, one.lag
-    return found
+        for entry in topic.partitions:
+            partition = TopicPartition(topic.topic_name, entry.partition_index)
+            check(entry.error_code, str(partition), entry.error_message)
+            if entry.start_offset >= 0:
+                offsets[partition] = entry.start_offset, entry.lag
+    return offsets
 
 
 def alter_start_offsets(
@@ -46,8 +46,10 @@ def alter_start_offsets(
             AlterShareGroupOffsetsRequestPartition(partition_index=index, start_offset=offset)
         )
     request = AlterShareGroupOffsetsRequest(group_id=group_id, topics=list(topics.values()))
-    answer = yield from call(request, AlterShareGroupOffsetsResponse, node=node)
-    check(answer.error_code, f"group {group_id}", answer.error_message, group_id)
-    for result in answer.responses:
-        for one in result.partitions:
-            check_exists(one.error_code, f"{result.topic_name}-{one.partition_index}", one.error_message)
+    response = yield from call(request, AlterShareGroupOffsetsResponse, node=node)
+    check(response.error_code, f"group {group_id}", response.error_message, group_id)
+    for result in response.responses:
+        for entry in result.partitions:
+            check_exists(
+                entry.error_code, f"{result.topic_name}-{entry.partition_index}", entry.error_message
+            )

@@ -17,7 +17,9 @@ class AcknowledgeKind(IntEnum):
 
 @value
 class ShareRecord:
-    """A `ConsumerRecord` that is locked for one member. delivery_count: 1 at its first delivery."""
+    """A record that is locked for one member of a share group. It has the fields of a `ConsumerRecord`, and one
+    more.
+    """
 
     topic: str
     partition: int
@@ -27,3 +29,4 @@ class ShareRecord:
     value: bytes | None
     headers: tuple[tuple[str, bytes | None], ...]
     delivery_count: int
+    """The number of times that the record has been delivered, starting at 1."""

@@ -39,17 +39,20 @@ OPEN: Final = 0
 CLOSE: Final = -1
 EPOCH_MAX: Final = (1 << 31) - 1
 PATIENCE_MS: Final = 1_000
+"""How long a request may exceed `fetch_max_wait_ms` before the consumer turns to other brokers."""
 
 
 @mutable
 class LockedRecord:
-    """An acquired record. incarnation: of its session; expires: no earlier than its lock on the broker."""
+    """A record that this member has acquired, with what is needed to tell whether its lock still holds."""
 
     record: ShareRecord
     topic_id: Uuid
     session: "ShareSessionClient"
     incarnation: int
+    """The session's `incarnation` when the record was fetched."""
     expires: MonoNs
+    """The time at which the lock expires. It is never earlier than the expiry on the broker."""
 
     def is_lost(self, now: Now) -> bool:
         """Return whether the lock has expired or its session has ended."""
@@ -58,29 +61,33 @@ class LockedRecord:
 
 @mutable
 class QueuedAcknowledgement:
-    """The acknowledgement of the offsets `first` to `last`. locked: None if the application never saw them."""
+    """The acknowledgement of the offsets `first` to `last` of one partition, until the broker has answered."""
 
     key: tuple[Uuid, int]
+    """The topic id and the partition index."""
     first: int
     last: int
     kind: AcknowledgeKind
     locked: LockedRecord | None = None
+    """The record, or None for offsets that the application never saw."""
     result: Pending[None] = field(factory=Pending)
 
 
 @mutable
 class ShareInbox:
-    """The results of all sessions. error: for the next poll to raise; failure: for the next commit."""
+    """The fetched records and the errors of all sessions of one share consumer."""
 
     out: ClientOutbox
     records: deque[LockedRecord] = field(factory=deque)
     error: ClientError | None = None
+    """An error for the next poll to raise."""
     failure: CommitFailed | None = None
+    """The first failed acknowledgement, for the next commit to raise."""
 
     def fail(self, result: Pending[None], record: ShareRecord, kind: AcknowledgeKind, why: object) -> None:
         """Fail an acknowledgement. The caller of a renewal waits for it, so no commit reports that again."""
-        place = f"{record.topic}-{record.partition} at {record.offset}"
-        failure = CommitFailed(f"cannot {kind.name.lower()} {place}, which may be delivered again: {why}")
+        location = f"{record.topic}-{record.partition} at {record.offset}"
+        failure = CommitFailed(f"cannot {kind.name.lower()} {location}, which may be delivered again: {why}")
         self.out.fail(result, failure)
         if kind is not AcknowledgeKind.RENEW:
             self.failure = self.failure or failure
@@ -88,7 +95,7 @@ class ShareInbox:
 
 @mutable
 class ShareSessionClient:
-    """The session with one node. incarnation: the number of sessions that have ended; retry_at: of the next fetch."""
+    """The client's side of the share session with one broker."""
 
     node: int
     member_id: str
@@ -97,8 +104,11 @@ class ShareSessionClient:
     codecs: Codecs
     inbox: ShareInbox
     incarnation: int = 0
+    """The number of sessions with this broker that have ended. The locks of an earlier session are lost."""
     retry_at: MonoNs = MonoNs(0)
+    """The earliest time of the next fetch."""
     is_busy: bool = False
+    """Whether a request is in flight."""
     is_fetching: bool = False
     is_dry: bool = False
     """Whether its last fetch brought no records."""
@@ -174,8 +184,8 @@ class ShareSessionClient:
 
     def end(self, why: object) -> None:
         """Forget the session and its locks. The next fetch opens a new one."""
-        for one in (*self._sent, *self._queued):
-            self._settle(one, why)
+        for acknowledgement in (*self._sent, *self._queued):
+            self._settle(acknowledgement, why)
         self._sent, self._queued, self._partitions = [], deque(), {}
         self._epoch = OPEN
         self.incarnation += 1
@@ -232,20 +242,24 @@ class ShareSessionClient:
 
     def _acknowledged(self, answer: ShareAcknowledgeResponse, expires: MonoNs) -> None:
         problems = {
-            (bytes(topic.topic_id), one.partition_index): (
-                BrokerError(one.error_code, f"node {self.node}", one.error_message)
-                if one.error_code
+            (bytes(topic.topic_id), result.partition_index): (
+                BrokerError(result.error_code, f"node {self.node}", result.error_message)
+                if result.error_code
                 else None
             )
             for topic in answer.responses
-            for one in topic.partitions
+            for result in topic.partitions
         }
         sent, self._sent = self._sent, []
-        for one in sent:
-            problem = problems.get(one.key, "the response leaves out this partition")
-            if problem is None and one.kind is AcknowledgeKind.RENEW and one.locked is not None:
-                one.locked.expires = expires
-            self._settle(one, problem)
+        for acknowledgement in sent:
+            problem = problems.get(acknowledgement.key, "the response leaves out this partition")
+            if (
+                problem is None
+                and acknowledgement.kind is AcknowledgeKind.RENEW
+                and acknowledgement.locked is not None
+            ):
+                acknowledgement.locked.expires = expires
+            self._settle(acknowledgement, problem)
 
     def _settle(self, one: QueuedAcknowledgement, problem: object) -> None:
         if problem is None or one.locked is None:
@@ -274,27 +288,27 @@ class ShareSessionClient:
 
     def _take(self, key: tuple[Uuid, int], data: PartitionData, expires: MonoNs) -> None:
         """Buffer the acquired records. The batches also hold records that other members have."""
-        place, content = self._partitions[key], data.records or b""
+        partition, content = self._partitions[key], data.records or b""
         assert isinstance(content, bytes | bytearray | memoryview), "what is received is one buffer"
         start = min(acquired.first_offset for acquired in data.acquired_records)
         try:
             records, end = records_from(memoryview(content), start, self.codecs)
         except CorruptRecord as error:
-            self.inbox.error = ClientError(f"{place} at {start}: {error}")
+            self.inbox.error = ClientError(f"{partition} at {start}: {error}")
             records, end = [], start
         offsets = [record.offset for record in records]
         for acquired in data.acquired_records:
             first, last = acquired.first_offset, acquired.last_offset
-            for one in records[bisect_left(offsets, first) : bisect_left(offsets, last + 1)]:
-                self._skip(key, first, one.offset - 1, AcknowledgeKind.GAP)
-                first = one.offset + 1
+            for fetched in records[bisect_left(offsets, first) : bisect_left(offsets, last + 1)]:
+                self._skip(key, first, fetched.offset - 1, AcknowledgeKind.GAP)
+                first = fetched.offset + 1
                 record = ShareRecord(
-                    *place,
-                    one.offset,
-                    one.timestamp or 0,
-                    one.key,
-                    one.value,
-                    one.headers,
+                    *partition,
+                    fetched.offset,
+                    fetched.timestamp or 0,
+                    fetched.key,
+                    fetched.value,
+                    fetched.headers,
                     acquired.delivery_count,
                 )
                 self.inbox.records.append(LockedRecord(record, key[0], self, self.incarnation, expires))
@@ -311,13 +325,21 @@ class ShareSessionClient:
 def acknowledged_topics(acknowledgements: Iterable[QueuedAcknowledgement]) -> list[AcknowledgeTopic]:
     """Return acknowledgements as a broker requires them: ascending, with adjacent ones of a kind in one range."""
     ranges: dict[tuple[Uuid, int], list[AcknowledgementBatch]] = {}
-    for one in sorted(acknowledgements, key=lambda one: one.first):
-        batches, kinds = ranges.setdefault(one.key, []), [int(one.kind)]
-        if batches and batches[-1].acknowledge_types == kinds and one.first <= batches[-1].last_offset + 1:
-            batches[-1].last_offset = max(one.last, batches[-1].last_offset)
+    for acknowledgement in sorted(acknowledgements, key=lambda acknowledgement: acknowledgement.first):
+        batches, kinds = ranges.setdefault(acknowledgement.key, []), [int(acknowledgement.kind)]
+        if (
+            batches
+            and batches[-1].acknowledge_types == kinds
+            and acknowledgement.first <= batches[-1].last_offset + 1
+        ):
+            batches[-1].last_offset = max(acknowledgement.last, batches[-1].last_offset)
         else:
             batches.append(
-                AcknowledgementBatch(first_offset=one.first, last_offset=one.last, acknowledge_types=kinds)
+                AcknowledgementBatch(
+                    first_offset=acknowledgement.first,
+                    last_offset=acknowledgement.last,
+                    acknowledge_types=kinds,
+                )
             )
     return [
         AcknowledgeTopic(
