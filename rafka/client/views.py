@@ -174,9 +174,9 @@ def _weight(row: RecordRow | None) -> int:
 
 
 def _offsets(
-    topology: Topology, places: list[TopicPartition], timestamp: int
+    topology: Topology, partitions: list[TopicPartition], timestamp: int
 ) -> Steps[Mapping[TopicPartition, int]]:
-    offsets, errors = yield from ask_leaders(topology, dict.fromkeys(places, timestamp), _COMMITTED)
+    offsets, errors = yield from ask_leaders(topology, dict.fromkeys(partitions, timestamp), _COMMITTED)
     if errors:
         raise errors[0]
     return {partition: result.offset for partition, result in offsets.items()}

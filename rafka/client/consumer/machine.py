@@ -490,20 +490,20 @@ class ConsumerMachine(ClientMachine):
         self._notices.append(notice)
         self.listener.announce(notice)
 
-    def _revoke(self, places: list[TopicPartition], now: Now) -> Pending[None]:
-        revoked = set(places)
+    def _revoke(self, partitions: list[TopicPartition], now: Now) -> Pending[None]:
+        revoked = set(partitions)
         offsets = {
             partition: position
             for partition, position in self._offsets_to_commit().items()
             if partition in revoked
         }
-        self._notices.append(Revoked(places))
+        self._notices.append(Revoked(partitions))
         self._set_assignment([partition for partition in self._assigned if partition not in revoked])
         return self.run(self._with_group().commit(offsets), now, "a last commit", CLOSE_MS)
 
-    def _give_up(self, kind: type[Revoked] | type[Lost]) -> None:
+    def _give_up(self, notice_type: type[Revoked] | type[Lost]) -> None:
         if self._assigned:
-            self._notices.append(kind(list(self._assigned)))
+            self._notices.append(notice_type(list(self._assigned)))
             self._set_assignment([])
 
     def _stop_joining(self) -> None:
@@ -558,11 +558,11 @@ class ConsumerMachine(ClientMachine):
 
     # ---- positions -------------------------------------------------------------------------------------
 
-    def _set_assignment(self, places: Iterable[TopicPartition]) -> None:
+    def _set_assignment(self, partitions: Iterable[TopicPartition]) -> None:
         before = self._assigned
         self._assigned = {
             partition: self._assigned.get(partition) or self._new_partition(partition)
-            for partition in (TopicPartition(*partition) for partition in places)
+            for partition in (TopicPartition(*partition) for partition in partitions)
         }
         self._is_processing &= bool(self._topics and self._assigned)
         self._needs_tick = True
@@ -576,20 +576,20 @@ class ConsumerMachine(ClientMachine):
                 self.cluster.untrack(name)
         self.cluster.track(partition.topic for partition in self._assigned)
 
-    def _state_of(self, place: TopicPartition) -> AssignedPartition:
+    def _state_of(self, partition: TopicPartition) -> AssignedPartition:
         self._must_be_open()
         self._needs_tick = True
-        state = self._assigned.get(place)
+        state = self._assigned.get(partition)
         if state is None:
-            raise ClientError(f"{place[0]}-{place[1]} is not assigned to this consumer")
+            raise ClientError(f"{partition[0]}-{partition[1]} is not assigned to this consumer")
         return state
 
-    def _position(self, place: TopicPartition) -> Steps[int]:
+    def _position(self, partition: TopicPartition) -> Steps[int]:
         def is_decided() -> bool:
-            state = self._assigned.get(place)
+            state = self._assigned.get(partition)
             return state is None or state.has_position
 
-        while not (state := self._state_of(place)).has_position:
+        while not (state := self._state_of(partition)).has_position:
             yield Until(is_decided)
         return state.position
 
@@ -598,8 +598,8 @@ class ConsumerMachine(ClientMachine):
         return [TopicPartition(topic, index) for index in sorted(self.cluster.topology.topics[topic].leaders)]
 
 
-def _committed(member: AnyMembership, places: list[TopicPartition]) -> Steps[dict[TopicPartition, int]]:
-    committed = yield from member.committed(places)
+def _committed(member: AnyMembership, partitions: list[TopicPartition]) -> Steps[dict[TopicPartition, int]]:
+    committed = yield from member.committed(partitions)
     return {partition: position.offset for partition, position in committed.items()}
 
 

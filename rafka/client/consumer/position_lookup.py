@@ -64,12 +64,12 @@ class PositionLookup:
             has_ended |= self._pending.is_done
         return has_ended
 
-    def _look_up(self, lost: list[AssignedPartition]) -> Steps[Positions]:
+    def _look_up(self, states: list[AssignedPartition]) -> Steps[Positions]:
         """Return the starting offsets of the partitions whose leaders answer."""
-        times = {state.place: state.reset for state in lost}
-        positions = {state.place: state.fallback for state in lost if state.fallback is not None}
+        times = {state.place: state.reset for state in states}
+        positions = {state.place: state.fallback for state in states if state.fallback is not None}
         if self._group is not None:
-            asked = [state.place for state in lost if not state.ignores_committed and state.reset is None]
+            asked = [state.place for state in states if not state.ignores_committed and state.reset is None]
             positions |= yield from self._group.committed(asked, is_final=True)
         wanted: dict[TopicPartition, int] = {}
         for partition, time in times.items():

@@ -100,18 +100,18 @@ class CoordinatorClient:
         yield from repeat(lambda: self._commit_once(remaining, *member))
 
     def _commit_once(
-        self, left: dict[TopicPartition, Position], member_id: str, generation: int
+        self, remaining: dict[TopicPartition, Position], member_id: str, generation: int
     ) -> Steps[None]:
         """Commit the `remaining` offsets, and remove those that succeed from it. Raises the first error."""
         failure: ClientError | None = None
-        names = list(dict.fromkeys(partition.topic for partition in left))
+        names = list(dict.fromkeys(partition.topic for partition in remaining))
         try:
             yield from await_metadata(self.cluster, names)
         except BrokerError as error:
             failure = error  # a deleted topic does not block the others
         existing_topics = self.cluster.topology.counts(names)
         offsets = {
-            partition: offset for partition, offset in left.items() if partition.topic in existing_topics
+            partition: offset for partition, offset in remaining.items() if partition.topic in existing_topics
         }
         if failure is not None and not offsets:
             raise failure
@@ -132,7 +132,7 @@ class CoordinatorClient:
                 if result.error_code:
                     failure = failure or BrokerError(result.error_code, f"the offset of {partition}")
                 else:
-                    left.pop(partition, None)
+                    remaining.pop(partition, None)
         if failure is not None:
             raise failure
 

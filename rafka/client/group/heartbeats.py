@@ -81,7 +81,10 @@ class HeartbeatMembership(CoordinatorClient):
         """Whether the coordinator may lack the subscription or the owned partitions."""
         self._heartbeat: Pending[None] | None = None
         self._due = MonoNs(0)
-        self._interval_ms = self._failures = self._leaves = 0
+        self._interval_ms = 0
+        self._failures = 0
+        self._leaves = 0
+        """The number of leave requests in progress. A join waits until there are none."""
         self._changes = 0
         """Counts the events after which an earlier commit must not be repeated."""
 

@@ -152,7 +152,7 @@ class ConsumerMembership(CoordinatorClient):
         self.must_rejoin |= dict(assigned) != self._counts
 
     def _sync(
-        self, node: int, shares: list[SyncGroupRequestAssignment], timeout_ms: int
+        self, node: int, assignments: list[SyncGroupRequestAssignment], timeout_ms: int
     ) -> Steps[MemberAssignment]:
         request = SyncGroupRequest(
             group_id=self.group_id,
@@ -161,7 +161,7 @@ class ConsumerMembership(CoordinatorClient):
             group_instance_id=self.instance_id,
             protocol_type=PROTOCOL_TYPE,
             protocol_name=RANGE,
-            assignments=shares,
+            assignments=assignments,
         )
         response = yield from call(
             request, SyncGroupResponse, node=node, lane=GROUP_LANE, timeout_ms=timeout_ms

@@ -70,7 +70,7 @@ def assign_by_range(
         size, extra = divmod(partitions.get(topic, 0), len(subscribers))
         start = 0
         for index, member in enumerate(subscribers):
-            end = start + size + (index < extra)
+            end = start + (size + 1 if index < extra else size)
             if end > start:
                 assignments[member][topic] = list(range(start, end))
             start = end
@@ -82,11 +82,11 @@ def _subscription(data: Buffer) -> ConsumerProtocolSubscription:
     return codec(ConsumerProtocolSubscription, version).decode(view, 2)[0]
 
 
-def _version(data: Buffer, known: range) -> tuple[int, memoryview]:
+def _version(data: Buffer, known_versions: range) -> tuple[int, memoryview]:
     view = memoryview(data)
     if len(view) < 2:
         raise RemoteProtocolError("a group's member sent less than a version")
     version = int.from_bytes(view[:2], signed=True)
     if version < 0:
         raise RemoteProtocolError(f"a group's member sent version {version}")
-    return min(version, known.stop - 1), view
+    return min(version, known_versions.stop - 1), view

@@ -115,7 +115,9 @@ class BatchPart(Delivery):
 
     def __init__(self, whole: BatchDelivery, partition: int, indices: Sequence[int]) -> None:
         super().__init__(whole.topic, -1)
-        self.whole, self.partition, self.indices = whole, partition, indices
+        self.whole = whole
+        self.partition = partition
+        self.indices = indices
         self.claim()
 
 

@@ -312,7 +312,8 @@ class TransactionManager:
                 had_no_effect = node is None or (
                     isinstance(error, BrokerError) and error.code in NOT_ATTEMPTED
                 )
-                self._doubts += is_retriable(error) and not had_no_effect
+                if is_retriable(error) and not had_no_effect:
+                    self._doubts += 1
                 raise
 
         return target.persist(attempt)

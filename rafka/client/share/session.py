@@ -261,11 +261,13 @@ class ShareSessionClient:
                 acknowledgement.locked.expires = expires
             self._settle(acknowledgement, problem)
 
-    def _settle(self, one: QueuedAcknowledgement, problem: object) -> None:
-        if problem is None or one.locked is None:
-            self.inbox.out.settle(one.result, None)
+    def _settle(self, acknowledgement: QueuedAcknowledgement, problem: object) -> None:
+        if problem is None or acknowledgement.locked is None:
+            self.inbox.out.settle(acknowledgement.result, None)
         else:
-            self.inbox.fail(one.result, one.locked.record, one.kind, problem)
+            self.inbox.fail(
+                acknowledgement.result, acknowledgement.locked.record, acknowledgement.kind, problem
+            )
 
     def _fetched(self, answer: ShareFetchResponse, expires: MonoNs, now: Now) -> None:
         errors: list[ClientError] = []
