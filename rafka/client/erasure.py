@@ -1,7 +1,11 @@
-"""The scripts that erase keys, and the rule by which the brokers' answers say that a copy is done.
+"""Erases the records of given keys from a topic, and works out whether each copy of the topic is free of them.
 
-Answers come at different times, and a replica may fetch erased records from another after it has answered. So it is
-done only if it is erased up to the furthest end that any replica gives for the covered batches, the leader among them.
+Each topic has a list of erasures, and brokers rewrite their files to apply it. A *copy* is anything that may still
+hold erased records: a replica, a partition's objects in tiered storage, a broker's other files, or the backup.
+
+Brokers answer at different times, and a replica may fetch erased records from another after it has answered. So a
+replica counts as done only if it is erased up to the highest end offset that any replica reports for the affected
+batches, and the leader is among those that have answered.
 """
 
 from collections.abc import Iterator, Mapping, Sequence
@@ -24,28 +28,34 @@ from rafka.core.shape import value
 from rafka.core.types import Uuid
 
 ErasureAnswers = Mapping[int, DescribeErasuresResponse]
-"""By broker."""
+"""The DescribeErasures responses, by broker id."""
 NO_ANSWER: Final = "the broker does not answer"
 BEHIND: Final = "the broker's metadata is behind"
 
 
 @value
 class ErasedCopy:
-    """A place where a topic's records rest. pending: why erased ones may still be there; "" if it is done."""
+    """The state of an erasure in one copy of a topic's records."""
 
     name: str
     pending: str = ""
+    """Why erased records may still be there. Empty if the copy is done."""
 
 
 @value
 class AcceptedErasure:
-    """positions: of the keys in the topic's list, from 0. count: the length of the list with them."""
+    """An erasure that the cluster has accepted, with what is needed to follow its progress."""
 
     topic: str
     positions: Mapping[bytes, int]
+    """The index of each key in the topic's list of erasures."""
     count: int
+    """The length of that list, including these keys."""
     leader_epoch: int
-    """That of all partitions, unless a leader has changed or restarted, or another erasure has come between."""
+    """The leader epoch that all partitions should have now.
+
+    A partition has another if its leader has changed or restarted, or another erasure has come in between.
+    """
 
 
 def erase_keys(_topology: Topology, topic: str, keys: Sequence[bytes]) -> Steps[AcceptedErasure]:
@@ -55,13 +65,13 @@ def erase_keys(_topology: Topology, topic: str, keys: Sequence[bytes]) -> Steps[
     """
     before, wanted = (yield from _described(topic)), list(dict.fromkeys(keys))
     positions: dict[bytes, int] = {}
-    count, epoch = 0, max([one.leader_epoch for one in before.partitions], default=0)
-    for at in range(0, len(wanted), ERASURES_AT_ONCE):
-        part = wanted[at : at + ERASURES_AT_ONCE]
-        hashes = [Uuid(key_hash(key, before.topic_id)) for key in part]
+    count, epoch = 0, max([partition.leader_epoch for partition in before.partitions], default=0)
+    for start in range(0, len(wanted), ERASURES_AT_ONCE):
+        chunk = wanted[start : start + ERASURES_AT_ONCE]
+        hashes = [Uuid(key_hash(key, before.topic_id)) for key in chunk]
         request = EraseRecordsRequest(topic=topic, topic_id=before.topic_id, key_hashes=hashes)
         count, epoch = (yield from _erase(request)), epoch + 1
-        positions |= {key: position for position, key in enumerate(part, count - len(part))}
+        positions |= {key: position for position, key in enumerate(chunk, count - len(chunk))}
     return AcceptedErasure(topic, positions, count, epoch)
 
 
@@ -72,18 +82,25 @@ def keys_found(topology: Topology, accepted: AcceptedErasure) -> Steps[dict[byte
 
 
 def found_in(accepted: AcceptedErasure, answers: ErasureAnswers) -> dict[bytes, bool | None]:
-    """Judge the keys. A broker forgets its matches at a restart, so only a leader of the first epoch can deny one."""
-    matched = {position for one in answers.values() for position in one.matched}
-    newest = max(answers.values(), key=lambda one: one.metadata_offset)
+    """Return for each key whether the brokers found a record of it, or None if that cannot be known.
+
+    A broker forgets its matches at a restart. So "not found" is certain only if each partition still has the leader
+    epoch of the erasure, and its leader has searched all of it.
+    """
+    matched = {position for answer in answers.values() for position in answer.matched}
+    newest = max(answers.values(), key=lambda answer: answer.metadata_offset)
 
     def is_searched(index: int, state: PartitionErasure) -> bool:
         leader = answers.get(state.leader_id)
         if leader is None or _layout(leader) != _layout(newest):
             return False
-        own = leader.partitions[index]
-        is_stored = not leader.is_tiered or own.store_count >= accepted.count
-        is_read = own.erased_count >= accepted.count and own.erased_offset >= own.end_offset >= 0
-        return own.leader_epoch == accepted.leader_epoch and is_read and is_stored
+        leader_state = leader.partitions[index]
+        is_stored = not leader.is_tiered or leader_state.store_count >= accepted.count
+        is_read = (
+            leader_state.erased_count >= accepted.count
+            and leader_state.erased_offset >= leader_state.end_offset >= 0
+        )
+        return leader_state.leader_epoch == accepted.leader_epoch and is_read and is_stored
 
     is_certain = all(is_searched(*one) for one in enumerate(newest.partitions))
     return {
@@ -93,21 +110,23 @@ def found_in(accepted: AcceptedErasure, answers: ErasureAnswers) -> dict[bytes, 
 
 
 def adopt_erasures(_topology: Topology, topic: str, topic_id: Uuid, erasures: Sequence[str]) -> Steps[int]:
-    """Add those of a saved list that a topic lacks, and return the number of its erasures."""
-    found = yield from _described(topic)
-    if topic_id not in (found.topic_id, found.source_topic_id):
+    """Add the erasures of a saved list that a topic lacks, and return the topic's number of erasures."""
+    described = yield from _described(topic)
+    if topic_id not in (described.topic_id, described.source_topic_id):
         raise ClientError(f"the list is neither of the topic {topic} nor of its mirror's source")
-    count = found.count
-    for at in range(0, len(erasures), ERASURES_AT_ONCE):
-        part = list(erasures[at : at + ERASURES_AT_ONCE])
-        count = yield from _erase(EraseRecordsRequest(topic=topic, topic_id=found.topic_id, adopted=part))
+    count = described.count
+    for start in range(0, len(erasures), ERASURES_AT_ONCE):
+        chunk = list(erasures[start : start + ERASURES_AT_ONCE])
+        count = yield from _erase(
+            EraseRecordsRequest(topic=topic, topic_id=described.topic_id, adopted=chunk)
+        )
     return count
 
 
 def list_erasures(topology: Topology, topic: str) -> Steps[tuple[Uuid, list[str]]]:
     """Return a topic's id and erasures, from the broker with the newest metadata."""
     answers = yield from _ask_all(topology, topic)
-    node = max(answers, key=lambda one: answers[one].metadata_offset)
+    node = max(answers, key=lambda broker: answers[broker].metadata_offset)
     erasures: list[str] = []
     while len(erasures) < answers[node].count:
         request = DescribeErasuresRequest(topic=topic, list_from=len(erasures))
@@ -120,65 +139,67 @@ def list_erasures(topology: Topology, topic: str) -> Steps[tuple[Uuid, list[str]
 
 
 def erasure_status(topology: Topology, topic: str, count: int = 0) -> Steps[tuple[int, list[ErasedCopy]]]:
-    """Return how far the first `count` erasures of a topic are in each copy, with that number; 0: all of them."""
+    """Return `count` and the state of the topic's first `count` erasures in each copy. A count of 0 means all."""
     answers = yield from _ask_all(topology, topic)
-    count = count or max(one.count for one in answers.values())
+    count = count or max(answer.count for answer in answers.values())
     return count, copies_of(topic, count, answers) if count else []
 
 
 def copies_of(topic: str, count: int, answers: ErasureAnswers) -> list[ErasedCopy]:
-    """Judge each copy of a topic by the answers of at least one broker."""
-    newest = max(answers.values(), key=lambda one: one.metadata_offset)
-    silent = dict.fromkeys(newest.brokers, NO_ANSWER) | dict.fromkeys(answers, BEHIND)
+    """Return the state of each copy of a topic, from the responses of at least one broker."""
+    newest = max(answers.values(), key=lambda answer: answer.metadata_offset)
+    reasons = dict.fromkeys(newest.brokers, NO_ANSWER) | dict.fromkeys(answers, BEHIND)
     current = {
-        node: one for node, one in answers.items() if one.count >= count and _layout(one) == _layout(newest)
+        node: answer
+        for node, answer in answers.items()
+        if answer.count >= count and _layout(answer) == _layout(newest)
     }
     copies: list[ErasedCopy] = []
     for index, state in enumerate(newest.partitions):
-        views = {node: one.partitions[index] for node, one in current.items()}
+        views = {node: answer.partitions[index] for node, answer in current.items()}
         for node in state.replicas:
-            why = _of_replica(node, count, views) if node in views else silent.get(node, NO_ANSWER)
-            copies.append(ErasedCopy(f"{topic}-{index} on broker {node}", why))
+            reason = _of_replica(node, count, views) if node in views else reasons.get(node, NO_ANSWER)
+            copies.append(ErasedCopy(f"{topic}-{index} on broker {node}", reason))
         if newest.is_tiered:
             copies.append(ErasedCopy(f"{topic}-{index} in the object store", _of_store(state, count, views)))
     for node in newest.brokers:
-        why = next(_of_broker(current[node]), "") if node in current else silent[node]
-        copies.append(ErasedCopy(f"other files of broker {node}", why))
+        reason = next(_of_broker(current[node]), "") if node in current else reasons[node]
+        copies.append(ErasedCopy(f"other files of broker {node}", reason))
     if newest.backup_count >= 0:
         copies.append(ErasedCopy("the list in the backup", _of_backup(count, answers)))
     return copies
 
 
 def _of_backup(count: int, answers: ErasureAnswers) -> str:
-    if any(one.backup_count >= count for one in answers.values()):
+    if any(answer.backup_count >= count for answer in answers.values()):
         return ""
-    problem = max(one.backup_problem for one in answers.values())
+    problem = max(answer.backup_problem for answer in answers.values())
     return f"the backup fails: {problem}" if problem else "no restore point has the erasure yet"
 
 
 def _layout(answer: DescribeErasuresResponse) -> object:
-    return answer.topic_id, [(one.replicas, one.leader_epoch) for one in answer.partitions]
+    return answer.topic_id, [(partition.replicas, partition.leader_epoch) for partition in answer.partitions]
 
 
 def _of_replica(node: int, count: int, views: Mapping[int, PartitionErasure]) -> str:
-    own = views[node]
-    if own.end_offset < 0:
+    replica = views[node]
+    if replica.end_offset < 0:
         return "the replica is not open"
-    if own.erased_count < count or own.erased_offset < own.end_offset:
-        return own.problem or "it is being rewritten"
-    if own.leader_id not in views or views[own.leader_id].end_offset < 0:
+    if replica.erased_count < count or replica.erased_offset < replica.end_offset:
+        return replica.problem or "it is being rewritten"
+    if replica.leader_id not in views or views[replica.leader_id].end_offset < 0:
         return "it is rewritten, and its partition has no leader that answers"
-    is_short = own.erased_offset < max(one.end_offset for one in views.values())
+    is_short = replica.erased_offset < max(view.end_offset for view in views.values())
     return "it may yet fetch records that another replica has" if is_short else ""
 
 
 def _of_store(state: PartitionErasure, count: int, views: Mapping[int, PartitionErasure]) -> str:
-    if any(one.store_count >= count for one in views.values()):
+    if any(view.store_count >= count for view in views.values()):
         return ""
-    led = views.get(state.leader_id)
-    if led is None:
+    leader_view = views.get(state.leader_id)
+    if leader_view is None:
         return "the partition has no leader that answers"
-    return led.store_problem or "its objects are being rewritten"
+    return leader_view.store_problem or "its objects are being rewritten"
 
 
 def _of_broker(answer: DescribeErasuresResponse) -> Iterator[str]:
@@ -199,11 +220,13 @@ def _ask_all(
         DescribeErasuresRequest(topic=topic, matched_from=matched_from),
     )
     replies = yield [RequestStep(request, node, timeout_ms=PROBE_MS) for node in nodes]
-    given = {node: one for node, one in zip(nodes, replies, strict=True) if not isinstance(one, ClientError)}
-    answers = {node: one for node, one in given.items() if not one.error_code}
+    responses = {
+        node: reply for node, reply in zip(nodes, replies, strict=True) if not isinstance(reply, ClientError)
+    }
+    answers = {node: reply for node, reply in responses.items() if not reply.error_code}
     if not answers:
-        for one in given.values():
-            check(one.error_code, f"topic {topic}", one.error_message)
+        for reply in responses.values():
+            check(reply.error_code, f"topic {topic}", reply.error_message)
         raise next(iter(replies), Unanswered("there is no broker"))
     return answers
 
@@ -224,5 +247,5 @@ def _erase(request: EraseRecordsRequest) -> Steps[int]:
 def _need_erasures() -> Steps[None]:
     """Ask first, because a broker closes the connection at a request that it does not know."""
     features = (yield from call(versions_request(), ApiVersionsResponse)).supported_features
-    if not ERASURES.is_in({one.name: (one.min_version, one.max_version) for one in features}):
+    if not ERASURES.is_in({feature.name: (feature.min_version, feature.max_version) for feature in features}):
         raise Unsupported(f"the broker runs a version without {ERASURES.subject}: {ERASURES.remedy}")

@@ -6,13 +6,16 @@ from rafka.client.errors import AuthenticationFailed, ClientError
 
 
 class Refused(ClientError):
-    """The broker answered NO. code: such as "TOOBIG"; details: what follows the code; sentence: the broker's."""
+    """The broker answered a command with NO."""
 
     def __init__(self, code: str, sentence: str, details: tuple[str, ...] = ()) -> None:
         super().__init__(f"{sentence} [{' '.join((code, *details))}]")
         self.code = code
+        """The response code, such as "TOOBIG"."""
         self.sentence = sentence
+        """The broker's explanation."""
         self.details = details
+        """The items that follow the code."""
 
 
 class NotFound(Refused):

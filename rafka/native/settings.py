@@ -7,16 +7,16 @@ from rafka.client.settings import ClientOptions
 from rafka.core.shape import value
 
 CREDIT: Final = 1_024
-"""What a broker may push to a reader ahead of its application: so many records, or so many KiB."""
+"""How far a broker may push ahead of a reader's application: this many records, or this many KiB."""
 SHARE_CREDIT: Final = 32
-"""The same in a share group, where a record's lock runs from the push on."""
+"""The same for a share group. It is lower, because a record's lock starts to run when the record is pushed."""
 CREDIT_MAX: Final = 16_384
 POLL_RECORDS: Final = 500
 
 
 @value
 class NativeClientSettings:
-    """Times in ms."""
+    """The settings that only the native client has. Times are in milliseconds."""
 
     compress: bool = False
     """Deflate both directions of each connection."""

@@ -1,4 +1,4 @@
-"""What the native client takes and returns."""
+"""The values that the native client takes and returns: positions, records and the partition map."""
 
 import re
 from collections.abc import Mapping, Sequence
@@ -26,10 +26,10 @@ class Position(NamedTuple):
     @classmethod
     def of(cls, given: "Position | int | str") -> Self:
         """Return the position for an offset, or for what `str` made of a position. Raises ValueError."""
-        found = _POSITION.fullmatch(str(given))
-        if found is None or int(found[1]) >> 63:
+        match = _POSITION.fullmatch(str(given))
+        if match is None or int(match[1]) >> 63:
             raise ValueError(f"{given!r} is not a position: give an offset from 0 on, or offset@hash")
-        return cls(int(found[1]), found[2])
+        return cls(int(match[1]), match[2])
 
 
 Where: TypeAlias = Position | int | str
@@ -40,12 +40,13 @@ Settlement: TypeAlias = Literal["ack", "nack", "reject", "extend"]
 
 @value
 class NewRecord:
-    """A record to append. Text is sent as UTF-8. time: ms since 1970; None for now."""
+    """A record to append. Text is sent as UTF-8."""
 
     value: bytes | str | None
     key: bytes | str | None = None
     headers: Mapping[str, bytes | str | None] | Sequence[tuple[str, bytes | str | None]] = ()
     time: int | None = None
+    """The timestamp in ms since 1970, or None for now."""
 
 
 Appendable: TypeAlias = NewRecord | bytes | str
@@ -54,7 +55,7 @@ Appendable: TypeAlias = NewRecord | bytes | str
 
 @value
 class Record:
-    """A record of a log, whose hash has been checked. deliveries: in a share group, 1 for the first; else 0."""
+    """A record that was read from a log, and whose hash has been checked."""
 
     topic: str
     partition: int
@@ -65,6 +66,7 @@ class Record:
     value: bytes | None
     headers: Sequence[tuple[str, bytes | None]]
     deliveries: int = 0
+    """In a share group, how often the record has been delivered, starting at 1. Otherwise 0."""
 
     @property
     def next(self) -> Position:
@@ -74,15 +76,20 @@ class Record:
 
 @value
 class Appended:
-    """Stored records. first, last: their offsets; time, hash, receipt: those of the last one."""
+    """The result of an append: where its records are stored."""
 
     topic: str
     partition: int
     first: int
+    """The offset of the first record."""
     last: int
+    """The offset of the last record."""
     time: int
+    """The timestamp of the last record, in ms."""
     hash: str
+    """The hash of the last record."""
     receipt: ProofDocument | None = None
+    """The verified receipt of the last record, if one was requested."""
 
     @property
     def next(self) -> Position:
@@ -99,16 +106,16 @@ class TopicLeaders(NamedTuple):
 
 @attrs.define
 class MapChange:
-    """A change of the partition map. is_reset: forget all topics first; topics: None for a deleted one.
-
-    leaders: those of single partitions, by topic. They are newer than `topics`.
-    """
+    """A change of the partition map."""
 
     version: str = ""
     is_reset: bool = False
+    """Whether all known topics must be forgotten before the change is applied."""
     brokers: dict[int, tuple[str, int]] = attrs.field(factory=dict)
     topics: dict[str, TopicLeaders | None] = attrs.field(factory=dict)
+    """The new or changed topics, with None for a deleted one."""
     leaders: dict[str, dict[int, int]] = attrs.field(factory=dict)
+    """The new leaders of single partitions, by topic. They are newer than `topics`."""
 
     def add(self, later: "MapChange") -> None:
         """Include the next change, which is no reset."""

@@ -37,25 +37,25 @@ class FetchLimits(NamedTuple):
 
 
 class FetchPosition(NamedTuple):
-    """Where to fetch a partition.
-
-    leader_epoch: the one that the leader must have; last_epoch: the one that the record before must have. -1 for any.
-    """
+    """Where to fetch a partition."""
 
     place: TopicPartition
     topic_id: Uuid
     offset: int
     leader_epoch: int = -1
+    """The epoch that the leader must have, or -1 for any."""
     last_epoch: int = -1
+    """The leader epoch that the record before `offset` must have, or -1 for any."""
 
 
 @value
 class FetchedBatch:
-    """A checked batch. is_hidden: a transaction marker or, with read_committed, aborted."""
+    """A complete batch from a fetch response, whose CRC has been checked."""
 
     header: batch.Header
     data: memoryview
     is_hidden: bool
+    """Whether the application must not see it: it is a transaction marker or, with read_committed, aborted."""
 
     def rows(self, codecs: Codecs, start: int, stop: int) -> list[RecordRow]:
         """Return the visible records from offset `start` up to `stop`. Raises CorruptRecord."""
@@ -88,14 +88,16 @@ def fetch_results(
     positions: Iterable[FetchPosition], response: FetchResponse
 ) -> list[tuple[FetchPosition, PartitionData]]:
     """Pair the partitions of a response with what was asked of them. A throttled response has none."""
-    asked = {
-        (key, at.place.partition): at for at in positions for key in (at.place.topic, bytes(at.topic_id))
+    requested = {
+        (key, position.place.partition): position
+        for position in positions
+        for key in (position.place.topic, bytes(position.topic_id))
     }
     return [
-        (at, data)
+        (position, data)
         for topic in response.responses
         for data in topic.partitions
-        if (at := asked.get((topic.topic or bytes(topic.topic_id), data.partition_index)))
+        if (position := requested.get((topic.topic or bytes(topic.topic_id), data.partition_index)))
     ]
 
 
@@ -105,10 +107,11 @@ def batches_in(
     aborted: Iterable[AbortedTransaction] | None = None,
     high_watermark: int = -1,
 ) -> list[FetchedBatch]:
-    """Return the whole batches of the `records` fetched at an offset. Raises CorruptRecord if its batch is damaged.
+    """Return the complete batches in the `records` field of a response to a fetch at `offset`.
 
-    A later damaged batch ends the list, so that the next fetch begins at the damage. No CRC covers a batch's offset,
-    so one that jumps past the response's high watermark counts as damaged too.
+    Raises CorruptRecord if the batch with that offset is damaged. A later damaged batch ends the list, so that the
+    next fetch begins at the damage. No CRC covers a batch's offset, so a batch whose offset jumps past the
+    response's high watermark counts as damaged too.
     """
     assert isinstance(content, bytes | bytearray | memoryview | None), "what is received is one buffer"
     data = memoryview(bytes(content or b""))  # a view would keep the whole response alive

@@ -1,7 +1,7 @@
-"""Keeps the readers of a machine filled: it validates them with each new leader, and then fetches.
+"""Keeps partition readers (`reader.py`) filled: it checks their positions with each new leader, and then fetches.
 
-Each leader has one validation and one fetch in flight. Fetches have their own lane, because a broker delays them until
-there are records. A response is used only if its reader still stands where it asked.
+At most one such check and one fetch are in flight to each leader. Fetches use a connection of their own, because a
+broker delays them until there are records. A response is used only if its reader is still at the fetched offset.
 """
 
 from collections.abc import Iterable
@@ -25,7 +25,10 @@ FETCH_LANE: Final = "fetch"
 FETCH_GRACE_MS: Final = 30_000
 """The time added to a fetch's wait for its timeout."""
 REFRESHES_MAX: Final = 8
-"""A position newer than the metadata waits for this many refreshes. Then its epoch is taken for another log's."""
+"""The metadata refreshes to wait for if a position has a newer leader epoch than the metadata.
+
+After that, the epoch is assumed to come from another log, such as a deleted topic of the same name.
+"""
 
 
 def back_off(reader: BatchReader, cluster: NetworkClient, now: Now) -> None:
@@ -35,10 +38,11 @@ def back_off(reader: BatchReader, cluster: NetworkClient, now: Now) -> None:
 
 
 class BatchFetcher(Generic[R]):
-    """A subclass says when a reader is full, and what an offset out of range means. error: for the machine to take."""
+    """The base class of fetchers. A subclass decides when a reader is full, and handles an offset out of range."""
 
     def __init__(self, cluster: NetworkClient, timeout_ms: int) -> None:
         self.error: ClientError | None = None
+        """A permanent error, for the client's machine to take and raise."""
         self._cluster = cluster
         self._timeout_ms = timeout_ms
         self._queries: dict[int, list[tuple[R, EpochQuery]]] = {}
@@ -50,25 +54,26 @@ class BatchFetcher(Generic[R]):
         """Send a fetch to each leader that has none in flight.
 
         A leader is skipped while one of its readers is full, as in Kafka's consumer. A fetch for the others could
-        wait for long, and that reader could not be refilled meanwhile. brief_wait_ms: fetch anyway, with this wait.
+        wait for long, and that reader could not be refilled meanwhile. If `brief_wait_ms` is given, such a leader
+        gets a fetch with this wait instead.
         """
-        wanted: dict[int, list[R]] = {}
-        full: set[int] = set()
+        readers_by_leader: dict[int, list[R]] = {}
+        full_leaders: set[int] = set()
         for reader in self._validated(readers, now):
             if reader.is_paused or reader.retry_at > now.mono:
                 continue
             leader = self._cluster.topology.leader(*reader.place)
             if self._is_full(reader):
-                full.add(leader)
+                full_leaders.add(leader)
             elif leader < 0:
                 self._retry(reader, now)
             elif leader not in self._fetches:
-                wanted.setdefault(leader, []).append(reader)
-        for node, some in wanted.items():
-            if node not in full:
-                self._fetch_from(node, some, limits, now)
+                readers_by_leader.setdefault(leader, []).append(reader)
+        for node, node_readers in readers_by_leader.items():
+            if node not in full_leaders:
+                self._fetch_from(node, node_readers, limits, now)
             elif brief_wait_ms is not None:
-                self._fetch_from(node, some, limits._replace(wait_ms=brief_wait_ms), now)
+                self._fetch_from(node, node_readers, limits._replace(wait_ms=brief_wait_ms), now)
 
     def answered(self, call: InFlightRequest, now: Now) -> None:
         """Handle a response, or its loss."""
@@ -105,10 +110,10 @@ class BatchFetcher(Generic[R]):
         if isinstance(answer, FetchResponse):
             if answer.error_code and answer.error_code not in RETRIABLE:
                 self.error = BrokerError(answer.error_code, f"a fetch from node {node}")
-            for at, data in fetch_results(positions, answer):
-                reader = readers.pop(at.place, None)
-                if reader is not None and reader.next_fetch == at.offset:
-                    self._take(reader, data, at.leader_epoch, now)
+            for position, data in fetch_results(positions, answer):
+                reader = readers.pop(position.place, None)
+                if reader is not None and reader.next_fetch == position.offset:
+                    self._take(reader, data, position.leader_epoch, now)
             if answer.throttle_time_ms and not answer.error_code:
                 return  # the link waits
         for reader in readers.values():

@@ -34,7 +34,7 @@ T = TypeVar("T")
 
 @value
 class ConsumerRecord:
-    """A record that was read. timestamp: ms; key, value: None where they are null."""
+    """A record that was read. Its timestamp is in ms, and its key or value is None where it is null."""
 
     topic: str
     partition: int
@@ -110,11 +110,11 @@ class ConsumerBatch:
 
     def tails(self) -> RecordTails:
         """Return the records with their keys, values and headers still encoded."""
-        found = self._decoded(tails_of)
+        tails = self._decoded(tails_of)
         if self._is_whole:
-            return found
-        some = slice(bisect_left(found.offsets, self.start), bisect_left(found.offsets, self.end))
-        return RecordTails(found.tails[some], found.times[some], found.offsets[some])
+            return tails
+        selection = slice(bisect_left(tails.offsets, self.start), bisect_left(tails.offsets, self.end))
+        return RecordTails(tails.tails[selection], tails.times[selection], tails.offsets[selection])
 
     def _decoded(self, decode: Callable[[memoryview, Codecs], T]) -> T:
         try:
@@ -127,22 +127,26 @@ def records_at(place: TopicPartition, rows: Iterable[RecordRow]) -> list[Consume
     """Return an object for each row of a partition."""
     topic, index = place
     return [
-        ConsumerRecord(topic, index, at, time, key, content, pairs) for key, content, pairs, time, at in rows
+        ConsumerRecord(topic, index, offset, time, key, content, headers)
+        for key, content, headers, time, offset in rows
     ]
 
 
 class EpochQuery(NamedTuple):
-    """A question to a new leader. fetched: the position to check; leader_epoch: that of the leader."""
+    """An OffsetForLeaderEpoch query for one partition, which checks a position with a new leader."""
 
     place: TopicPartition
     fetched: Position
+    """The position to check."""
     leader_epoch: int
+    """The epoch of the leader that is asked."""
 
 
 class BatchReader:
-    """Keeps fetched batches as they came, without markers and aborted ones, and hands them out whole or by records.
+    """The buffer of one partition's fetched batches, which it hands out whole or record by record.
 
-    position: the offset after what was taken; next_fetch: the offset after what was fetched.
+    The batches stay encoded until they are read. Transaction markers and aborted batches are left out. `position`
+    is the offset after the records that were taken, and `next_fetch` is the offset after those that were fetched.
     """
 
     def __init__(self, place: TopicPartition, codecs: Codecs, start: Position) -> None:
@@ -167,7 +171,7 @@ class BatchReader:
         return bool(self._batches)
 
     def seek(self, offset: int, leader_epoch: int = -1) -> None:
-        """Set the position. leader_epoch: that of the record before it."""
+        """Set the position. `leader_epoch` is that of the record before it."""
         self._epochs, self.validated_epoch = [(offset - 1, leader_epoch)], -1
         self.position = offset
         self._keep_before(offset)
@@ -195,10 +199,12 @@ class BatchReader:
             )
         except CorruptRecord as error:
             raise ClientError(f"{self.place} at {self.next_fetch}: {error}") from error
-        for one in batches:
-            header, end = one.header, one.header.last_offset + 1
-            if not one.is_hidden:
-                self._buffer(ConsumerBatch(self.place, header, one.data, self._codecs, self.next_fetch, end))
+        for fetched in batches:
+            header, end = fetched.header, fetched.header.last_offset + 1
+            if not fetched.is_hidden:
+                self._buffer(
+                    ConsumerBatch(self.place, header, fetched.data, self._codecs, self.next_fetch, end)
+                )
             if self._epochs[-1][1] != header.leader_epoch:
                 self._epochs.append((header.base_offset, header.leader_epoch))
             self.next_fetch = max(self.next_fetch, end)
@@ -215,7 +221,9 @@ class BatchReader:
     def _keep_before(self, offset: int) -> None:
         """Drop what is buffered from an offset on, and fetch it again."""
         self.position, self.next_fetch = min(self.position, offset), offset
-        kept = [one.between(self.position, offset) for one in self._batches if self.position < offset]
+        kept = [
+            buffered.between(self.position, offset) for buffered in self._batches if self.position < offset
+        ]
         self._batches.clear()
         self._taken = self.buffered_records = self.buffered_bytes = 0
         for batch in kept:
@@ -275,7 +283,7 @@ class BatchReader:
         return EpochQuery(self.place, self.at(self.next_fetch), leader_epoch)
 
     def forget_epochs(self) -> None:
-        """Take the epochs for those of another log: the topic was recreated, or the offset was copied."""
+        """Forget the leader epochs, which belong to another log: the topic was recreated, or the offset was copied."""
         self._epochs = [(self.position - 1, -1)]
 
     def validate(self, query: EpochQuery, end: EpochEndOffset) -> None:
@@ -286,7 +294,9 @@ class BatchReader:
         self.validated_epoch, self.failures = query.leader_epoch, 0
 
     def truncate(self, end: Position) -> None:
-        """Forget all from an offset on, and read it again. A subclass raises ClientError if it must not go back."""
+        """Drop everything from an offset on, to read it again. A subclass raises ClientError if it must not go
+        back.
+        """
         self._epochs = [run for run in self._epochs if run[0] < end.offset - 1]
         self._epochs.append((end.offset - 1, end.leader_epoch))
         self._keep_before(end.offset)

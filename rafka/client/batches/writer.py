@@ -28,7 +28,10 @@ if TYPE_CHECKING:
 
 
 class BatchWriter:
-    """Numbers batches and sends them. producer: an id and its epoch, or the transaction that has them."""
+    """Gives batches their sequence numbers, and sends them to their leaders.
+
+    `producer` is a producer id with its epoch, or the `TransactionRequests` of a transactional producer.
+    """
 
     def __init__(
         self,
@@ -51,17 +54,21 @@ class BatchWriter:
     def build(
         self, place: TopicPartition, records: Sequence[Record] | Sequence[bytes] | EncodedRecords, time: int
     ) -> bytearray:
-        """Return the batch that follows a partition's last stored one. time: ms, for records without their own."""
+        """Return the batch that follows a partition's last stored one. Records without a timestamp get `time`, in
+        ms.
+        """
         producer = self._producer
-        number, epoch = producer if isinstance(producer, tuple) else (producer.producer_id, producer.epoch)
+        producer_id, epoch = (
+            producer if isinstance(producer, tuple) else (producer.producer_id, producer.epoch)
+        )
         return build_batch(
             records,
             timestamp=time,
             codec=self._codec,
             codecs=self._codecs,
-            producer_id=number,
+            producer_id=producer_id,
             producer_epoch=epoch,
-            base_sequence=self._sequences.get(place, 0) if number >= 0 else -1,
+            base_sequence=self._sequences.get(place, 0) if producer_id >= 0 else -1,
             transactional=not isinstance(producer, tuple),
         )
 
@@ -77,26 +84,36 @@ class BatchWriter:
         """Send one batch to the leader of each partition, once. Return each batch's offset or its error."""
         outcomes: dict[TopicPartition, int | ClientError] = {}
         by_leader: dict[int, dict[TopicPartition, bytearray]] = {}
-        for place, batch in batches.items():
-            if (leader := topology.leader(*place)) in topology.addresses:
-                by_leader.setdefault(leader, {})[place] = batch
+        for partition, batch in batches.items():
+            if (leader := topology.leader(*partition)) in topology.addresses:
+                by_leader.setdefault(leader, {})[partition] = batch
             else:
-                outcomes[place] = Unanswered(f"{place} has no leader now")
-        name, limit = None, None
+                outcomes[partition] = Unanswered(f"{partition} has no leader now")
+        transactional_id, version_max = None, None
         if not isinstance(self._producer, tuple):
-            name, limit = self._producer.transactional_id, self._producer.produce_version_max
-        steps = []
-        for leader, some in by_leader.items():
-            request = produce_request(
-                some, topology.topic_id, timeout_ms=timeout_ms, acks=acks, transactional_id=name
+            transactional_id, version_max = (
+                self._producer.transactional_id,
+                self._producer.produce_version_max,
             )
-            steps.append(RequestStep(request, leader, lane, version_max=limit))
+        steps = []
+        for leader, leader_batches in by_leader.items():
+            request = produce_request(
+                leader_batches,
+                topology.topic_id,
+                timeout_ms=timeout_ms,
+                acks=acks,
+                transactional_id=transactional_id,
+            )
+            steps.append(RequestStep(request, leader, lane, version_max=version_max))
         for sent, reply in zip(by_leader.values(), (yield steps) if steps else (), strict=True):
             if isinstance(reply, ClientError):
                 outcomes |= dict.fromkeys(sent, reply)
             else:
                 results = results_of(reply, topology)
-                outcomes |= {place: self._take(place, sent[place], results.get(place)) for place in sent}
+                outcomes |= {
+                    partition: self._take(partition, sent[partition], results.get(partition))
+                    for partition in sent
+                }
         return outcomes
 
     def _take(

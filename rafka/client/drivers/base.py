@@ -1,4 +1,8 @@
-"""The base of all drivers: a turn of the event loop, the dispatch of the machine's outputs, and TLS."""
+"""The base class of the drivers, which do the I/O for a client's state machine (`client/machine.py`).
+
+It runs one turn of the machine, carries out the machine's outputs, and adds TLS. A link is one connection to a
+broker.
+"""
 
 import threading
 from abc import ABC, abstractmethod

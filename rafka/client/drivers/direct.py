@@ -73,7 +73,9 @@ class DirectConnection:
             time.sleep(pause_s)
         if self.session.is_expiring(MonoNs(time.monotonic_ns())):
             self._log_in()
-        self.socket.sendall(b"".join(self.session.send(one, version_max=version_max) for one in requests))
+        self.socket.sendall(
+            b"".join(self.session.send(request, version_max=version_max) for request in requests)
+        )
         responses: list[Message] = []
         while len(responses) < len(requests):
             responses += self._receive()

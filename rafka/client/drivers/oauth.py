@@ -58,17 +58,22 @@ class TokenSource:
 
 
 class TokenEndpoint:
-    """An identity provider. A token is reused for half of its life, and to its end while the provider is down."""
+    """An OAuth token endpoint, with a cache of its last token.
+
+    A token is reused for half of its lifetime, and until it expires while the endpoint cannot be reached.
+    """
 
     def __init__(self, security: ClientSecurity) -> None:
-        given = security.properties
-        url = given[names.ENDPOINT]
+        properties = security.properties
+        url = properties[names.ENDPOINT]
         self._name = f"the token endpoint at {_host_of(url)}"
-        self._timeout_s = max(_timeouts(given), default=TIMEOUT_MS) / 1000
+        self._timeout_s = max(_timeouts(properties), default=TIMEOUT_MS) / 1000
         encode = quote_plus if security.is_set(names.URLENCODE) else str
-        basic = b64encode(f"{encode(given[names.CLIENT_ID])}:{encode(given[names.CLIENT_SECRET])}".encode())
+        basic = b64encode(
+            f"{encode(properties[names.CLIENT_ID])}:{encode(properties[names.CLIENT_SECRET])}".encode()
+        )
         form = {"grant_type": "client_credentials"} | (
-            {"scope": given[names.SCOPE]} if names.SCOPE in given else {}
+            {"scope": properties[names.SCOPE]} if names.SCOPE in properties else {}
         )
         self._url, self._form = url, urlencode(form).encode()
         self._opener = (
@@ -80,7 +85,9 @@ class TokenEndpoint:
         ]
         if url.lower().startswith("https:"):
             self._opener.add_handler(urllib.request.ProxyHandler())
-            self._opener.add_handler(urllib.request.HTTPSHandler(context=context_from(given, names.OAUTH)))
+            self._opener.add_handler(
+                urllib.request.HTTPSHandler(context=context_from(properties, names.OAUTH))
+            )
         else:
             self._opener.add_handler(urllib.request.HTTPHandler())
         self._token = ""
@@ -143,10 +150,10 @@ def _timeouts(given: dict[str, str]) -> list[int]:
 
 def _json_object(body: bytes) -> dict[str, object]:
     try:
-        found = json.loads(body)
+        parsed = json.loads(body)
     except (ValueError, RecursionError):
         return {}
-    return found if isinstance(found, dict) else {}
+    return parsed if isinstance(parsed, dict) else {}
 
 
 def _read_file(path: str) -> str:

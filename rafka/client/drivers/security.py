@@ -8,11 +8,13 @@ if TYPE_CHECKING:
 
 
 class SecurityProviders:
-    """tls: None without TLS; tokens: None without OAUTHBEARER. Raises ConfigError."""
+    """The objects that a client's security settings call for. Raises ConfigError."""
 
     def __init__(self, security: "ClientSecurity | None") -> None:
         self.tls = None
+        """Supplies TLS contexts. None without TLS."""
         self.tokens = None
+        """Supplies bearer tokens. None without OAUTHBEARER."""
         if security is not None and security.uses_tls:
             from rafka.client.drivers.tls import TlsConnector
 

@@ -32,19 +32,19 @@ SocketAddress = tuple[socket.AddressFamily, tuple[Any, ...]]
 
 @mutable
 class SocketLink:
-    """A connection, or an attempt to connect.
-
-    addresses: those still to try; next_at: the time to try the next; is_ending: close once all bytes are sent;
-    give_up_at: the time to close in any case.
-    """
+    """A connection, or an attempt to connect."""
 
     number: int
     addresses: deque[SocketAddress]
+    """The addresses of the host that have not been tried yet."""
     next_at: MonoNs = NEVER
+    """The time at which the next address is tried."""
     sock: socket.socket | None = None
     is_connected: bool = False
     is_ending: bool = False
+    """Whether the link is to be closed once all its bytes are sent."""
     give_up_at: MonoNs = NEVER
+    """The time at which an ending link is closed even if bytes remain."""
     unsent: deque[memoryview] = field(factory=deque)
 
 
@@ -62,6 +62,7 @@ class ThreadDriver(ClientDriver):
         """The links whose host names are being resolved."""
         self._found: list[tuple[int, list[SocketAddress] | str]] = []
         """The resolver's results: addresses, or an error message."""
+        # A byte written to `_theirs` wakes the thread from its select.
         self._ours, self._theirs = socket.socketpair()
         for end in (self._ours, self._theirs):
             end.setblocking(False)
@@ -164,25 +165,25 @@ class ThreadDriver(ClientDriver):
             self._look_up(number, host, port)
 
     def _look_up(self, number: int, host: str, port: int) -> None:
-        found: list[SocketAddress] | str
+        result: list[SocketAddress] | str
         try:
-            found = [(one[0], one[4]) for one in socket.getaddrinfo(host, port, type=socket.SOCK_STREAM)]
+            result = [(info[0], info[4]) for info in socket.getaddrinfo(host, port, type=socket.SOCK_STREAM)]
         except (OSError, ValueError) as error:  # the latter for an invalid host name
-            found = str(error)
+            result = str(error)
         with self.lock:
-            self._found.append((number, found))
+            self._found.append((number, result))
             self._armed = MonoNs(0)
             self._wake_thread()
 
     def _connect_found(self) -> None:
         """Connect each resolved link that is still wanted to its first address."""
         with self.lock:
-            found = [one for one in self._found if one[0] in self._looking]
+            resolved = [entry for entry in self._found if entry[0] in self._looking]
             self._found.clear()
-            self._looking.difference_update(number for number, _ in found)
+            self._looking.difference_update(number for number, _ in resolved)
             links = [
-                (SocketLink(number, deque(() if isinstance(what, str) else what)), str(what))
-                for number, what in found
+                (SocketLink(number, deque(() if isinstance(result, str) else result)), str(result))
+                for number, result in resolved
             ]
             self._links |= {link.number: link for link, _ in links}
         for link, reason in links:
@@ -305,22 +306,22 @@ class ThreadDriver(ClientDriver):
         self._armed = MonoNs(0)
 
     def _transmit(self, link: int, data: Buffer) -> None:
-        known = self._links.get(link)
-        if known is not None and known.sock is not None:
-            known.unsent.append(memoryview(data))
-            if known.is_connected:
-                self._watch(known)
+        socket_link = self._links.get(link)
+        if socket_link is not None and socket_link.sock is not None:
+            socket_link.unsent.append(memoryview(data))
+            if socket_link.is_connected:
+                self._watch(socket_link)
 
     def _hang_up(self, link: int) -> None:
         self._dials.pop(link, None)
         self._looking.discard(link)
-        known = self._links.get(link)
-        if known is None:
+        socket_link = self._links.get(link)
+        if socket_link is None:
             return
-        known.is_ending = True
-        known.give_up_at = MonoNs(self.now().mono + int(LINGER_S * 1e9))
-        if not known.unsent:
-            self._drop(known)
+        socket_link.is_ending = True
+        socket_link.give_up_at = MonoNs(self.now().mono + int(LINGER_S * 1e9))
+        if not socket_link.unsent:
+            self._drop(socket_link)
             del self._links[link]
 
     def _give_up_overdue(self) -> None:

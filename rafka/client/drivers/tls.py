@@ -35,16 +35,16 @@ def failure_of(error: OSError) -> ClientError:
 
 
 class TlsConnector:
-    """Supplies the context of each connection, with the certificates that are in the files then. Raises ConfigError."""
+    """Supplies the TLS context of each new connection, with the current certificate files. Raises ConfigError."""
 
     def __init__(self, security: ClientSecurity) -> None:
-        own = security.ssl_context
-        if own is not None and (
-            not isinstance(own, ssl.SSLContext) or own.protocol == ssl.PROTOCOL_TLS_SERVER
+        user_context = security.ssl_context
+        if user_context is not None and (
+            not isinstance(user_context, ssl.SSLContext) or user_context.protocol == ssl.PROTOCOL_TLS_SERVER
         ):
-            raise ConfigError("ssl_context", type(own).__name__, "not a client's ssl.SSLContext")
+            raise ConfigError("ssl_context", type(user_context).__name__, "not a client's ssl.SSLContext")
         self.context: Callable[[], ssl.SSLContext] = (
-            client_renewal(security.properties).current if own is None else lambda: own
+            client_renewal(security.properties).current if user_context is None else lambda: user_context
         )
 
     def open(self, host: str) -> "ClientTlsChannel":
@@ -53,13 +53,15 @@ class TlsConnector:
 
 
 class ClientTlsChannel:
-    """One connection. failure: set once it is unusable. Bytes written during the handshake wait for its end."""
+    """The TLS state of one connection. Data written during the handshake is held back until it has ended."""
 
     def __init__(self, context: ssl.SSLContext, host: str) -> None:
         self.failure: ClientError | None = None
+        """The error that has made the connection unusable."""
         self._incoming, self._outgoing = ssl.MemoryBIO(), ssl.MemoryBIO()
         self._tls = context.wrap_bio(self._incoming, self._outgoing, server_hostname=host.removesuffix("."))
         self._early: list[Buffer] | None = []
+        """The data that is held back. None after the handshake."""
         self._is_accepted = False
         """Whether the broker has sent data. With TLS 1.3 it refuses a certificate after the handshake."""
         self.decrypt(b"")

@@ -1,4 +1,7 @@
-"""Checks the documents that brokers give about a partition's hash tree, without a broker. See docs/receipts.md."""
+"""Verifies receipts and the other proofs that brokers give about a partition's hash tree. No broker is needed.
+
+See docs/receipts.md.
+"""
 
 from rafka.client.receipts.verification import (
     InvalidProof,

@@ -1,4 +1,4 @@
-"""Asks a broker for a document."""
+"""Requests a proof document (a tree head, a receipt, a consistency proof or the list of keys) from a broker."""
 
 from rafka.client.errors import Unanswered, Unsupported, check, check_exists
 from rafka.client.network.topology import Topology
@@ -14,16 +14,16 @@ def fetch_document(topology: Topology, request: DescribeProducersRequest) -> Ste
     """Send a `proof_request` to the partition's leader, or for keys to any broker. Raises ClientError."""
     about, node = "the keys", None
     for topic in request.topics:
-        (index,), known = topic.partition_indexes, topology.topics.get(topic.name)
+        (index,), metadata = topic.partition_indexes, topology.topics.get(topic.name)
         about, node = f"{topic.name}-{index}", topology.leader(topic.name, index)
-        check_exists(known.error if known else ErrorCode.NONE, f"topic {topic.name}")
-        if known and index not in known.leaders:
-            why = f"the topic has the partitions 0 to {len(known.leaders) - 1}"
+        check_exists(metadata.error if metadata else ErrorCode.NONE, f"topic {topic.name}")
+        if metadata and index not in metadata.leaders:
+            why = f"the topic has the partitions 0 to {len(metadata.leaders) - 1}"
             check_exists(ErrorCode.UNKNOWN_TOPIC_OR_PARTITION, about, why)
         if node not in topology.addresses:
             raise Unanswered(f"{about} has no leader now")
     response = yield from call(request, DescribeProducersResponse, node=node)
-    for result in (one for topic in response.topics for one in topic.partitions):
+    for result in (partition for topic in response.topics for partition in topic.partitions):
         check(result.error_code, about, result.error_message)
     if not response.proof:
         raise Unsupported("this broker gives no receipts: they need Rafka, in a version after 0.1.0")

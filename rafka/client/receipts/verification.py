@@ -1,4 +1,9 @@
-"""Verifies heads, receipts and consistency proofs. A document may come from anyone, so its shape is checked first."""
+"""Verifies the proof documents about a partition's hash tree.
+
+A *head* is the signed root of the tree, whose leaves are batches. A *receipt* proves that a record is in a batch
+and the batch in the tree. A *consistency proof* shows that a later head extends an earlier one. A document may come
+from anyone, so its fields are checked before they are used.
+"""
 
 import json
 import re
@@ -34,12 +39,15 @@ class UntrustedKey(InvalidProof):
 TrustedKeys = Collection[str] | Mapping[str, Any]
 """Public keys in hex, or the document of `rafka receipt --keys`."""
 _Shape = tuple[str, Callable[[Any], object]]
-"""The description of a field's values, and their test."""
+"""What a field's values must be: a description for error messages, and a test."""
 
 
 def _hex(digits: int) -> _Shape:
     pattern = re.compile(f"[0-9a-f]{{{digits}}}")
-    return f"{digits} lower-case hexadecimal digits", lambda one: type(one) is str and pattern.fullmatch(one)
+    return (
+        f"{digits} lower-case hexadecimal digits",
+        lambda content: type(content) is str and pattern.fullmatch(content),
+    )
 
 
 def _is_header(one: object) -> bool:
@@ -52,15 +60,27 @@ def _is_text(one: object) -> bool:
 
 _HASH: Final = _hex(64)
 _SIGNATURE: Final = _hex(128)
-_NUMBER: Final[_Shape] = "a whole number from 0 on", lambda one: type(one) is int and 0 <= one < 1 << 63
-_TIME: Final[_Shape] = "a whole number of 64 bits", lambda one: type(one) is int and -1 << 63 <= one < 1 << 63
-_LINE: Final[_Shape] = "one line of text", lambda one: isinstance(one, str) and one.isprintable()
-_OBJECT: Final[_Shape] = "an object", lambda one: isinstance(one, dict)
-_BASE64: Final[_Shape] = "base64 or null", lambda one: one is None or (isinstance(one, str) and one.isascii())
-_HEADERS: Final[_Shape] = "a list of pairs", lambda one: isinstance(one, list) and all(map(_is_header, one))
+_NUMBER: Final[_Shape] = (
+    "a whole number from 0 on",
+    lambda content: type(content) is int and 0 <= content < 1 << 63,
+)
+_TIME: Final[_Shape] = (
+    "a whole number of 64 bits",
+    lambda content: type(content) is int and -1 << 63 <= content < 1 << 63,
+)
+_LINE: Final[_Shape] = "one line of text", lambda content: isinstance(content, str) and content.isprintable()
+_OBJECT: Final[_Shape] = "an object", lambda content: isinstance(content, dict)
+_BASE64: Final[_Shape] = (
+    "base64 or null",
+    lambda content: content is None or (isinstance(content, str) and content.isascii()),
+)
+_HEADERS: Final[_Shape] = (
+    "a list of pairs",
+    lambda content: isinstance(content, list) and all(map(_is_header, content)),
+)
 _PATH: Final[_Shape] = (
     "a list of hashes",
-    lambda one: isinstance(one, list) and len(one) <= _PATH_MAX and all(map(_HASH[1], one)),
+    lambda content: isinstance(content, list) and len(content) <= _PATH_MAX and all(map(_HASH[1], content)),
 )
 _FIELDS: Final[dict[str, dict[str, _Shape]]] = {
     "head": {
@@ -88,7 +108,7 @@ _FIELDS: Final[dict[str, dict[str, _Shape]]] = {
     },
     "record": {"timestamp": _TIME, "key": _BASE64, "value": _BASE64, "headers": _HEADERS},
     "consistency": {"size": _NUMBER, "root": _HASH, "path": _PATH, "head": _OBJECT},
-    "keys": {"cluster": _LINE, "keys": ("a list", lambda one: isinstance(one, list))},
+    "keys": {"cluster": _LINE, "keys": ("a list", lambda content: isinstance(content, list))},
     "key": {"broker": _NUMBER, "key": _HASH},
 }
 _TYPES: Final = ("head", "receipt", "consistency", "keys")
@@ -123,12 +143,12 @@ def key_set(keys: object) -> set[str]:
     """Return the keys in lower case. Raises MalformedProof, since a wrong argument must not look like a verdict."""
     if isinstance(keys, Mapping) and "keys" in keys:
         return trusted_keys(keys)
-    given = list(keys) if isinstance(keys, Iterable) and not isinstance(keys, str | bytes) else [""]
-    if not all(isinstance(one, str) and _HASH[1](one.lower()) for one in given):
+    candidates = list(keys) if isinstance(keys, Iterable) and not isinstance(keys, str | bytes) else [""]
+    if not all(isinstance(key, str) and _HASH[1](key.lower()) for key in candidates):
         raise MalformedProof(
             "the keys must be a list of 64 hexadecimal digits each, or the parsed output of `rafka receipt --keys`"
         )
-    return {one.lower() for one in given}
+    return {key.lower() for key in candidates}
 
 
 def check_head(head: object) -> None:
@@ -147,7 +167,10 @@ def tenant_of(head: Mapping[str, Any]) -> int:
 def verify_topic(
     head: Mapping[str, Any], *, topic_id: str | None = None, tenant_id: int | None = None
 ) -> None:
-    """Check whose topic a head is of: its name may also be a tenant's, or a deleted topic's. Raises InvalidProof."""
+    """Check that a head belongs to the expected topic id and tenant. Raises InvalidProof.
+
+    The topic's name alone is not enough, since a tenant's topic or a deleted topic may have the same name.
+    """
     owner = tenant_of(head)
     if topic_id not in (None, head["topic_id"]):
         raise InvalidProof(f"its topic {head['topic']} has the id {head['topic_id']}, not {topic_id}")

@@ -1,7 +1,9 @@
-"""Appends to one partition: pipelined, in the order of the calls, and stored once despite repeats.
+"""Appends to one partition. They are pipelined, keep the order of the calls, and are stored once despite retries.
 
-A *batch* is one APPEND. It keeps its producer and sequence number until the broker has said what became of it, so that
-the broker recognizes a repeat. The oldest batch decides: only when it is settled are the answers behind it believed.
+An *order* is one append call of the application. A *batch* is one APPEND command, with the records of one or more
+orders. The *window* holds the batches that were sent and have no final result yet. A batch keeps its producer id
+and sequence number until the broker has given that result, so that the broker recognizes a retry. Responses are
+handled strictly from the oldest batch on, because its failure can invalidate the batches behind it.
 """
 
 from collections import deque
@@ -22,40 +24,46 @@ from rafka.native.machine.scheduler import NativeCall, Procedure, ProcedureTask
 from rafka.native.values import Appended
 
 WINDOW: Final = 5
-"""The broker remembers so many batches of a producer."""
+"""The most batches in flight for a partition. A broker remembers this many batches of each producer."""
 SEQUENCES: Final = 1 << 31
 RECORDS_MAX: Final = 1_000
 ITEMS_MAX: Final = 9_980
-"""What the limit of a command leaves for its records."""
+"""The protocol items that the records of one command may have, given the broker's limit for a whole command."""
 SHARED_ITEMS_MAX: Final = 4_000
-"""Keeps a batch of several calls well within that, and within RECORDS_MAX."""
+"""The item limit of a batch that combines orders. It keeps the batch well within ITEMS_MAX and RECORDS_MAX."""
 APPENDS: Final = "appends"
+"""The lane (set of connections) that appends use."""
 
 
 @attrs.define(eq=False)
 class AppendOrder:
-    """One call of the application. options: AT and RECEIPT; is_alone: it shares no batch with others."""
+    """One append call of the application, whose records are stored all together or not at all."""
 
     records: list[RecordText]
     size: int
+    """The bytes of the encoded records."""
     options: bytes
+    """The command's encoded AT and RECEIPT options, if any."""
     is_alone: bool
+    """Whether the order must not share a batch with other orders."""
     deadline: MonoNs
     pending: WriteResult[Appended] = attrs.field(factory=WriteResult)
 
 
 @attrs.define(eq=False)
 class _Batch:
-    """call: the latest attempt, until it is judged; may_be_stored: an attempt had an unknown outcome."""
+    """One APPEND command, which is sent unchanged until it has a final result."""
 
     orders: list[AppendOrder]
     text: bytes
     call: NativeCall | None = None
+    """The latest attempt. None while the batch waits to be sent again."""
     may_be_stored: bool = False
+    """Whether an attempt had an unknown outcome."""
 
 
 class ProducerSupply:
-    """The producer ids of one machine. Its partitions share the newest."""
+    """Gets producer ids from the cluster for one client. All its partitions share the newest id."""
 
     def __init__(self, router: NativeRouter) -> None:
         self._router = router
@@ -64,7 +72,10 @@ class ProducerSupply:
         self._waiting: dict[ProcedureTask[None], None] = {}
 
     def other_than(self, spent: bytes, waiter: ProcedureTask[None]) -> Pending[bytes] | bytes:
-        """Return `id epoch` of a producer that is newer than the spent one, or the request that wakes the waiter."""
+        """Return a producer (as the text `id epoch`) that is newer than the `spent` one.
+
+        If there is none yet, return the pending request for one. Its end wakes `waiter`.
+        """
         if self._newest != spent:
             return self._newest
         if self._task is None:
@@ -86,7 +97,10 @@ class ProducerSupply:
 
 
 class PartitionAppends:
-    """The appends to one partition. on_end: takes each order with its result, and the data lines of that."""
+    """The queue and the window of the appends to one partition.
+
+    `on_end` is called for each order with its result or error, and with the data lines of the broker's response.
+    """
 
     def __init__(
         self,
@@ -108,11 +122,14 @@ class PartitionAppends:
         self._request: Pending[bytes] | None = None
         self._sequence = 0
         self._is_spent = True
-        """Whether the producer's numbers may have a gap, so that the next batch needs a new producer."""
+        """Whether the sequence numbers may have a gap, so that the next batch needs a new producer id."""
         self._has_gap = False
-        """Whether a refusal explains why the broker does not expect the next number."""
+        """Whether a batch was refused under this producer id, which explains a SEQUENCE error for a later batch."""
         self._is_known = False
-        """Whether the broker has stored a batch of this producer. Until then it takes any number as the first."""
+        """Whether the broker has stored a batch of this producer id.
+
+        Until then the broker accepts any sequence number as the first, so only one batch may be in flight.
+        """
         self._retry_at: MonoNs | None = None
         self._task = self._scheduler.start(self._run())
 
@@ -159,7 +176,7 @@ class PartitionAppends:
             self._send(self._window[-1])
 
     def _send(self, batch: _Batch) -> None:
-        """Send a batch. Those behind the oldest take its connection, or they could overtake it."""
+        """Send a batch. Later batches use the connection of the oldest, since on another they could overtake it."""
         if batch is self._window[0]:
             batch.call = self._attempts.send(batch.text)
         else:
@@ -167,7 +184,7 @@ class PartitionAppends:
         batch.call.on_done = self._task.wake
 
     def _next_orders(self) -> list[AppendOrder]:
-        """Take the orders of the next batch. They share one only if they would not all fit into the window."""
+        """Take the orders of the next batch. Orders are combined only if the window has no room for a batch each."""
         waiting = self._waiting
         orders = [waiting.popleft()]
         size, items = orders[0].size, _items(orders[0])
@@ -181,23 +198,26 @@ class PartitionAppends:
         return orders
 
     def _renew_producer(self) -> bool:
-        """Return whether there is a new producer. If none can be had, the waiting orders fail."""
+        """Try to switch to a new producer id, and return whether that succeeded.
+
+        If the request for an id has failed with anything but a timeout, the waiting orders fail.
+        """
         request, self._request = self._request, None
         if request is not None and request.error is not None and not isinstance(request.error, TimedOut):
             self._fail_waiting(request.error)
             return False
-        found = self._producers.other_than(self._producer, self._task)
-        if isinstance(found, Pending):
-            self._request = found
+        producer = self._producers.other_than(self._producer, self._task)
+        if isinstance(producer, Pending):
+            self._request = producer
             return False
-        self._producer, self._sequence, self._is_spent, self._is_known = found, 0, False, False
+        self._producer, self._sequence, self._is_spent, self._is_known = producer, 0, False, False
         self._has_gap = False
         return True
 
     # ---- answers -------------------------------------------------------------------------------------
 
     def _judge(self) -> None:
-        """Settle batches from the oldest on, as far as they are answered."""
+        """Handle the responses to the batches in order, up to the first batch that has none."""
         while self._window and (call := self._window[0].call) is not None and call.is_done:
             if call.error is None:
                 self._is_known = True
@@ -211,7 +231,7 @@ class PartitionAppends:
                 self._recall()
 
     def _recall(self) -> None:
-        """Give up the open attempts, so that all batches are repeated."""
+        """Cancel the attempts in flight, so that all batches of the window are sent again."""
         for batch in self._window:
             if batch.call is not None:
                 batch.may_be_stored |= _is_open_question(batch.call)
@@ -219,7 +239,7 @@ class PartitionAppends:
                 batch.call = None
 
     def _refuse(self, error: ClientError) -> None:
-        """Handle a lasting error of the oldest batch."""
+        """Handle a permanent error of the oldest batch."""
         batch = self._window.popleft()
         batch.may_be_stored |= batch.call is not None and _is_open_question(batch.call)
         self._is_spent = True
@@ -242,35 +262,40 @@ class PartitionAppends:
             self.abandon(error)
 
     def _renumber(self, batch: _Batch) -> None:
-        """Put back the orders of a batch that is not stored. Its gap keeps those behind it out of the log."""
+        """Queue the orders of a refused batch, and of those behind it, to be sent under new sequence numbers.
+
+        The later batches cannot have been stored, because the refused one leaves a sequence gap before them.
+        """
         self._recall()
-        orders = [order for one in (batch, *self._window) for order in one.orders]
+        orders = [order for pending_batch in (batch, *self._window) for order in pending_batch.orders]
         self._window.clear()
         self._waiting.extendleft(reversed(orders))
 
     def _acknowledge(self, batch: _Batch, call: NativeCall) -> None:
-        final = batch.orders[-1].records[-1]
+        final_record = batch.orders[-1].records[-1]
         try:
-            first, time, stated = self._checked(batch, call)
+            first, time, stated_hash = self._checked(batch, call)
         except (BrokenProtocol, WrongHash) as error:
             self._fail(batch.orders, error)
             return
         for order in batch.orders:
             record, last = order.records[-1], first + len(order.records) - 1
-            own_time = record.time if time == final.time else time  # the topic may use the broker's clock
-            own_hash = stated if record is final else record.hash_at(last, own_time)
-            self._on_end(order, Appended(*self._place, first, last, own_time, own_hash), call.data)
+            record_time = (
+                record.time if time == final_record.time else time
+            )  # the topic may use the broker's clock
+            record_hash = stated_hash if record is final_record else record.hash_at(last, record_time)
+            self._on_end(order, Appended(*self._place, first, last, record_time, record_hash), call.data)
             first = last + 1
 
     def _checked(self, batch: _Batch, call: NativeCall) -> tuple[int, int, str]:
         """Return the first offset, and the last record's time and hash. Raises BrokenProtocol or WrongHash."""
-        *numbers, stated = code_of_ok(call, "APPENDED", 4)
+        *numbers, stated_hash = code_of_ok(call, "APPENDED", 4)
         first, last, time = map(number_in, numbers)
         if last - first + 1 != sum(len(order.records) for order in batch.orders):
             raise WrongHash(f"{self._place}: offsets {first} to {last} do not fit the records sent")
-        if batch.orders[-1].records[-1].hash_at(last, time) != stated:
+        if batch.orders[-1].records[-1].hash_at(last, time) != stated_hash:
             raise WrongHash(f"{self._place}: the acknowledged hash is not that of the record sent")
-        return first, time, str(stated)
+        return first, time, str(stated_hash)
 
     # ---- failures ------------------------------------------------------------------------------------
 
@@ -284,7 +309,7 @@ class PartitionAppends:
             self._fail([self._waiting.popleft()], error)
 
     def _give_up(self, error: ClientError) -> None:
-        """Fail all batches. Under a new producer they could be stored beside a delayed attempt."""
+        """Fail all batches of the window. Resent under a new producer id, they could duplicate a delayed attempt."""
         self._recall()
         self._is_spent = True
         while self._window:

@@ -1,6 +1,8 @@
-"""The native client as a state machine without I/O, with the interface of `rafka.client.machine.DrivenMachine`.
+"""The client of Rafka's native protocol, as a state machine without I/O.
 
-Each call of the application takes the time, checks its arguments at once, and returns a `Pending` or a reader.
+It has the interface of `rafka.client.machine.DrivenMachine`, so the drivers of the Kafka client run it too. Each
+call of the application checks its arguments at once, and returns a `Pending` result or a reader. A reader receives
+the records that brokers push, for a subscription or for a member of a group.
 """
 
 from collections.abc import Callable, Sequence
@@ -34,16 +36,20 @@ NativeReader = TopicSubscriber | GroupConsumer | ShareGroupConsumer
 
 
 class NativeMachine:
-    """One client. `at(now)` returns it, ready for a call of the application, of its `writer` or of a reader."""
+    """The state of one native client.
+
+    The application calls `at(now)` before each use of the machine, of its `writer` or of a reader, to set the time.
+    """
 
     def __init__(self, settings: ClientSettings, native: NativeClientSettings, entropy: Entropy) -> None:
-        whole_ms = settings.operation_timeout_ms  # leave the time for another attempt
+        # A single attempt gets only a part of the operation's timeout, so that there is time for another.
+        operation_ms = settings.operation_timeout_ms  # leave the time for another attempt
         self.settings: ClientSettings = attrs.evolve(  # type: ignore[misc]  # a value is an attrs class
             settings,
-            request_timeout_ms=min(settings.request_timeout_ms, whole_ms // 2),
-            connect_timeout_ms=min(settings.connect_timeout_ms, whole_ms // 3),
+            request_timeout_ms=min(settings.request_timeout_ms, operation_ms // 2),
+            connect_timeout_ms=min(settings.connect_timeout_ms, operation_ms // 3),
         )
-        native = attrs.evolve(native, topic_timeout_ms=min(native.topic_timeout_ms, whole_ms // 4))  # type: ignore[misc]
+        native = attrs.evolve(native, topic_timeout_ms=min(native.topic_timeout_ms, operation_ms // 4))  # type: ignore[misc]
         self.is_closed = False
         self.unsent_bytes: Callable[[], int] = lambda: 0
         self._scheduler = ProcedureScheduler()
@@ -224,7 +230,7 @@ class NativeMachine:
         return follower
 
     def _enrol(self, signal: ReaderSignal) -> None:
-        self._signals = [one for one in self._signals if one.error is None] + [signal]
+        self._signals = [existing for existing in self._signals if existing.error is None] + [signal]
 
     def _run(self, procedure: Procedure[T]) -> Pending[T]:
         return self._scheduler.start(procedure, self.settings.operation_timeout_ms).pending

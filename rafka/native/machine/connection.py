@@ -1,4 +1,10 @@
-"""One connection to a broker: its greeting, login and compression, its open commands, and its credit."""
+"""One native-protocol connection to a broker: its greeting, login and compression, its open commands and its
+credit.
+
+Each command has a tag, which its responses repeat. A *standing* command, such as IDLE, runs until the client ends
+it with DONE. *Credit* is flow control for the records that a broker pushes: each pushed line uses some up, and the
+client gives it back with CREDIT once the application has taken the record.
+"""
 
 import binascii
 import zlib
@@ -28,7 +34,7 @@ COSTLY: Final = ("RECORD", "VANISHED")
 
 @value
 class NativeContext:
-    """What the parts of one machine share."""
+    """The settings, the scheduler and the source of randomness that all parts of one client share."""
 
     settings: ClientSettings
     native: NativeClientSettings
@@ -42,10 +48,10 @@ def cost_of(response: BrokerResponse) -> int:
 
 
 class NativeLink:
-    """A connection from before its dial to its end. error: why it has ended; has_served: its set-up succeeded.
+    """A connection to one broker, from before it is opened until it has ended.
 
-    It dials at `not_before`. Commands can be sent at any time.
-    They are held back during the set-up and during each later login.
+    It connects at the time `not_before`. Commands can be sent at any time, but are held back during the setup and
+    during each later login.
     """
 
     def __init__(
@@ -59,14 +65,18 @@ class NativeLink:
         self.number = number
         self.address = address
         self.error: ClientError | None = None
+        """The reason why the connection has ended. None until then."""
         self.has_served = False
+        """Whether the setup has succeeded."""
         self._context = context
         self._settings = context.settings
         self._scheduler = scheduler
         self._parser = ResponseParser()
         self._tags = 0
         self._calls: dict[str, NativeCall] = {}
+        """The commands that were sent and have not completed, by tag."""
         self._held: list[NativeCall] | None = []
+        """The commands that are held back. None while commands are sent at once."""
         self._unsent: list[bytes] = []
         self._is_dialled = False
         self._capabilities: list[str] | None = None
@@ -76,7 +86,7 @@ class NativeLink:
         self._inflater: zlib._Decompress | None = None
         self._compressing: NativeCall | None = None
         self._awaited = 0
-        """The number of sent commands that should complete soon."""
+        """The number of open commands that are not standing ones, and so should complete soon."""
         self._heard_at = self._sent_at = scheduler.now.mono
         self._watch: ClientAlarm | None = None
         self._credit = self._owed = 0
@@ -104,13 +114,13 @@ class NativeLink:
                 self.send(NativeCall(b"DONE " + call.tag.encode()))
 
     def grant(self, credit: int) -> None:
-        """Give the broker its credit for this connection, unless it has it."""
+        """Give the broker its initial credit for this connection, unless that was done before."""
         if not self._credit:
             self._credit = credit
             self.send(NativeCall(b"CREDIT %d" % credit))
 
     def repay(self, cost: int) -> None:
-        """Give credit back, a quarter of it at a time."""
+        """Give credit back. It is collected until it is a quarter of the grant, to save commands."""
         self._owed += cost
         while self._owed * 4 >= self._credit > 0:
             part = min(self._owed, CREDIT_MAX)  # a large record may have cost more
@@ -191,7 +201,7 @@ class NativeLink:
         elif response.tag == "*" and response.name == "BAD":
             raise BrokenProtocol(f"the broker did not understand a command: {response.text}")
         elif response.tag == "*" and self._capabilities is None:
-            self._capabilities = [text_in(one).upper() for one in response.items]
+            self._capabilities = [text_in(item).upper() for item in response.items]
             self._keeper.wake()
         elif not response.is_data and response.tag != "*":
             raise BrokenProtocol(f"the broker answered a command that is not open: {response.tag}")
@@ -249,7 +259,7 @@ class NativeLink:
         self._unsent.clear()
 
     def _check_silence(self) -> None:
-        """While commands are open, end the connection if the broker is silent, and say NOOP if the client is."""
+        """While commands are open, close the connection if the broker is silent, and send NOOP if the client is."""
         now, limit_ms = self._scheduler.now.mono, self._settings.request_timeout_ms
         pause_ns = min(KEEPALIVE_MS, limit_ms) * MS
         if not self._calls:
@@ -264,7 +274,10 @@ class NativeLink:
     # ---- the set-up ----------------------------------------------------------------------------------
 
     def _keep(self, not_before: MonoNs) -> Procedure[None]:
-        """Set the connection up, then log in again whenever that is due. Returns if no command needs it then."""
+        """Set the connection up, then log in again whenever that is due.
+
+        Returns, which closes the connection, if no command is open when a login is due.
+        """
         scheduler = self._scheduler
         while scheduler.now.mono < not_before:
             yield not_before
@@ -291,7 +304,7 @@ class NativeLink:
             renew_at = yield from self._log_in()
 
     def _limit(self, timeout_ms: int) -> None:
-        """Bound the next part of the set-up."""
+        """Set the timeout for the next part of the setup."""
         why = "no answer" if self._capabilities else "no greeting from a listener for the native protocol"
         error = self._ended(f"{why} within {timeout_ms} ms")
         self._scheduler.cancel(self._watch)
@@ -309,7 +322,9 @@ class NativeLink:
     def _log_in(self) -> Procedure[MonoNs | None]:
         """Log in, if the settings ask for it; return the time of the next login."""
         security, began = self._settings.security, self._scheduler.now.mono
-        offered = [one[5:] for one in self._capabilities or () if one.startswith("AUTH=")]
+        offered = [
+            capability[5:] for capability in self._capabilities or () if capability.startswith("AUTH=")
+        ]
         wanted = "" if security is None else security.mechanism
         if wanted not in (offered or [""]):
             advice = f"set sasl_mechanism to {' or '.join(offered)}" if offered else "it has no SASL"
@@ -341,7 +356,7 @@ class NativeLink:
 
 def _check_last_message(mechanism: ClientMechanism, call: NativeCall) -> None:
     """Let the mechanism check the broker's last message. A broker that skips SCRAM's proof fails here."""
-    messages = [text_in(leading(one, 1)[0]) for one in call.data if one.name == "SASL"]
+    messages = [text_in(leading(response, 1)[0]) for response in call.data if response.name == "SASL"]
     try:
         more = mechanism.respond(_decoded(messages[-1] if messages else ""))
     except LoginRefused as error:

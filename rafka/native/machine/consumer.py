@@ -1,7 +1,9 @@
-"""A member of a consumer group.
+"""A member of a consumer group, over the native protocol.
 
-A record is *taken*, then *processed* once the application asks for more, then *stored*. Only processed records are
-stored, and a partition is given up only after its taken records are, so the group skips none and repeats few.
+To *store* a position is to commit an offset. A record is first *taken* by the application, counts as *processed*
+once the application asks for more, and is then stored. Only the positions of processed records are stored, and a
+revoked partition is given up only after its taken records are processed. So the group skips no record and repeats
+few.
 """
 
 from collections.abc import Sequence
@@ -25,7 +27,11 @@ RETRY_MS: Final = 100
 
 
 class GroupConsumer:
-    """start: where the group begins in a partition without a position; auto_store: store without being asked."""
+    """Reads the partitions that a consumer group assigns to this member, and stores the member's positions.
+
+    `start` is where the group begins in a partition without a stored position. With `auto_store`, positions are
+    stored without a call of `store`.
+    """
 
     def __init__(
         self,
@@ -75,7 +81,10 @@ class GroupConsumer:
         return self._enlist(task)
 
     def close(self, *, is_clean: bool) -> Pending[None]:
-        """Store the processed positions, and leave. is_clean: the records taken last are processed, too."""
+        """Leave the group, after storing the processed positions if that is automatic.
+
+        With `is_clean`, the records that were taken last count as processed too.
+        """
         if is_clean:
             self._process_taken()
         self._taken.clear()
@@ -101,20 +110,20 @@ class GroupConsumer:
     # ---- the membership ------------------------------------------------------------------------------
 
     def _on_assigned(self, generation: int, places: list[TopicPartition]) -> None:
-        for place in sorted(self.inbox.feeds.keys() - set(places)):
-            self.inbox.remove(place)
-            self._revoked.add(place)
+        for partition in sorted(self.inbox.feeds.keys() - set(places)):
+            self.inbox.remove(partition)
+            self._revoked.add(partition)
         self._assignment = generation, places
         self._keeper.wake()
 
     def _on_ready(self, feed: IdleFeed) -> None:
-        """Keep the end at which the group has begun, or the next member would begin at a later one."""
+        """Remember the end of the log at which the group has begun. Otherwise the next member would begin later."""
         if self._start is None and feed.position is not None:
             self._processed.setdefault(feed.place, feed.position)
 
     def _on_lost(self) -> None:
-        for place in list(self.inbox.feeds):
-            self.inbox.remove(place)
+        for partition in list(self.inbox.feeds):
+            self.inbox.remove(partition)
         self._has_lost |= bool(self._taken or self._processed or self._due)
         for forgotten in (self._taken, self._processed, self._due, self._revoked):
             forgotten.clear()
@@ -154,13 +163,15 @@ class GroupConsumer:
             return
         calls = [
             (
-                place,
-                at,
-                self._join.send(b"STORE %b %b %b" % (partition_atom(place), group, position_atom(at))),
+                partition,
+                position,
+                self._join.send(
+                    b"STORE %b %b %b" % (partition_atom(partition), group, position_atom(position))
+                ),
             )
-            for place, at in self._due.items()
+            for partition, position in self._due.items()
         ]
-        for place, position, call in calls:
+        for partition, position, call in calls:
             yield call
             if self._join.call is not join:
                 return
@@ -171,22 +182,22 @@ class GroupConsumer:
                 self._has_lost = True
             elif call.error is not None and not is_passing(call.error):
                 raise call.error
-            if not is_passing(call.error) and self._due.get(place) == position:
-                del self._due[place]
+            if not is_passing(call.error) and self._due.get(partition) == position:
+                del self._due[partition]
         if any(is_passing(call.error) for *_, call in calls):
             yield self._scheduler.after(RETRY_MS)
 
     def _confirm(self) -> None:
         assert self._assignment is not None
         assert self._join.call is not None
-        (generation, places), self._assignment = self._assignment, None
-        for place in self._revoked:
-            self._has_lost |= self._processed.pop(place, None) is not None
+        (generation, partitions), self._assignment = self._assignment, None
+        for partition in self._revoked:
+            self._has_lost |= self._processed.pop(partition, None) is not None
         self._revoked.clear()
         self._join.send(b"CONFIRM %b %d" % (self._join.call.tag.encode(), generation))
-        for place in places:
-            if place not in self.inbox.feeds and self.inbox.signal.error is None:
-                self.inbox.add(place, self._start_of(place))
+        for partition in partitions:
+            if partition not in self.inbox.feeds and self.inbox.signal.error is None:
+                self.inbox.add(partition, self._start_of(partition))
 
     def _start_of(self, place: TopicPartition) -> Procedure[Position | None]:
         arguments = b"%b %b" % (partition_atom(place), string_of(self._group))

@@ -1,4 +1,8 @@
-"""Names and records as commands carry them, and records as responses do. A user's text never becomes syntax."""
+"""Encodes names and records for native-protocol commands, and decodes the records in responses.
+
+A command consists of *items*: atoms (bare words), quoted strings, literals (bytes with their length in front) and
+lists. The user's text is always validated, quoted or sent as a literal, so it can never be read as syntax.
+"""
 
 import re
 from collections.abc import Mapping
@@ -15,14 +19,16 @@ _QUOTABLE: Final = re.compile(rb"[ !#-\[\]-~]{0,1024}")
 
 
 class RecordText(NamedTuple):
-    """A record to append, and its text in the command. items: the number in that text."""
+    """A record to append, together with its encoded form."""
 
     time: int
     key: bytes | None
     value: bytes | None
     headers: list[tuple[str, bytes | None]]
     text: bytes
+    """The record as it appears in an APPEND command."""
     items: int
+    """The number of protocol items in `text`. A broker limits the items of a command."""
 
     def hash_at(self, offset: int, time: int) -> str:
         """Return the hash that the record has at an offset and a time."""
@@ -30,7 +36,7 @@ class RecordText(NamedTuple):
 
 
 def string_of(text: str | bytes) -> bytes:
-    """Return a string item. A short and plain one is quoted, since literals need a login."""
+    """Return a string item. A short and plain string is quoted, since a broker accepts literals only after a login."""
     data = text.encode() if isinstance(text, str) else text
     return b'"%b"' % data if _QUOTABLE.fullmatch(data) else _literal(data)
 
@@ -60,19 +66,21 @@ def position_atom(position: Position) -> bytes:
 
 
 def encode_record(given: Appendable, wall_ms: int) -> RecordText:
-    """Fix a record's time and text, which a repeat must keep. Raises TypeError or ValueError."""
+    """Encode a record, and fix its time, which must stay the same in a retry. Raises TypeError or ValueError."""
     record = given if isinstance(given, NewRecord) else NewRecord(given)
     time = wall_ms if record.time is None else whole(record.time, "a record's time")
     key, content = bytes_of(record.key), bytes_of(record.value)
     pairs = record.headers.items() if isinstance(record.headers, Mapping) else record.headers
-    headers = [(name, bytes_of(one)) for name, one in pairs]
+    headers = [(name, bytes_of(header_value)) for name, header_value in pairs]
     parts = [b"(TIME %d VALUE %b" % (time, _literal(content))]
     if key is not None:
         parts.append(b" KEY " + _literal(key))
     if headers:
         if not all(isinstance(name, str) for name, _ in headers):
             raise TypeError("a header's name must be a str")
-        listed = b" ".join([b"%b %b" % (_literal(name.encode()), _literal(one)) for name, one in headers])
+        listed = b" ".join(
+            [b"%b %b" % (_literal(name.encode()), _literal(header_value)) for name, header_value in headers]
+        )
         parts.append(b" HEADERS (%b)" % listed)
     items = 1 + 2 * (len(parts) + 1 + len(headers))
     return RecordText(time, key, content, headers, b"".join([*parts, b")"]), items)
@@ -91,17 +99,20 @@ def bytes_of(given: object) -> bytes | None:
 
 def decode_record(response: BrokerResponse, place: TopicPartition, *, is_shared: bool = False) -> Record:
     """Read a RECORD, and check its hash. Raises BrokenProtocol or WrongHash."""
-    offset, time, stated, key, content, flat = leading(response, 6)
-    if type(flat) is not list or len(flat) % 2 or None in flat[::2]:
+    offset, time, stated_hash, key, content, header_items = leading(response, 6)
+    if type(header_items) is not list or len(header_items) % 2 or None in header_items[::2]:
         raise BrokenProtocol("the broker sent a record whose headers are not pairs")
-    if not all(one is None or type(one) is bytes for one in (key, content, *flat)):
+    if not all(field is None or type(field) is bytes for field in (key, content, *header_items)):
         raise BrokenProtocol("the broker sent a record with a field that is not a string")
     offset, time = number_in(offset), number_in(time)
-    headers = [(text_in(name), one) for name, one in zip(flat[::2], flat[1::2], strict=True)]
-    if record_hash(offset, time, key, content, headers).hex() != stated:
-        raise WrongHash(f"{place}: the record at offset {offset} does not have the hash {stated}")
+    headers = [
+        (text_in(name), header_value)
+        for name, header_value in zip(header_items[::2], header_items[1::2], strict=True)
+    ]
+    if record_hash(offset, time, key, content, headers).hex() != stated_hash:
+        raise WrongHash(f"{place}: the record at offset {offset} does not have the hash {stated_hash}")
     deliveries = number_in(leading(response, 7)[6]) if is_shared else 0
-    return Record(place.topic, place.partition, offset, time, stated, key, content, headers, deliveries)
+    return Record(place.topic, place.partition, offset, time, stated_hash, key, content, headers, deliveries)
 
 
 def advance(
@@ -120,7 +131,7 @@ def partitions_in(response: BrokerResponse) -> list[TopicPartition]:
     listed = leading(response, 2)[1]
     if type(listed) is not list:
         raise BrokenProtocol("the broker's ASSIGNED has no list of partitions")
-    names = [text_in(one).rpartition("/") for one in listed]
+    names = [text_in(item).rpartition("/") for item in listed]
     if not all(_TOPIC.fullmatch(topic) and index.isdecimal() for topic, _, index in names):
         raise BrokenProtocol("the broker's ASSIGNED lists something that is not a partition")
     return [TopicPartition(topic, number_in(index)) for topic, _, index in names]

@@ -1,4 +1,8 @@
-"""What brokers have pushed and the application has not yet taken, and how the application learns of it."""
+"""The buffer of the records that brokers have pushed to a reader, and the signal that wakes its application.
+
+A reader is a subscription or a group member. It has one *feed* for each partition: an IDLE command, for which the
+broker pushes records until the client ends it. A *lane* is a set of connections, at most one to each broker.
+"""
 
 from collections import Counter, deque
 from collections.abc import Callable, Container
@@ -26,33 +30,36 @@ from rafka.native.settings import CREDIT_MAX
 from rafka.native.values import END, Position, Record
 
 FEEDS_MAX: Final = 1_024
+"""The most IDLE commands that a broker accepts on one connection."""
 SHARE_FEEDS_MAX: Final = 16
-"""The IDLEs that a broker takes on one connection."""
+"""The same limit for the members of share groups."""
 
 
 class ReaderSignal:
-    """Wakes the application of a reader. started: done once a broker has served it; error: what has ended it.
+    """Tells the application of a reader that there may be records to take, or that the reader has ended.
 
-    A reader that has not started within the timeout fails. One that has started tries again without end.
+    A reader that has not started within the timeout fails. One that has started retries without a limit.
     """
 
     def __init__(self, scheduler: ProcedureScheduler, timeout_ms: int) -> None:
         self.started: Pending[None] = Pending()
+        """Done once a broker has begun to serve the reader."""
         self.error: ClientError | None = None
+        """The error that has ended the reader."""
         self._scheduler = scheduler
         self._news: Pending[None] = Pending()
         self._attempts: CommandAttempts | None = None
         self._timeout = scheduler.at(scheduler.after(timeout_ms), lambda: self._time_out(timeout_ms))
 
     def watch(self, procedure: Procedure[Any], attempts: CommandAttempts | None = None) -> ProcedureTask[Any]:
-        """Run a procedure whose failure ends the reader. attempts: explain a timeout."""
+        """Run a procedure whose failure ends the reader. The last failure of `attempts` is named in a timeout."""
         self._attempts = attempts or self._attempts
         task = self._scheduler.start(procedure)
         task.on_end = lambda: None if task.pending.error is None else self.fail(task.pending.error)
         return task
 
     def news(self) -> Pending[None]:
-        """Return what is done once there may be something to take."""
+        """Return a result that is done once there may be something to take."""
         return self._news
 
     def notify(self) -> None:
@@ -85,10 +92,8 @@ class ReaderSignal:
 
 @attrs.define(eq=False)
 class IdleFeed:
-    """The IDLE of one partition, repeated after each failure.
-
-    position: after the last pushed line; None at the end of the log before READY, and in a share group.
-    pushed: each record, or None for vanished ones, with the position after it and its cost.
+    """The IDLE command of one partition, which is sent again after each failure, and the records that it has
+    pushed.
     """
 
     place: TopicPartition
@@ -96,16 +101,22 @@ class IdleFeed:
     attempts: CommandAttempts
     share_group: str | None = None
     position: Position | None = None
+    """The position after the last pushed line.
+
+    None in a share group, and for a feed that starts at the end of the log until the broker's READY names that
+    offset.
+    """
     pushed: deque[tuple[Record | None, Position, int]] = attrs.field(factory=deque)
+    """Each pushed record (None for offsets that have vanished), with the position after it and its cost in credit."""
     call: NativeCall | None = None
     task: ProcedureTask[None] | None = None
     is_ready: bool = False
 
 
 class RecordInbox:
-    """The feeds of one reader, on lanes of its own. Credit goes back as records are taken, which bounds them.
+    """The feeds of one reader, on connections that no other reader uses.
 
-    missed: the offsets that were deleted before they could be read.
+    Credit goes back to the broker only as the application takes records, which limits how many are buffered.
     """
 
     def __init__(self, router: NativeRouter, credit: int) -> None:
@@ -114,6 +125,7 @@ class RecordInbox:
         self.signal = ReaderSignal(router.scheduler, router.context.settings.operation_timeout_ms)
         self.feeds: dict[TopicPartition, IdleFeed] = {}
         self.missed = 0
+        """The number of offsets that were deleted before they could be read."""
         self.on_ready: Callable[[IdleFeed], None] = lambda _: None
         """Called when a broker first serves a feed."""
         self._router = router
@@ -121,14 +133,14 @@ class RecordInbox:
         self._lanes: Counter[int] = Counter()
         """The number of feeds on each lane."""
         self._filled: dict[IdleFeed, None] = {}
-        """The feeds that have something, in the order of their turns."""
+        """The feeds that have buffered records, as an ordered set. They take turns in this order."""
 
     def add(
         self, place: TopicPartition, start: Procedure[Position | None], share_group: str | None = None
     ) -> None:
-        """Read a partition from the position that a procedure returns; None for its end."""
-        most = FEEDS_MAX if share_group is None else SHARE_FEEDS_MAX
-        lane = next(number for number in count() if self._lanes[number] < most)
+        """Read a partition from the position that the procedure `start` returns, or from its end if that is None."""
+        feeds_max = FEEDS_MAX if share_group is None else SHARE_FEEDS_MAX
+        lane = next(number for number in count() if self._lanes[number] < feeds_max)
         self._lanes[lane] += 1
         attempts = CommandAttempts(self._router, place, (self, lane))
         feed = self.feeds[place] = IdleFeed(place, lane, attempts, share_group)
@@ -143,10 +155,14 @@ class RecordInbox:
         self.discard(feed)
 
     def discard(self, feed: IdleFeed, hashes: Container[str | None] | None = None) -> None:
-        """Drop the records of a feed: all, or those with some hashes."""
-        kept = deque(one for one in feed.pushed if hashes is not None and one[1].hash not in hashes)
+        """Drop the buffered records of a feed that have one of these hashes, or all of them, and repay their
+        credit.
+        """
+        kept = deque(entry for entry in feed.pushed if hashes is not None and entry[1].hash not in hashes)
         if len(kept) < len(feed.pushed):
-            feed.attempts.connection.repay(sum(one[2] for one in feed.pushed) - sum(one[2] for one in kept))
+            feed.attempts.connection.repay(
+                sum(entry[2] for entry in feed.pushed) - sum(entry[2] for entry in kept)
+            )
             feed.pushed = kept
             if not kept:
                 del self._filled[feed]
@@ -159,8 +175,8 @@ class RecordInbox:
             del self._filled[feed]
             pushed, cost = feed.pushed, 0
             while pushed and len(records) < limit:
-                record, positions[feed.place], more = pushed.popleft()
-                cost += more
+                record, positions[feed.place], record_cost = pushed.popleft()
+                cost += record_cost
                 if record is not None:
                     records.append(record)
             feed.attempts.connection.repay(cost)
@@ -176,8 +192,8 @@ class RecordInbox:
         """Stop reading, and end the reader's connections."""
         error = Closed("the reader is closed")
         self.signal.fail(error)
-        for place in list(self.feeds):
-            self.remove(place)
+        for partition in list(self.feeds):
+            self.remove(partition)
         for lane in self._lanes:
             self._router.close_lane((self, lane), error)
 
@@ -237,6 +253,6 @@ class RecordInbox:
 
 
 def given(position: Position | None) -> Procedure[Position | None]:
-    """Return a start that is known already."""
+    """Return a procedure that just returns a position, for a start that needs no look-up."""
     yield from ()
     return position

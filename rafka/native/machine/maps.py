@@ -1,4 +1,4 @@
-"""The partition map: once, or with each change."""
+"""Reads the partition map (the native protocol's metadata: brokers, topics and leaders), once or with each change."""
 
 from collections.abc import Iterable
 
@@ -15,24 +15,27 @@ from rafka.native.values import MapChange, PartitionMap, TopicLeaders
 def partition_map(router: NativeRouter, pattern: bytes) -> Procedure[PartitionMap]:
     """Return the map of the topics that match a pattern."""
     call = yield from router.ask(None, b"LIST " + pattern)
-    found = PartitionMap()
-    found.apply(_change_in(call.data))
-    return found
+    current_map = PartitionMap()
+    current_map.apply(_change_in(call.data))
+    return current_map
 
 
 def partition_count(router: NativeRouter, topic: str) -> Procedure[int]:
     """Return the number of a topic's partitions. Raises NotFound."""
     attempts = CommandAttempts(router, None, QUERIES)
     while True:
-        found = (yield from partition_map(router, topic_of(topic))).topics.get(topic)
-        if found is not None and found.leaders:
-            return len(found.leaders)
+        topic_leaders = (yield from partition_map(router, topic_of(topic))).topics.get(topic)
+        if topic_leaders is not None and topic_leaders.leaders:
+            return len(topic_leaders.leaders)
         attempts.connection = router.connection(None, QUERIES)
         yield from attempts.recover(NotFound("NONEXISTENT", f"there is no topic {topic}"))
 
 
 class MapFollower:
-    """Follows the changes of a map. Those that the application has not taken are merged, so they take bounded room."""
+    """Follows the changes of the partition map.
+
+    Changes that the application has not taken yet are merged into one, so they need bounded memory.
+    """
 
     def __init__(self, router: NativeRouter, pattern: str) -> None:
         self.signal = ReaderSignal(router.scheduler, router.context.settings.operation_timeout_ms)
@@ -91,7 +94,7 @@ def _change_in(lines: Iterable[BrokerResponse]) -> MapChange:
             name, pairs = leading(line, 2)
             if type(pairs) is not list or len(pairs) % 2:
                 raise BrokenProtocol("the broker's LEADERS has no list of pairs")
-            numbers = [number_in(one) for one in pairs]
+            numbers = [number_in(item) for item in pairs]
             change.leaders[text_in(name)] = dict(zip(numbers[::2], numbers[1::2], strict=True))
         elif line.name == "DELETED":
             change.topics[text_in(leading(line, 1)[0])] = None

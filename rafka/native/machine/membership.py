@@ -1,4 +1,8 @@
-"""The JOIN of a member of a consumer group or a share group, which is repeated whenever it ends."""
+"""Membership of a consumer group or a share group over the native protocol.
+
+A client is a member for as long as its JOIN command runs. The broker sends each assignment as a data line of that
+command. Whenever the JOIN ends, the client sends a new one.
+"""
 
 from collections.abc import Callable, Sequence
 
@@ -21,9 +25,9 @@ def join_command(group: str, topics: Sequence[str], *, is_shared: bool) -> bytes
 
 
 class GroupJoin:
-    """A place in a group, on a lane of its own. call: the JOIN while it runs.
+    """Keeps one member in a group, on connections of its own.
 
-    on_assigned: takes each generation with its partitions; on_lost: called when a JOIN has ended.
+    `on_assigned` is called with each generation and its partitions, and `on_lost` whenever a JOIN has ended.
     """
 
     def __init__(
@@ -36,6 +40,7 @@ class GroupJoin:
         on_lost: Callable[[], None],
     ) -> None:
         self.call: NativeCall | None = None
+        """The running JOIN, or None between two of them."""
         self._router = router
         self._signal = signal
         self._on_assigned = on_assigned

@@ -1,4 +1,8 @@
-"""Asks for heads, receipts and consistency proofs, and verifies each before the application sees it."""
+"""Requests proofs about a partition's hash tree, and verifies each before the application sees it.
+
+A *head* is the signed root of the tree. A *receipt* proves that a record is in the tree. A *consistency proof*
+shows that a later head extends an earlier one. See docs/receipts.md.
+"""
 
 from rafka.client.offsets import TopicPartition
 from rafka.client.receipts import (
@@ -17,7 +21,7 @@ from rafka.native.machine.scheduler import Procedure
 
 
 class ProofChecker:
-    """The keys that a client trusts: those of its settings, or else those that the cluster lists."""
+    """Fetches and verifies proofs. It trusts the keys in `trusted_keys`, or else those that the cluster lists."""
 
     def __init__(self, router: NativeRouter) -> None:
         self._router = router
@@ -25,7 +29,10 @@ class ProofChecker:
         self._keys = set(self._given or ())
 
     def cluster_keys(self, place: TopicPartition | None = None) -> Procedure[set[str]]:
-        """Return the public keys that the cluster lists. place: ask its leader, as others may not know a new key."""
+        """Return the public keys that the cluster lists.
+
+        If a partition is given, its leader is asked, since other brokers may not know the leader's new key yet.
+        """
         call = yield from self._router.ask(place, b"KEYS")
         return trusted_keys(_document(call.data, "KEYS"))
 
@@ -45,7 +52,9 @@ class ProofChecker:
     def receipt(
         self, data: list[BrokerResponse], place: TopicPartition, offset: int, record_hash: str | None
     ) -> Procedure[ProofDocument]:
-        """Return the receipt among data lines, which must be that of a record. Raises InvalidProof."""
+        """Find the receipt among a response's data lines, and verify that it is for this record. Raises
+        InvalidProof.
+        """
         receipt = _document(data, "RECEIPT")
         verify_receipt(receipt, (yield from self._keys_for(place, receipt["head"])))
         _check_place(receipt["head"], place)

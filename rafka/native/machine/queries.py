@@ -1,4 +1,4 @@
-"""The calls that only ask: each is a procedure, and any of its commands may be repeated."""
+"""The native client's simple calls, each as a procedure (`scheduler.py`). All their commands are safe to retry."""
 
 from rafka.client.offsets import TopicPartition
 from rafka.native.errors import BrokenProtocol
@@ -27,7 +27,7 @@ def fetch(
     """Return the records from a position on: `limit` of them, or all up to the end."""
     records: list[Record] = []
     while len(records) < limit:
-        began = position.offset
+        page_start = position.offset
         text = b"FETCH %b %b:* LIMIT %d" % (atom, position_atom(position), limit - len(records))
         call = yield from router.ask(place, text)
         for response in call.data:
@@ -37,7 +37,7 @@ def fetch(
                     records.append(record)
         if _number(call, "NEXT") != position.offset:
             raise BrokenProtocol(f"{place}: the broker's NEXT skips or repeats offset {position.offset}")
-        if position.offset in (began, _number(call, "END")):
+        if position.offset in (page_start, _number(call, "END")):
             break
     return records[:limit]
 
@@ -46,15 +46,17 @@ def search(
     router: NativeRouter, place: TopicPartition, conditions: bytes, start: int, limit: int
 ) -> Procedure[list[int]]:
     """Return the first `limit` offsets from `start` on whose records meet the conditions."""
-    found: list[int] = []
-    while len(found) < limit:
-        text = b"SEARCH %b FROM %d LIMIT %d" % (conditions, start, min(limit - len(found), 1000))
+    offsets: list[int] = []
+    while len(offsets) < limit:
+        text = b"SEARCH %b FROM %d LIMIT %d" % (conditions, start, min(limit - len(offsets), 1000))
         call = yield from router.ask(place, text)
-        found += [number_in(item) for one in call.data if one.name == "FOUND" for item in one.items]
-        began, start = start, _number(call, "NEXT")
-        if not began < start < _number(call, "END"):
+        offsets += [
+            number_in(item) for response in call.data if response.name == "FOUND" for item in response.items
+        ]
+        page_start, start = start, _number(call, "NEXT")
+        if not page_start < start < _number(call, "END"):
             break
-    return found[:limit]
+    return offsets[:limit]
 
 
 def stored_position(router: NativeRouter, group: str, arguments: bytes) -> Procedure[Position | None]:

@@ -1,6 +1,7 @@
-"""Cuts the broker's byte stream into responses, and reads their items.
+"""Parses the broker's byte stream into native-protocol responses, and their items into Python values.
 
-An atom becomes a `str`, a string `bytes`, NIL None, and a list a `list`.
+An atom (a bare word) becomes a `str`, NIL becomes None, and a list a `list`. A string becomes `bytes`, whether it
+is quoted or a literal, which is a length in braces at the end of a line, followed by that many bytes.
 """
 
 import re
@@ -28,22 +29,22 @@ _ATOMS, _QUOTED, _LITERAL, _BRACKET = 1, 2, 3, 4
 
 @attrs.define(eq=False)
 class BrokerResponse:
-    """One response.
-
-    tag: the command's; "*" for the greeting or a notice, "+" for a continuation. name: OK, NO, BAD, BYE, or that of
-    the data. items: of the data, or of the code in brackets. size: its bytes on the wire, with its literals.
-    """
+    """One response of a broker: a data line, the completion of a command, a notice or a continuation."""
 
     tag: str
+    """The tag of the command. "*" for the greeting or a notice, and "+" for a continuation."""
     name: str
+    """OK, NO, BAD or BYE, or the name of the data."""
     is_data: bool = False
     items: list[Any] = attrs.field(factory=list)
+    """The items of the data, or of the response code in brackets."""
     text: str = ""
     size: int = 0
+    """Its bytes on the wire, including its literals."""
 
 
 class ResponseParser:
-    """The parser of one connection. Its work is linear in the bytes, however they are cut."""
+    """The parser of one connection. Its work is linear in the number of bytes, however they are split into reads."""
 
     def __init__(self) -> None:
         self._buffer = bytearray()
@@ -86,14 +87,16 @@ class ResponseParser:
 
     def _read(self, line: bytes, size: int) -> BrokerResponse | None:
         """Read one line; return the response unless a literal follows."""
-        response, at, has_items = self._open, 0, True
+        response, position, has_items = self._open, 0, True
         if response is None:
-            response, at = _begin(line)
-            has_items = response.is_data or (response.name in ("OK", "NO") and line.startswith(b"[", at))
-            at += has_items and not response.is_data
+            response, position = _begin(line)
+            has_items = response.is_data or (
+                response.name in ("OK", "NO") and line.startswith(b"[", position)
+            )
+            position += has_items and not response.is_data
             self._lists = [response.items]
         if has_items:
-            at = self._read_items(line, at, in_brackets=not response.is_data)
+            position = self._read_items(line, position, in_brackets=not response.is_data)
         response.size += size + max(self._literal, 0)
         if response.size > RESPONSE_BYTES_MAX:
             raise BrokenProtocol(f"the broker announced a response of over {RESPONSE_BYTES_MAX >> 20} MiB")
@@ -101,19 +104,19 @@ class ResponseParser:
             self._open = response
             return None
         self._open = None
-        response.text = line[at:].decode(errors="replace").strip()
+        response.text = line[position:].decode(errors="replace").strip()
         return response
 
     def _read_items(self, line: bytes, at: int, *, in_brackets: bool) -> int:
         """Read up to a literal, the closing bracket or the end of the line; return where that is."""
         lists = self._lists
         while (token := _TOKEN.match(line, at)) is not None:
-            at, kind = token.end(), token.lastindex
-            if kind == _ATOMS:
+            at, token_type = token.end(), token.lastindex
+            if token_type == _ATOMS:
                 lists[-1] += [None if atom in ("NIL", "nil") else atom for atom in token[1].decode().split()]
-            elif kind == _QUOTED:
+            elif token_type == _QUOTED:
                 lists[-1].append(_ESCAPE.sub(rb"\1", token[2]) if b"\\" in token[2] else token[2])
-            elif kind == _LITERAL:
+            elif token_type == _LITERAL:
                 self._literal = int(token[3])
                 return at
             elif token[_BRACKET] == b"(" and len(lists) <= DEPTH_MAX:
@@ -155,15 +158,15 @@ def leading(response: BrokerResponse, count: int) -> list[Any]:
 
 def _begin(line: bytes) -> tuple[BrokerResponse, int]:
     """Return the response that a line begins, and where its items or its text start."""
-    found = _START.match(line)
-    if found is None:
+    match = _START.match(line)
+    if match is None:
         raise _unreadable(line)
-    notice, data_tag, data_name, tag, status = found.groups()
+    notice, data_tag, data_name, tag, status = match.groups()
     if data_tag:
-        return BrokerResponse(data_tag.decode(), data_name.decode().upper(), is_data=True), found.end()
+        return BrokerResponse(data_tag.decode(), data_name.decode().upper(), is_data=True), match.end()
     if tag:
-        return BrokerResponse(tag.decode(), status.decode().upper()), found.end()
-    return (BrokerResponse("*", notice.decode().upper()) if notice else BrokerResponse("+", "")), found.end()
+        return BrokerResponse(tag.decode(), status.decode().upper()), match.end()
+    return (BrokerResponse("*", notice.decode().upper()) if notice else BrokerResponse("+", "")), match.end()
 
 
 def _unreadable(line: bytes) -> BrokenProtocol:

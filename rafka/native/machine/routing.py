@@ -1,7 +1,8 @@
-"""Which broker gets a command, on which connection, and what follows its failure.
+"""Decides which broker gets a native-protocol command, on which connection, and when a failed one is retried.
 
-The client needs no map: it asks any broker, and remembers the referrals. A *lane* is a set of connections, at most one
-to each broker. Commands wait for each other only within a lane, and each reader has its own, with its own credit.
+The client needs no metadata. It asks any broker, which may answer with a *referral* to the right one, and it
+remembers the referrals. A *lane* is a set of connections, at most one to each broker. Commands wait for each other
+only within a lane, and each reader has its own lane, with its own flow control.
 """
 
 from collections.abc import Callable
@@ -21,23 +22,23 @@ Destination: TypeAlias = TopicPartition | str | None
 """The leader of a partition, the coordinator of a group, or any broker."""
 QUERIES: Final = "queries"
 PROMPT_REFERRALS: Final = 2
-"""The referrals in a row that are followed without a pause. More mean that the brokers disagree."""
+"""The consecutive referrals that are followed without a pause. More mean that the brokers disagree."""
 
 
 def is_passing(error: ClientError | None) -> bool:
-    """Return whether an error calls for another attempt. The command may have been carried out."""
+    """Return whether an error is transient, and calls for another attempt. The command may have been carried out."""
     return isinstance(error, Unanswered) or code_in(error) in ("REFERRAL", "UNAVAILABLE")
 
 
 class NativeRouter:
-    """The connections of one machine, and the brokers that it has learnt of."""
+    """The connections of one client, and the brokers and referrals that it has learnt of."""
 
     def __init__(self, context: NativeContext) -> None:
         self.context = context
         self.scheduler = context.scheduler
         self.links: dict[int, NativeLink] = {}
         self._brokers = addresses_of(context.settings.bootstrap_servers)
-        """The first one gets the commands that any broker can take."""
+        """The known brokers. The first gets the commands for which there is no referral."""
         self._routes: dict[Destination, Address] = {}
         self._lanes: dict[object, dict[Address, NativeLink]] = {}
         self._failures: dict[NativeLink, tuple[int, MonoNs]] = {}
@@ -45,22 +46,25 @@ class NativeRouter:
         self._numbers = 0
 
     def connection(self, destination: Destination, lane: object) -> NativeLink:
-        """Return the lane's connection for a destination. After a failed set-up, the next dials after a pause."""
+        """Return the lane's connection for a destination, and open one if needed.
+
+        If the setup of the previous connection has failed, the new one connects only after a backoff.
+        """
         address = self._routes.get(destination) or self._brokers[0]
         connections = self._lanes.setdefault(lane, {})
-        known, failures, not_before = connections.get(address), 0, self.scheduler.now.mono
-        if known is not None:
-            if known.error is None:
-                return known
-            earlier, made_at = self._forget(known)
-            if not known.has_served:
-                failures = earlier + 1
+        previous, failures, not_before = connections.get(address), 0, self.scheduler.now.mono
+        if previous is not None:
+            if previous.error is None:
+                return previous
+            earlier_failures, made_at = self._forget(previous)
+            if not previous.has_served:
+                failures = earlier_failures + 1
                 not_before = MonoNs(made_at + self.backoff_ns(failures))
         self._numbers += 1
-        made = NativeLink(self._numbers, address, self.context, not_before)
-        connections[address] = self.links[made.number] = made
-        self._failures[made] = failures, max(not_before, self.scheduler.now.mono)
-        return made
+        link = NativeLink(self._numbers, address, self.context, not_before)
+        connections[address] = self.links[link.number] = link
+        self._failures[link] = failures, max(not_before, self.scheduler.now.mono)
+        return link
 
     def refer(self, destination: Destination, address: Address) -> None:
         """Send a destination's commands to another broker."""
@@ -93,7 +97,7 @@ class NativeRouter:
             self.close_lane(lane, error)
 
     def ask(self, destination: Destination, text: bytes) -> Procedure[NativeCall]:
-        """Send a command that may be repeated, until it succeeds. Raises the first lasting error."""
+        """Send a command that is safe to retry, until it succeeds. Raises the first permanent error."""
         attempts = CommandAttempts(self, destination, QUERIES)
         try:
             while True:
@@ -111,12 +115,14 @@ class NativeRouter:
 
 
 class CommandAttempts:
-    """The attempts to reach one destination. connection: that of the last command; error: the last failure."""
+    """The retry state of the commands for one destination: it follows referrals and computes the backoff."""
 
     connection: NativeLink
+    """The connection of the last command."""
 
     def __init__(self, router: NativeRouter, destination: Destination, lane: object) -> None:
         self.error: ClientError | None = None
+        """The last failure, until a command succeeds."""
         self._router = router
         self._destination = destination
         self._lane = lane
@@ -124,7 +130,11 @@ class CommandAttempts:
         self._missing_since: MonoNs | None = None
 
     def send(self, text: bytes, on_data: Callable[[BrokerResponse], None] | None = None) -> NativeCall:
-        """Send a command to the broker that is thought to serve the destination. on_data makes it a standing one."""
+        """Send a command to the broker that is thought to serve the destination.
+
+        With `on_data`, it is a standing command: it runs until the client ends it, and `on_data` gets each data
+        line.
+        """
         self.connection = self._router.connection(self._destination, self._lane)
         return self.connection.send(NativeCall(text, on_data, is_standing=on_data is not None))
 
@@ -136,13 +146,14 @@ class CommandAttempts:
             self.connection.cancel(call)
 
     def succeeded(self) -> None:
-        """Begin the pauses anew."""
+        """Reset the backoff after a success."""
         self.error = self._missing_since = None
         self._failures = self._referrals = 0
 
     def retry_at(self, error: ClientError) -> MonoNs | None:
-        """Learn from a failure; return when to try again, or None if the error is a lasting one."""
+        """Update the routes after a failure. Return when to try again, or None if the error is permanent."""
         router, now = self._router, self._router.scheduler.now.mono
+        # A broker may not know a new topic yet, so a missing one is retried for `topic_timeout_ms`.
         if isinstance(error, NotFound):
             self._missing_since = now if self._missing_since is None else self._missing_since
             if now - self._missing_since >= router.context.native.topic_timeout_ms * MS:
@@ -164,7 +175,10 @@ class CommandAttempts:
         return MonoNs(now + router.backoff_ns(self._failures))
 
     def recover(self, error: ClientError | None) -> Procedure[None]:
-        """Pause until the next attempt. Raises a lasting error. None: a standing command has ended unasked."""
+        """Wait until the next attempt is due, or raise the error if it is permanent.
+
+        None as the error means that the broker has ended a standing command without being asked to.
+        """
         error = error or Unanswered("the broker has ended a standing command")
         until = self.retry_at(error)
         if until is None:
@@ -179,7 +193,7 @@ class CommandAttempts:
 
 
 def code_of_ok(call: NativeCall, name: str, count: int) -> list[object]:
-    """Return the items after a name in the code of a completion. Raises BrokenProtocol."""
+    """Return the `count` items that follow `name` in the response code of a command's OK. Raises BrokenProtocol."""
     items = [] if call.completion is None else call.completion.items
     for index, item in enumerate(items[: max(len(items) - count, 0)]):
         if isinstance(item, str) and item.upper() == name:

@@ -1,4 +1,4 @@
-"""Alarms, and the client's procedures: generators that yield what they wait for.
+"""The native client's small event loop: timers, and procedures, which are generators that yield what they wait for.
 
     def procedure() -> Procedure[int]:
         yield call                      # until the command has completed
@@ -6,7 +6,7 @@
         yield None                      # until the task is woken
         return 1
 
-A procedure runs only inside `tick`, so it never meets another part of the machine in the middle of a change.
+A procedure runs only inside `tick`, so it never sees another part of the machine in the middle of a change.
 """
 
 import heapq
@@ -27,22 +27,22 @@ MS: Final = 1_000_000
 
 @attrs.define(eq=False)
 class NativeCall:
-    """One command, from its text to its completion.
-
-    on_data: takes each data line, which otherwise goes to `data`; is_standing: the command runs until DONE.
-    was_sent: whether the broker may have seen it; is_cancelled: its caller has lost interest.
-    """
+    """One command, from its text to its completion."""
 
     text: bytes
     on_data: Callable[[BrokerResponse], None] | None = None
+    """Called with each data line. If it is None, the lines are collected in `data`."""
     is_standing: bool = False
+    """Whether the command runs until the client ends it with DONE."""
     on_done: Callable[[], None] | None = None
     tag: str = ""
     data: list[BrokerResponse] = attrs.field(factory=list)
     completion: BrokerResponse | None = None
     error: ClientError | None = None
     was_sent: bool = False
+    """Whether the broker may have seen the command."""
     is_cancelled: bool = False
+    """Whether its caller no longer wants the responses."""
 
     @property
     def is_done(self) -> bool:
@@ -55,16 +55,18 @@ Procedure: TypeAlias = Generator[NativeCall | MonoNs | None, None, T]
 
 @attrs.define(eq=False)
 class ClientAlarm:
-    """An action at a time; None once it has run or is cancelled."""
+    """A timer that `ProcedureScheduler.at` has set."""
 
     action: Callable[[], None] | None
+    """What to run. None once it has run or is cancelled."""
 
 
 class ProcedureScheduler:
-    """The alarms and tasks of one machine. now: the time of the event that the machine is handling."""
+    """Runs the timers and the procedures of one client."""
 
     def __init__(self) -> None:
         self.now = Now(MonoNs(0), WallMs(0))
+        """The time of the event that the machine is handling."""
         self.out = ClientOutbox()
         self.tasks: dict[ProcedureTask[Any], None] = {}
         self._due: deque[Callable[[], None]] = deque()
@@ -73,7 +75,7 @@ class ProcedureScheduler:
         self._cancelled = 0
 
     def after(self, ms: int) -> MonoNs:
-        """Return the time that is so far ahead."""
+        """Return the time that is `ms` milliseconds from now."""
         return MonoNs(self.now.mono + ms * MS)
 
     def soon(self, action: Callable[[], None]) -> None:
@@ -93,6 +95,7 @@ class ProcedureScheduler:
             return
         alarm.action = None
         self._cancelled += 1
+        # Cancelled alarms stay in the heap until they are about half of it. A sorted list is a valid heap.
         if self._cancelled > 64 + len(self._alarms) // 2:
             self._alarms = sorted(entry for entry in self._alarms if entry[2].action is not None)
             self._cancelled = 0
@@ -122,13 +125,15 @@ class ProcedureScheduler:
 
 
 class ProcedureTask(Generic[T]):
-    """A running procedure. pending: its result; on_end: called once that is there, unless the task is stopped."""
+    """A running procedure."""
 
     def __init__(
         self, scheduler: ProcedureScheduler, procedure: Procedure[T], timeout_ms: int | None
     ) -> None:
         self.pending: Pending[T] = Pending()
+        """The procedure's result."""
         self.on_end: Callable[[], None] | None = None
+        """Called when the procedure has returned or raised, but not if the task is stopped."""
         self._scheduler = scheduler
         self._procedure = procedure
         self._awaited: NativeCall | None = None

@@ -1,4 +1,8 @@
-"""A member of a share group: it holds each record that it has taken until it settles it, or the lock ends."""
+"""A member of a share group, over the native protocol.
+
+The member holds a lock on each record that it has taken, until it *settles* the record (accepts, releases or
+rejects it) or the lock expires.
+"""
 
 from collections.abc import Iterator, Sequence
 from typing import Final, NamedTuple
@@ -18,13 +22,19 @@ _COMMANDS: Final = {"ack": "ACK {}", "nack": "NACK {}", "reject": "NACK {} REJEC
 
 
 class _Settling(NamedTuple):
+    """One command that settles the records with these hashes."""
+
     place: TopicPartition
     hashes: list[str]
     call: NativeCall
 
 
 class ShareGroupConsumer:
-    """The end of an IDLE releases its records. So a revoked partition is read until the application asks for more."""
+    """Reads the partitions that a share group assigns to this member, and settles their records.
+
+    When the client stops reading a partition, the broker releases its records. So a revoked partition whose records
+    the application has just taken stays open until the application asks for more.
+    """
 
     def __init__(self, router: NativeRouter, group: str, topics: Sequence[str], credit: int) -> None:
         text = join_command(group, topics, is_shared=True)
@@ -78,11 +88,11 @@ class ShareGroupConsumer:
             yield _Settling(place, part, feed.attempts.connection.send(NativeCall(text.encode())))
 
     def _settled(self, action: Settlement, commands: list[_Settling]) -> Procedure[None]:
-        for place, hashes, call in commands:
+        for partition, hashes, call in commands:
             yield call
-            if call.error is None and action in ("ack", "reject") and place in self.inbox.feeds:
+            if call.error is None and action in ("ack", "reject") and partition in self.inbox.feeds:
                 # If a lock had expired, the record has come to this member again.
-                self.inbox.discard(self.inbox.feeds[place], set(hashes))
+                self.inbox.discard(self.inbox.feeds[partition], set(hashes))
         for *_, call in commands:
             if call.error is not None:
                 raise call.error
@@ -90,12 +100,12 @@ class ShareGroupConsumer:
     def _on_assigned(self, _generation: int, places: list[TopicPartition]) -> None:
         self._assigned = places
         self._drop_revoked()
-        for place in places:
-            if place not in self.inbox.feeds and self.inbox.signal.error is None:
-                self.inbox.add(place, given(None), self._group)
+        for partition in places:
+            if partition not in self.inbox.feeds and self.inbox.signal.error is None:
+                self.inbox.add(partition, given(None), self._group)
 
     def _drop_revoked(self) -> None:
         revoked = self.inbox.feeds.keys() - set(self._assigned)
         self._has_revoked = not revoked.isdisjoint(self._taken)
-        for place in sorted(revoked - self._taken.keys()):
-            self.inbox.remove(place)
+        for partition in sorted(revoked - self._taken.keys()):
+            self.inbox.remove(partition)

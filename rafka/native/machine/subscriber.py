@@ -14,7 +14,7 @@ from rafka.native.values import END, Position, ReadingStart, Record, Where
 
 
 class TopicSubscriber:
-    """positions: for each partition, the position after what the application has taken."""
+    """Reads one partition, or all partitions of a topic, from the given positions on."""
 
     def __init__(
         self, router: NativeRouter, topic: str, partition: int | None, start: ReadingStart, credit: int
@@ -22,12 +22,15 @@ class TopicSubscriber:
         topic_of(topic)
         if partition is not None:
             whole(partition, "partition")
-        is_each = isinstance(start, Mapping)
-        starts = {index: _start(one) for index, one in start.items()} if isinstance(start, Mapping) else {}
-        default = Position(0) if is_each else _start(start)  # type: ignore[arg-type]  # not a mapping
+        is_per_partition = isinstance(start, Mapping)
+        starts = (
+            {index: _start(where) for index, where in start.items()} if isinstance(start, Mapping) else {}
+        )
+        default = Position(0) if is_per_partition else _start(start)  # type: ignore[arg-type]  # not a mapping
         self.inbox = RecordInbox(router, credit)
         self.inbox.on_ready = self._on_ready
         self.positions: dict[TopicPartition, Position] = {}
+        """For each partition, the position after what the application has taken."""
         self._router = router
         self._task = self.inbox.signal.watch(self._begin(topic, partition, starts, default))
 

@@ -1,4 +1,7 @@
-"""All appends of one machine: the choice of their partitions, their memory, and their receipts."""
+"""The appends of one native client: it chooses their partitions, limits their memory and checks their receipts.
+
+An *order* is one append call of the application. `appends.py` sends the orders of each partition.
+"""
 
 from collections import deque
 from collections.abc import Sequence
@@ -30,13 +33,17 @@ from rafka.native.values import Appendable, Appended, Position, Where
 
 @attrs.define(eq=False)
 class _Topic:
-    """unplaced: the orders that wait for the number of partitions, with the partition that each names."""
+    """What the writer needs to choose partitions in one topic."""
 
     partitions: int = 0
+    """The partition count, or 0 while it is unknown."""
     counted_until: MonoNs = MonoNs(0)
+    """The time at which the count is fetched again."""
     counting: ProcedureTask[int] | None = None
     unplaced: deque[tuple[AppendOrder, int | None]] = attrs.field(factory=deque)
+    """The orders that wait for the partition count, each with the partition that it names, if any."""
     turn: int = 0
+    """The round-robin counter for records without a key."""
 
 
 class NativeWriter:
@@ -51,7 +58,9 @@ class NativeWriter:
         self._topics: dict[str, _Topic] = {}
         self._partitions: dict[TopicPartition, PartitionAppends] = {}
         self._open: dict[AppendOrder, Appended | None] = {}
-        """The orders without a result; one that waits for the check of its receipt has where it is stored."""
+        """The orders without a result. The value is None, or the offsets of an order whose receipt is being
+        checked.
+        """
         self._bytes = 0
         self._room: Pending[None] | None = None
         self._flushes: list[tuple[set[AppendOrder], Pending[None]]] = []
@@ -72,10 +81,10 @@ class NativeWriter:
             whole(partition, "partition")
         elif at is not None:
             raise ValueError("a conditional append needs its partition")
-        encoded = [encode_record(one, self._scheduler.now.wall) for one in records]
-        if partition is None and any(one.key != encoded[0].key for one in encoded):
+        encoded = [encode_record(record, self._scheduler.now.wall) for record in records]
+        if partition is None and any(record.key != encoded[0].key for record in encoded):
             raise ValueError("the records of one append go to one partition: name it, or give them one key")
-        if sum([one.items for one in encoded]) > ITEMS_MAX:
+        if sum([record.items for record in encoded]) > ITEMS_MAX:
             raise ValueError("the records have too many headers for one command: append fewer at a time")
         options = b"" if at is None else b" AT " + position_atom(Position.of(at))
         options += b" RECEIPT" if receipt else b""
@@ -84,7 +93,7 @@ class NativeWriter:
             self._topics[topic] = _Topic(turn=self._router.context.entropy.below(1 << 16))
         deadline = self._scheduler.after(self._settings.operation_timeout_ms)
         order = AppendOrder(
-            encoded, sum([len(one.text) for one in encoded]), options, bool(options), deadline
+            encoded, sum([len(record.text) for record in encoded]), options, bool(options), deadline
         )
         self._open[order] = None
         self._bytes += order.size
@@ -92,13 +101,13 @@ class NativeWriter:
         return order.pending
 
     def room(self) -> Pending[None] | None:
-        """Return what to wait for before the next append; None unless `buffer_memory` is used up."""
+        """Return a result to wait for before the next append, or None if `buffer_memory` is not used up."""
         if self._open and self._bytes >= self._router.context.native.buffer_memory:
             self._room = self._room or Pending()
         return self._room
 
     def flush(self) -> Pending[None]:
-        """Return what is done once each append so far has its result."""
+        """Return a result that is done once every earlier append has succeeded or failed."""
         done: Pending[None] = Pending()
         if self._open:
             self._flushes.append((set(self._open), done))
@@ -164,8 +173,12 @@ class NativeWriter:
             self._settle(order, result)
 
     def _with_receipt(self, stored: Appended, data: list[BrokerResponse]) -> Procedure[Appended]:
-        if not any(one.name == "RECEIPT" for one in data):
-            reasons = [text_in(one.items[0]) for one in data if one.name == "UNPROVEN" and one.items]
+        if not any(response.name == "RECEIPT" for response in data):
+            reasons = [
+                text_in(response.items[0])
+                for response in data
+                if response.name == "UNPROVEN" and response.items
+            ]
             raise Unproven(reasons[0] if reasons else "the broker sent none", stored.first, stored.last)
         place = TopicPartition(stored.topic, stored.partition)
         try:
