@@ -102,7 +102,7 @@ def found_in(accepted: AcceptedErasure, answers: ErasureAnswers) -> dict[bytes, 
         )
         return leader_state.leader_epoch == accepted.leader_epoch and is_read and is_stored
 
-    is_certain = all(is_searched(*one) for one in enumerate(newest.partitions))
+    is_certain = all(is_searched(index, state) for index, state in enumerate(newest.partitions))
     return {
         key: position in matched or (False if is_certain else None)
         for key, position in accepted.positions.items()

@@ -76,9 +76,8 @@ class TokenEndpoint:
             {"scope": properties[names.SCOPE]} if names.SCOPE in properties else {}
         )
         self._url, self._form = url, urlencode(form).encode()
-        self._opener = (
-            urllib.request.OpenerDirector()
-        )  # it follows no redirect, which would pass the secret on
+        # A bare opener follows no redirects, which would pass the secret on.
+        self._opener = urllib.request.OpenerDirector()
         self._opener.addheaders += [
             ("Authorization", f"Basic {basic.decode()}"),
             ("Accept", "application/json"),
@@ -141,11 +140,11 @@ def _host_of(url: str) -> str:
     raise ConfigError(names.ENDPOINT, HIDDEN, "invalid", "https://host/path or file:/path")
 
 
-def _timeouts(given: dict[str, str]) -> list[int]:
+def _timeouts(properties: dict[str, str]) -> list[int]:
     for name in names.ENDPOINT_TIMEOUTS:
-        if not re.fullmatch(r"[1-9]\d{0,8}", given.get(name, "1")):
-            raise ConfigError(name, given[name], "invalid", "a number of milliseconds")
-    return [int(given[name]) for name in names.ENDPOINT_TIMEOUTS if name in given]
+        if not re.fullmatch(r"[1-9]\d{0,8}", properties.get(name, "1")):
+            raise ConfigError(name, properties[name], "invalid", "a number of milliseconds")
+    return [int(properties[name]) for name in names.ENDPOINT_TIMEOUTS if name in properties]
 
 
 def _json_object(body: bytes) -> dict[str, object]:

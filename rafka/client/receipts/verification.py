@@ -50,12 +50,17 @@ def _hex(digits: int) -> _Shape:
     )
 
 
-def _is_header(one: object) -> bool:
-    return isinstance(one, list) and len(one) == 2 and _is_text(one[0]) and _BASE64[1](one[1]) is True
+def _is_header(content: object) -> bool:
+    return (
+        isinstance(content, list)
+        and len(content) == 2
+        and _is_text(content[0])
+        and _BASE64[1](content[1]) is True
+    )
 
 
-def _is_text(one: object) -> bool:
-    return isinstance(one, str) and not re.search("[\ud800-\udfff]", one)
+def _is_text(content: object) -> bool:
+    return isinstance(content, str) and not re.search("[\ud800-\udfff]", content)
 
 
 _HASH: Final = _hex(64)

@@ -210,7 +210,10 @@ class PartitionAppends:
         if isinstance(producer, Pending):
             self._request = producer
             return False
-        self._producer, self._sequence, self._is_spent, self._is_known = producer, 0, False, False
+        self._producer = producer
+        self._sequence = 0
+        self._is_spent = False
+        self._is_known = False
         self._has_gap = False
         return True
 

@@ -89,7 +89,10 @@ class NativeLink:
         """The number of open commands that are not standing ones, and so should complete soon."""
         self._heard_at = self._sent_at = scheduler.now.mono
         self._watch: ClientAlarm | None = None
-        self._credit = self._owed = 0
+        self._credit = 0
+        """The credit that was granted to the broker, or 0 before the grant."""
+        self._owed = 0
+        """The credit that is due to the broker and has not been given back yet."""
         self._keeper = scheduler.start(self._keep(not_before))
         self._keeper.on_end = lambda: self.close(self._keeper.pending.error or self._ended("it was idle"))
 
@@ -218,7 +221,8 @@ class NativeLink:
             call.error = BrokenProtocol(f"the broker did not understand a command: {response.text}")
         call.completion = response
         del self._calls[call.tag]
-        self._awaited -= not call.is_standing
+        if not call.is_standing:
+            self._awaited -= 1
         if call.on_done is not None and not call.is_cancelled:
             call.on_done()
 

@@ -109,11 +109,11 @@ class GroupConsumer:
 
     # ---- the membership ------------------------------------------------------------------------------
 
-    def _on_assigned(self, generation: int, places: list[TopicPartition]) -> None:
-        for partition in sorted(self.inbox.feeds.keys() - set(places)):
+    def _on_assigned(self, generation: int, partitions: list[TopicPartition]) -> None:
+        for partition in sorted(self.inbox.feeds.keys() - set(partitions)):
             self.inbox.remove(partition)
             self._revoked.add(partition)
-        self._assignment = generation, places
+        self._assignment = generation, partitions
         self._keeper.wake()
 
     def _on_ready(self, feed: IdleFeed) -> None:
@@ -188,6 +188,7 @@ class GroupConsumer:
             yield self._scheduler.after(RETRY_MS)
 
     def _confirm(self) -> None:
+        """Tell the broker that the revoked partitions are given up, and start reading the new ones."""
         assert self._assignment is not None
         assert self._join.call is not None
         (generation, partitions), self._assignment = self._assignment, None
@@ -199,8 +200,8 @@ class GroupConsumer:
             if partition not in self.inbox.feeds and self.inbox.signal.error is None:
                 self.inbox.add(partition, self._start_of(partition))
 
-    def _start_of(self, place: TopicPartition) -> Procedure[Position | None]:
-        arguments = b"%b %b" % (partition_atom(place), string_of(self._group))
+    def _start_of(self, partition: TopicPartition) -> Procedure[Position | None]:
+        arguments = b"%b %b" % (partition_atom(partition), string_of(self._group))
         return (yield from stored_position(self._router, self._group, arguments)) or self._start
 
     # ---- the application's requests ------------------------------------------------------------------

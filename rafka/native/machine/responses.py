@@ -93,7 +93,8 @@ class ResponseParser:
             has_items = response.is_data or (
                 response.name in ("OK", "NO") and line.startswith(b"[", position)
             )
-            position += has_items and not response.is_data
+            if has_items and not response.is_data:
+                position += 1  # the opening bracket of the response code
             self._lists = [response.items]
         if has_items:
             position = self._read_items(line, position, in_brackets=not response.is_data)
@@ -107,30 +108,30 @@ class ResponseParser:
         response.text = line[position:].decode(errors="replace").strip()
         return response
 
-    def _read_items(self, line: bytes, at: int, *, in_brackets: bool) -> int:
+    def _read_items(self, line: bytes, position: int, *, in_brackets: bool) -> int:
         """Read up to a literal, the closing bracket or the end of the line; return where that is."""
         lists = self._lists
-        while (token := _TOKEN.match(line, at)) is not None:
-            at, token_type = token.end(), token.lastindex
+        while (token := _TOKEN.match(line, position)) is not None:
+            position, token_type = token.end(), token.lastindex
             if token_type == _ATOMS:
                 lists[-1] += [None if atom in ("NIL", "nil") else atom for atom in token[1].decode().split()]
             elif token_type == _QUOTED:
                 lists[-1].append(_ESCAPE.sub(rb"\1", token[2]) if b"\\" in token[2] else token[2])
             elif token_type == _LITERAL:
                 self._literal = int(token[3])
-                return at
+                return position
             elif token[_BRACKET] == b"(" and len(lists) <= DEPTH_MAX:
                 lists.append([])
                 lists[-2].append(lists[-1])
             elif token[_BRACKET] == b")" and len(lists) > 1:
                 lists.pop()
             elif token[_BRACKET] == b"]" and in_brackets and len(lists) == 1:
-                return at
+                return position
             else:
                 raise _unreadable(line)
-        if in_brackets or len(lists) > 1 or at < len(line):
+        if in_brackets or len(lists) > 1 or position < len(line):
             raise _unreadable(line)
-        return at
+        return position
 
 
 def number_in(item: object) -> int:

@@ -52,7 +52,9 @@ class NativeRouter:
         """
         address = self._routes.get(destination) or self._brokers[0]
         connections = self._lanes.setdefault(lane, {})
-        previous, failures, not_before = connections.get(address), 0, self.scheduler.now.mono
+        previous = connections.get(address)
+        failures = 0
+        not_before = self.scheduler.now.mono
         if previous is not None:
             if previous.error is None:
                 return previous

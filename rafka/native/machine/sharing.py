@@ -62,7 +62,11 @@ class ShareGroupConsumer:
         for record in records:
             checked = bytes.fromhex(record.hash).hex()
             hashes.setdefault(TopicPartition(record.topic, record.partition), {})[checked] = None
-        commands = [one for place, some in hashes.items() for one in self._send(action, place, list(some))]
+        commands = [
+            command
+            for partition, unique in hashes.items()
+            for command in self._send(action, partition, list(unique))
+        ]
         timeout_ms = self._router.context.settings.operation_timeout_ms
         return self._router.scheduler.start(self._settled(action, commands), timeout_ms).pending
 
@@ -97,10 +101,10 @@ class ShareGroupConsumer:
             if call.error is not None:
                 raise call.error
 
-    def _on_assigned(self, _generation: int, places: list[TopicPartition]) -> None:
-        self._assigned = places
+    def _on_assigned(self, _generation: int, partitions: list[TopicPartition]) -> None:
+        self._assigned = partitions
         self._drop_revoked()
-        for partition in places:
+        for partition in partitions:
             if partition not in self.inbox.feeds and self.inbox.signal.error is None:
                 self.inbox.add(partition, given(None), self._group)
 
