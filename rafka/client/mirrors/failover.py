@@ -1,4 +1,9 @@
-"""The two ways in which mirrored topics begin to take writes: `fail_over` at once, and `promote` without a loss."""
+"""The two ways to make mirrored topics take writes: `fail_over` at once, and `promote` without losing records.
+
+A mirror copies topics from a source cluster into the target cluster, which is called "here". Each partition stops
+following the source at an offset, its *cut*. A promotion first *freezes* the source's topics, which makes them
+read-only, and waits until everything is copied. The functions are procedures (`procedure.py`). See docs/mirrors.md.
+"""
 
 from collections.abc import Sequence
 
@@ -35,7 +40,7 @@ from rafka.core.shape import value
 TARGET, SOURCE = MirrorSide.TARGET, MirrorSide.SOURCE
 REPLACED = "the source has another topic"
 SourceEnds = dict[TopicPartition, int]
-"""By this cluster's names."""
+"""The end offsets of the source's partitions, under the topic names that they have in the target cluster."""
 
 
 class NeedsForce(ClientError):
@@ -44,36 +49,41 @@ class NeedsForce(ClientError):
 
 @value
 class Promotion:
-    """is_fenced: the source's topics are read-only now. missed: the offsets that the source has taken since."""
+    """The result of `promote`."""
 
     topics: list[MirrorTopicStatus]
     is_fenced: bool
+    """Whether the source's topics are read-only now."""
     missed: dict[TopicPartition, range]
+    """The offsets that the source has accepted after the cut, and that were therefore not copied."""
 
 
 def chosen(status: MirrorStatus, names: Sequence[str], *states: str) -> list[MirrorTopicStatus]:
-    """Return the named topics of a mirror, or all, as far as they are in some states. Raises ClientError."""
-    if unknown := set(names).difference(one.name for one in status.topics):
+    """Return the named topics of a mirror (all, without names) that are in one of the states (any, without states).
+
+    Raises ClientError for a name that is not among the mirror's topics.
+    """
+    if unknown := set(names).difference(topic.name for topic in status.topics):
         raise ClientError(f"{min(unknown)} is no topic of the mirror {status.name}")
     return [
-        one
-        for one in status.topics
-        if (not names or one.name in names) and (not states or one.state in states)
+        topic
+        for topic in status.topics
+        if (not names or topic.name in names) and (not states or topic.state in states)
     ]
 
 
 def fail_over(name: str, topics: Sequence[str] = ()) -> MirrorProcedure[list[MirrorTopicStatus]]:
-    """Stop following the source, and return the topics once they take writes. topics: none for the whole mirror."""
-    wanted = [AlteredMirrorTopic(name=one) for one in topics]
+    """Stop following the source, and return the topics once they take writes. Without `topics`, all fail over."""
+    wanted = [AlteredMirrorTopic(name=topic) for topic in topics]
     revision = yield from at(TARGET, alter_mirror, name, MirrorAction.FAILOVER, None, wanted)
     while True:
         status = yield from status_of(name, revision=revision)
         stopping = chosen(status, topics, STOPPING)
         uncut = [
-            f"{topic.name}-{one.index}"
+            f"{topic.name}-{partition.index}"
             for topic in stopping
-            for one in topic.partitions
-            if one.cut_offset < 0
+            for partition in topic.partitions
+            if partition.cut_offset < 0
         ]
         if uncut:
             yield Patience(
@@ -86,35 +96,36 @@ def fail_over(name: str, topics: Sequence[str] = ()) -> MirrorProcedure[list[Mir
 
 
 def need_source(status: MirrorStatus) -> MirrorProcedure[None]:
-    """Raise ClientError unless the procedure's source is the mirror's."""
-    found, known = (yield from at(SOURCE, cluster_id)), status.settings.get(SOURCE_CLUSTER)
-    if known is None and status.topics:
-        known = status.topics[0].origins[-1]
-    if found != known:
+    """Raise ClientError unless the cluster that the user gave as the source is the one that the mirror follows."""
+    source_id, expected_id = (yield from at(SOURCE, cluster_id)), status.settings.get(SOURCE_CLUSTER)
+    if expected_id is None and status.topics:
+        expected_id = status.topics[0].origins[-1]
+    if source_id != expected_id:
         raise ClientError(
-            f"the mirror {status.name} follows the cluster {known or '(none yet)'}, not {found}"
+            f"the mirror {status.name} follows the cluster {expected_id or '(none yet)'}, not {source_id}"
         )
 
 
 def orphans(status: MirrorStatus, topics: Sequence[MirrorTopicStatus]) -> MirrorProcedure[dict[str, str]]:
-    """Return what has become of each topic that the source no longer has."""
+    """Return the topics that the source has deleted or replaced, each with a sentence that says which."""
     prefix = status.settings.get(TOPIC_PREFIX, "")
-    names = {one.name.removeprefix(prefix): one for one in topics}
-    found = yield from at(SOURCE, existing_topics, list(names))
+    names = {topic.name.removeprefix(prefix): topic for topic in topics}
+    existing = yield from at(SOURCE, existing_topics, list(names))
     return {
-        one.name: REPLACED if name in found else "the source has deleted the topic"
-        for name, one in names.items()
-        if name not in found or found[name].topic_id != one.source_topic_id
+        topic.name: REPLACED if name in existing else "the source has deleted the topic"
+        for name, topic in names.items()
+        if name not in existing or existing[name].topic_id != topic.source_topic_id
     }
 
 
 def promote(
     name: str, topics: Sequence[str] = (), still_ms: int = 5_000, *, needs_all_groups: bool = True
 ) -> MirrorProcedure[Promotion]:
-    """Stop the writes at the source, wait until all has been copied, and fail over.
+    """Stop the writes at the source, wait until everything has been copied, and fail over.
 
-    Apache Kafka cannot stop writes, so its ends must stand still for `still_ms`. If the procedure ends before the
-    failover, the source takes writes again. needs_all_groups: refuse if the mirror cannot tell that it has them all.
+    Apache Kafka cannot make a topic read-only, so its end offsets must stay unchanged for `still_ms` instead. If
+    the procedure fails before the failover, the source takes writes again. With `needs_all_groups`, the promotion
+    is refused unless the mirror is sure that it has copied the offsets of all groups.
     """
     status = yield from status_of(name)
     if not chosen(status, topics, MIRRORING):
@@ -146,13 +157,15 @@ def promote(
         raise
     promoted = yield from fail_over(name, topics)
     cuts = {
-        TopicPartition(topic.name, one.index): one.cut_offset
+        TopicPartition(topic.name, partition.index): partition.cut_offset
         for topic in promoted
-        for one in topic.partitions
+        for partition in topic.partitions
     }
-    later = yield from _source_ends(status, topics)
+    later_ends = yield from _source_ends(status, topics)
     missed = {
-        place: range(cuts.get(place, 0), end) for place, end in later.items() if end > cuts.get(place, 0)
+        partition: range(cuts.get(partition, 0), end)
+        for partition, end in later_ends.items()
+        if end > cuts.get(partition, 0)
     }
     return Promotion(promoted, is_fenced, missed)
 
@@ -171,9 +184,9 @@ def _need_health(status: MirrorStatus, topics: Sequence[str]) -> None:
     if status.state != MIRRORING:
         raise ClientError(f"the mirror {status.name} is {status.state}: resume it, or fail over")
     for topic in chosen(status, topics, MIRRORING):
-        for one in topic.partitions:
-            if MirrorFact.DIVERGED in one.facts:
-                raise ClientError(f"{topic.name}-{one.index}: {one.problem}")
+        for partition in topic.partitions:
+            if MirrorFact.DIVERGED in partition.facts:
+                raise ClientError(f"{topic.name}-{partition.index}: {partition.problem}")
 
 
 def _need_all_groups(status: MirrorStatus) -> None:
@@ -183,8 +196,8 @@ def _need_all_groups(status: MirrorStatus) -> None:
 
 def _need_writable(names: list[str]) -> MirrorProcedure[None]:
     """Refuse a source that is a mirror itself: the writes are at another cluster, and would go on."""
-    for name, own in (yield from at(SOURCE, settings_of, names, [MIRROR_STATE])).items():
-        if own.get(MIRROR_STATE) in (MIRRORING, STOPPING):
+    for name, topic_settings in (yield from at(SOURCE, settings_of, names, [MIRROR_STATE])).items():
+        if topic_settings.get(MIRROR_STATE) in (MIRRORING, STOPPING):
             raise ClientError(
                 f"the source itself mirrors {name} from another cluster, which would go on taking writes: "
                 "promote it at the source first, or fail over"
@@ -199,7 +212,9 @@ def need_unfrozen(name: str, topics: Sequence[str] = ()) -> MirrorProcedure[None
     yield from need_source(status)
     existing = yield from at(SOURCE, existing_topics, names)
     settings = (yield from at(SOURCE, settings_of, existing, [READ_ONLY])) if existing else {}
-    if frozen := [topic for topic, own in settings.items() if own.get(READ_ONLY) == "true"]:
+    if frozen := [
+        topic for topic, topic_settings in settings.items() if topic_settings.get(READ_ONLY) == "true"
+    ]:
         raise NeedsForce(
             f"{frozen[0]} is already read-only at the source. If another mirror was promoted, two clusters would "
             "take writes: run `rafka mirror reverse` at the source first. Otherwise pass --force"
@@ -208,30 +223,33 @@ def need_unfrozen(name: str, topics: Sequence[str] = ()) -> MirrorProcedure[None
 
 def _source_names(status: MirrorStatus, topics: Sequence[str]) -> list[str]:
     prefix = status.settings.get(TOPIC_PREFIX, "")
-    return [one.name.removeprefix(prefix) for one in chosen(status, topics, MIRRORING)]
+    return [topic.name.removeprefix(prefix) for topic in chosen(status, topics, MIRRORING)]
 
 
 def _source_ends(
     status: MirrorStatus, topics: Sequence[str], *, is_stable: bool = False
 ) -> MirrorProcedure[SourceEnds]:
-    """Return where the source's logs end, or else where their first open transactions begin."""
+    """Return the source's log end offsets or, with `is_stable`, its last stable offsets."""
     names, prefix = _source_names(status, topics), status.settings.get(TOPIC_PREFIX, "")
     if is_stable:
-        found = yield from at(SOURCE, offsets_of, names, LATEST, READ_COMMITTED)
+        ends_by_partition = yield from at(SOURCE, offsets_of, names, LATEST, READ_COMMITTED)
     else:
-        found = yield from at(SOURCE, offsets_of, names, replica_id=0)
-    return {TopicPartition(prefix + place.topic, place.partition): end for place, end in found.items()}
+        ends_by_partition = yield from at(SOURCE, offsets_of, names, replica_id=0)
+    return {
+        TopicPartition(prefix + partition.topic, partition.partition): end
+        for partition, end in ends_by_partition.items()
+    }
 
 
 def _catch_up(name: str, topics: Sequence[str], ends: SourceEnds) -> MirrorProcedure[None]:
-    """Wait until the mirror has reached some ends, or all that the source still shows."""
+    """Wait until the mirror has reached these end offsets, or has everything that the source still shows."""
     while True:
         status = yield from status_of(name)
         _need_health(status, topics)
-        own = status.followed_by_place
-        for place, end in ends.items():
-            if why := _why_behind(own.get(place), end):
-                yield Patience(f"{place}: {why}")
+        progress = status.followed_by_place
+        for partition, end in ends.items():
+            if why := _why_behind(progress.get(partition), end):
+                yield Patience(f"{partition}: {why}")
                 break
         else:
             return
@@ -248,10 +266,13 @@ def _why_behind(one: MirrorPartitionStatus | None, end: int) -> str:
 def _drain(
     status: MirrorStatus, topics: Sequence[str], still_ms: int
 ) -> MirrorProcedure[tuple[MirrorStatus, SourceEnds | None]]:
-    """Try to have the source's last records, offsets and settings copied. Return its ends; None if it was not done."""
+    """Make one attempt to have the source's last records, group offsets and settings copied.
+
+    Return the new status with the source's end offsets, or with None if the attempt must be repeated.
+    """
     name, ends = status.name, (yield from _source_ends(status, topics))
     stable = yield from _source_ends(status, topics, is_stable=True)
-    if unstable := [place for place, end in ends.items() if stable.get(place) != end]:
+    if unstable := [partition for partition, end in ends.items() if stable.get(partition) != end]:
         yield Patience(f"{unstable[0]} has an open transaction or unacknowledged records at the source")
         return status, None
     yield from _catch_up(name, topics, ends)
@@ -268,16 +289,18 @@ def _drain(
             f"{status.own_problems[0]}; exclude what is not to move, or name the topics to promote"
         )
     _need_health(status, topics)
-    own = {place: one.end_offset for place, one in status.followed_by_place.items()}
+    copied_ends = {partition: progress.end_offset for partition, progress in status.followed_by_place.items()}
     is_still = yield from _stands_still(
-        status, topics, {one: end for one, end in ends.items() if own.get(one) == end}
+        status,
+        topics,
+        {partition: end for partition, end in ends.items() if copied_ends.get(partition) == end},
     )
     return status, ends if is_still else None
 
 
 def _stands_still(status: MirrorStatus, topics: Sequence[str], ends: SourceEnds) -> MirrorProcedure[bool]:
     """Return whether all of the source's partitions have these ends. If not, wait a moment first."""
-    later = yield from _source_ends(status, topics)
-    if moved := [place for place, end in later.items() if ends.get(place) != end]:
+    later_ends = yield from _source_ends(status, topics)
+    if moved := [partition for partition, end in later_ends.items() if ends.get(partition) != end]:
         yield Patience(f"{moved[0]} still takes writes at the source: stop its producers")
     return not moved

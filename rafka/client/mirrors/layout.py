@@ -1,4 +1,4 @@
-"""The shape and the load of a mirror's two clusters, for a rehearsal in the simulator."""
+"""Measures the size and the load of a mirror's two clusters, so that the simulator can rehearse a failover."""
 
 from collections.abc import Sequence
 
@@ -17,40 +17,44 @@ from rafka.core.shape import value
 
 @value
 class MirrorLayout:
-    """By the source's names. rates: offsets a second in each partition. lag: the offsets that the mirror lacks now.
-
-    irreversible: why `reverse` would refuse; empty if it would not.
-    """
+    """The size and the load of a mirror's source and target clusters. Topics have their names at the source."""
 
     source_brokers: int
     target_brokers: int
     source_replicas: dict[str, int]
+    """The replication factor of each topic at the source."""
     target_replicas: int
     rates: dict[TopicPartition, float]
+    """The offsets that each partition gains in a second."""
     lag: dict[str, int]
+    """The offsets that the mirror has not copied yet, by topic."""
     irreversible: str = ""
+    """Why `reverse` would refuse to turn the mirror around. Empty if it would not."""
 
 
 def layout_of(status: MirrorStatus, topics: Sequence[str], sample_ms: int) -> MirrorProcedure[MirrorLayout]:
     """Describe the named topics of a mirror, or all, and watch their source for a while. It changes nothing."""
     prefix = status.settings.get(TOPIC_PREFIX, "")
-    followed = {one.name.removeprefix(prefix): one for one in chosen(status, topics, MIRRORING)}
+    followed = {topic.name.removeprefix(prefix): topic for topic in chosen(status, topics, MIRRORING)}
     if not followed:
         raise ClientError(f"the mirror {status.name} follows no such topic, so there is nothing to fail over")
     yield from need_source(status)
-    target_brokers, own = yield from at(MirrorSide.TARGET, _sizes, [one.name for one in followed.values()])
-    source_brokers, theirs = yield from at(MirrorSide.SOURCE, _sizes, list(followed))
+    target_brokers, target_replicas = yield from at(
+        MirrorSide.TARGET, _sizes, [topic.name for topic in followed.values()]
+    )
+    source_brokers, source_replicas = yield from at(MirrorSide.SOURCE, _sizes, list(followed))
     before = yield from at(MirrorSide.SOURCE, offsets_of, followed)
     yield Patience("measuring the writes at the source", sample_ms)
     after = yield from at(MirrorSide.SOURCE, offsets_of, followed)
     rates = {
-        place: max(end - before.get(place, end), 0) * 1000 / sample_ms for place, end in sorted(after.items())
+        partition: max(end - before.get(partition, end), 0) * 1000 / sample_ms
+        for partition, end in sorted(after.items())
     }
-    own_ends = yield from at(MirrorSide.TARGET, offsets_of, [one.name for one in followed.values()])
+    target_ends = yield from at(MirrorSide.TARGET, offsets_of, [topic.name for topic in followed.values()])
     lag = dict.fromkeys(followed, 0)
-    for place, end in after.items():
-        lag[place.topic] += max(
-            end - own_ends.get(TopicPartition(prefix + place.topic, place.partition), 0), 0
+    for partition, end in after.items():
+        lag[partition.topic] += max(
+            end - target_ends.get(TopicPartition(prefix + partition.topic, partition.partition), 0), 0
         )
     irreversible = "the mirror has a prefix" if prefix else ""
     if not (yield from at(MirrorSide.SOURCE, lambda _: has_mirrors())):
@@ -58,8 +62,8 @@ def layout_of(status: MirrorStatus, topics: Sequence[str], sample_ms: int) -> Mi
     return MirrorLayout(
         source_brokers,
         target_brokers,
-        theirs,
-        min(max(own.values()), target_brokers),
+        source_replicas,
+        min(max(target_replicas.values()), target_brokers),
         rates,
         lag,
         irreversible,
@@ -68,9 +72,9 @@ def layout_of(status: MirrorStatus, topics: Sequence[str], sample_ms: int) -> Mi
 
 def _sizes(topology: Topology, topics: list[str]) -> Steps[tuple[int, dict[str, int]]]:
     """Return the number of brokers, and of each topic's replicas."""
-    answer = yield from fetch_metadata(topics, topology)
-    for one in answer.topics:
-        check(one.error_code, one.name or "")
-    return len(answer.brokers), {
-        one.name or "": len(one.partitions[0].replica_nodes) for one in answer.topics
+    metadata = yield from fetch_metadata(topics, topology)
+    for topic in metadata.topics:
+        check(topic.error_code, topic.name or "")
+    return len(metadata.brokers), {
+        topic.name or "": len(topic.partitions[0].replica_nodes) for topic in metadata.topics
     }

@@ -1,6 +1,9 @@
-"""Finds what a mirror never copies by itself: records before its log starts, and topics that wait for `reverse`.
+"""Finds the data that a mirror never copies by itself, so that a promotion or a reversal does not lose it
+unnoticed.
 
-Expired records do not count: between a failover and its reversal, each cluster applies retention to its own segments.
+There are two kinds: source records below the log start offset of the target cluster ("here"), and topics that have
+failed over to the source but that `reverse` has not been run for. Expired records do not count, because between a
+failover and its reversal each cluster applies retention to its own segments.
 """
 
 from collections.abc import Mapping, Sequence
@@ -34,29 +37,35 @@ def before_starts(name: str, topics: Sequence[str], now_ms: int) -> MirrorProced
         return {}
     yield from need_source(status)
     gone, prefix = (yield from orphans(status, followed)), status.settings.get(TOPIC_PREFIX, "")
-    names = [one.name for one in followed if one.name not in gone]
+    names = [topic.name for topic in followed if topic.name not in gone]
     # This cluster first, so that the source's start is never the older one.
-    own = (yield from at(TARGET, offsets_of, names, EARLIEST)) if names else {}
-    ends = {TopicPartition(topic.removeprefix(prefix), index): start for (topic, index), start in own.items()}
-    found = yield from _unexpired(SOURCE, ends, now_ms)
-    return {TopicPartition(prefix + topic, index): offsets for (topic, index), offsets in found.items()}
+    target_starts = (yield from at(TARGET, offsets_of, names, EARLIEST)) if names else {}
+    ends = {
+        TopicPartition(topic.removeprefix(prefix), index): start
+        for (topic, index), start in target_starts.items()
+    }
+    missing = yield from _unexpired(SOURCE, ends, now_ms)
+    return {TopicPartition(prefix + topic, index): offsets for (topic, index), offsets in missing.items()}
 
 
 def _unexpired(
     side: MirrorSide, ends: Mapping[TopicPartition, int], now_ms: int
 ) -> MirrorProcedure[OffsetRanges]:
-    """Return the unexpired offsets that a cluster has before these."""
-    names = sorted({place.topic for place, end in ends.items() if end > 0})
+    """Return, for each partition, the unexpired offsets that one cluster has below the offset in `ends`."""
+    names = sorted({partition.topic for partition, end in ends.items() if end > 0})
     settings = (yield from at(side, settings_of, names, ["cleanup.policy", "retention.ms"])) if names else {}
     firsts: dict[TopicPartition, int] = {}
-    for since, some in grouped((_kept_since(settings[one], now_ms), one) for one in names).items():
-        firsts |= yield from at(side, offsets_of, some, since)
+    for since, topics in grouped((_kept_since(settings[topic], now_ms), topic) for topic in names).items():
+        firsts |= yield from at(side, offsets_of, topics, since)
     return {
-        place: range(firsts[place], end) for place, end in ends.items() if 0 <= firsts.get(place, -1) < end
+        partition: range(firsts[partition], end)
+        for partition, end in ends.items()
+        if 0 <= firsts.get(partition, -1) < end
     }
 
 
 def _kept_since(settings: Mapping[str, str], now_ms: int) -> int:
+    """Return the oldest timestamp that a topic's retention keeps, or EARLIEST if no record expires."""
     retention_ms = int(settings["retention.ms"])
     expires = "delete" in settings["cleanup.policy"] and 0 <= retention_ms < now_ms
     return now_ms - retention_ms if expires else EARLIEST
@@ -72,9 +81,11 @@ def missing_text(offsets: range) -> str:
 
 def need_whole_copy(name: str, topics: Sequence[str], now_ms: int) -> MirrorProcedure[None]:
     """Raise NeedsForce if a promotion would leave records behind."""
-    if found := (yield from before_starts(name, topics, now_ms)):
-        more = f" (`rafka mirror verify` names all {len(found)} partitions)" if len(found) > 1 else ""
-        raise NeedsForce(f"{min(found)}: {missing_text(found[min(found)])}; --force gives them up{more}")
+    if missing := (yield from before_starts(name, topics, now_ms)):
+        more = f" (`rafka mirror verify` names all {len(missing)} partitions)" if len(missing) > 1 else ""
+        raise NeedsForce(
+            f"{min(missing)}: {missing_text(missing[min(missing)])}; --force gives them up{more}"
+        )
 
 
 def need_all_topics(name: str, topics: Sequence[str]) -> MirrorProcedure[None]:
@@ -93,30 +104,40 @@ def unreversed(name: str) -> MirrorProcedure[list[str]]:
         return []
     if not (names := (yield from unmirrored_topics(status))):
         return []
-    own_id = yield from at(TARGET, cluster_id)
+    target_id = yield from at(TARGET, cluster_id)
     settings = yield from at(SOURCE, settings_of, names, [MIRROR_NAME, MIRROR_STATE, MIRROR_ORIGINS])
-    return [topic for topic, marks in settings.items() if has_failed_over(marks, name, own_id)]
+    return [topic for topic, marks in settings.items() if has_failed_over(marks, name, target_id)]
 
 
 def need_no_earlier_records(name: str, topics: Sequence[str], now_ms: int) -> MirrorProcedure[None]:
     """Raise NeedsForce if a reversal would delete records here, because the other cluster's logs start later."""
     stopped = chosen((yield from status_of(name, SOURCE)), topics, STOPPED)
-    own = (yield from at(TARGET, existing_topics, [one.name for one in stopped])) if stopped else {}
-    states = (yield from at(TARGET, settings_of, own, [MIRROR_STATE])) if own else {}
-    stopped = [one for one in stopped if one.name in own and states[one.name].get(MIRROR_STATE) != MIRRORING]
-    if not (names := [one.name for one in stopped]):
+    existing = (yield from at(TARGET, existing_topics, [topic.name for topic in stopped])) if stopped else {}
+    states = (yield from at(TARGET, settings_of, existing, [MIRROR_STATE])) if existing else {}
+    stopped = [
+        topic
+        for topic in stopped
+        if topic.name in existing and states[topic.name].get(MIRROR_STATE) != MIRRORING
+    ]
+    if not (names := [topic.name for topic in stopped]):
         return
     starts = yield from at(SOURCE, offsets_of, names, EARLIEST)
-    own_ends = yield from at(TARGET, offsets_of, names)
+    target_ends = yield from at(TARGET, offsets_of, names)
     cuts = {
-        TopicPartition(topic.name, one.index): one.cut_offset for topic in stopped for one in topic.partitions
+        TopicPartition(topic.name, partition.index): partition.cut_offset
+        for topic in stopped
+        for partition in topic.partitions
     }
-    ends = {place: min(cut, starts.get(place, 0), own_ends.get(place, 0)) for place, cut in cuts.items()}
-    if found := (yield from _unexpired(TARGET, ends, now_ms)):
-        places = ", ".join(
-            f"{place} (offsets {some[0]} to {some[-1]})" for place, some in sorted(found.items())
+    ends = {
+        partition: min(cut, starts.get(partition, 0), target_ends.get(partition, 0))
+        for partition, cut in cuts.items()
+    }
+    if at_risk := (yield from _unexpired(TARGET, ends, now_ms)):
+        listing = ", ".join(
+            f"{partition} (offsets {offsets[0]} to {offsets[-1]})"
+            for partition, offsets in sorted(at_risk.items())
         )
         raise NeedsForce(
-            f"the other cluster has deleted records that this one still has, and would delete too: {places}. "
+            f"the other cluster has deleted records that this one still has, and would delete too: {listing}. "
             "Copy those that you need, and pass --force"
         )

@@ -1,7 +1,9 @@
-"""Procedures: work on both clusters of a mirror, written as generators like the scripts that they are made of.
+"""Procedures: operations that involve both clusters of a mirror, and the scripts that they share.
 
-A procedure yields a `Visit` or `Patience`. Its driver runs a visit's script at that cluster, with retries, and sends
-the result. It throws an error into the procedure if a visit fails for good, or if the procedure has waited too long.
+A script (`client/script.py`) talks to one cluster. A procedure is a generator that yields a `Visit`, to run a
+script at the source or the target cluster, or `Patience`, to wait. Its driver runs the script with retries, and
+sends the result back. It throws an error into the procedure if a visit fails for good, or if the procedure has
+waited too long.
 """
 
 from collections.abc import Callable, Generator, Iterable, Mapping
@@ -35,7 +37,7 @@ _SET, _DELETE = 0, 1
 
 
 class MirrorSide(Enum):
-    """The cluster that has the mirror, and the one that it follows."""
+    """One of a mirror's two clusters: the target has the mirror, and copies from the source."""
 
     TARGET = 0
     SOURCE = 1
@@ -51,9 +53,10 @@ class Visit:
 
 @value
 class Patience:
-    """Wait. why: what has yet to happen, for the user and for the error at a timeout."""
+    """Wait before the procedure goes on."""
 
     why: str
+    """What has yet to happen. It is shown to the user, and in the error at a timeout."""
     ms: int = POLL_MS
 
 
@@ -92,9 +95,9 @@ def status_of(
 ) -> MirrorProcedure[MirrorStatus]:
     """Describe a mirror, as of a revision or later. Raises ClientError if there is none."""
     while True:
-        found = yield from at(side, describe_mirrors, name)
-        if found and found[0].revision >= revision:
-            return found[0]
+        mirrors = yield from at(side, describe_mirrors, name)
+        if mirrors and mirrors[0].revision >= revision:
+            return mirrors[0]
         if revision < 0:
             where = "" if side is MirrorSide.TARGET else " at the other cluster"
             raise ClientError(f"there is no mirror {name}{where}: `rafka mirror list` shows the mirrors")
@@ -111,21 +114,25 @@ def cluster_id(topology: Topology) -> Steps[str]:
 
 def partitions_of(topology: Topology, topics: Iterable[str]) -> Steps[list[TopicPartition]]:
     """Learn the leaders of topics, and return their partitions. Raises BrokerError if one is missing."""
-    answer = yield from fetch_metadata(list(topics), topology)
-    for topic in answer.topics:
+    metadata = yield from fetch_metadata(list(topics), topology)
+    for topic in metadata.topics:
         check(topic.error_code, topic.name or "")
     return [
-        TopicPartition(topic.name or "", at) for topic in answer.topics for at in range(len(topic.partitions))
+        TopicPartition(topic.name or "", index)
+        for topic in metadata.topics
+        for index in range(len(topic.partitions))
     ]
 
 
 def existing_topics(topology: Topology, topics: Iterable[str]) -> Steps[dict[str, TopicLeaders]]:
     """Return the ids and leaders of those topics that the cluster has."""
-    answer = yield from fetch_metadata(list(topics), topology)
-    found = [one for one in answer.topics if one.error_code != ErrorCode.UNKNOWN_TOPIC_OR_PARTITION]
-    for topic in found:
+    metadata = yield from fetch_metadata(list(topics), topology)
+    existing = [
+        topic for topic in metadata.topics if topic.error_code != ErrorCode.UNKNOWN_TOPIC_OR_PARTITION
+    ]
+    for topic in existing:
         check(topic.error_code, topic.name or "")
-    return {one.name: topology.topics[one.name] for one in found if one.name}
+    return {topic.name: topology.topics[topic.name] for topic in existing if topic.name}
 
 
 def offsets_of(
@@ -138,10 +145,10 @@ def offsets_of(
 ) -> Steps[dict[TopicPartition, int]]:
     """Return an offset of each partition of topics. With a replica's id, the latest includes uncommitted records."""
     wanted = dict.fromkeys((yield from partitions_of(topology, topics)), timestamp)
-    found, errors = yield from ask_leaders(topology, wanted, isolation, replica_id)
+    offsets, errors = yield from ask_leaders(topology, wanted, isolation, replica_id)
     if errors:
         raise errors[0]
-    return {place: one.offset for place, one in found.items()}
+    return {partition: result.offset for partition, result in offsets.items()}
 
 
 def settings_of(
@@ -155,8 +162,8 @@ def _settings_request(topics: Iterable[str], names: Iterable[str]) -> DescribeCo
     keys = list(names)
     return DescribeConfigsRequest(
         resources=[
-            DescribeConfigsResource(resource_type=TOPIC, resource_name=one, configuration_keys=keys)
-            for one in topics
+            DescribeConfigsResource(resource_type=TOPIC, resource_name=topic, configuration_keys=keys)
+            for topic in topics
         ]
     )
 
@@ -165,7 +172,8 @@ def _settings_in(response: DescribeConfigsResponse) -> dict[str, dict[str, str]]
     for result in response.results:
         check(result.error_code, result.resource_name, result.error_message)
     return {
-        one.resource_name: {each.name: each.value or "" for each in one.configs} for one in response.results
+        result.resource_name: {config.name: config.value or "" for config in result.configs}
+        for result in response.results
     }
 
 
@@ -184,8 +192,8 @@ def set_read_only(_topology: Topology, topics: Mapping[str, bool]) -> Steps[None
     answer = yield from call(
         IncrementalAlterConfigsRequest(resources=resources), IncrementalAlterConfigsResponse
     )
-    for one in answer.responses:
-        check(one.error_code, one.resource_name, one.error_message)
+    for result in answer.responses:
+        check(result.error_code, result.resource_name, result.error_message)
 
 
 def _is_read_only_everywhere(topology: Topology, topics: list[str]) -> Steps[bool]:
@@ -196,13 +204,19 @@ def _is_read_only_everywhere(topology: Topology, topics: list[str]) -> Steps[boo
             raise reply
     if not replies:
         raise Unanswered("the cluster's metadata lists no brokers yet")
-    return all(own.get(READ_ONLY) == "true" for reply in replies for own in _settings_in(reply).values())
+    return all(
+        settings.get(READ_ONLY) == "true" for reply in replies for settings in _settings_in(reply).values()
+    )
 
 
 def freeze(side: MirrorSide, topics: list[str], frozen: list[str]) -> MirrorProcedure[None]:
-    """Make topics read-only, and wait until every broker obeys. frozen: gets those that took writes before."""
-    known = yield from at(side, settings_of, topics, [READ_ONLY])
-    if writable := [name for name in topics if known[name].get(READ_ONLY) != "true"]:
+    """Make topics read-only, and wait until every broker knows.
+
+    The topics that were writable are added to `frozen` first, so that the caller can undo the change after an
+    error.
+    """
+    settings = yield from at(side, settings_of, topics, [READ_ONLY])
+    if writable := [name for name in topics if settings[name].get(READ_ONLY) != "true"]:
         frozen += writable
         yield from at(side, set_read_only, dict.fromkeys(writable, True))
     while not (yield from at(side, _is_read_only_everywhere, topics)):

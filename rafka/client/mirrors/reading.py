@@ -1,4 +1,4 @@
-"""The script with which procedures read a partition's batches."""
+"""The script with which a mirror's procedures read a partition's batches, from either cluster."""
 
 from typing import Final
 

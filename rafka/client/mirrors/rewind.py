@@ -1,6 +1,9 @@
-"""The two ways in which topics give up records to follow a source: `reverse` after a failover, and `truncate`.
+"""The two ways to make topics drop records so that they can follow a source cluster: `reverse` and `truncate`.
 
-Both first save those records in a topic of their own, and move the groups that have read them back to the cut.
+`reverse` turns a mirror around after a failover, so that the former source follows the cluster that took over.
+`truncate` resumes a mirror whose source has lost records. In both, "here" is the target cluster, whose logs are
+truncated. The offset at which a partition is truncated is its *cut*. The dropped records are first saved in a
+separate topic, and the groups that have read them are moved back to the cut. See docs/mirrors.md.
 """
 
 from collections import Counter
@@ -68,7 +71,7 @@ from rafka.core.shape import evolve, field, value
 
 TARGET, SOURCE = MirrorSide.TARGET, MirrorSide.SOURCE
 SAVED_HEADER: Final = "rafka.unmirrored.from"
-"""Has the partition and offset that a saved record had: `0:1234`."""
+"""The header of a saved record that names its original partition and offset, such as `0:1234`."""
 TIMEOUT_MS: Final = 30_000
 COMPARISON_WAIT_MS: Final = 5_000
 BATCH_BYTES: Final = 1 << 20
@@ -79,10 +82,11 @@ _OF_ONE_DIRECTION: Final = {*LOGIN_SETTINGS, SERVERS, SOURCE_CLUSTER, "replicati
 
 @value
 class PartitionCut:
-    """aborted: the transactions below the offset that the source may abort; their first offsets by producer."""
+    """Where one partition is truncated."""
 
     offset: int
     aborted: Mapping[int, int] = field(factory=dict)
+    """The transactions that begin below the offset and that the source may abort: first offsets by producer id."""
 
     def loses(self, batch: FetchedBatch) -> bool:
         """Whether a batch's records will be gone, or hidden."""
@@ -95,15 +99,18 @@ class PartitionCut:
 
 @value
 class Rewinding:
-    """cuts: where each partition was cut. saved: the records that were saved, by topic. groups: those moved back."""
+    """The result of `reverse` or `truncate`."""
 
     cuts: dict[TopicPartition, int]
+    """The offset at which each partition was truncated."""
     saved: dict[str, int]
+    """The number of saved records, by the topic that holds them."""
     groups: list[str]
+    """The groups whose offsets were moved back."""
     saved_whole: list[TopicPartition] = field(factory=list)
     """The partitions of which all records were saved, also those that the source has."""
     uncompared: list[TopicPartition] = field(factory=list)
-    """Those that may need a cut too."""
+    """The partitions that could not be compared with the source, or still differ from it, and may need a cut too."""
 
     def then(self, later: "Rewinding") -> "Rewinding":
         """Return the outcome of this rewind and a later one."""
@@ -118,54 +125,55 @@ def reverse(
 ) -> MirrorProcedure[Rewinding]:
     """Make the topics that have failed over to the source follow it. The target is their former source.
 
-    settings: of this cluster's mirror, which has the name of the other's, and is created if it is missing.
+    `settings` are for this cluster's mirror, which has the same name as the other's, and is created if it is
+    missing.
     """
-    theirs = yield from status_of(name, SOURCE)
-    own_id, source_id = (yield from at(TARGET, cluster_id)), (yield from at(SOURCE, cluster_id))
-    if theirs.settings.get(TOPIC_PREFIX):
+    source_mirror = yield from status_of(name, SOURCE)
+    target_id, source_id = (yield from at(TARGET, cluster_id)), (yield from at(SOURCE, cluster_id))
+    if source_mirror.settings.get(TOPIC_PREFIX):
         raise ClientError("a mirror with a prefix cannot be reversed")
-    if busy := chosen(theirs, topics, STOPPING, *([MIRRORING] if topics else [])):
+    if busy := chosen(source_mirror, topics, STOPPING, *([MIRRORING] if topics else [])):
         raise ClientError(
             f"{busy[0].name} is still {busy[0].state} at the other cluster: promote it, or fail over"
         )
-    if not (stopped := chosen(theirs, topics, STOPPED)):
+    if not (stopped := chosen(source_mirror, topics, STOPPED)):
         raise ClientError(
             f"no topic of the mirror {name} has been promoted or failed over at the other cluster"
         )
     mirrors = yield from at(TARGET, describe_mirrors)
-    existing = [one for one in mirrors if one.name == name and one.revision >= 0]
-    done = {topic.source_topic_id for one in existing for topic in chosen(one, (), MIRRORING)}
-    stopped = [one for one in stopped if one.topic_id not in done]
-    taken_over = {topic.name: topic for one in mirrors for topic in chosen(one, (), STOPPED)}
+    existing = [mirror for mirror in mirrors if mirror.name == name and mirror.revision >= 0]
+    done = {topic.source_topic_id for mirror in existing for topic in chosen(mirror, (), MIRRORING)}
+    stopped = [topic for topic in stopped if topic.topic_id not in done]
+    taken_over = {topic.name: topic for mirror in mirrors for topic in chosen(mirror, (), STOPPED)}
     for one in stopped:
         if one.name in taken_over and _outdates(taken_over[one.name], one):
             raise ClientError(
                 f"{one.name} has taken over here since it failed over to the other cluster, "
                 "so this cluster has the later history: reverse it there, or name the other topics with --topic"
             )
-    cuts = yield from _cuts_of(stopped, own_id)
+    cuts = yield from _cuts_of(stopped, target_id)
     wanted = {**settings, SOURCE_CLUSTER: source_id}
-    is_whole = not topics and theirs.state == STOPPED
+    is_whole = not topics and source_mirror.state == STOPPED
     if existing:
         if is_whole and existing[0].settings.get(_INCLUDE) == "":  # as a partial reversal has left it
-            wanted.setdefault(_INCLUDE, theirs.settings.get(_INCLUDE))
+            wanted.setdefault(_INCLUDE, source_mirror.settings.get(_INCLUDE))
         yield from at(TARGET, alter_mirror, name, MirrorAction.ALTER, wanted)
     else:
         keys = MIRROR_SETTINGS.keys() - _OF_ONE_DIRECTION
-        inherited = {key: text for key, text in theirs.settings.items() if key in keys}
+        inherited = {key: text for key, text in source_mirror.settings.items() if key in keys}
         inherited |= {} if is_whole else {_INCLUDE: ""}
         yield from at(TARGET, alter_mirror, name, MirrorAction.CREATE, inherited | wanted)
     if stopped:
-        yield from freeze(TARGET, [one.name for one in stopped], [])
+        yield from freeze(TARGET, [stopped_topic.name for stopped_topic in stopped], [])
     yield from _lower_cuts(cuts, stopped)
     rewound = [
         AlteredMirrorTopic(
-            name=one.name,
-            source_topic_id=one.topic_id,
+            name=stopped_topic.name,
+            source_topic_id=stopped_topic.topic_id,
             origins=[source_id],
-            source_epoch=one.failover_epoch,
+            source_epoch=stopped_topic.failover_epoch,
         )
-        for one in stopped
+        for stopped_topic in stopped
     ]
     return (yield from _rewind(name, rewound, cuts, codecs, can_compare=True))
 
@@ -174,11 +182,13 @@ def _lower_cuts(
     cuts: dict[TopicPartition, PartitionCut], stopped: Sequence[MirrorTopicStatus]
 ) -> MirrorProcedure[None]:
     """Move the cuts back to where the histories parted, if that was before the failover."""
-    for one in stopped:
-        failover_epoch = one.failover_epoch
-        for place in [place for place in cuts if place.topic == one.name and cuts[place].offset]:
-            if 0 <= (shared := (yield from _shared_end(place, failover_epoch))) < cuts[place].offset:
-                cuts[place] = PartitionCut(shared, (yield from _open_at(place, shared)))
+    for topic in stopped:
+        failover_epoch = topic.failover_epoch
+        for partition in [
+            partition for partition in cuts if partition.topic == topic.name and cuts[partition].offset
+        ]:
+            if 0 <= (shared := (yield from _shared_end(partition, failover_epoch))) < cuts[partition].offset:
+                cuts[partition] = PartitionCut(shared, (yield from _open_at(partition, shared)))
 
 
 def _shared_end(place: TopicPartition, failover_epoch: int) -> MirrorProcedure[int]:
@@ -207,13 +217,13 @@ def _epoch_end(topology: Topology, place: TopicPartition, epoch: int) -> Steps[t
         replica_id=-1, topics=[OffsetForLeaderTopic(topic=place.topic, partitions=[wanted])]
     )
     response = yield from call(request, OffsetForLeaderEpochResponse, node=topology.leader(*place))
-    (found,) = response.topics[0].partitions
-    check(found.error_code, str(place))
-    return found.leader_epoch, found.end_offset
+    (result,) = response.topics[0].partitions
+    check(result.error_code, str(place))
+    return result.leader_epoch, result.end_offset
 
 
 def _outdates(own: MirrorTopicStatus, theirs: MirrorTopicStatus) -> bool:
-    """Whether a topic's own failover makes the cuts of the other cluster's void."""
+    """Return whether a later failover of the topic here has made the cuts of the other cluster's failover invalid."""
     own_epoch, their_epoch = own.failover_epoch, theirs.failover_epoch
     pairs = zip(own.partitions, theirs.partitions, strict=False)
     return own_epoch >= their_epoch and any(one.cut_offset != other.cut_offset for one, other in pairs)
@@ -222,31 +232,35 @@ def _outdates(own: MirrorTopicStatus, theirs: MirrorTopicStatus) -> bool:
 def _cuts_of(
     stopped: Sequence[MirrorTopicStatus], own_id: str
 ) -> MirrorProcedure[dict[TopicPartition, PartitionCut]]:
-    """Return where the histories of topics part from those of their former mirrors.
+    """Return where the history of each partition here parts from that of its former copy in the other cluster.
 
-    A topic that was deleted here is created again. It shares nothing with the other, nor does a later partition.
+    A topic that was deleted here is created again. It shares no records with the copy, nor does a partition that
+    was added later.
     """
-    if foreign := [one.name for one in stopped if one.origins[-1] != own_id]:
+    if foreign := [topic.name for topic in stopped if topic.origins[-1] != own_id]:
         raise ClientError(f"the other cluster's {foreign[0]} was not mirrored from this cluster")
-    names = [one.name for one in stopped]
-    own = yield from at(TARGET, existing_topics, names)
-    for name in [one for one in names if one not in own]:
+    names = [topic.name for topic in stopped]
+    existing = yield from at(TARGET, existing_topics, names)
+    for name in [topic for topic in names if topic not in existing]:
         wanted = yield from at(SOURCE, _like, name)
         yield from at(TARGET, _create, wanted)
-    while len(own := (yield from at(TARGET, existing_topics, names))) < len(names):
+    while len(existing := (yield from at(TARGET, existing_topics, names))) < len(names):
         yield Patience("a broker does not know the new topics yet")
     cuts = {}
-    for theirs in stopped:
-        shared = {one.index: PartitionCut(max(one.cut_offset, 0), one.aborted) for one in theirs.partitions}
-        if theirs.source_topic_id != own[theirs.name].topic_id:
-            if any((yield from at(TARGET, offsets_of, [theirs.name], replica_id=0)).values()):
+    for source_topic in stopped:
+        shared = {
+            partition.index: PartitionCut(max(partition.cut_offset, 0), partition.aborted)
+            for partition in source_topic.partitions
+        }
+        if source_topic.source_topic_id != existing[source_topic.name].topic_id:
+            if any((yield from at(TARGET, offsets_of, [source_topic.name], replica_id=0)).values()):
                 raise ClientError(
-                    f"this cluster's {theirs.name} is not the topic that was mirrored, and has records: "
+                    f"this cluster's {source_topic.name} is not the topic that was mirrored, and has records: "
                     "delete it to have the other cluster's copied, or leave it out with --topic"
                 )
             shared = {}
-        for index in sorted(own[theirs.name].leaders):
-            cuts[TopicPartition(theirs.name, index)] = shared.get(index, PartitionCut(0))
+        for index in sorted(existing[source_topic.name].leaders):
+            cuts[TopicPartition(source_topic.name, index)] = shared.get(index, PartitionCut(0))
     return cuts
 
 
@@ -277,12 +291,14 @@ def truncate(name: str, codecs: Codecs) -> MirrorProcedure[Rewinding]:
     done, revision = Rewinding({}, {}, []), (yield from status_of(name)).revision
     while True:
         status, cuts = (yield from _once_compared(name, revision)), {}
-        for place, offset in status.diverged.items():
-            if offset < done.cuts.get(place, INT64_MAX):
-                cuts[place] = PartitionCut(offset, (yield from _open_at(place, offset)))
+        for partition, offset in status.diverged.items():
+            if offset < done.cuts.get(partition, INT64_MAX):
+                cuts[partition] = PartitionCut(offset, (yield from _open_at(partition, offset)))
         if not cuts:
             return evolve(done, uncompared=[*status.diverged, *status.uncompared])
-        topics = [AlteredMirrorTopic(name=one) for one in dict.fromkeys(place.topic for place in cuts)]
+        topics = [
+            AlteredMirrorTopic(name=topic) for topic in dict.fromkeys(partition.topic for partition in cuts)
+        ]
         done = done.then((yield from _rewind(name, topics, cuts, codecs, can_compare=False)))
         revision = status.revision + 1
 
@@ -302,17 +318,17 @@ def _open_at(place: TopicPartition, cut: int) -> MirrorProcedure[dict[int, int]]
     """Return the first offsets of the transactions that a cut leaves open: the source's history may abort them."""
     offset = (yield from at(TARGET, offsets_of, [place.topic], EARLIEST))[place]
     end = min(cut, (yield from at(TARGET, offsets_of, [place.topic]))[place])
-    found: dict[int, int] = {}
+    open_transactions: dict[int, int] = {}
     while offset < end:
         if not (batches := (yield from at(TARGET, read_from, place, offset, 0))):
             raise ClientError(f"{place} has lost the offset {offset} meanwhile: try again")
-        for header in (one.header for one in batches if one.header.base_offset < cut):
+        for header in (batch.header for batch in batches if batch.header.base_offset < cut):
             if header.is_control:
-                found.pop(header.producer_id, None)
+                open_transactions.pop(header.producer_id, None)
             elif header.is_transactional:
-                found.setdefault(header.producer_id, header.base_offset)
+                open_transactions.setdefault(header.producer_id, header.base_offset)
         offset = batches[-1].header.last_offset + 1
-    return found
+    return open_transactions
 
 
 def _rewind(
@@ -323,37 +339,50 @@ def _rewind(
     *,
     can_compare: bool,
 ) -> MirrorProcedure[Rewinding]:
-    """can_compare: the procedure reaches the source, to confirm that it has what lies before the cuts."""
+    """Save the records beyond the cuts, move the groups back, have the brokers truncate, and wait for that.
+
+    `can_compare` says that the procedure can reach the source, to confirm that it has the records below the cuts.
+    """
     if not topics:
         return Rewinding({}, {}, [])
-    names = [one.name for one in topics]
+    names = [topic.name for topic in topics]
     while True:
         ends = yield from at(TARGET, offsets_of, names, replica_id=0)
         committed = yield from at(TARGET, offsets_of, names)
-        if all(committed[place] == ends[place] for place in cuts):
+        if all(committed[partition] == ends[partition] for partition in cuts):
             break
         yield Patience("the last records are not replicated yet")
     policies = yield from at(TARGET, settings_of, names, ["cleanup.policy"])
-    compacted = {one: cut for one, cut in cuts.items() if "compact" in policies[one.topic]["cleanup.policy"]}
+    compacted = {
+        partition: cut
+        for partition, cut in cuts.items()
+        if "compact" in policies[partition.topic]["cleanup.policy"]
+    }
     unproven = (yield from _unconfirmed_cuts(compacted, ends, codecs)) if can_compare else compacted
     cuts = {**cuts, **unproven}
     groups = yield from at(TARGET, _move_groups_back, cuts)
     # Compaction may have removed older values in favour of those that are cut off, so such a log is copied anew.
     offsets = {
-        place: 0 if ends[place] > cut.offset and place in compacted else cut.offset
-        for place, cut in cuts.items()
+        partition: 0 if ends[partition] > cut.offset and partition in compacted else cut.offset
+        for partition, cut in cuts.items()
     }
-    whole = {place: PartitionCut(0) for place in unproven if not offsets[place]}
+    whole = {partition: PartitionCut(0) for partition in unproven if not offsets[partition]}
     saved = yield from _save({**cuts, **whole}, ends, codecs)
     for topic in topics:
-        places = sorted(place for place in ends if place.topic == topic.name)
-        topic.offsets = [offsets.get(place, -1) for place in places]
+        partitions = sorted(partition for partition in ends if partition.topic == topic.name)
+        topic.offsets = [offsets.get(partition, -1) for partition in partitions]
     revision = yield from at(TARGET, alter_mirror, name, MirrorAction.REWIND, None, topics)
     while True:
         followed = (yield from status_of(name, revision=revision)).followed
-        waiting = [f"{topic.name}-{one.index}" for topic, one in followed if MirrorFact.REWIND in one.facts]
+        waiting = [
+            f"{topic.name}-{progress.index}"
+            for topic, progress in followed
+            if MirrorFact.REWIND in progress.facts
+        ]
         if not waiting:
-            return Rewinding({place: cut.offset for place, cut in cuts.items()}, saved, groups, list(whole))
+            return Rewinding(
+                {partition: cut.offset for partition, cut in cuts.items()}, saved, groups, list(whole)
+            )
         yield Patience(
             f"{waiting[0]} lacks a leader, or enough replicas in sync; the truncation goes on by itself"
         )
@@ -363,46 +392,48 @@ def _unconfirmed_cuts(
     cuts: Mapping[TopicPartition, PartitionCut], ends: Mapping[TopicPartition, int], codecs: Codecs
 ) -> MirrorProcedure[dict[TopicPartition, PartitionCut]]:
     """Return lower cuts for the compacted partitions whose records contradict their leader epochs."""
-    shared = {place: min(cut.offset, ends[place]) for place, cut in cuts.items()}
-    found = yield from unconfirmed_offsets(shared, codecs)
-    return {place: PartitionCut(offset) for place, offset in found.items()}
+    shared = {partition: min(cut.offset, ends[partition]) for partition, cut in cuts.items()}
+    offsets = yield from unconfirmed_offsets(shared, codecs)
+    return {partition: PartitionCut(offset) for partition, offset in offsets.items()}
 
 
 def _need_coordinators() -> Steps[None]:
     """Raise BrokerError unless all groups have a coordinator: no broker would list the others."""
     answer = yield from fetch_metadata([CONSUMER_OFFSETS])
-    (topic,), brokers = answer.topics, {one.node_id for one in answer.brokers}
+    (topic,), brokers = answer.topics, {broker.node_id for broker in answer.brokers}
     if topic.error_code != ErrorCode.UNKNOWN_TOPIC_OR_PARTITION:
         check(topic.error_code, CONSUMER_OFFSETS)
-    for one in topic.partitions:
-        if one.leader_id not in brokers:
-            raise BrokerError(ErrorCode.LEADER_NOT_AVAILABLE, f"{CONSUMER_OFFSETS}-{one.partition_index}")
+    for partition in topic.partitions:
+        if partition.leader_id not in brokers:
+            raise BrokerError(
+                ErrorCode.LEADER_NOT_AVAILABLE, f"{CONSUMER_OFFSETS}-{partition.partition_index}"
+            )
 
 
 def _move_groups_back(topology: Topology, cuts: Mapping[TopicPartition, PartitionCut]) -> Steps[list[str]]:
     """Commit the cuts for the groups that are beyond them: those offsets will hold other records."""
     yield from _need_coordinators()
-    yield from fetch_metadata(sorted({place.topic for place in cuts}), topology)
+    yield from fetch_metadata(sorted({partition.topic for partition in cuts}), topology)
     moved = []
     for node in sorted(topology.addresses):
         listed = yield from call(ListGroupsRequest(), ListGroupsResponse, node=node)
         check(listed.error_code, "the groups")
-        for group in (one.group_id for one in listed.groups if one.group_type != "share"):
+        for group in (listing.group_id for listing in listed.groups if listing.group_type != "share"):
             response = yield from call(
                 offset_fetch_request(topology, group, None), OffsetFetchResponse, node=node
             )
-            found = read_offsets(topology, response, group)
-            back = {
-                at: Position(cut.offset)
-                for at, cut in cuts.items()
-                if at in found and found[at].offset > cut.offset
+            committed = read_offsets(topology, response, group)
+            new_offsets = {
+                partition: Position(cut.offset)
+                for partition, cut in cuts.items()
+                if partition in committed and committed[partition].offset > cut.offset
             }
-            if not back:
+            if not new_offsets:
                 continue
             answer = yield from call(
-                commit_request(topology, group, back, "", -1), OffsetCommitResponse, node=node
+                commit_request(topology, group, new_offsets, "", -1), OffsetCommitResponse, node=node
             )
-            for code in (one.error_code for topic in answer.topics for one in topic.partitions):
+            for code in (result.error_code for topic in answer.topics for result in topic.partitions):
                 if code == ErrorCode.UNKNOWN_MEMBER_ID:
                     raise ClientError(
                         f"the group {group} has read records that are to be cut off: stop its consumers"
@@ -419,29 +450,34 @@ def _save(
     cuts: Mapping[TopicPartition, PartitionCut], ends: Mapping[TopicPartition, int], codecs: Codecs
 ) -> MirrorProcedure[dict[str, int]]:
     """Copy what the cuts lose. Aborted records are left out, unless they follow a transaction that is still open."""
-    names = list(dict.fromkeys(place.topic for place in cuts))
+    names = list(dict.fromkeys(partition.topic for partition in cuts))
     starts = yield from at(TARGET, offsets_of, names, EARLIEST)
     stable = yield from at(TARGET, offsets_of, names, LATEST, READ_COMMITTED)
     counts: dict[str, int] = {}
-    for place, cut in cuts.items():
-        saved = _saved_name(place.topic)
-        offset = max(starts[place], min([cut.offset, *cut.aborted.values()]))
-        while offset < ends[place]:
-            batches = yield from at(TARGET, read_from, place, offset, int(offset < stable[place]))
+    for partition, cut in cuts.items():
+        saved = _saved_name(partition.topic)
+        offset = max(starts[partition], min([cut.offset, *cut.aborted.values()]))
+        while offset < ends[partition]:
+            batches = yield from at(TARGET, read_from, partition, offset, int(offset < stable[partition]))
             if not batches:
-                raise ClientError(f"{place} has lost the offset {offset} meanwhile: try again")
+                raise ClientError(f"{partition} has lost the offset {offset} meanwhile: try again")
             lost = [
                 Record(
-                    key, value, (*headers, (SAVED_HEADER, f"{place.partition}:{number}".encode())), timestamp
+                    key,
+                    value,
+                    (*headers, (SAVED_HEADER, f"{partition.partition}:{record_offset}".encode())),
+                    timestamp,
                 )
                 for batch in filter(cut.loses, batches)
-                for key, value, headers, timestamp, number in batch.rows(codecs, offset, ends[place])
+                for key, value, headers, timestamp, record_offset in batch.rows(
+                    codecs, offset, ends[partition]
+                )
             ]
             if lost and saved not in counts:
-                yield from at(TARGET, _create_saved, place.topic)
-            for some in _in_batches(lost):
-                yield from at(TARGET, _produce, place, build_batch(some, timestamp=0))
-                counts[saved] = counts.get(saved, 0) + len(some)
+                yield from at(TARGET, _create_saved, partition.topic)
+            for chunk in _in_batches(lost):
+                yield from at(TARGET, _produce, partition, build_batch(chunk, timestamp=0))
+                counts[saved] = counts.get(saved, 0) + len(chunk)
             offset = batches[-1].header.last_offset + 1
     return counts
 
@@ -457,15 +493,15 @@ def _saved_name(topic: str) -> str:
 def _in_batches(records: list[Record]) -> list[list[Record]]:
     batches: list[list[Record]] = []
     room = 0
-    for one in records:
+    for record in records:
         if room <= 0:
             batches.append([])
             room = BATCH_BYTES
-        batches[-1].append(one)
+        batches[-1].append(record)
         room -= (
-            len(one.key or b"")
-            + len(one.value or b"")
-            + sum(len(text or b"") + 32 for _, text in one.headers)
+            len(record.key or b"")
+            + len(record.value or b"")
+            + sum(len(text or b"") + 32 for _, text in record.headers)
         )
     return batches
 
@@ -487,15 +523,15 @@ def _produce(topology: Topology, origin: TopicPartition, batch: bytearray) -> St
     name = _saved_name(origin.topic)
     yield from fetch_metadata([name], topology)
     count = len(topology.topics[name].leaders)
-    place = TopicPartition(name, origin.partition % max(count, 1))
-    if topology.leader(*place) not in topology.addresses:
-        raise BrokerError(ErrorCode.LEADER_NOT_AVAILABLE, str(place))
-    request = produce_request({place: batch}, topology.topic_id, timeout_ms=TIMEOUT_MS)
-    response = yield from call(request, ProduceResponse, node=topology.leader(*place))
+    partition = TopicPartition(name, origin.partition % max(count, 1))
+    if topology.leader(*partition) not in topology.addresses:
+        raise BrokerError(ErrorCode.LEADER_NOT_AVAILABLE, str(partition))
+    request = produce_request({partition: batch}, topology.topic_id, timeout_ms=TIMEOUT_MS)
+    response = yield from call(request, ProduceResponse, node=topology.leader(*partition))
     for result in response.responses[0].partition_responses:
         is_early = result.error_code in (ErrorCode.UNKNOWN_TOPIC_ID, ErrorCode.UNKNOWN_TOPIC_OR_PARTITION)
         check(
             ErrorCode.LEADER_NOT_AVAILABLE if is_early else result.error_code,
-            str(place),
+            str(partition),
             result.error_message,
         )

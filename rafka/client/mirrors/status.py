@@ -1,4 +1,8 @@
-"""The scripts of Rafka's own requests about mirrors, and what the brokers' answers say together."""
+"""The state of mirrors, merged from all brokers' responses, and the scripts for DescribeMirrors and AlterMirror.
+
+A mirror copies topics from a source cluster into this one ("here"). All brokers know its metadata, but only a
+partition's leader knows how far the copying has come.
+"""
 
 from collections.abc import Iterable, Iterator, Mapping
 from typing import Final
@@ -29,7 +33,7 @@ UNKNOWN: Final = -1
 
 @value
 class MirrorPartitionStatus:
-    """The numbers are -1 where they are unknown. facts: by `MirrorFact`."""
+    """The progress of one mirrored partition. Numbers are -1 where they are unknown."""
 
     index: int
     end_offset: int
@@ -37,6 +41,7 @@ class MirrorPartitionStatus:
     lag_ms: int
     error: str
     facts: Mapping[str, tuple[int, ...]]
+    """The events that the metadata records for the partition, such as its failover: numbers by `MirrorFact`."""
 
     @property
     def lag(self) -> int:
@@ -63,8 +68,10 @@ class MirrorPartitionStatus:
     @property
     def divergence(self) -> str:
         """Which of its records the source no longer has; empty if the histories agree."""
-        found = self.facts.get(MirrorFact.DIVERGED)
-        return f"the source has lost or replaced the offsets {found[0]} to {found[1] - 1}" if found else ""
+        offsets = self.facts.get(MirrorFact.DIVERGED)
+        return (
+            f"the source has lost or replaced the offsets {offsets[0]} to {offsets[1] - 1}" if offsets else ""
+        )
 
     @property
     def problem(self) -> str:
@@ -76,21 +83,21 @@ class MirrorPartitionStatus:
     @property
     def notices(self) -> Iterator[str]:
         """What is missing although copying goes on."""
-        if found := self.facts.get(MirrorFact.SKIPPED):
-            yield f"the source deleted the offsets {found[0]} to {found[1] - 1} before they were copied"
-        if found := self.facts.get(MirrorFact.THINNED):
+        if offsets := self.facts.get(MirrorFact.SKIPPED):
+            yield f"the source deleted the offsets {offsets[0]} to {offsets[1] - 1} before they were copied"
+        if offsets := self.facts.get(MirrorFact.THINNED):
             yield (
-                f"the offsets {found[0]} to {found[1] - 1} were copied after delete.retention.ms, so tombstones or "
+                f"the offsets {offsets[0]} to {offsets[1] - 1} were copied after delete.retention.ms, so tombstones or "
                 "markers may be missing: `rafka mirror verify` tells"
             )
-        if found := self.facts.get(MirrorFact.UNPROVEN):
+        if offsets := self.facts.get(MirrorFact.UNPROVEN):
             yield (
-                f"the source cannot confirm the records up to offset {found[1] - 1}, because the last of them have "
+                f"the source cannot confirm the records up to offset {offsets[1] - 1}, because the last of them have "
                 "been compacted or erased: `rafka mirror verify` tells whether they are its own"
             )
-        if found := self.facts.get(MirrorFact.REVIVED):
+        if offsets := self.facts.get(MirrorFact.REVIVED):
             yield (
-                f"the source has the offsets {found[0]} to {found[1] - 1}, which are deleted here; after a restore or "
+                f"the source has the offsets {offsets[0]} to {offsets[1] - 1}, which are deleted here; after a restore or "
                 "failover they may be other records: before a promotion, `rafka mirror verify` tells what to do"
             )
         if MirrorFact.OVERCOMPACTED in self.facts:
@@ -102,77 +109,100 @@ class MirrorPartitionStatus:
 
 @value
 class MirrorTopicStatus:
-    """origins: the ids of the clusters through which its records have come."""
+    """The state of one topic of a mirror."""
 
     name: str
     topic_id: Uuid
     state: str
     source_topic_id: Uuid
     origins: tuple[str, ...]
+    """The ids of the clusters through which its records have come. The last is the mirror's source."""
     partitions: tuple[MirrorPartitionStatus, ...]
 
     @property
     def failover_epoch(self) -> int:
-        """Of a stopped topic. It exceeds all epochs that the mirror has seen, and that of a failover it reversed."""
+        """The leader epoch at which a stopped topic failed over.
+
+        It exceeds all epochs that the mirror has seen, and that of any failover that the mirror reversed.
+        """
         return self.partitions[0].facts[MirrorFact.EPOCH][0]
 
 
 @value
 class MirrorStatus:
-    """state: "deleted" if only topics remember the mirror. synced_revision: see DescribeMirrors.
-
-    is_agreed: all brokers that answer have the same states of its topics.
-    """
+    """The state of one mirror and its topics."""
 
     name: str
     state: str
+    """The mirror's state, or "deleted" if only its former topics still refer to it."""
     revision: int
+    """Grows with each change of the mirror."""
     synced_revision: int
+    """The last revision for which the source's group offsets and settings were copied. See DescribeMirrors."""
     settings: Mapping[str, str]
     own_problems: tuple[str, ...]
+    """The problems of the mirror as a whole. `problems` adds those of its partitions."""
     topics: tuple[MirrorTopicStatus, ...]
     is_agreed: bool = True
+    """Whether all brokers that have answered report the same states of its topics."""
     own_notices: tuple[str, ...] = ()
 
     @property
     def followed(self) -> list[tuple[MirrorTopicStatus, MirrorPartitionStatus]]:
         """The partitions that are being mirrored."""
-        return [(topic, one) for topic in self.topics if topic.state == MIRRORING for one in topic.partitions]
+        return [
+            (topic, partition)
+            for topic in self.topics
+            if topic.state == MIRRORING
+            for partition in topic.partitions
+        ]
 
     @property
     def followed_by_place(self) -> dict[TopicPartition, MirrorPartitionStatus]:
         """The same, by their names and indexes."""
-        return {TopicPartition(topic.name, one.index): one for topic, one in self.followed}
+        return {TopicPartition(topic.name, partition.index): partition for topic, partition in self.followed}
 
     @property
     def diverged(self) -> dict[TopicPartition, int]:
         """The offsets from which the source has lost or replaced records."""
-        facts = ((place, one.facts.get(MirrorFact.DIVERGED)) for place, one in self.followed_by_place.items())
-        return {place: found[0] for place, found in facts if found}
+        facts = (
+            (partition, progress.facts.get(MirrorFact.DIVERGED))
+            for partition, progress in self.followed_by_place.items()
+        )
+        return {partition: offsets[0] for partition, offsets in facts if offsets}
 
     @property
     def uncompared(self) -> list[TopicPartition]:
         """The partitions of which it is unknown whether the source still has their records."""
         return [
-            place
-            for place, one in self.followed_by_place.items()
-            if (one.is_unchecked or one.error) and MirrorFact.DIVERGED not in one.facts
+            partition
+            for partition, progress in self.followed_by_place.items()
+            if (progress.is_unchecked or progress.error) and MirrorFact.DIVERGED not in progress.facts
         ]
 
     @property
     def problems(self) -> list[str]:
         """All that keeps something from being copied. Partitions with the same problem share a line."""
-        places: dict[str, list[str]] = {}
-        for topic, one in self.followed:
-            if one.problem and (self.state == MIRRORING or one.problem != one.error):
-                places.setdefault(one.problem, []).append(f"{topic.name}-{one.index}")
-        return [*self.own_problems, *(f"{_some(names)}: {why}" for why, names in places.items())]
+        partitions_by_problem: dict[str, list[str]] = {}
+        for topic, partition in self.followed:
+            if partition.problem and (self.state == MIRRORING or partition.problem != partition.error):
+                partitions_by_problem.setdefault(partition.problem, []).append(
+                    f"{topic.name}-{partition.index}"
+                )
+        return [
+            *self.own_problems,
+            *(f"{_some(names)}: {why}" for why, names in partitions_by_problem.items()),
+        ]
 
     @property
     def notices(self) -> list[str]:
         """All that is missing although copying goes on."""
-        places = (f"{topic.name}-{one.index}: {what}" for topic, one in self.followed for what in one.notices)
-        return [*places, *self.own_notices]
+        lines = (
+            f"{topic.name}-{partition.index}: {notice}"
+            for topic, partition in self.followed
+            for notice in partition.notices
+        )
+        return [*lines, *self.own_notices]
 
 
 def _some(names: list[str]) -> str:
@@ -182,7 +212,7 @@ def _some(names: list[str]) -> str:
 def knows_mirrors(versions: ApiVersionsResponse) -> bool:
     """Return whether a broker knows mirrors and `read.only`. One that does not would close the connection."""
     return MIRRORS.is_in(
-        {one.name: (one.min_version, one.max_version) for one in versions.supported_features}
+        {feature.name: (feature.min_version, feature.max_version) for feature in versions.supported_features}
     )
 
 
@@ -221,9 +251,11 @@ def describe_mirrors(topology: Topology, name: str = "") -> Steps[list[MirrorSta
     yield from fetch_metadata([], topology)
     request = DescribeMirrorsRequest(name=name)
     replies = yield [RequestStep(request, node, timeout_ms=PROBE_MS) for node in sorted(topology.addresses)]
-    answers = [one for one in replies if isinstance(one, DescribeMirrorsResponse)]
+    answers = [reply for reply in replies if isinstance(reply, DescribeMirrorsResponse)]
     if not answers:
-        raise next((one for one in replies if isinstance(one, ClientError)), Unanswered("there is no broker"))
+        raise next(
+            (reply for reply in replies if isinstance(reply, ClientError)), Unanswered("there is no broker")
+        )
     for answer in answers:
         check(answer.error_code, "the mirrors", answer.error_message)
     return merged(answers)
@@ -231,37 +263,49 @@ def describe_mirrors(topology: Topology, name: str = "") -> Steps[list[MirrorSta
 
 def merged(answers: list[DescribeMirrorsResponse]) -> list[MirrorStatus]:
     """Combine the brokers' answers: the metadata of the one that is furthest ahead, and the progress of all."""
-    names = {one.name for answer in answers for one in answer.mirrors}
-    names.update(one.mirror for answer in answers for one in answer.topics)
+    names = {mirror.name for answer in answers for mirror in answer.mirrors}
+    names.update(topic.mirror for answer in answers for topic in answer.topics)
     newest = max(answers, key=lambda answer: answer.metadata_offset)
     copies: dict[Uuid, list[DescribedMirrorTopic]] = {}
-    for topic in (one for answer in answers for one in answer.topics):
+    for topic in (topic for answer in answers for topic in answer.topics):
         copies.setdefault(topic.topic_id, []).append(topic)
-    found = []
+    statuses = []
     for name in sorted(names):
-        topics = tuple(_topic(one, copies[one.topic_id]) for one in newest.topics if one.mirror == name)
-        views = [one for answer in answers for one in answer.mirrors if one.name == name]
-        own = next((one for one in newest.mirrors if one.name == name), None)
-        if own is not None:
-            settings = {one.name: one.value for one in own.settings}
-            synced = max(one.synced_revision for one in views)
-            problems = tuple(dict.fromkeys(why for one in views for why in one.problems))
-            is_agreed = all(copy.state == one.state for one in topics for copy in copies[one.topic_id])
-            notices = tuple(dict.fromkeys(what for one in views for what in one.notices))
-            found.append(
+        topics = tuple(
+            _topic(topic, copies[topic.topic_id]) for topic in newest.topics if topic.mirror == name
+        )
+        views = [mirror for answer in answers for mirror in answer.mirrors if mirror.name == name]
+        described = next((mirror for mirror in newest.mirrors if mirror.name == name), None)
+        if described is not None:
+            settings = {setting.name: setting.value for setting in described.settings}
+            synced = max(view.synced_revision for view in views)
+            problems = tuple(dict.fromkeys(why for view in views for why in view.problems))
+            is_agreed = all(copy.state == topic.state for topic in topics for copy in copies[topic.topic_id])
+            notices = tuple(dict.fromkeys(notice for view in views for notice in view.notices))
+            statuses.append(
                 MirrorStatus(
-                    name, own.state, own.revision, synced, settings, problems, topics, is_agreed, notices
+                    name,
+                    described.state,
+                    described.revision,
+                    synced,
+                    settings,
+                    problems,
+                    topics,
+                    is_agreed,
+                    notices,
                 )
             )
         elif topics:
-            found.append(MirrorStatus(name, "deleted", UNKNOWN, UNKNOWN, {}, (), topics))
-    return found
+            statuses.append(MirrorStatus(name, "deleted", UNKNOWN, UNKNOWN, {}, (), topics))
+    return statuses
 
 
 def _topic(newest: DescribedMirrorTopic, copies: list[DescribedMirrorTopic]) -> MirrorTopicStatus:
     partitions = tuple(
-        _partition(index, one, [copy.partitions[index] for copy in copies if index < len(copy.partitions)])
-        for index, one in enumerate(newest.partitions)
+        _partition(
+            index, partition, [copy.partitions[index] for copy in copies if index < len(copy.partitions)]
+        )
+        for index, partition in enumerate(newest.partitions)
     )
     origins = tuple(newest.origins)
     return MirrorTopicStatus(
@@ -272,7 +316,9 @@ def _topic(newest: DescribedMirrorTopic, copies: list[DescribedMirrorTopic]) -> 
 def _partition(
     index: int, newest: DescribedMirrorPartition, copies: list[DescribedMirrorPartition]
 ) -> MirrorPartitionStatus:
-    led = max(copies, key=lambda one: one.end_offset)
-    facts = {one.kind: tuple(one.numbers) for one in newest.facts}
-    error = led.problem if led.end_offset >= 0 else "it has no leader here that answers"
-    return MirrorPartitionStatus(index, led.end_offset, led.source_end_offset, led.lag_ms, error, facts)
+    at_leader = max(copies, key=lambda copy: copy.end_offset)
+    facts = {fact.kind: tuple(fact.numbers) for fact in newest.facts}
+    error = at_leader.problem if at_leader.end_offset >= 0 else "it has no leader here that answers"
+    return MirrorPartitionStatus(
+        index, at_leader.end_offset, at_leader.source_end_offset, at_leader.lag_ms, error, facts
+    )

@@ -1,7 +1,10 @@
 """Reads a mirror's topics at both clusters, and compares the batches that both should have, byte for byte.
 
-Each cluster compacts by itself. So in a compacted topic, a record that only one has is a difference only if no later
-record of its key follows it. Such a tombstone counts only while the other cluster has a value of that key.
+A topic that has failed over is compared up to its *cut*, the offset at which it stopped following the source.
+
+Each cluster compacts by itself. So in a compacted topic, a record that only one cluster has is a difference only if
+no later record of its key follows it. A tombstone that only one has counts only while the other has a value of that
+key.
 """
 
 from collections import deque
@@ -37,17 +40,16 @@ _NOT_MIRRORED = "the source has records in this topic, which the mirror lacks"
 
 @value
 class PartitionComparison:
-    """The offsets from `start` to before `end` were compared. offset: of the first difference; -1: there is none.
-
-    left_behind: the source's offsets after the cut of a topic that takes writes here, unless it was reversed.
-    """
+    """The result of comparing one partition, from offset `start` to just before `end`."""
 
     place: TopicPartition
     start: int
     end: int
     offset: int = -1
+    """The offset of the first difference, or -1 if there is none."""
     difference: str = ""
     left_behind: range = range(0)
+    """The source's offsets after the cut of a topic that has failed over. Empty if the mirror was reversed."""
 
 
 class _Outrun(Exception):
@@ -56,7 +58,7 @@ class _Outrun(Exception):
 
 @mutable
 class _BatchCursor:
-    """Reads one side's batches, up to `end`."""
+    """Reads the batches of one partition at one cluster in order, up to the offset `end`."""
 
     side: MirrorSide
     place: TopicPartition
@@ -80,41 +82,49 @@ def verify(name: str, topics: Sequence[str], codecs: Codecs) -> MirrorProcedure[
     """Compare the named topics of a mirror, or all. One that has failed over is compared up to its cut."""
     status = yield from status_of(name)
     yield from need_source(status)
-    found: list[PartitionComparison] = []
+    comparisons: list[PartitionComparison] = []
     gone = yield from orphans(status, chosen(status, topics))
-    replaced = [one.name for one in chosen(status, topics, STOPPED) if gone.get(one.name) == REPLACED]
-    for one in () if status.settings.get(TOPIC_PREFIX) else (yield from _copied_back(replaced)):
-        del gone[one]
+    replaced = [topic.name for topic in chosen(status, topics, STOPPED) if gone.get(topic.name) == REPLACED]
+    for copied in () if status.settings.get(TOPIC_PREFIX) else (yield from _copied_back(replaced)):
+        del gone[copied]
     failovers: dict[str, int] = {}
     for topic in chosen(status, topics):
         if topic.name in gone:
-            found.append(PartitionComparison(TopicPartition(topic.name, 0), 0, 0, 0, gone[topic.name]))
+            comparisons.append(PartitionComparison(TopicPartition(topic.name, 0), 0, 0, 0, gone[topic.name]))
             continue
         source = topic.name.removeprefix(status.settings.get(TOPIC_PREFIX, ""))
         while True:
             try:
-                found += yield from _compare_topic(topic, source, codecs, failovers)
+                comparisons += yield from _compare_topic(topic, source, codecs, failovers)
                 break
             except _Outrun:
                 continue
     if status.state == STOPPED and not topics:
-        found += yield from _topics_left_behind(status)
-    return found
+        comparisons += yield from _topics_left_behind(status)
+    return comparisons
 
 
 def _copied_back(names: list[str]) -> MirrorProcedure[list[str]]:
     """Return those of the source's topics that it has copied from this cluster's of the same name."""
-    own = (yield from at(TARGET, existing_topics, names)) if names else {}
-    settings = (yield from at(SOURCE, settings_of, own, [MIRROR_SOURCE])) if own else {}
-    return [name for name, one in own.items() if settings[name].get(MIRROR_SOURCE) == one.topic_id.hex()]
+    target_topics = (yield from at(TARGET, existing_topics, names)) if names else {}
+    settings = (yield from at(SOURCE, settings_of, target_topics, [MIRROR_SOURCE])) if target_topics else {}
+    return [
+        name
+        for name, topic in target_topics.items()
+        if settings[name].get(MIRROR_SOURCE) == topic.topic_id.hex()
+    ]
 
 
 def unmirrored_topics(status: MirrorStatus) -> MirrorProcedure[list[str]]:
     """Return the source's topics that a mirror selects and does not have."""
-    mirror, own = Mirror(status.name, status.settings), {one.name for one in status.topics}
+    mirror, target_topics = Mirror(status.name, status.settings), {topic.name for topic in status.topics}
     answer = yield from at(SOURCE, lambda topology: fetch_metadata(None, topology))
-    listed = sorted(one.name for one in answer.topics if one.name and not one.is_internal)
-    return [one for one in listed if mirror.selects_topic(one) and mirror.prefix + one not in own]
+    listed = sorted(topic.name for topic in answer.topics if topic.name and not topic.is_internal)
+    return [
+        topic
+        for topic in listed
+        if mirror.selects_topic(topic) and mirror.prefix + topic not in target_topics
+    ]
 
 
 def _topics_left_behind(status: MirrorStatus) -> MirrorProcedure[list[PartitionComparison]]:
@@ -123,17 +133,19 @@ def _topics_left_behind(status: MirrorStatus) -> MirrorProcedure[list[PartitionC
     if not (names := (yield from unmirrored_topics(status))):
         return []
     settings = yield from at(SOURCE, settings_of, names, [MIRROR_STATE])
-    copies = {one for one in names if settings[one].get(MIRROR_STATE) == MIRRORING}
+    copies = {topic for topic in names if settings[topic].get(MIRROR_STATE) == MIRRORING}
     copies.update(
-        (yield from _copied_back([one for one in names if settings[one].get(MIRROR_STATE) == STOPPED]))
+        (yield from _copied_back([topic for topic in names if settings[topic].get(MIRROR_STATE) == STOPPED]))
     )
-    names = [one for one in names if one not in copies]
+    names = [topic for topic in names if topic not in copies]
     starts = yield from at(SOURCE, offsets_of, names, EARLIEST)
     ends = yield from at(SOURCE, offsets_of, names)
     return [
-        PartitionComparison(TopicPartition(prefix + place.topic, place.partition), 0, 0, start, _NOT_MIRRORED)
-        for place, start in sorted(starts.items())
-        if start < ends[place]
+        PartitionComparison(
+            TopicPartition(prefix + partition.topic, partition.partition), 0, 0, start, _NOT_MIRRORED
+        )
+        for partition, start in sorted(starts.items())
+        if start < ends[partition]
     ]
 
 
@@ -146,48 +158,55 @@ def _compare_topic(
         ends[side] = yield from at(side, offsets_of, [name], LATEST, READ_COMMITTED)
         starts[side] = yield from at(side, offsets_of, [name], EARLIEST)
         settings[side] = (yield from at(side, settings_of, [name], keys))[name]
-    is_compacted = any("compact" in one["cleanup.policy"] for one in settings.values())
+    is_compacted = any("compact" in side_settings["cleanup.policy"] for side_settings in settings.values())
     is_reversed = yield from _is_reversed(topic, settings[SOURCE], failovers)
     source_end = yield from at(SOURCE, offsets_of, [source])
-    found = []
-    for one in topic.partitions:
-        own, theirs = (TopicPartition(name, one.index) for name in names.values())
-        limit = (
-            ends[TARGET][own] if topic.state == MIRRORING else min(ends[TARGET][own], max(one.cut_offset, 0))
+    comparisons = []
+    for partition in topic.partitions:
+        target_partition, source_partition = (
+            TopicPartition(name, partition.index) for name in names.values()
         )
-        start = max(starts[TARGET][own], starts[SOURCE].get(theirs, 0))
-        end = max(start, min(limit, ends[SOURCE].get(theirs, 0)))
-        cursors = _BatchCursor(TARGET, own, start, end), _BatchCursor(SOURCE, theirs, start, end)
-        later_ends = ends[TARGET][own], ends[SOURCE].get(theirs, 0)
-        offset, why = yield from (
+        limit = (
+            ends[TARGET][target_partition]
+            if topic.state == MIRRORING
+            else min(ends[TARGET][target_partition], max(partition.cut_offset, 0))
+        )
+        start = max(starts[TARGET][target_partition], starts[SOURCE].get(source_partition, 0))
+        end = max(start, min(limit, ends[SOURCE].get(source_partition, 0)))
+        cursors = (
+            _BatchCursor(TARGET, target_partition, start, end),
+            _BatchCursor(SOURCE, source_partition, start, end),
+        )
+        later_ends = ends[TARGET][target_partition], ends[SOURCE].get(source_partition, 0)
+        offset, difference = yield from (
             _compacted(*cursors, later_ends, codecs) if is_compacted else _exact(*cursors)
         )
-        if not why and limit > source_end.get(theirs, 0):
-            offset, why = source_end.get(theirs, 0), _ONLY[TARGET]
-        is_left = (one.cut_offset >= 0 or topic.state == STOPPED) and not is_reversed
-        first = max(one.cut_offset, starts[SOURCE].get(theirs, 0))
-        left = range(first, source_end.get(theirs, 0)) if is_left else range(0)
-        found.append(PartitionComparison(own, start, end, offset, why, left))
+        if not difference and limit > source_end.get(source_partition, 0):
+            offset, difference = source_end.get(source_partition, 0), _ONLY[TARGET]
+        is_left = (partition.cut_offset >= 0 or topic.state == STOPPED) and not is_reversed
+        first = max(partition.cut_offset, starts[SOURCE].get(source_partition, 0))
+        left = range(first, source_end.get(source_partition, 0)) if is_left else range(0)
+        comparisons.append(PartitionComparison(target_partition, start, end, offset, difference, left))
     if topic.state != MIRRORING and not is_reversed:
-        found += (
+        comparisons += (
             PartitionComparison(
-                TopicPartition(topic.name, place.partition),
+                TopicPartition(topic.name, extra.partition),
                 0,
                 0,
-                left_behind=range(starts[SOURCE].get(place, 0), end),
+                left_behind=range(starts[SOURCE].get(extra, 0), end),
             )
-            for place, end in sorted(source_end.items())
-            if place.partition >= len(topic.partitions)
+            for extra, end in sorted(source_end.items())
+            if extra.partition >= len(topic.partitions)
         )
-    return found
+    return comparisons
 
 
 def _is_reversed(
     topic: MirrorTopicStatus, theirs: Mapping[str, str], failovers: dict[str, int]
 ) -> MirrorProcedure[bool]:
-    """Whether the source has followed a topic since its last failover.
+    """Return whether the source has followed a topic since its last failover.
 
-    failovers: caches the failover epochs of the source's stopped topics. theirs: the source topic's settings.
+    `source_settings` are those of the source's topic. `failovers` caches the failover epochs of its stopped topics.
     """
     if topic.state != STOPPED or theirs.get(MIRROR_SOURCE) != topic.topic_id.hex():
         return False
@@ -195,7 +214,9 @@ def _is_reversed(
         return True
     if not failovers:
         for mirror in (yield from at(SOURCE, describe_mirrors)):
-            failovers.update((one.name, one.failover_epoch) for one in chosen(mirror, (), STOPPED))
+            failovers.update(
+                (stopped.name, stopped.failover_epoch) for stopped in chosen(mirror, (), STOPPED)
+            )
     return failovers.setdefault(topic.name, -1) > topic.failover_epoch
 
 
@@ -203,25 +224,30 @@ def unconfirmed_offsets(
     ends: Mapping[TopicPartition, int], codecs: Codecs
 ) -> MirrorProcedure[dict[TopicPartition, int]]:
     """Return where compacted partitions differ below these ends, or cannot be compared."""
-    names, starts, stable, found = sorted({place.topic for place in ends}), [], [], {}
+    names, starts, stable, offsets = sorted({partition.topic for partition in ends}), [], [], {}
     for side in (TARGET, SOURCE) if names else ():
         starts.append((yield from at(side, offsets_of, names, EARLIEST)))
         stable.append((yield from at(side, offsets_of, names, LATEST, READ_COMMITTED)))
-    for place, end in ends.items():
-        if (start := max(one.get(place, end) for one in starts)) < end:
-            offset = yield from _unconfirmed(place, start, end, (stable[0][place], stable[1][place]), codecs)
+    for partition, end in ends.items():
+        if (start := max(side_starts.get(partition, end) for side_starts in starts)) < end:
+            offset = yield from _unconfirmed(
+                partition, start, end, (stable[0][partition], stable[1][partition]), codecs
+            )
             if offset >= 0:
-                found[place] = offset
-    return found
+                offsets[partition] = offset
+    return offsets
 
 
 def _unconfirmed(
     place: TopicPartition, start: int, end: int, stable: tuple[int, int], codecs: Codecs
 ) -> MirrorProcedure[int]:
-    """Return -1 if both sides have the same last batch, or else the same records."""
+    """Return the first offset at which a compacted partition is not confirmed to match, or -1.
+
+    It matches if both clusters have the same last batch, or else the same records.
+    """
     lasts = []
     for side in (TARGET, SOURCE):
-        lasts += [bytes(one.data) for one in (yield from at(side, read_from, place, end - 1, 0, 1))[:1]]
+        lasts += [bytes(batch.data) for batch in (yield from at(side, read_from, place, end - 1, 0, 1))[:1]]
     if len(lasts) == 2 and lasts[0] == lasts[1]:
         return -1
     if min(stable) < end:
@@ -238,16 +264,17 @@ def _base_of(batch: FetchedBatch | None) -> int:
 
 
 def _exact(own: _BatchCursor, theirs: _BatchCursor) -> MirrorProcedure[tuple[int, str]]:
+    """Compare two logs batch by batch. Return the first differing offset and the reason, or -1 and ""."""
     while True:
-        ours, other = (yield from own.peek()), (yield from theirs.peek())
-        if ours is None and other is None:
+        target_batch, source_batch = (yield from own.peek()), (yield from theirs.peek())
+        if target_batch is None and source_batch is None:
             return -1, ""
-        if ours is None or other is None or _base_of(ours) != _base_of(other):
-            return min(_base_of(ours), _base_of(other)), _ONLY[
-                TARGET if _base_of(ours) < _base_of(other) else SOURCE
+        if target_batch is None or source_batch is None or _base_of(target_batch) != _base_of(source_batch):
+            return min(_base_of(target_batch), _base_of(source_batch)), _ONLY[
+                TARGET if _base_of(target_batch) < _base_of(source_batch) else SOURCE
             ]
-        if bytes(ours.data) != bytes(other.data):
-            return _base_of(ours), "the batches differ"
+        if bytes(target_batch.data) != bytes(source_batch.data):
+            return _base_of(target_batch), "the batches differ"
         own.skip()
         theirs.skip()
 
@@ -255,7 +282,8 @@ def _exact(own: _BatchCursor, theirs: _BatchCursor) -> MirrorProcedure[tuple[int
 def _compacted(
     own: _BatchCursor, theirs: _BatchCursor, later_ends: tuple[int, int], codecs: Codecs
 ) -> MirrorProcedure[tuple[int, str]]:
-    lonely: dict[bytes | None, tuple[int, str]] = {}
+    """Compare two compacted logs record by record. Return the first differing offset and the reason, or -1 and ""."""
+    unmatched: dict[bytes | None, tuple[int, str]] = {}
     """The newest record of each key, if only one side has it."""
     live = set[bytes | None](), set[bytes | None]()
     """The keys that have a value at each side."""
@@ -276,23 +304,24 @@ def _compacted(
         if batches[0] and batches[1] and bytes(batches[0].data) == bytes(batches[1].data):
             rows[0] = rows[1] = rows[0] | rows[1]  # a failover may have aborted it on one side
         for offset, row in sorted((rows[0] | rows[1]).items()):
-            lonely.pop(row[0], None)
+            unmatched.pop(row[0], None)
             if rows[0].get(offset, row) != row:
                 return offset, "the records differ"
-            holders = [keys for keys, some in zip(live, rows, strict=True) if offset in some]
+            holders = [keys for keys, side_rows in zip(live, rows, strict=True) if offset in side_rows]
             for keys in holders:
                 (keys.discard if row[1] is None else keys.add)(row[0])
             if len(holders) == 1 and any(row[0] in keys for keys in live):
-                lonely[row[0]] = offset, _ONLY[TARGET if offset in rows[0] else SOURCE]
+                unmatched[row[0]] = offset, _ONLY[TARGET if offset in rows[0] else SOURCE]
     for cursor, end in zip((own, theirs), later_ends, strict=True):
         cursor.end = end
-        yield from _forget_overwritten(lonely, cursor, codecs)
-    return min(lonely.values(), default=(-1, ""))
+        yield from _forget_overwritten(unmatched, cursor, codecs)
+    return min(unmatched.values(), default=(-1, ""))
 
 
 def _forget_overwritten(
     lonely: dict[bytes | None, tuple[int, str]], cursor: _BatchCursor, codecs: Codecs
 ) -> MirrorProcedure[None]:
+    """Drop the unmatched records whose keys have a later record, which explains why compaction removed them."""
     while lonely and (batch := (yield from cursor.peek())) is not None:
         for row in batch.rows(codecs, 0, INT64_MAX):
             lonely.pop(row[0], None)

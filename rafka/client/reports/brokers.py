@@ -17,27 +17,29 @@ from rafka.core.shape import value
 
 @value
 class BrokerStatus:
-    """address, rack: None if unknown; replicas, leaders: the numbers of partitions that the broker holds and leads."""
+    """One broker of a cluster, whether or not it is running. Its address and its rack are None if unknown."""
 
     node_id: int
     address: tuple[str, int] | None
     rack: str | None
     is_up: bool
     replicas: int
+    """The number of partitions that it has a replica of."""
     leaders: int
+    """The number of partitions that it leads."""
 
 
 def describe_brokers(metadata: MetadataResponse) -> Steps[list[BrokerStatus]]:
-    """Return every broker that runs, is registered or holds replicas, by id. metadata: of all topics."""
-    partitions = [one for topic in metadata.topics for one in topic.partitions]
-    replicas = Counter(node for one in partitions for node in one.replica_nodes)
-    leaders = Counter(one.leader_id for one in partitions)
-    running = {one.node_id: one for one in metadata.brokers}
-    known = (yield from _registered()) | running
+    """Return every broker that runs, is registered or holds replicas, by id. `metadata` must have all topics."""
+    partitions = [partition for topic in metadata.topics for partition in topic.partitions]
+    replicas = Counter(node for partition in partitions for node in partition.replica_nodes)
+    leaders = Counter(partition.leader_id for partition in partitions)
+    running = {broker.node_id: broker for broker in metadata.brokers}
+    registered = (yield from _registered()) | running
     brokers = []
-    for node in sorted(known.keys() | replicas.keys()):
-        one = known.get(node)
-        address, rack = (None, None) if one is None else ((one.host, one.port), one.rack)
+    for node in sorted(registered.keys() | replicas.keys()):
+        broker = registered.get(node)
+        address, rack = (None, None) if broker is None else ((broker.host, broker.port), broker.rack)
         brokers.append(BrokerStatus(node, address, rack, node in running, replicas[node], leaders[node]))
     return brokers
 
@@ -61,4 +63,4 @@ def _registered() -> Steps[dict[int, DescribeClusterBroker]]:
     except Unsupported:  # before Apache Kafka 4.0
         return {}
     check(response.error_code, "the brokers", response.error_message)
-    return {one.broker_id: one for one in response.brokers}
+    return {broker.broker_id: broker for broker in response.brokers}

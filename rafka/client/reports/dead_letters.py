@@ -1,4 +1,4 @@
-"""The headers by which a dead letter names its origin.
+"""Finds the original record of a dead letter (a record in a dead-letter topic) from its headers.
 
 Sources: KIP-1191 (share groups), KIP-298 (Connect), KIP-1034 (Streams), Spring's `KafkaHeaders`.
 """
@@ -11,7 +11,7 @@ from rafka.core.record.reader import Headers
 QUEUE_NAME = re.compile(r"(?:^|[._-])(?:dlq|dlt|dead[._-]?letters?)(?:$|[._-])", re.IGNORECASE)
 TOPIC_NAME = re.compile(rb"(?!\.\.?$)[\w.-]{1,249}")
 REDRIVE_GROUP_PREFIX = "rafka-redrive."
-"""With a queue's name, the group whose offsets say which letters the console has sent back."""
+"""With a dead-letter topic's name, it names the group whose offsets say which records the console has resent."""
 SHARE_PREFIX = "__dlq.errors."
 SPRING_PREFIX = "kafka_dlt-"
 CONVENTIONS = {
@@ -32,6 +32,10 @@ EXCEPTION_TEXT = re.compile(r"(?:__(?:connect|streams)\.errors\.|kafka_).*(?:mes
 
 
 class LetterOrigin(NamedTuple):
+    """The record that a dead letter stands for, who gave up on it and why, and the prefix of the headers that say
+    so.
+    """
+
     topic: str
     partition: int
     offset: int
@@ -42,13 +46,13 @@ class LetterOrigin(NamedTuple):
 
 def origin_of(headers: Headers) -> LetterOrigin | None:
     """Return the origin of a dead letter; None if its headers do not name one. Of repeated headers the first counts."""
-    found = dict(reversed(headers))
+    values = dict(reversed(headers))
     for prefix, names in CONVENTIONS.items():
-        topic, *numbers, consumer, reason = (found.get(prefix + name) or b"" for name in names)
+        topic, *numbers, consumer, reason = (values.get(prefix + name) or b"" for name in names)
         if prefix == SPRING_PREFIX:  # it writes numbers in binary
-            numbers = [b"%d" % int.from_bytes(one) if 0 < len(one) <= 8 else b"" for one in numbers]
-        if TOPIC_NAME.fullmatch(topic) and all(one.isdigit() and len(one) < 19 for one in numbers):
-            texts = (one[:500].decode(errors="replace") for one in (topic, consumer, reason))
+            numbers = [b"%d" % int.from_bytes(number) if 0 < len(number) <= 8 else b"" for number in numbers]
+        if TOPIC_NAME.fullmatch(topic) and all(number.isdigit() and len(number) < 19 for number in numbers):
+            texts = (text[:500].decode(errors="replace") for text in (topic, consumer, reason))
             return LetterOrigin(
                 next(texts), int(numbers[0]), int(numbers[1]), next(texts), next(texts), prefix
             )

@@ -11,7 +11,7 @@ DEFAULT_SOURCE = 5
 
 @value
 class PartitionDescription:
-    """leader: -1 for none; replicas, isr: node ids."""
+    """A partition's leader (-1 for none), replicas and in-sync replicas, as node ids."""
 
     partition: int
     leader: int
@@ -21,6 +21,8 @@ class PartitionDescription:
 
 @value
 class TopicDescription:
+    """A topic and its partitions."""
+
     name: str
     topic_id: Uuid
     is_internal: bool
@@ -29,11 +31,13 @@ class TopicDescription:
 
 @value
 class ConfigEntry:
-    """value: None if it is sensitive, or null; source: Kafka's number, 1 for set on the topic, 5 for the default."""
+    """One setting of a topic, broker or other resource."""
 
     name: str
     value: str | None
+    """None if the setting is sensitive, or null."""
     source: int
+    """Where the value comes from, by Kafka's numbers: 1 if it is set on the topic, 5 for the default."""
     is_read_only: bool
     is_sensitive: bool
 
@@ -45,6 +49,8 @@ class ConfigEntry:
 
 @value
 class GroupListing:
+    """A group, as a listing of all groups shows it."""
+
     group_id: str
     protocol_type: str
     state: str
@@ -53,18 +59,19 @@ class GroupListing:
 
 @value
 class MemberDescription:
-    """partitions: assigned to it; none for groups that are not of consumers."""
+    """One member of a group."""
 
     member_id: str
     instance_id: str | None
     client_id: str
     host: str
     partitions: list[TopicPartition]
+    """The partitions that are assigned to it. Empty unless the group consists of consumers."""
 
 
 @value
 class GroupDescription:
-    """type: classic, consumer (KIP-848), share or streams."""
+    """A group and its members."""
 
     group_id: str
     state: str
@@ -72,10 +79,13 @@ class GroupDescription:
     assignor: str
     members: list[MemberDescription]
     type: str = "classic"
+    """"classic", "consumer" (KIP-848), "share" or "streams"."""
 
 
 @value
 class BrokerAddress:
+    """A broker's id, address and rack."""
+
     node_id: int
     host: str
     port: int
@@ -84,18 +94,24 @@ class BrokerAddress:
 
 @value
 class ClusterDescription:
-    """controller_id: in KRaft clusters, any broker, which forwards requests to the controller."""
+    """A cluster's id and brokers."""
 
     cluster_id: str | None
     controller_id: int
+    """In a KRaft cluster this is any broker, which forwards requests to the controller."""
     brokers: list[BrokerAddress]
 
 
 def describe_topic(reported: MetadataResponseTopic) -> TopicDescription:
     """Convert a topic of a Metadata response."""
     partitions = [
-        PartitionDescription(p.partition_index, p.leader_id, list(p.replica_nodes), list(p.isr_nodes))
-        for p in sorted(reported.partitions, key=lambda p: p.partition_index)
+        PartitionDescription(
+            partition.partition_index,
+            partition.leader_id,
+            list(partition.replica_nodes),
+            list(partition.isr_nodes),
+        )
+        for partition in sorted(reported.partitions, key=lambda partition: partition.partition_index)
     ]
     return TopicDescription(
         reported.name or "", Uuid(bytes(reported.topic_id)), reported.is_internal, partitions
@@ -104,12 +120,12 @@ def describe_topic(reported: MetadataResponseTopic) -> TopicDescription:
 
 def offline_partitions(metadata: MetadataResponse) -> set[TopicPartition]:
     """Return the partitions that have no leader among the brokers that are up."""
-    brokers = {one.node_id for one in metadata.brokers}
+    brokers = {broker.node_id for broker in metadata.brokers}
     return {
-        TopicPartition(topic.name or "", one.partition_index)
+        TopicPartition(topic.name or "", partition.partition_index)
         for topic in metadata.topics
-        for one in topic.partitions
-        if one.leader_id not in brokers
+        for partition in topic.partitions
+        if partition.leader_id not in brokers
     }
 
 
@@ -118,11 +134,15 @@ def describe_group(reported: DescribedGroup, *, is_consumers: bool) -> GroupDesc
     from rafka.client.group.protocol import read_assignment
 
     members = []
-    for one in reported.members:
-        assignment = read_assignment(one.member_assignment) if is_consumers else {}
-        places = [TopicPartition(topic, n) for topic, indexes in assignment.items() for n in indexes]
+    for member in reported.members:
+        assignment = read_assignment(member.member_assignment) if is_consumers else {}
+        partitions = [
+            TopicPartition(topic, index) for topic, indexes in assignment.items() for index in indexes
+        ]
         members.append(
-            MemberDescription(one.member_id, one.group_instance_id, one.client_id, one.client_host, places)
+            MemberDescription(
+                member.member_id, member.group_instance_id, member.client_id, member.client_host, partitions
+            )
         )
     return GroupDescription(
         reported.group_id, reported.group_state, reported.protocol_type, reported.protocol_data, members

@@ -23,17 +23,18 @@ MIN_IN_SYNC = "min.insync.replicas"
 
 @value
 class RackRules:
-    """racks: of the running brokers; configured: the min.insync.racks of the topics that have more than 1.
-
-    limit: min.insync.racks.limit, if it is set; is_automatic: whether the controller keeps it.
-    preferred: the preferred.leader.rack of the topics that have one.
-    """
+    """The racks of a cluster's brokers, and the settings that say in how many racks records must be."""
 
     racks: Mapping[int, str] = field(factory=dict)
+    """The rack of each running broker that has one."""
     configured: Mapping[str, int] = field(factory=dict)
+    """The min.insync.racks of each topic for which it is above 1."""
     limit: int | None = None
+    """The cluster's min.insync.racks.limit, which caps these values, if it is set."""
     is_automatic: bool = False
+    """Whether the controller manages that limit."""
     preferred: Mapping[str, str] = field(factory=dict)
+    """The preferred.leader.rack of each topic that has one."""
 
     @property
     def limited(self) -> list[str]:
@@ -47,17 +48,21 @@ class RackRules:
 
     def spanned(self, nodes: Iterable[int]) -> int:
         """Return in how many racks some running brokers are, and at least 1."""
-        return len({self.racks[one] for one in nodes if one in self.racks}) or 1
+        return len({self.racks[node] for node in nodes if node in self.racks}) or 1
 
 
 def rack_rules(metadata: MetadataResponse) -> Steps[RackRules]:
     """Return the rules of the topics in the metadata, as far as the user may read them."""
-    racks = {one.node_id: one.rack for one in metadata.brokers if one.rack}
-    names = [one.name for one in metadata.topics if one.name]
+    racks = {broker.node_id: broker.rack for broker in metadata.brokers if broker.rack}
+    names = [topic.name for topic in metadata.topics if topic.name]
     results = (yield from topic_configs(names, [MIN_RACKS, LEADER_RACK])).results if racks and names else ()
-    given = [(result.resource_name, one.name, one.value) for result in results for one in result.configs]
-    configured = {topic: int(text) for topic, key, text in given if key == MIN_RACKS and text and text != "1"}
-    preferred = {topic: text for topic, key, text in given if key == LEADER_RACK and text}
+    settings = [
+        (result.resource_name, config.name, config.value) for result in results for config in result.configs
+    ]
+    configured = {
+        topic: int(text) for topic, key, text in settings if key == MIN_RACKS and text and text != "1"
+    }
+    preferred = {topic: text for topic, key, text in settings if key == LEADER_RACK and text}
     if not configured:
         return RackRules(racks, preferred=preferred)
     cluster = DescribeConfigsResource(
@@ -66,7 +71,7 @@ def rack_rules(metadata: MetadataResponse) -> Steps[RackRules]:
     (result,) = (
         yield from call(DescribeConfigsRequest(resources=[cluster]), DescribeConfigsResponse)
     ).results
-    values = {one.name: one.value for one in result.configs}
+    values = {config.name: config.value for config in result.configs}
     limit = values.get(RACK_LIMIT)
     return RackRules(
         racks, configured, int(limit) if limit else None, values.get(AUTO_LIMIT) == "true", preferred
@@ -79,24 +84,26 @@ def topic_durability(name: str) -> Steps[Literal["fsync", "os", "store"]]:
 
     (result,) = (yield from topic_configs([name], ["flush", "flush.messages", "flush.ms", DISKLESS])).results
     check_exists(result.error_code, name, result.error_message)
-    values = {one.name: one.value or "" for one in result.configs}
+    values = {config.name: config.value or "" for config in result.configs}
     if is_diskless(values):
         return "store"
     if "flush" not in values:
         return "fsync" if values.get("flush.messages") == "1" else "os"
-    own = {one.name: one.value or "" for one in result.configs if one.config_source == TOPIC}
-    return "fsync" if syncs(own, values) else "os"
+    overrides = {
+        config.name: config.value or "" for config in result.configs if config.config_source == TOPIC
+    }
+    return "fsync" if syncs(overrides, values) else "os"
 
 
 def min_in_sync(topics: Collection[str]) -> Steps[dict[str, int]]:
     """Return the min.insync.replicas of those topics that still exist."""
-    found: dict[str, int] = {}
-    for one in (yield from topic_configs(topics, [MIN_IN_SYNC])).results if topics else ():
-        if one.error_code != ErrorCode.UNKNOWN_TOPIC_OR_PARTITION:
-            check(one.error_code, one.resource_name, one.error_message)
-            values = {entry.name: entry.value for entry in one.configs}
-            found[one.resource_name] = int(values.get(MIN_IN_SYNC) or 1)
-    return found
+    minimums: dict[str, int] = {}
+    for result in (yield from topic_configs(topics, [MIN_IN_SYNC])).results if topics else ():
+        if result.error_code != ErrorCode.UNKNOWN_TOPIC_OR_PARTITION:
+            check(result.error_code, result.resource_name, result.error_message)
+            values = {entry.name: entry.value for entry in result.configs}
+            minimums[result.resource_name] = int(values.get(MIN_IN_SYNC) or 1)
+    return minimums
 
 
 def topic_configs(topics: Collection[str], keys: list[str]) -> Steps[DescribeConfigsResponse]:

@@ -1,4 +1,4 @@
-"""The description of a group of any type. node: the group's coordinator.
+"""Describes a group of any type. The `node` argument of each script is the group's coordinator.
 
 Each type has its own request, which does not find groups of the other types. So they are tried in turn, and the
 messages of the newer ones are imported only then.
@@ -26,8 +26,8 @@ GROUP_TYPES: Final = ("classic", "consumer", SHARE, "streams")
 def describe_any_group(node: int, group_id: str) -> Steps[GroupDescription | None]:
     """Return a group's type, state and members; None if there is no such group."""
     for describe in (_classic, _consumer, _share, _streams):
-        if found := (yield from _if_found(describe(node, group_id))):
-            return found
+        if group := (yield from _if_found(describe(node, group_id))):
+            return group
     return None
 
 
@@ -38,14 +38,14 @@ def is_share_group(node: int, group_id: str) -> Steps[bool]:
 
 def _if_found(steps: Steps[GroupDescription]) -> Steps[GroupDescription | None]:
     try:
-        found = yield from steps
+        group = yield from steps
     except Unsupported:
         return None
     except BrokerError as error:
         if error.code not in (ErrorCode.GROUP_ID_NOT_FOUND, ErrorCode.UNSUPPORTED_VERSION):
             raise
         return None
-    return None if found.state == DEAD else found
+    return None if group.state == DEAD else group
 
 
 def _classic(node: int, group_id: str) -> Steps[GroupDescription]:
@@ -81,11 +81,15 @@ def _with_assignments(
 ) -> GroupDescription:
     check(group.error_code, f"group {group_id}", group.error_message, group_id)
     members = []
-    for one in group.members:
-        topics = one.assignment.topic_partitions
-        places = sorted(TopicPartition(topic.topic_name, n) for topic in topics for n in topic.partitions)
-        instance_id = getattr(one, "instance_id", None)  # share groups have no static members
-        members.append(MemberDescription(one.member_id, instance_id, one.client_id, one.client_host, places))
+    for member in group.members:
+        topics = member.assignment.topic_partitions
+        partitions = sorted(
+            TopicPartition(topic.topic_name, index) for topic in topics for index in topic.partitions
+        )
+        instance_id = getattr(member, "instance_id", None)  # share groups have no static members
+        members.append(
+            MemberDescription(member.member_id, instance_id, member.client_id, member.client_host, partitions)
+        )
     return GroupDescription(group_id, group.group_state, kind, group.assignor_name, members, kind)
 
 
@@ -98,19 +102,24 @@ def _streams(node: int, group_id: str) -> Steps[GroupDescription]:
     (group,) = (yield from call(request, StreamsGroupDescribeResponse, node=node)).groups
     check(group.error_code, f"group {group_id}", group.error_message, group_id)
     inputs = {
-        part.subtopology_id: [*part.source_topics, *(topic.name for topic in part.repartition_source_topics)]
-        for part in (group.topology.subtopologies if group.topology else None) or ()
+        subtopology.subtopology_id: [
+            *subtopology.source_topics,
+            *(topic.name for topic in subtopology.repartition_source_topics),
+        ]
+        for subtopology in (group.topology.subtopologies if group.topology else None) or ()
     }
     members = []
-    for one in group.members:
-        places = sorted(
-            TopicPartition(topic, n)
-            for tasks in one.assignment.active_tasks
+    for member in group.members:
+        partitions = sorted(
+            TopicPartition(topic, index)
+            for tasks in member.assignment.active_tasks
             for topic in inputs.get(tasks.subtopology_id, ())
-            for n in tasks.partitions
+            for index in tasks.partitions
         )
         members.append(
-            MemberDescription(one.member_id, one.instance_id, one.client_id, one.client_host, places)
+            MemberDescription(
+                member.member_id, member.instance_id, member.client_id, member.client_host, partitions
+            )
         )
     return GroupDescription(
         group_id, group.group_state, "streams", group.assignor_name or "", members, "streams"

@@ -39,30 +39,36 @@ CONTROLLER_MS = 5_000
 
 @value
 class ClusterHealth:
-    """quorum: None without an active controller, or with ZooKeeper; topics, partitions: their numbers.
-
-    down: brokers that are registered or hold replicas, but do not run; unreachable: running brokers that do not answer,
-    with their addresses; offline_replicas: those on failed disks of running brokers, by broker id; receipts: the
-    incidents of hash trees; faults: what the leaders and coordinators say; unchecked: the reason for each thing that
-    could not be checked, which leaves the cluster healthy; compares_logs: whether the running brokers are of a release
-    whose elections do, as all are that tell their release, and have no upgrade to finalize.
-    """
+    """The result of a health check. `problems.py` turns it into sentences."""
 
     cluster_id: str
     has_controller: bool
     quorum: QuorumStatus | None
+    """The metadata quorum. None without an active controller, or with ZooKeeper."""
     up: list[int]
     down: list[int]
+    """The brokers that are registered or hold replicas, but are not running."""
     unreachable: dict[int, tuple[str, int]]
+    """The running brokers that do not answer, with their addresses."""
     topics: int
+    """The number of topics."""
     partitions: int
+    """The number of partitions."""
     unhealthy: list[UnhealthyPartition]
     offline_replicas: dict[int, list[TopicPartition]]
+    """The replicas on failed disks of running brokers, by broker id."""
     reassigning: list[TopicPartition]
     receipts: Sequence[ReceiptIncident] = ()
+    """The incidents of the hash trees from which brokers give receipts."""
     faults: ServiceFaults = field(factory=ServiceFaults)
+    """The faults that leaders and coordinators report."""
     unchecked: Mapping[str, str] = field(factory=dict)
+    """Each thing that could not be checked, with the reason. These leave the cluster healthy."""
     compares_logs: bool = False
+    """Whether elections compare the replicas' logs.
+
+    They do if all brokers that have answered report their release, and none has an upgrade to finalize.
+    """
     mirrors: Sequence[str] = ()
     """The problems of mirrors. They leave the cluster healthy: a failover needs it most when the source is gone."""
     racks: RackRules = field(factory=RackRules)
@@ -76,7 +82,7 @@ class ClusterHealth:
         """Whether all nodes and replicas are available, and partitions take and give records, also while they move."""
         if not self.has_controller or (self.quorum is not None and (self.quorum.silent or self.quorum.late)):
             return False
-        if not all(one.is_past for one in self.receipts) or self.racks.limited:
+        if not all(incident.is_past for incident in self.receipts) or self.racks.limited:
             return False
         return not (self.down or self.unreachable or self.offline_replicas or self.unhealthy or self.faults)
 
@@ -84,7 +90,7 @@ class ClusterHealth:
 def cluster_health(topology: Topology) -> Steps[ClusterHealth]:
     """Return the current health of the cluster."""
     metadata = yield from fetch_metadata(None, topology)
-    up = {one.node_id for one in metadata.brokers}
+    up = {broker.node_id for broker in metadata.brokers}
     has_controller, quorum = yield from _quorum(metadata)
     adding = (yield from reassignments()) if has_controller else {}
     brokers = yield from describe_brokers(metadata)
@@ -99,14 +105,16 @@ def cluster_health(topology: Topology) -> Steps[ClusterHealth]:
     backup = yield from backup_notices(prober, versions)
     faults = yield from service_faults(prober, metadata.topics)
     unreachable = {
-        one.node_id: (one.host, one.port) for one in metadata.brokers if one.node_id in prober.silent
+        broker.node_id: (broker.host, broker.port)
+        for broker in metadata.brokers
+        if broker.node_id in prober.silent
     }
     return ClusterHealth(
         cluster_id=metadata.cluster_id or "",
         has_controller=has_controller,
         quorum=quorum,
         up=sorted(up),
-        down=[one.node_id for one in brokers if not one.is_up],
+        down=[broker.node_id for broker in brokers if not broker.is_up],
         unreachable=dict(sorted(unreachable.items())),
         topics=len(metadata.topics),
         partitions=sum(len(topic.partitions) for topic in metadata.topics),
@@ -118,7 +126,10 @@ def cluster_health(topology: Topology) -> Steps[ClusterHealth]:
         unchecked=prober.unchecked,
         mirrors=mirrors,
         compares_logs=bool(versions)
-        and all(release_in(one) and not is_unfinalized(one, RELEASE_0_2) for one in versions.values()),
+        and all(
+            release_in(response) and not is_unfinalized(response, RELEASE_0_2)
+            for response in versions.values()
+        ),
         racks=racks,
         store=store,
         backup=backup,
@@ -126,15 +137,19 @@ def cluster_health(topology: Topology) -> Steps[ClusterHealth]:
 
 
 def _mirror_problems(prober: BrokerProber, versions: Mapping[int, ApiVersionsResponse]) -> Steps[list[str]]:
-    requests = {node: DescribeMirrorsRequest() for node, one in versions.items() if knows_mirrors(one)}
+    requests = {
+        node: DescribeMirrorsRequest() for node, response in versions.items() if knows_mirrors(response)
+    }
     answers = [
-        one
-        for one in (yield from prober.ask(requests, DescribeMirrorsResponse)).values()
-        if not one.error_code
+        response
+        for response in (yield from prober.ask(requests, DescribeMirrorsResponse)).values()
+        if not response.error_code
     ]
     mirrors = merged(answers) if answers else []
-    lines = [f"mirror {one.name}: {line}" for one in mirrors for line in (*one.problems, *one.notices)]
-    paused = [one.name for one in mirrors if one.state == PAUSED and one.followed]
+    lines = [
+        f"mirror {mirror.name}: {line}" for mirror in mirrors for line in (*mirror.problems, *mirror.notices)
+    ]
+    paused = [mirror.name for mirror in mirrors if mirror.state == PAUSED and mirror.followed]
     return lines + [f"mirror {name}: it is paused until `rafka mirror resume {name}`" for name in paused]
 
 
@@ -171,9 +186,9 @@ def _unhealthy(
 def _offline_replicas(
     topics: Iterable[MetadataResponseTopic], up: set[int]
 ) -> dict[int, list[TopicPartition]]:
-    found: dict[int, list[TopicPartition]] = defaultdict(list)
+    offline: dict[int, list[TopicPartition]] = defaultdict(list)
     for topic in topics:
-        for one in topic.partitions:
-            for node in up.intersection(one.offline_replicas):
-                found[node].append(TopicPartition(topic.name or "", one.partition_index))
-    return dict(sorted(found.items()))
+        for partition in topic.partitions:
+            for node in up.intersection(partition.offline_replicas):
+                offline[node].append(TopicPartition(topic.name or "", partition.partition_index))
+    return dict(sorted(offline.items()))

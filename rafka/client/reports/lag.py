@@ -22,11 +22,14 @@ from rafka.core.shape import value
 
 @value
 class PartitionLag:
-    """committed: None before the first commit; end: None for a deleted topic; member: the consumer assigned to it."""
+    """A group's progress in one partition."""
 
     committed: int | None
+    """The committed offset, or None before the first commit."""
     end: int | None
+    """The partition's end offset, or None if it is unknown, as for a deleted topic."""
     member: MemberDescription | None
+    """The member to which the partition is assigned."""
     unfinished: int | None = None
     """In a share group, where `committed` is the start offset: the broker's count of the offsets still to be done."""
 
@@ -40,27 +43,28 @@ class PartitionLag:
 
 @value
 class GroupLag:
-    """partitions: all that have a committed offset or are assigned, in order."""
+    """A group's progress in all its partitions."""
 
     group: GroupDescription
     coordinator: BrokerAddress
     partitions: dict[TopicPartition, PartitionLag]
+    """Each partition that has a committed offset or is assigned, in order."""
 
     @property
     def total(self) -> int:
         """The sum of the lags that are known."""
-        return sum(one.lag or 0 for one in self.partitions.values())
+        return sum(partition.lag or 0 for partition in self.partitions.values())
 
 
 def group_lag(
     topology: Topology, metadata: MetadataResponse, group_id: str, skipped: Collection[TopicPartition] = ()
 ) -> Steps[GroupLag | None]:
-    """Return a group's lag; None if there is no such group.
+    """Return a group's lag, or None if there is no such group.
 
-    metadata: of all topics, and already in the topology; skipped: partitions whose end offsets stay unknown.
+    `metadata` must have all topics, and be in the topology already. The end offsets of `skipped` stay unknown.
     """
     node = yield from find_coordinator(topology, group_id)
-    rack = next((one.rack for one in metadata.brokers if one.node_id == node), None)
+    rack = next((broker.rack for broker in metadata.brokers if broker.node_id == node), None)
     coordinator = BrokerAddress(node, *topology.addresses[node], rack)
     group = yield from describe_any_group(node, group_id)
     if group is None:
@@ -70,22 +74,30 @@ def group_lag(
         from rafka.client.share.offsets import start_offsets
 
         starts = yield from start_offsets(node, group_id)
-        committed = {place: start for place, (start, _) in starts.items()}
-        unfinished = {place: lag for place, (_, lag) in starts.items() if lag >= 0}
+        committed = {partition: start for partition, (start, _) in starts.items()}
+        unfinished = {partition: lag for partition, (_, lag) in starts.items() if lag >= 0}
     else:
         offsets = yield from call(
             offset_fetch_request(topology, group_id, None), OffsetFetchResponse, node=node
         )
-        committed = {place: at.offset for place, at in read_offsets(topology, offsets, group_id).items()}
-    owners = {place: member for member in group.members for place in member.partitions}
-    places = sorted(committed.keys() | owners.keys())
-    existing = {(topic.name, one.partition_index) for topic in metadata.topics for one in topic.partitions}
+        committed = {
+            partition: position.offset
+            for partition, position in read_offsets(topology, offsets, group_id).items()
+        }
+    owners = {partition: member for member in group.members for partition in member.partitions}
+    partitions = sorted(committed.keys() | owners.keys())
+    existing = {
+        (topic.name, partition.partition_index) for topic in metadata.topics for partition in topic.partitions
+    }
     ends = yield from _end_offsets(
-        topology, [place for place in places if place in existing and place not in skipped]
+        topology,
+        [partition for partition in partitions if partition in existing and partition not in skipped],
     )
     lags = {
-        place: PartitionLag(committed.get(place), ends.get(place), owners.get(place), unfinished.get(place))
-        for place in places
+        partition: PartitionLag(
+            committed.get(partition), ends.get(partition), owners.get(partition), unfinished.get(partition)
+        )
+        for partition in partitions
     }
     return GroupLag(group, coordinator, lags)
 
@@ -93,23 +105,26 @@ def group_lag(
 def committed_in(
     topology: Topology, node: int, group_id: str, kind: str, places: Collection[TopicPartition]
 ) -> Steps[dict[TopicPartition, int]]:
-    """Return a group's offsets, or a share group's start offsets, in some partitions. node: its coordinator."""
+    """Return a group's offsets, or a share group's start offsets, in some partitions. `node` is its coordinator."""
     if kind == SHARE:
         from rafka.client.share.offsets import start_offsets
 
         starts = yield from start_offsets(node, group_id)
-        return {place: starts[place][0] for place in places if place in starts}
+        return {partition: starts[partition][0] for partition in places if partition in starts}
     response = yield from call(
         offset_fetch_request(topology, group_id, places), OffsetFetchResponse, node=node
     )
-    return {place: at.offset for place, at in read_offsets(topology, response, group_id).items()}
+    return {
+        partition: position.offset
+        for partition, position in read_offsets(topology, response, group_id).items()
+    }
 
 
 def _end_offsets(topology: Topology, places: Sequence[TopicPartition]) -> Steps[dict[TopicPartition, int]]:
-    for place in places:
-        if topology.leader(*place) not in topology.addresses:
-            raise Unanswered(f"{place} has no leader now")
+    for partition in places:
+        if topology.leader(*partition) not in topology.addresses:
+            raise Unanswered(f"{partition} has no leader now")
     ends, errors = yield from ask_leaders(topology, dict.fromkeys(places, LATEST))
     if errors:
         raise errors[0]
-    return {place: end.offset for place, end in ends.items()}
+    return {partition: end.offset for partition, end in ends.items()}

@@ -29,10 +29,12 @@ OffsetRefusals = dict[str, tuple[int, str | None]]
 
 
 class ResetGoal(NamedTuple):
-    """kind: earliest, latest, offset, shift or datetime; number: the offset, the shift, or ms since 1970."""
+    """Where a reset moves a group's offsets."""
 
     kind: str
+    """"earliest", "latest", "offset", "shift" or "datetime"."""
     number: int = 0
+    """The offset, the shift, or the time in ms since 1970."""
 
 
 def reset_targets(
@@ -47,13 +49,21 @@ def reset_targets(
         case "latest":
             return dict(latest)
         case "datetime":
-            found = yield from offsets_at(topology, committed, goal.number)
-            return {place: latest[place] if offset < 0 else offset for place, offset in found.items()}
+            offsets = yield from offsets_at(topology, committed, goal.number)
+            return {
+                partition: latest[partition] if offset < 0 else offset
+                for partition, offset in offsets.items()
+            }
         case "offset":
-            asked = dict.fromkeys(committed, goal.number)
+            requested = dict.fromkeys(committed, goal.number)
         case _:
-            asked = {place: _shifted(place, offset, goal.number) for place, offset in committed.items()}
-    return {place: min(max(asked[place], earliest[place]), latest[place]) for place in asked}
+            requested = {
+                partition: _shifted(partition, offset, goal.number) for partition, offset in committed.items()
+            }
+    return {
+        partition: min(max(requested[partition], earliest[partition]), latest[partition])
+        for partition in requested
+    }
 
 
 def _shifted(place: TopicPartition, offset: int | None, by: int) -> int:
@@ -72,11 +82,14 @@ def delete_offsets(
         shared = yield from call(request, DeleteShareGroupOffsetsResponse, node=node)
         check(shared.error_code, group_id, shared.error_message)
         return {
-            one.topic_name: (one.error_code, one.error_message) for one in shared.responses if one.error_code
+            result.topic_name: (result.error_code, result.error_message)
+            for result in shared.responses
+            if result.error_code
         }
     topics = [
         OffsetDeleteRequestTopic(
-            name=name, partitions=[OffsetDeleteRequestPartition(partition_index=one) for one in partitions]
+            name=name,
+            partitions=[OffsetDeleteRequestPartition(partition_index=index) for index in partitions],
         )
         for name, partitions in grouped(places).items()
     ]
@@ -85,8 +98,8 @@ def delete_offsets(
     )
     check(answer.error_code, group_id)
     return {
-        topic.name: (one.error_code, None)
+        topic.name: (result.error_code, None)
         for topic in answer.topics
-        for one in topic.partitions
-        if one.error_code
+        for result in topic.partitions
+        if result.error_code
     }

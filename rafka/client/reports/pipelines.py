@@ -25,7 +25,7 @@ OFFSETS_MAX = 20_000
 
 @attrs.define
 class ConnectorStatus:
-    """The counts begin with the run, and go on over the restarts of a connector's process."""
+    """One connector's status report. Its counts begin with the run, and continue across restarts of its process."""
 
     pipeline: str
     role: str
@@ -61,10 +61,13 @@ def decode_status(data: bytes) -> ConnectorStatus | None:
     """Read a status, which any producer may have written; None if it is none. Unknown fields are ignored."""
     model = attrs.asdict(ConnectorStatus("", "", ""))
     with suppress(ValueError, TypeError, AttributeError, RecursionError):
-        fields = {name: one for name, one in json.loads(data).items() if name in model}
-        counts = [*(one for one in fields.values() if type(one) is int), *fields.get("lag", {}).values()]
-        is_typed = all(type(one) is type(model[name]) for name, one in fields.items())
-        if is_typed and all(type(one) is int and 0 <= one < 1 << 63 for one in counts):
+        fields = {name: content for name, content in json.loads(data).items() if name in model}
+        counts = [
+            *(content for content in fields.values() if type(content) is int),
+            *fields.get("lag", {}).values(),
+        ]
+        is_typed = all(type(content) is type(model[name]) for name, content in fields.items())
+        if is_typed and all(type(content) is int and 0 <= content < 1 << 63 for content in counts):
             return ConnectorStatus(**fields)
     return None
 
@@ -75,16 +78,16 @@ def connector_statuses(topology: Topology, codecs: Codecs) -> Steps[list[Connect
     if topic.error_code in (ErrorCode.UNKNOWN_TOPIC_OR_PARTITION, ErrorCode.TOPIC_AUTHORIZATION_FAILED):
         return []
     check(topic.error_code, STATUS_TOPIC)
-    place = TopicPartition(STATUS_TOPIC, 0)
-    end = (yield from offsets_at(topology, [place], LATEST))[place]
-    offset = (yield from offsets_at(topology, [place], EARLIEST))[place]
+    partition = TopicPartition(STATUS_TOPIC, 0)
+    end = (yield from offsets_at(topology, [partition], LATEST))[partition]
+    offset = (yield from offsets_at(topology, [partition], EARLIEST))[partition]
     latest: dict[bytes | None, bytes | None] = {}
     batches_left = OFFSETS_MAX
-    while offset < end and (batches := (yield from fetch_batches(topology, place, offset, 1 << 20))):
+    while offset < end and (batches := (yield from fetch_batches(topology, partition, offset, 1 << 20))):
         for batch in batches:
             latest.update(row[:2] for row in batch.rows(codecs, offset, end))
         offset = max(offset, batches[-1].header.last_offset) + 1
         if (batches_left := batches_left - len(batches)) < 0:
             offset = max(offset, end - OFFSETS_MAX)
-    found = [status for data in latest.values() if data and (status := decode_status(data))]
-    return sorted(found, key=lambda one: (one.pipeline, one.role != "source", one.instance))
+    statuses = [status for data in latest.values() if data and (status := decode_status(data))]
+    return sorted(statuses, key=lambda status: (status.pipeline, status.role != "source", status.instance))

@@ -1,4 +1,7 @@
-"""A health report in sentences, with a remedy for each problem."""
+"""Words a `ClusterHealth` as sentences, with a remedy for each problem.
+
+A *problem* makes the cluster unhealthy. A *notice* is worth knowing, but leaves it healthy.
+"""
 
 from collections.abc import Callable, Collection, Iterable, Iterator, Sequence
 
@@ -29,13 +32,13 @@ DOWN_REMEDY = (
 
 def summary(found: ClusterHealth) -> str:
     """Return the line for a healthy cluster."""
-    told = [_count(len(found.up), "broker")]
+    parts = [_count(len(found.up), "broker")]
     if found.quorum is not None:
-        told += [_count(len(found.quorum.voters), "voter")]
-    told += [_count(found.topics, "topic"), _count(found.partitions, "partition")]
+        parts += [_count(len(found.quorum.voters), "voter")]
+    parts += [_count(found.topics, "topic"), _count(found.partitions, "partition")]
     if found.reassigning:
-        told += [f"{len(found.reassigning)} on the move"]
-    return f"healthy: {', '.join(told)}"
+        parts += [f"{len(found.reassigning)} on the move"]
+    return f"healthy: {', '.join(parts)}"
 
 
 def problems(found: ClusterHealth) -> Iterator[str]:
@@ -64,14 +67,14 @@ def problems(found: ClusterHealth) -> Iterator[str]:
             "it can copy them; unclean.leader.election.enable=true does not wait, and may lose them"
         )
     for trouble, (what, remedy) in TROUBLES.items():
-        if unhealthy := [one for one in found.unhealthy if one.problem == trouble]:
+        if unhealthy := [partition for partition in found.unhealthy if partition.problem == trouble]:
             have = "has" if len(unhealthy) == 1 else "have"
-            places = _some(f"{one.topic}-{one.partition}" for one in unhealthy)
+            places = _some(f"{partition.topic}-{partition.partition}" for partition in unhealthy)
             yield f"{_count(len(unhealthy), 'partition')} {have} {what} ({places}): {remedy(unhealthy, found)}"
     yield from _limit_lines(found)
     yield from _unserved_lines(found)
     yield from _transaction_lines(found)
-    yield from _receipt_lines([one for one in found.receipts if not one.is_past])
+    yield from _receipt_lines([incident for incident in found.receipts if not incident.is_past])
 
 
 def notices(found: ClusterHealth) -> Iterator[str]:
@@ -81,7 +84,7 @@ def notices(found: ClusterHealth) -> Iterator[str]:
             f"committed records are lost ({places}), and new ones take their offsets: "
             "see `log shortened` or `log cut` in the log output, and produce them again"
         )
-    yield from _receipt_lines([one for one in found.receipts if one.is_past])
+    yield from _receipt_lines([incident for incident in found.receipts if incident.is_past])
     yield from _preference_lines(found)
     yield from found.mirrors
     yield from found.store
@@ -92,21 +95,25 @@ def notices(found: ClusterHealth) -> Iterator[str]:
 
 def _shortened(found: ClusterHealth, *, is_final: bool) -> str:
     return _some(
-        f"offsets {one.start_offset} to {one.end_offset - 1} of {one.topic}-{one.partition} on broker {one.broker}"
-        for one in found.faults.shortened
-        if one.is_final == is_final
+        f"offsets {log.start_offset} to {log.end_offset - 1} of {log.topic}-{log.partition} on broker {log.broker}"
+        for log in found.faults.shortened
+        if log.is_final == is_final
     )
 
 
 def _disk_lines(found: ClusterHealth) -> Iterator[str]:
-    for one in found.faults.full_disks:
-        what = f"the disk of broker {one.broker} is full ({one.usable_bytes // 1024} KiB free in {one.directory})"
+    for disk in found.faults.full_disks:
+        what = f"the disk of broker {disk.broker} is full ({disk.usable_bytes // 1024} KiB free in {disk.directory})"
         yield f"{what}: {SPACE_REMEDY}"
 
 
 def _offline_lines(found: ClusterHealth) -> Iterator[str]:
     """Name the offline replicas of running brokers. The metadata does not tell a failed disk from a replaced one."""
-    leaderless = {(one.topic, one.partition) for one in found.unhealthy if one.problem == LEADERLESS}
+    leaderless = {
+        (partition.topic, partition.partition)
+        for partition in found.unhealthy
+        if partition.problem == LEADERLESS
+    }
     for node, names in found.offline_replicas.items():
         what = f"broker {node} cannot use the disk of {_count(len(names), 'replica')} ({_some(names)})"
         if leaderless.isdisjoint(names):
@@ -145,13 +152,15 @@ def _preference_lines(found: ClusterHealth) -> Iterator[str]:
 
 
 def _unserved_lines(found: ClusterHealth) -> Iterator[str]:
-    for reason, some in grouped((one.reason, one) for one in found.faults.unserved).items():
+    for reason, unserved in grouped(
+        (partition.reason, partition) for partition in found.faults.unserved
+    ).items():
         what, remedy = REFUSALS.get(reason, (f"reads and writes with {reason}", UNSERVED_REMEDY))
-        leaders = sorted({one.leader for one in some})
-        places = _some(f"{one.topic}-{one.partition}" for one in some)
+        leaders = sorted({partition.leader for partition in unserved})
+        places = _some(f"{partition.topic}-{partition.partition}" for partition in unserved)
         yield (
             f"{_names('broker', leaders)} {'refuses' if len(leaders) == 1 else 'refuse'} {what} in "
-            f"{_count(len(some), 'partition')} ({places}): {remedy}"
+            f"{_count(len(unserved), 'partition')} ({places}): {remedy}"
         )
 
 
@@ -161,11 +170,15 @@ def _transaction_lines(found: ClusterHealth) -> Iterator[str]:
         what = f"{_nodes('broker', faults.loading)} still loading transactions, so their producers wait"
         yield f"{what}: wait, or see the log output if it lasts"
     if faults.stuck:
-        names = _some(f"{one.transactional_id!r} in {one.state}" for one in faults.stuck)
+        names = _some(
+            f"{transaction.transactional_id!r} in {transaction.state}" for transaction in faults.stuck
+        )
         what = f"{_count(len(faults.stuck), 'transaction')} cannot end ({names})"
         yield f"{what}, so read_committed consumers wait: {_unstick(found)}"
     if faults.hanging:
-        places = _some(f"{one.place} from offset {one.start_offset}" for one in faults.hanging)
+        places = _some(
+            f"{transaction.place} from offset {transaction.start_offset}" for transaction in faults.hanging
+        )
         what = f"{_count(len(faults.hanging), 'transaction')} without a coordinator ({places})"
         stop = "stops" if len(faults.hanging) == 1 else "stop"
         yield f"{what} {stop} read_committed consumers for good: run `rafka txn abort --hanging --execute`"
@@ -174,12 +187,16 @@ def _transaction_lines(found: ClusterHealth) -> Iterator[str]:
 def _unstick(found: ClusterHealth) -> str:
     """Return the remedy for stuck transactions. They are decided, so only their markers are missing."""
     faults = found.faults
-    places = {place for one in faults.stuck for place in one.partitions}
-    refusing = {(one.topic, one.partition) for one in faults.unserved}
-    refusing |= {(one.topic, one.partition) for one in found.unhealthy if one.problem != UNDER_REPLICATED}
+    places = {place for transaction in faults.stuck for place in transaction.partitions}
+    refusing = {(partition.topic, partition.partition) for partition in faults.unserved}
+    refusing |= {
+        (partition.topic, partition.partition)
+        for partition in found.unhealthy
+        if partition.problem != UNDER_REPLICATED
+    }
     if blocked := sorted(place for place in places if place in refusing):
         return f"restore {_some(blocked)}, and the markers follow"
-    coordinators = _names("broker", sorted({one.coordinator for one in faults.stuck}))
+    coordinators = _names("broker", sorted({transaction.coordinator for transaction in faults.stuck}))
     return (
         f"{_some([*sorted(places), TRANSACTION_LOG])} must take records; "
         f"mend what is named above, or see the log output of {coordinators}"
@@ -189,9 +206,9 @@ def _unstick(found: ClusterHealth) -> str:
 def _receipt_lines(incidents: Sequence[ReceiptIncident]) -> Iterator[str]:
     for kind, text in RECEIPT_TEXTS.items():
         places = [
-            f"{one.topic}-{one.partition} from offset {one.from_offset} on broker {one.broker}"
-            for one in incidents
-            if one.kind == kind
+            f"{incident.topic}-{incident.partition} from offset {incident.from_offset} on broker {incident.broker}"
+            for incident in incidents
+            if incident.kind == kind
         ]
         if places:
             yield text.format(_some(places))
@@ -199,10 +216,14 @@ def _receipt_lines(incidents: Sequence[ReceiptIncident]) -> Iterator[str]:
 
 def _lead(unhealthy: Sequence[UnhealthyPartition], found: ClusterHealth) -> str:
     """Return the remedy that gives these partitions a leader with all records."""
-    fit = {node for one in unhealthy for node in one.eligible or one.in_sync or one.replicas}
-    if away := fit.intersection([*found.down, *found.unreachable]):
+    candidates = {
+        node
+        for partition in unhealthy
+        for node in partition.eligible or partition.in_sync or partition.replicas
+    }
+    if away := candidates.intersection([*found.down, *found.unreachable]):
         start = f"start {_names('broker', sorted(away))} on the old disk; if that is lost"
-        if all(len(one.replicas) == 1 for one in unhealthy):
+        if all(len(partition.replicas) == 1 for partition in unhealthy):
             return f"{start}, so are the records: start it on a new one, and set unclean.leader.election.enable=true"
         if found.compares_logs:
             return (
@@ -218,20 +239,22 @@ def _lead(unhealthy: Sequence[UnhealthyPartition], found: ClusterHealth) -> str:
 
 def _catch_up(unhealthy: Sequence[UnhealthyPartition], found: ClusterHealth) -> str:
     """Return the remedy that brings the replicas of these partitions in sync."""
-    missing = {node for one in unhealthy for node in one.replicas if node not in one.in_sync}
+    missing = {
+        node for partition in unhealthy for node in partition.replicas if node not in partition.in_sync
+    }
     if away := missing.intersection([*found.down, *found.unreachable]):
         return f"start {_names('broker', sorted(away))}"
-    if full := missing.intersection(one.broker for one in found.faults.full_disks):
+    if full := missing.intersection(disk.broker for disk in found.faults.full_disks):
         return f"free space on {_names('broker', sorted(full))}"
     return f"wait, {_nodes('broker', sorted(missing))} catching up"
 
 
 def _span_racks(unhealthy: Sequence[UnhealthyPartition], found: ClusterHealth) -> str:
     """Return the remedy that lets these partitions commit again."""
-    if any(set(one.replicas) <= set(one.in_sync) for one in unhealthy):
+    if any(set(partition.replicas) <= set(partition.in_sync) for partition in unhealthy):
         return "check broker.rack, and spread the replicas over racks with `rafka balance`"
-    left = min(found.racks.spanned(one.in_sync) for one in unhealthy)
-    command = f"rafka broker config --set {RACK_LIMIT}={left}"
+    racks_left = min(found.racks.spanned(partition.in_sync) for partition in unhealthy)
+    command = f"rafka broker config --set {RACK_LIMIT}={racks_left}"
     return f"{_catch_up(unhealthy, found)}; to go on without a rack, run `{command}`"
 
 

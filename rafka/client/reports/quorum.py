@@ -17,19 +17,22 @@ ELECTION_ERRORS = frozenset(
 
 @value
 class QuorumReplica:
-    """A voter or an observer. lag: in offsets, None if unknown; fetched_ms, caught_up_ms: times, -1 if unknown."""
+    """A voter or an observer of the metadata quorum."""
 
     node_id: int
     directory_id: Uuid
     lag: int | None
+    """The offsets by which it is behind, or None if unknown."""
     fetched_ms: int
+    """The time of its last fetch, or -1 if unknown."""
     caught_up_ms: int
+    """The time at which it was last caught up, or -1 if unknown."""
     is_silent: bool
 
 
 @value
 class QuorumStatus:
-    """listeners: the name, host and port of each voter's first listener, by node id."""
+    """The state of the metadata quorum, as its leader reports it."""
 
     leader_id: int
     leader_epoch: int
@@ -37,18 +40,19 @@ class QuorumStatus:
     voters: list[QuorumReplica]
     observers: list[QuorumReplica]
     listeners: dict[int, tuple[str, str, int]]
+    """The name, host and port of each voter's first listener, by node id."""
 
     @property
     def silent(self) -> list[int]:
         """The voters that have stopped fetching; none if the leader reports no fetch times."""
-        return [one.node_id for one in self.voters if one.is_silent]
+        return [voter.node_id for voter in self.voters if voter.is_silent]
 
     @property
     def late(self) -> list[int]:
         """The voters that fetch but have not caught up, and so cannot replace another."""
-        voters = [one for one in self.voters if not one.is_silent]
-        newest = max((one.caught_up_ms for one in voters), default=0)
-        return [one.node_id for one in voters if one.caught_up_ms < newest - SILENT_MS]
+        voters = [voter for voter in self.voters if not voter.is_silent]
+        newest = max((voter.caught_up_ms for voter in voters), default=0)
+        return [voter.node_id for voter in voters if voter.caught_up_ms < newest - SILENT_MS]
 
     @property
     def spare_voters(self) -> int:
@@ -57,12 +61,12 @@ class QuorumStatus:
 
     def voter(self, node: int) -> QuorumReplica | None:
         """Return the voter with this id."""
-        return next((one for one in self.voters if one.node_id == node), None)
+        return next((voter for voter in self.voters if voter.node_id == node), None)
 
     def observer(self, node: int) -> QuorumReplica | None:
         """Return the observer with this id that fetched last. Any other belongs to a replaced disk."""
-        found = [one for one in self.observers if one.node_id == node]
-        return max(found, key=lambda one: one.fetched_ms, default=None)
+        observers = [observer for observer in self.observers if observer.node_id == node]
+        return max(observers, key=lambda observer: observer.fetched_ms, default=None)
 
 
 def quorum_request() -> DescribeQuorumRequest:
@@ -73,13 +77,13 @@ def quorum_request() -> DescribeQuorumRequest:
 
 
 def describe_quorum(election_ms: int | None = None, timeout_ms: int | None = None) -> Steps[QuorumStatus]:
-    """Return the quorum's state. election_ms: the longest wait for a leader; timeout_ms: that for each response."""
+    """Return the quorum's state, after waiting up to `election_ms` for a leader and `timeout_ms` for each response."""
 
     def once() -> Steps[QuorumStatus]:
         response = yield from call(quorum_request(), DescribeQuorumResponse, timeout_ms=timeout_ms)
         codes = [
             response.error_code,
-            *(one.error_code for topic in response.topics for one in topic.partitions),
+            *(partition.error_code for topic in response.topics for partition in topic.partitions),
         ]
         check(next(filter(None, codes), ErrorCode.NONE), "the quorum", response.error_message)
         return _status(response)
@@ -92,9 +96,9 @@ def describe_quorum(election_ms: int | None = None, timeout_ms: int | None = Non
 def _status(response: DescribeQuorumResponse) -> QuorumStatus:
     log = response.topics[0].partitions[0]
     replicas = (*log.current_voters, *log.observers)
-    end = max((one.log_end_offset for one in replicas), default=0)
+    end = max((state.log_end_offset for state in replicas), default=0)
     # The leader reports the current time as its own last fetch.
-    now_ms = max((one.last_fetch_timestamp for one in replicas), default=0)
+    now_ms = max((state.last_fetch_timestamp for state in replicas), default=0)
 
     def replica(one: ReplicaState) -> QuorumReplica:
         return QuorumReplica(
@@ -110,12 +114,12 @@ def _status(response: DescribeQuorumResponse) -> QuorumStatus:
         leader_id=log.leader_id,
         leader_epoch=log.leader_epoch,
         high_watermark=log.high_watermark,
-        voters=[replica(one) for one in log.current_voters],
-        observers=[replica(one) for one in log.observers],
+        voters=[replica(state) for state in log.current_voters],
+        observers=[replica(state) for state in log.observers],
         listeners={
-            node.node_id: (one.name, one.host, one.port)
+            node.node_id: (listener.name, listener.host, listener.port)
             for node in response.nodes
-            for one in node.listeners[:1]
+            for listener in node.listeners[:1]
         },
     )
 

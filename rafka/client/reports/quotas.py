@@ -14,28 +14,29 @@ from rafka.core.shape import value
 
 @value
 class ClientQuota:
-    """The quotas of one entity. entity: names by type ("user", "client-id", "ip"), None for a type's default."""
+    """The quotas of one entity."""
 
     entity: dict[str, str | None]
+    """The entity's name for each type ("user", "client-id", "ip"). None stands for the type's default."""
     values: dict[str, float]
 
 
 def list_quotas(matching: Mapping[str, str | None]) -> Steps[list[ClientQuota]]:
     """Return the quotas of the entities that have all these names."""
     components = [
-        ComponentData(entity_type=kind, match_type=DEFAULT if name is None else EXACT, match=name)
-        for kind, name in matching.items()
+        ComponentData(entity_type=entity_type, match_type=DEFAULT if name is None else EXACT, match=name)
+        for entity_type, name in matching.items()
     ]
     answer = yield from call(DescribeClientQuotasRequest(components=components), DescribeClientQuotasResponse)
     check(answer.error_code, "quotas", answer.error_message)
-    found = [
+    quotas = [
         ClientQuota(
             {part.entity_type: part.entity_name for part in entry.entity},
-            dict(sorted((one.key, one.value) for one in entry.values)),
+            dict(sorted((entry_value.key, entry_value.value) for entry_value in entry.values)),
         )
         for entry in answer.entries or ()
     ]
-    return sorted(found, key=lambda one: entity_text(entity_of(one.entity.items())))
+    return sorted(quotas, key=lambda quota: entity_text(entity_of(quota.entity.items())))
 
 
 def alter_quotas(
@@ -43,7 +44,9 @@ def alter_quotas(
 ) -> Steps[None]:
     """Set an entity's quotas atomically. None removes one."""
     entry = EntryData(
-        entity=[EntityData(entity_type=kind, entity_name=name) for kind, name in entity.items()],
+        entity=[
+            EntityData(entity_type=entity_type, entity_name=name) for entity_type, name in entity.items()
+        ],
         ops=[OpData(key=key, value=quota or 0.0, remove=quota is None) for key, quota in changes.items()],
     )
     request = AlterClientQuotasRequest(entries=[entry], validate_only=validate_only)
@@ -54,5 +57,5 @@ def alter_quotas(
 
 def deciding(quotas: Sequence[ClientQuota], entities: Sequence[QuotaEntity], key: str) -> ClientQuota | None:
     """Return the first of the entities that sets a key."""
-    setting = {entity_of(one.entity.items()): one for one in quotas if key in one.values}
+    setting = {entity_of(quota.entity.items()): quota for quota in quotas if key in quota.values}
     return next((setting[entity] for entity in entities if entity in setting), None)

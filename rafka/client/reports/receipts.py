@@ -1,4 +1,7 @@
-"""The replicas whose hash trees are in trouble, or whose receipts an unclean election has broken."""
+"""Asks the brokers for incidents of their hash trees, from which they give receipts (docs/receipts.md).
+
+An incident is a replica whose tree is in trouble, or whose receipts an unclean election has broken.
+"""
 
 import json
 from collections.abc import Iterable, Sequence
@@ -15,14 +18,16 @@ from rafka.core.shape import evolve, value
 
 @value
 class ReceiptIncident:
-    """kind: differs, changed, stalled, unmatched, broken or may_be_broken; to_offset: after the last one, if known."""
+    """One incident of the hash tree of one replica."""
 
     kind: str
+    """"differs", "changed", "stalled", "unmatched", "broken" or "may_be_broken"."""
     topic: str
     partition: int
     broker: int
     from_offset: int
     to_offset: int | None
+    """The offset after the last affected one, if it is known."""
 
     @property
     def is_past(self) -> bool:
@@ -37,22 +42,29 @@ def receipt_incidents(
 
     A broker without receipts, such as Apache Kafka's, names no incidents.
     """
-    steps = [RequestStep(proof_request(ProofKind.INCIDENTS), one, timeout_ms=PROBE_MS) for one in brokers]
+    steps = [
+        RequestStep(proof_request(ProofKind.INCIDENTS), broker, timeout_ms=PROBE_MS) for broker in brokers
+    ]
     replies = dict(zip(brokers, (yield steps) if steps else [], strict=True))
-    found = [
+    incidents = [
         ReceiptIncident(
-            one["kind"], one["topic"], one["partition"], broker, one["from_offset"], one["to_offset"]
+            entry["kind"],
+            entry["topic"],
+            entry["partition"],
+            broker,
+            entry["from_offset"],
+            entry["to_offset"],
         )
         for broker, reply in replies.items()
         if isinstance(reply, DescribeProducersResponse) and reply.proof
-        for one in json.loads(bytes(reply.proof))
+        for entry in json.loads(bytes(reply.proof))
     ]
     silent = [
         broker
         for broker, reply in replies.items()
         if isinstance(reply, ClientError) and not isinstance(reply, Unsupported | NotAuthorized)
     ]
-    return sorted(_with_unmatched(found, topics), key=_place), silent
+    return sorted(_with_unmatched(incidents, topics), key=_place), silent
 
 
 def _with_unmatched(
@@ -62,19 +74,23 @@ def _with_unmatched(
 
     They have taken that leader's leaf, and it is no replica any more. So no move brings back the batch of that leaf.
     """
-    differing = grouped((_place(one), one.broker) for one in found if one.kind == "differs")
+    differing = grouped(
+        (_place(incident), incident.broker) for incident in found if incident.kind == "differs"
+    )
     names = {topic for topic, _, _ in differing}
     replicas = {
-        (topic.name, one.partition_index): set(one.replica_nodes)
+        (topic.name, partition.partition_index): set(partition.replica_nodes)
         for topic in topics
         if topic.name in names
-        for one in topic.partitions
+        for partition in topic.partitions
     }
     unmatched = {place for place, brokers in differing.items() if replicas.get(place[:2]) == set(brokers)}
     return [
-        evolve(one, kind="unmatched") if one.kind == "differs" and _place(one) in unmatched else one
-        for one in found
-        if one.kind != "changed" or _place(one) not in unmatched
+        evolve(incident, kind="unmatched")
+        if incident.kind == "differs" and _place(incident) in unmatched
+        else incident
+        for incident in found
+        if incident.kind != "changed" or _place(incident) not in unmatched
     ]
 
 

@@ -16,12 +16,12 @@ def fetch_batches(
     topology: Topology, place: TopicPartition, offset: int, bytes_max: int, isolation: int = 0
 ) -> Steps[list[FetchedBatch]]:
     """Return the batches from an offset on: at least one, unless the offset is outside the log or at its end."""
-    at = FetchPosition(place, topology.topic_id(place.topic), offset)
-    found = yield from fetch_partition(topology, at, bytes_max, isolation)
+    position = FetchPosition(place, topology.topic_id(place.topic), offset)
+    data = yield from fetch_partition(topology, position, bytes_max, isolation)
     return (
         []
-        if found is None
-        else batches_in(found.records, offset, found.aborted_transactions, found.high_watermark)
+        if data is None
+        else batches_in(data.records, offset, data.aborted_transactions, data.high_watermark)
     )
 
 
@@ -30,8 +30,8 @@ def next_record(
 ) -> Steps[RecordRow | None]:
     """Return the first record at or after an offset of the log; None if there is none."""
     while batches := (yield from fetch_batches(topology, place, offset, 4096)):
-        for one in batches:
-            if rows := one.rows(codecs, offset, one.header.last_offset + 1):
+        for batch in batches:
+            if rows := batch.rows(codecs, offset, batch.header.last_offset + 1):
                 return rows[0]
         offset = max(offset, batches[-1].header.last_offset) + 1
     return None
@@ -41,7 +41,7 @@ def offsets_at(
     topology: Topology, places: Iterable[TopicPartition], timestamp: int
 ) -> Steps[Mapping[TopicPartition, int]]:
     """Return each partition's offset at a time (ms, EARLIEST or LATEST); -1 if all its records are older."""
-    found, errors = yield from ask_leaders(topology, dict.fromkeys(places, timestamp))
+    offsets, errors = yield from ask_leaders(topology, dict.fromkeys(places, timestamp))
     if errors:
         raise errors[0]
-    return {place: one.offset for place, one in found.items()}
+    return {partition: result.offset for partition, result in offsets.items()}

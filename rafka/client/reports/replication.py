@@ -32,20 +32,20 @@ UNDER_REPLICATED = "under-replicated"
 
 @value
 class UnhealthyPartition:
-    """problem: the worst of LEADERLESS, BELOW_MIN, BELOW_MIN_RACKS and UNDER_REPLICATED.
-
-    replicas: without those being added; eligible: replicas that may lead without being in sync; min_in_sync: the ISR
-    size that acks=all needs.
-    """
+    """A partition that lacks a leader, an in-sync replica or a rack."""
 
     topic: str
     partition: int
     problem: str
+    """The worst that applies of LEADERLESS, BELOW_MIN, BELOW_MIN_RACKS and UNDER_REPLICATED."""
     leader: int
     replicas: tuple[int, ...]
+    """Its replicas, without those that a reassignment is adding."""
     in_sync: tuple[int, ...]
     eligible: tuple[int, ...]
+    """The replicas that may become leader without being in sync."""
     min_in_sync: int
+    """The size of the ISR that acks=all needs."""
 
 
 def unhealthy_partitions(
@@ -55,52 +55,53 @@ def unhealthy_partitions(
     *,
     reads_settings: bool = True,
 ) -> Steps[list[UnhealthyPartition]]:
-    """Return the partitions that lack a leader, a replica or a rack. adding: the result of `reassignments`.
+    """Return the partitions that lack a leader, a replica or a rack.
 
-    reads_settings: False for a user without DescribeConfigs; min.insync.replicas is then taken to be 1.
+    `adding` is the result of `reassignments`. For a user without DescribeConfigs, `reads_settings` must be False,
+    and min.insync.replicas is then taken to be 1.
     """
     suspects = []
     for topic in topics:
-        for one in sorted(topic.partitions, key=lambda one: one.partition_index):
-            place = TopicPartition(topic.name or "", one.partition_index)
-            replicas = tuple(node for node in one.replica_nodes if node not in adding.get(place, ()))
-            lacks_racks = racks.spanned(one.isr_nodes) < racks.needed(place.topic, len(replicas))
-            if one.leader_id < 0 or len(one.isr_nodes) < len(replicas) or lacks_racks:
-                suspects.append((place, one, replicas, lacks_racks))
-    names = sorted({place.topic for place, *_ in suspects})
+        for metadata in sorted(topic.partitions, key=lambda metadata: metadata.partition_index):
+            partition = TopicPartition(topic.name or "", metadata.partition_index)
+            replicas = tuple(node for node in metadata.replica_nodes if node not in adding.get(partition, ()))
+            lacks_racks = racks.spanned(metadata.isr_nodes) < racks.needed(partition.topic, len(replicas))
+            if metadata.leader_id < 0 or len(metadata.isr_nodes) < len(replicas) or lacks_racks:
+                suspects.append((partition, metadata, replicas, lacks_racks))
+    names = sorted({partition.topic for partition, *_ in suspects})
     configured = yield from min_in_sync(names if reads_settings else [])
     eligible = yield from eligible_leaders(names)
-    found = []
-    for place, one, replicas, lacks_racks in suspects:
-        needed = min(configured.get(place.topic, 1), len(replicas))
-        found.append(
+    unhealthy = []
+    for partition, metadata, replicas, lacks_racks in suspects:
+        needed = min(configured.get(partition.topic, 1), len(replicas))
+        unhealthy.append(
             UnhealthyPartition(
-                topic=place.topic,
-                partition=place.partition,
-                problem=_problem(one, needed, lacks_racks=lacks_racks),
-                leader=one.leader_id,
+                topic=partition.topic,
+                partition=partition.partition,
+                problem=_problem(metadata, needed, lacks_racks=lacks_racks),
+                leader=metadata.leader_id,
                 replicas=replicas,
-                in_sync=tuple(one.isr_nodes),
-                eligible=eligible.get(place, ()),
+                in_sync=tuple(metadata.isr_nodes),
+                eligible=eligible.get(partition, ()),
                 min_in_sync=needed,
             )
         )
-    return found
+    return unhealthy
 
 
 def reassignments(topic: MetadataResponseTopic | None = None) -> Steps[dict[TopicPartition, tuple[int, ...]]]:
     """Return the ongoing reassignments of one topic or all, each with the replicas being added."""
     asked = None
     if topic is not None:
-        indexes = [one.partition_index for one in topic.partitions]
+        indexes = [partition.partition_index for partition in topic.partitions]
         asked = [ListPartitionReassignmentsTopics(name=topic.name or "", partition_indexes=indexes)]
     request = ListPartitionReassignmentsRequest(topics=asked, timeout_ms=PROBE_MS)
     answer = yield from call(request, ListPartitionReassignmentsResponse)
     check(answer.error_code, "ongoing reassignments", answer.error_message)
     return {
-        TopicPartition(reported.name, one.partition_index): tuple(one.adding_replicas)
+        TopicPartition(reported.name, partition.partition_index): tuple(partition.adding_replicas)
         for reported in answer.topics
-        for one in reported.partitions
+        for partition in reported.partitions
     }
 
 
@@ -114,7 +115,7 @@ def _problem(one: MetadataResponsePartition, enough: int, *, lacks_racks: bool) 
 
 def eligible_leaders(topics: Collection[str]) -> Steps[dict[TopicPartition, tuple[int, ...]]]:
     """Return the eligible leader replicas (KIP-966) of the partitions that have any; none on an older broker."""
-    found: dict[TopicPartition, tuple[int, ...]] = {}
+    eligible: dict[TopicPartition, tuple[int, ...]] = {}
     cursor: Cursor | None = None
     while topics:
         names = [TopicRequest(name=name) for name in topics]
@@ -125,14 +126,14 @@ def eligible_leaders(topics: Collection[str]) -> Steps[dict[TopicPartition, tupl
         except Unsupported:  # before Apache Kafka 3.8
             break
         for topic in answer.topics:
-            for one in topic.partitions:
-                if one.eligible_leader_replicas:
-                    found[TopicPartition(topic.name or "", one.partition_index)] = tuple(
-                        one.eligible_leader_replicas
+            for partition in topic.partitions:
+                if partition.eligible_leader_replicas:
+                    eligible[TopicPartition(topic.name or "", partition.partition_index)] = tuple(
+                        partition.eligible_leader_replicas
                     )
         if answer.next_cursor is None:
             break
         first = answer.next_cursor
         cursor = Cursor(topic_name=first.topic_name, partition_index=first.partition_index)
         topics = [name for name in topics if name >= first.topic_name]
-    return found
+    return eligible

@@ -17,11 +17,13 @@ from rafka.core.tenant.usage import describe_request, usage_in
 
 @value
 class TenantDescription:
-    """usage: summed over the brokers, by the names in `core/tenant/usage.py`; silent: the brokers that it lacks."""
+    """A tenant's settings and its current usage."""
 
     tenant: Tenant
     usage: Counter[str]
+    """The sums over the brokers, by the names in `core/tenant/usage.py`."""
     silent: Sequence[int]
+    """The brokers that did not answer, and are missing from the sums."""
 
 
 def tenant_settings(names: Sequence[str] | None) -> Steps[list[Tenant]]:
@@ -33,7 +35,7 @@ def tenant_settings(names: Sequence[str] | None) -> Steps[list[Tenant]]:
             continue  # deleted since it was listed
         check(result.error_code, result.resource_name, result.error_message)
         tenants.append(
-            parse_tenant(result.resource_name, {one.name: one.value or "" for one in result.configs})
+            parse_tenant(result.resource_name, {config.name: config.value or "" for config in result.configs})
         )
     return tenants
 
@@ -43,7 +45,7 @@ def describe_tenants(
 ) -> Steps[list[TenantDescription]]:
     """Describe some tenants, or all, with their usage. Raises ClientError."""
     tenants = yield from tenant_settings(names)
-    nodes, request = sorted(topology.addresses), describe_request(one.name for one in tenants)
+    nodes, request = sorted(topology.addresses), describe_request(tenant.name for tenant in tenants)
     responses = yield [RequestStep(request, node, timeout_ms=PROBE_MS) for node in nodes]
     reports = {
         node: usage_in(response)
@@ -53,9 +55,11 @@ def describe_tenants(
     silent = [node for node in nodes if node not in reports]
     return [
         TenantDescription(
-            one, sum((report.get(one.prefix, Counter()) for report in reports.values()), Counter()), silent
+            tenant,
+            sum((report.get(tenant.prefix, Counter()) for report in reports.values()), Counter()),
+            silent,
         )
-        for one in tenants
+        for tenant in tenants
     ]
 
 
@@ -67,4 +71,4 @@ def tenant_names() -> Steps[list[str]]:
     if response.error_code == ErrorCode.UNSUPPORTED_VERSION:
         raise Unsupported("this broker does not support tenants")
     check(response.error_code, "the tenants")
-    return sorted(one.resource_name for one in response.config_resources)
+    return sorted(resource.resource_name for resource in response.config_resources)

@@ -16,19 +16,22 @@ from rafka.core.shape import value
 
 @value
 class TopicStatus:
-    """leader_epochs, unhealthy: by partition; durability: "fsync", "os" or "store"; errors: of leaders, by id.
-
-    racks: in how many an acknowledged record is at least; wanted_racks: the topic's min.insync.racks.
-    """
+    """The state of one topic. `leader_epochs` and `unhealthy` are keyed by partition index."""
 
     topic: TopicDescription
     leader_epochs: dict[int, int]
     unhealthy: dict[int, UnhealthyPartition]
     usage: TopicUsage
     durability: str
+    """Where an acknowledged record is: "fsync" (on disk), "os" (in the page cache) or "store" (in the object
+    store).
+    """
     errors: dict[int, ClientError]
+    """The errors of the leaders that could not report their usage, by broker id."""
     racks: int = 1
+    """The least number of racks that an acknowledged record is in."""
     wanted_racks: int = 1
+    """The topic's min.insync.racks."""
 
 
 def topic_status(topology: Topology, name: str) -> Steps[TopicStatus]:
@@ -38,7 +41,10 @@ def topic_status(topology: Topology, name: str) -> Steps[TopicStatus]:
     check_exists(topic.error_code, name)
     durability = yield from topic_durability(name)
     adding: dict[TopicPartition, tuple[int, ...]] = {}
-    if any(one.leader_id < 0 or len(one.isr_nodes) != len(one.replica_nodes) for one in topic.partitions):
+    if any(
+        partition.leader_id < 0 or len(partition.isr_nodes) != len(partition.replica_nodes)
+        for partition in topic.partitions
+    ):
         with suppress(ClientError):  # only a controller knows of reassignments, and there may be none
             adding = yield from reassignments(topic)
     racks = yield from rack_rules(metadata)
@@ -46,11 +52,13 @@ def topic_status(topology: Topology, name: str) -> Steps[TopicStatus]:
     usage, errors = yield from topic_usage(topology, [topic])
     return TopicStatus(
         topic=describe_topic(topic),
-        leader_epochs={one.partition_index: one.leader_epoch for one in topic.partitions},
-        unhealthy={one.partition: one for one in unhealthy},
+        leader_epochs={partition.partition_index: partition.leader_epoch for partition in topic.partitions},
+        unhealthy={partition.partition: partition for partition in unhealthy},
         usage=usage[name],
         durability=durability,
         errors=errors,
-        racks=min((racks.needed(name, len(one.replica_nodes)) for one in topic.partitions), default=1),
+        racks=min(
+            (racks.needed(name, len(partition.replica_nodes)) for partition in topic.partitions), default=1
+        ),
         wanted_racks=racks.configured.get(name, 1),
     )

@@ -52,15 +52,17 @@ _OUTCOMES: dict[str, TransactionOutcome] = {
 
 @value
 class TransactionDescription:
-    """state: Kafka's name, such as Ongoing or CompleteCommit; started_ms: None before the first transaction."""
+    """The current or last transaction of a transactional id, as its coordinator describes it."""
 
     transactional_id: str
     state: str
+    """Kafka's name of the state, such as Ongoing or CompleteCommit."""
     producer_id: int
     producer_epoch: int
     coordinator: int
     timeout_ms: int
     started_ms: int | None
+    """None before the id's first transaction."""
     partitions: list[TopicPartition]
 
     @property
@@ -71,31 +73,35 @@ class TransactionDescription:
 
 @value
 class ActiveProducer:
-    """A producer in one partition. start_offset: of its open transaction, None without one; last_timestamp: ms."""
+    """A producer as the leader of one partition knows it."""
 
     place: TopicPartition
     producer_id: int
     producer_epoch: int
     last_sequence: int
     last_timestamp: int
+    """The timestamp of its last write, in ms."""
     coordinator_epoch: int
     start_offset: int | None
+    """The first offset of its open transaction, or None without one."""
 
 
 def list_transactions(
     topology: Topology, producer_ids: Sequence[int] = ()
 ) -> Steps[list[TransactionDescription]]:
-    """Describe the transactional ids of all coordinators. producer_ids: only these, if any are given."""
-    found: dict[str, TransactionDescription] = {}
+    """Describe the transactional ids of all coordinators, or only those that have one of `producer_ids`."""
+    transactions: dict[str, TransactionDescription] = {}
     before = yield from _coordinators(topology)
     for node in sorted({node for node, _ in before}):
         request = ListTransactionsRequest(producer_id_filters=list(producer_ids))
         answer = yield from call(request, ListTransactionsResponse, node=node)
         check(answer.error_code, f"the transactions of node {node}")
-        found |= yield from describe_on(node, [one.transactional_id for one in answer.transaction_states])
+        transactions |= yield from describe_on(
+            node, [state.transactional_id for state in answer.transaction_states]
+        )
     if (yield from _coordinators(topology)) != before:
         raise Unanswered("a transaction coordinator has moved")
-    return [found[name] for name in sorted(found)]
+    return [transactions[name] for name in sorted(transactions)]
 
 
 def _coordinators(topology: Topology) -> Steps[list[tuple[int, int]]]:
@@ -103,34 +109,36 @@ def _coordinators(topology: Topology) -> Steps[list[tuple[int, int]]]:
     (topic,) = (yield from fetch_metadata([TRANSACTION_LOG], topology)).topics
     if topic.error_code:  # it does not exist yet, or this client may not see it
         return [(node, -1) for node in sorted(topology.addresses)]
-    places = sorted(TopicPartition(TRANSACTION_LOG, one.partition_index) for one in topic.partitions)
-    return [(_leader(topology, place), topology.epoch(*place)) for place in places]
+    partitions = sorted(
+        TopicPartition(TRANSACTION_LOG, metadata.partition_index) for metadata in topic.partitions
+    )
+    return [(_leader(topology, partition), topology.epoch(*partition)) for partition in partitions]
 
 
 def describe_transaction(topology: Topology, transactional_id: str) -> Steps[TransactionDescription]:
     """Describe one id. Raises BrokerError with TRANSACTIONAL_ID_NOT_FOUND if there is none."""
     node = yield from find_coordinator(topology, transactional_id, TRANSACTION_KEY)
-    found = yield from _describe(node, [transactional_id])
-    if not found:
+    transactions = yield from _describe(node, [transactional_id])
+    if not transactions:
         raise BrokerError(ErrorCode.TRANSACTIONAL_ID_NOT_FOUND, transactional_id)
-    return found[transactional_id]
+    return transactions[transactional_id]
 
 
 def describe_on(node: int, names: list[str]) -> Steps[dict[str, TransactionDescription]]:
     """Describe those of these ids that a coordinator has."""
-    found: dict[str, TransactionDescription] = {}
+    transactions: dict[str, TransactionDescription] = {}
     for start in range(0, len(names), IDS_PER_REQUEST):
-        found |= yield from _describe(node, names[start : start + IDS_PER_REQUEST])
-    return found
+        transactions |= yield from _describe(node, names[start : start + IDS_PER_REQUEST])
+    return transactions
 
 
 def require_all_ids(node: int) -> Steps[None]:
     """Raise NotAuthorized without Describe on every transactional id. A listing silently leaves out the others."""
     request = DescribeTransactionsRequest(transactional_ids=[ANY_ID])
-    for one in (yield from call(request, DescribeTransactionsResponse, node=node)).transaction_states:
-        if one.error_code == ErrorCode.TRANSACTIONAL_ID_AUTHORIZATION_FAILED:
+    for state in (yield from call(request, DescribeTransactionsResponse, node=node)).transaction_states:
+        if state.error_code == ErrorCode.TRANSACTIONAL_ID_AUTHORIZATION_FAILED:
             raise BrokerError(
-                one.error_code,
+                state.error_code,
                 ANY_ID,
                 "telling a hanging transaction from a live one needs Describe on all ids",
             )
@@ -138,21 +146,23 @@ def require_all_ids(node: int) -> Steps[None]:
 
 def _describe(node: int, names: list[str]) -> Steps[dict[str, TransactionDescription]]:
     request = DescribeTransactionsRequest(transactional_ids=names)
-    found = {}
-    for one in (yield from call(request, DescribeTransactionsResponse, node=node)).transaction_states:
-        if one.error_code != ErrorCode.TRANSACTIONAL_ID_NOT_FOUND:
-            check(one.error_code, one.transactional_id)
-            found[one.transactional_id] = TransactionDescription(
-                one.transactional_id,
-                one.transaction_state,
-                one.producer_id,
-                one.producer_epoch,
+    transactions = {}
+    for state in (yield from call(request, DescribeTransactionsResponse, node=node)).transaction_states:
+        if state.error_code != ErrorCode.TRANSACTIONAL_ID_NOT_FOUND:
+            check(state.error_code, state.transactional_id)
+            transactions[state.transactional_id] = TransactionDescription(
+                state.transactional_id,
+                state.transaction_state,
+                state.producer_id,
+                state.producer_epoch,
                 node,
-                one.transaction_timeout_ms,
-                one.transaction_start_time_ms if one.transaction_start_time_ms >= 0 else None,
-                sorted(TopicPartition(topic.topic, n) for topic in one.topics for n in topic.partitions),
+                state.transaction_timeout_ms,
+                state.transaction_start_time_ms if state.transaction_start_time_ms >= 0 else None,
+                sorted(
+                    TopicPartition(topic.topic, index) for topic in state.topics for index in topic.partitions
+                ),
             )
-    return found
+    return transactions
 
 
 def abort_transaction(topology: Topology, transactional_id: str) -> Steps[TransactionOutcome]:
@@ -161,18 +171,22 @@ def abort_transaction(topology: Topology, transactional_id: str) -> Steps[Transa
     A commit that reaches the coordinator first still completes, and the response does not say so. The outcome is
     therefore read from the marker in one of the transaction's partitions. If that fails, the abort goes ahead.
     """
-    found = yield from describe_transaction(topology, transactional_id)
+    transaction = yield from describe_transaction(topology, transactional_id)
     ends: Mapping[TopicPartition, int] = {}
-    if found.state == "Ongoing":
+    if transaction.state == "Ongoing":
         with suppress(ClientError):
-            places = sorted(found.partitions, key=lambda place: place.topic.startswith("__"))[:1]
-            yield from _partitions(topology, grouped(places))
-            ends = yield from offsets_at(topology, places, LATEST)
-    yield from TransactionRequests(transactional_id, found.timeout_ms).initialize(found.coordinator)
-    for place, end in ends.items():
+            partitions = sorted(
+                transaction.partitions, key=lambda partition: partition.topic.startswith("__")
+            )[:1]
+            yield from _partitions(topology, grouped(partitions))
+            ends = yield from offsets_at(topology, partitions, LATEST)
+    yield from TransactionRequests(transactional_id, transaction.timeout_ms).initialize(
+        transaction.coordinator
+    )
+    for partition, end in ends.items():
         with suppress(ClientError, CorruptRecord):
-            return (yield from _next_outcome(topology, place, end, found.producer_id))
-    return _OUTCOMES.get(found.state, "unknown")
+            return (yield from _next_outcome(topology, partition, end, transaction.producer_id))
+    return _OUTCOMES.get(transaction.state, "unknown")
 
 
 def abort_summary(transactional_id: str, outcome: TransactionOutcome) -> str:
@@ -191,10 +205,10 @@ def _next_outcome(
     """Read the producer's first marker at or after an offset."""
     end = (yield from offsets_at(topology, [place], LATEST))[place]
     while offset < end and (batches := (yield from fetch_batches(topology, place, offset, FETCH_BYTES))):
-        for one in batches:
-            header = one.header
+        for batch in batches:
+            header = batch.header
             if header.is_control and header.producer_id == producer_id and header.count:
-                marker = marker_of(header, records_of(one.data)[0])
+                marker = marker_of(header, records_of(batch.data)[0])
                 if marker is not None:
                     return "committed" if marker.is_commit else "aborted"
         offset = max(offset, batches[-1].header.last_offset) + 1
@@ -205,30 +219,32 @@ def describe_producers(topology: Topology, places: Sequence[TopicPartition]) -> 
     """Return the producers that the leaders of these partitions know."""
     yield from _partitions(topology, grouped(places))
     by_node: dict[int, list[TopicPartition]] = {}
-    for place in places:
-        by_node.setdefault(_leader(topology, place), []).append(place)
-    found = []
+    for partition in places:
+        by_node.setdefault(_leader(topology, partition), []).append(partition)
+    producers = []
     for node, led in by_node.items():
-        topics = [TopicRequest(name=name, partition_indexes=some) for name, some in grouped(led).items()]
+        topics = [
+            TopicRequest(name=name, partition_indexes=indexes) for name, indexes in grouped(led).items()
+        ]
         answer = yield from call(
             DescribeProducersRequest(topics=topics), DescribeProducersResponse, node=node
         )
-        for name, part in ((topic.name, part) for topic in answer.topics for part in topic.partitions):
-            place = TopicPartition(name, part.partition_index)
-            check(part.error_code, str(place), part.error_message)
-            found += [
+        for name, result in ((topic.name, result) for topic in answer.topics for result in topic.partitions):
+            partition = TopicPartition(name, result.partition_index)
+            check(result.error_code, str(partition), result.error_message)
+            producers += [
                 ActiveProducer(
-                    place,
-                    one.producer_id,
-                    one.producer_epoch,
-                    one.last_sequence,
-                    one.last_timestamp,
-                    one.coordinator_epoch,
-                    one.current_txn_start_offset if one.current_txn_start_offset >= 0 else None,
+                    partition,
+                    producer.producer_id,
+                    producer.producer_epoch,
+                    producer.last_sequence,
+                    producer.last_timestamp,
+                    producer.coordinator_epoch,
+                    producer.current_txn_start_offset if producer.current_txn_start_offset >= 0 else None,
                 )
-                for one in part.active_producers
+                for producer in result.active_producers
             ]
-    return sorted(found, key=lambda one: (one.place, one.producer_id))
+    return sorted(producers, key=lambda producer: (producer.place, producer.producer_id))
 
 
 def hanging_transactions(topology: Topology, topics: Iterable[str] | None) -> Steps[list[ActiveProducer]]:
@@ -240,49 +256,57 @@ def hanging_transactions(topology: Topology, topics: Iterable[str] | None) -> St
 
 def hanging_among(topology: Topology, producers: list[ActiveProducer]) -> Steps[list[ActiveProducer]]:
     """Keep the open transactions that no coordinator has, and that are still open after the coordinators were asked."""
-    suspects = [one for one in producers if one.start_offset is not None]
+    suspects = [producer for producer in producers if producer.start_offset is not None]
     if not suspects:
         return []
-    known = yield from list_transactions(topology, sorted({one.producer_id for one in suspects}))
-    ending = {one.producer_id for one in known if one.state in ENDING}
-    covered = {(one.producer_id, place) for one in known for place in one.partitions}
-    orphans = {
-        (one.place, one.producer_id, one.start_offset)
-        for one in suspects
-        if one.producer_id not in ending and (one.producer_id, one.place) not in covered
+    transactions = yield from list_transactions(
+        topology, sorted({producer.producer_id for producer in suspects})
+    )
+    ending = {transaction.producer_id for transaction in transactions if transaction.state in ENDING}
+    covered = {
+        (transaction.producer_id, place) for transaction in transactions for place in transaction.partitions
     }
-    again = yield from describe_producers(topology, sorted({place for place, _, _ in orphans}))
-    found = [one for one in again if (one.place, one.producer_id, one.start_offset) in orphans]
-    if {one.producer_id for one in found} - {one.producer_id for one in known}:
-        yield from require_all_ids(_leader(topology, found[0].place))
-    return found
+    orphans = {
+        (producer.place, producer.producer_id, producer.start_offset)
+        for producer in suspects
+        if producer.producer_id not in ending and (producer.producer_id, producer.place) not in covered
+    }
+    still_open = yield from describe_producers(topology, sorted({place for place, _, _ in orphans}))
+    hanging = [
+        producer
+        for producer in still_open
+        if (producer.place, producer.producer_id, producer.start_offset) in orphans
+    ]
+    if {one.producer_id for one in hanging} - {one.producer_id for one in transactions}:
+        yield from require_all_ids(_leader(topology, hanging[0].place))
+    return hanging
 
 
 def abort_hanging_transaction(topology: Topology, producer: ActiveProducer) -> Steps[None]:
     """Write an abort marker, unless the transaction has ended. Raises ClientError if a coordinator has it."""
-    place = producer.place
+    partition = producer.place
     same = [
-        one
-        for one in (yield from describe_producers(topology, [place]))
-        if one.start_offset is not None
-        and (one.producer_id, one.start_offset) == (producer.producer_id, producer.start_offset)
+        active
+        for active in (yield from describe_producers(topology, [partition]))
+        if active.start_offset is not None
+        and (active.producer_id, active.start_offset) == (producer.producer_id, producer.start_offset)
     ]
     if not same:
         return
     if not (yield from hanging_among(topology, same)):
         raise ClientError(
-            f"{place}: the transaction at {producer.start_offset} does not hang; abort it by its id"
+            f"{partition}: the transaction at {producer.start_offset} does not hang; abort it by its id"
         )
     marker = WritableTxnMarker(
         producer_id=producer.producer_id,
         producer_epoch=same[0].producer_epoch,
         transaction_result=False,
-        topics=[WritableTxnMarkerTopic(name=place.topic, partition_indexes=[place.partition])],
+        topics=[WritableTxnMarkerTopic(name=partition.topic, partition_indexes=[partition.partition])],
         coordinator_epoch=max(same[0].coordinator_epoch, 0),
     )
     request = WriteTxnMarkersRequest(markers=[marker])
-    answer = yield from call(request, WriteTxnMarkersResponse, node=_leader(topology, place))
-    check(answer.markers[0].topics[0].partitions[0].error_code, str(place))
+    answer = yield from call(request, WriteTxnMarkersResponse, node=_leader(topology, partition))
+    check(answer.markers[0].topics[0].partitions[0].error_code, str(partition))
 
 
 def _partitions(topology: Topology, names: Iterable[str] | None) -> Steps[list[TopicPartition]]:
@@ -290,7 +314,9 @@ def _partitions(topology: Topology, names: Iterable[str] | None) -> Steps[list[T
     for topic in topics:
         check_exists(topic.error_code, topic.name or "")
     return [
-        TopicPartition(topic.name or "", one.partition_index) for topic in topics for one in topic.partitions
+        TopicPartition(topic.name or "", partition.partition_index)
+        for topic in topics
+        for partition in topic.partitions
     ]
 
 

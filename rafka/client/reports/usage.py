@@ -22,11 +22,14 @@ from rafka.core.shape import value
 
 @value
 class PartitionUsage:
-    """start: the log start offset; end: the high watermark; size_bytes: on the leader and in the object store."""
+    """The offsets and the size of one partition. Each is None if it is unavailable."""
 
     start: int | None = None
+    """The log start offset."""
     end: int | None = None
+    """The high watermark."""
     size_bytes: int | None = None
+    """The bytes on the leader's disk and in the object store."""
 
     @property
     def records(self) -> int | None:
@@ -42,46 +45,50 @@ class TopicUsage:
 
     @property
     def records(self) -> int | None:
-        return _total([one.records for one in self.partitions.values()])
+        return _total([partition.records for partition in self.partitions.values()])
 
     @property
     def size_bytes(self) -> int | None:
-        return _total([one.size_bytes for one in self.partitions.values()])
+        return _total([partition.size_bytes for partition in self.partitions.values()])
 
 
 def topic_usage(
     topology: Topology, topics: Iterable[MetadataResponseTopic]
 ) -> Steps[tuple[dict[str, TopicUsage], dict[int, ClientError]]]:
     """Return the usage of topics, from three requests to each leader, and the errors by broker id."""
-    found: dict[str, dict[int, PartitionUsage]] = {}
-    led: dict[int, list[TopicPartition]] = defaultdict(list)
+    usage: dict[str, dict[int, PartitionUsage]] = {}
+    led_partitions: dict[int, list[TopicPartition]] = defaultdict(list)
     for topic in topics:
-        found[topic.name or ""] = {one.partition_index: PartitionUsage() for one in topic.partitions}
-        for one in topic.partitions:
-            led[one.leader_id].append(TopicPartition(topic.name or "", one.partition_index))
-    leaders = sorted(led.keys() & topology.addresses.keys())
+        usage[topic.name or ""] = {
+            partition.partition_index: PartitionUsage() for partition in topic.partitions
+        }
+        for partition in topic.partitions:
+            led_partitions[partition.leader_id].append(
+                TopicPartition(topic.name or "", partition.partition_index)
+            )
+    leaders = sorted(led_partitions.keys() & topology.addresses.keys())
     steps = [
         RequestStep(request, node, timeout_ms=PROBE_MS)
         for node in leaders
         for request in (
-            offsets_request(dict.fromkeys(led[node], EARLIEST)),
-            offsets_request(dict.fromkeys(led[node], LATEST)),
-            _log_dirs_request(led[node]),
+            offsets_request(dict.fromkeys(led_partitions[node], EARLIEST)),
+            offsets_request(dict.fromkeys(led_partitions[node], LATEST)),
+            _log_dirs_request(led_partitions[node]),
         )
     ]
     replies = (yield steps) if steps else []
     errors: dict[int, ClientError] = {}
     for index, node in enumerate(leaders):
         first, last, directories = replies[3 * index : 3 * index + 3]
-        if failures := [one for one in (first, last) if isinstance(one, ClientError)]:
+        if failures := [reply for reply in (first, last) if isinstance(reply, ClientError)]:
             errors[node] = failures[0]
             continue
         starts, ends, sizes = _offsets(first), _offsets(last), _sizes(directories)
-        for place in led[node]:
-            found[place.topic][place.partition] = PartitionUsage(
-                starts.get(place), ends.get(place), sizes.get(place)
+        for topic_partition in led_partitions[node]:
+            usage[topic_partition.topic][topic_partition.partition] = PartitionUsage(
+                starts.get(topic_partition), ends.get(topic_partition), sizes.get(topic_partition)
             )
-    return {name: TopicUsage(partitions) for name, partitions in found.items()}, errors
+    return {name: TopicUsage(partitions) for name, partitions in usage.items()}, errors
 
 
 def log_dirs(
@@ -90,7 +97,7 @@ def log_dirs(
     """Return the log directories with the sizes of these partitions (None: all), and the errors, by broker id."""
     request = _log_dirs_request(partitions)
     replies = (yield [RequestStep(request, node, timeout_ms=PROBE_MS) for node in nodes]) if nodes else []
-    found: dict[int, list[DescribeLogDirsResult]] = {}
+    directories: dict[int, list[DescribeLogDirsResult]] = {}
     errors: dict[int, ClientError] = {}
     for node, reply in zip(nodes, replies, strict=True):
         if isinstance(reply, ClientError):
@@ -98,8 +105,8 @@ def log_dirs(
         elif reply.error_code:
             errors[node] = BrokerError(reply.error_code, "log directories")
         else:
-            found[node] = reply.results
-    return found, errors
+            directories[node] = reply.results
+    return directories, errors
 
 
 def _log_dirs_request(partitions: Iterable[TopicPartition] | None) -> DescribeLogDirsRequest:
@@ -111,10 +118,10 @@ def _log_dirs_request(partitions: Iterable[TopicPartition] | None) -> DescribeLo
 
 def _offsets(response: ListOffsetsResponse) -> dict[tuple[str, int], int]:
     return {
-        (topic.name, one.partition_index): one.offset
+        (topic.name, partition.partition_index): partition.offset
         for topic in response.topics
-        for one in topic.partitions
-        if not one.error_code
+        for partition in topic.partitions
+        if not partition.error_code
     }
 
 
@@ -122,11 +129,11 @@ def _sizes(reply: DescribeLogDirsResponse | ClientError) -> dict[tuple[str, int]
     if isinstance(reply, ClientError) or reply.error_code:
         return {}  # a broker may deny DescribeLogDirs to a client that may read offsets
     return {
-        (topic.name, one.partition_index): one.partition_size + one.store_only_bytes
+        (topic.name, partition.partition_index): partition.partition_size + partition.store_only_bytes
         for directory in reply.results
         for topic in directory.topics
-        for one in topic.partitions
-        if not one.is_future_key and one.store_only_bytes >= 0
+        for partition in topic.partitions
+        if not partition.is_future_key and partition.store_only_bytes >= 0
     }
 
 

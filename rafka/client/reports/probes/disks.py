@@ -38,10 +38,7 @@ class FullDisk:
 
 @value
 class ShortenedLog:
-    """A replica that lacks committed records, from start_offset to before end_offset.
-
-    is_final: it is in sync without them, so no replica will give them back.
-    """
+    """A replica that lacks committed records, from `start_offset` to just before `end_offset`."""
 
     topic: str
     partition: int
@@ -49,35 +46,43 @@ class ShortenedLog:
     start_offset: int
     end_offset: int
     is_final: bool
+    """Whether the replica is in sync without them, so that no other replica will give them back."""
 
 
 def describe_directories(prober: BrokerProber, listed: set[str]) -> Steps[DirectoriesByBroker]:
-    """Return the log directories of the brokers, each with all its replicas. listed: the topics in the metadata."""
+    """Return the brokers' log directories, each with all its replicas. `listed` has the topics in the metadata."""
     asked = prober.brokers
     request = DescribeLogDirsRequest(topics=None)
     responses = yield from prober.ask(dict.fromkeys(asked, request), DescribeLogDirsResponse)
-    found = {node: response.results for node, response in responses.items()}
+    directories = {node: response.results for node, response in responses.items()}
     if any(response.error_code == ErrorCode.CLUSTER_AUTHORIZATION_FAILED for response in responses.values()):
         prober.unchecked["disks"] = "this user lacks Describe on the cluster"
-    elif not all(any(map(_is_told, found.get(node, ()))) for node in asked if node not in prober.silent):
+    elif not all(
+        any(map(_is_told, directories.get(node, ()))) for node in asked if node not in prober.silent
+    ):
         prober.unchecked["free space"] = "a tenant is not told it, and Apache Kafka tells it from 3.3 on"
-    yield from _note_hidden_topics(prober, found, listed)
-    return found
+    yield from _note_hidden_topics(prober, directories, listed)
+    return directories
 
 
 def full_disks(directories: DirectoriesByBroker) -> list[FullDisk]:
     """Return the directories without room."""
     return [
-        FullDisk(node, one.log_dir, one.usable_bytes, one.total_bytes)
-        for node, some in directories.items()
-        for one in some
-        if not one.error_code and 0 <= one.usable_bytes < min(FULL_BYTES, one.total_bytes // 10)
+        FullDisk(node, directory.log_dir, directory.usable_bytes, directory.total_bytes)
+        for node, broker_directories in directories.items()
+        for directory in broker_directories
+        if not directory.error_code
+        and 0 <= directory.usable_bytes < min(FULL_BYTES, directory.total_bytes // 10)
     ]
 
 
 def refused_appends(directories: DirectoriesByBroker) -> Iterator[tuple[TopicPartition, int, str]]:
     """Yield each replica that refuses appends, with its broker and the reason."""
-    return ((place, node, one.refusal) for place, node, one in _replicas(directories) if one.refusal)
+    return (
+        (partition, node, replica.refusal)
+        for partition, node, replica in _replicas(directories)
+        if replica.refusal
+    )
 
 
 def shortened_logs(
@@ -85,22 +90,26 @@ def shortened_logs(
 ) -> list[ShortenedLog]:
     """Return the replicas that have lost committed records since their brokers started, and still lack them."""
     in_sync = {
-        (topic.name, one.partition_index): one.isr_nodes for topic in topics for one in topic.partitions
+        (topic.name, partition.partition_index): partition.isr_nodes
+        for topic in topics
+        for partition in topic.partitions
     }
     return [
-        ShortenedLog(*place, node, one.missing_start, one.missing_end, node in in_sync.get(place, ()))
-        for place, node, one in _replicas(directories)
-        if one.missing_end
+        ShortenedLog(
+            *partition, node, replica.missing_start, replica.missing_end, node in in_sync.get(partition, ())
+        )
+        for partition, node, replica in _replicas(directories)
+        if replica.missing_end
     ]
 
 
 def _replicas(
     directories: DirectoriesByBroker,
 ) -> Iterator[tuple[TopicPartition, int, DescribeLogDirsPartition]]:
-    for node, some in directories.items():
-        for topic in (topic for directory in some for topic in directory.topics):
-            for one in topic.partitions:
-                yield TopicPartition(topic.name, one.partition_index), node, one
+    for node, broker_directories in directories.items():
+        for topic in (topic for directory in broker_directories for topic in directory.topics):
+            for replica in topic.partitions:
+                yield TopicPartition(topic.name, replica.partition_index), node, replica
 
 
 def _is_told(directory: DescribeLogDirsResult) -> bool:
@@ -112,7 +121,12 @@ def _note_hidden_topics(
     prober: BrokerProber, directories: DirectoriesByBroker, listed: set[str]
 ) -> Steps[None]:
     """Note topics that have replicas but are not in the metadata, unless they are only new or being deleted."""
-    names = {topic.name for some in directories.values() for one in some for topic in one.topics}
+    names = {
+        topic.name
+        for broker_directories in directories.values()
+        for directory in broker_directories
+        for topic in directory.topics
+    }
     if hidden := sorted(names - listed):
         (first,) = (yield from fetch_metadata(hidden[:1])).topics
         if first.error_code == ErrorCode.TOPIC_AUTHORIZATION_FAILED:

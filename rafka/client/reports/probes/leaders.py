@@ -17,12 +17,13 @@ READ_UNCOMMITTED, READ_COMMITTED = 0, 1
 
 @value
 class UnservedPartition:
-    """A partition that its leader refuses. reason: an error code's name, or the broker's word for refusing appends."""
+    """A partition that its leader refuses to serve."""
 
     topic: str
     partition: int
     leader: int
     reason: str
+    """The name of an error code, or the broker's reason for refusing appends."""
 
 
 UnservedByPartition = dict[TopicPartition, UnservedPartition]
@@ -31,7 +32,9 @@ UnservedByPartition = dict[TopicPartition, UnservedPartition]
 def partitions_of(topics: Iterable[MetadataResponseTopic]) -> list[TopicPartition]:
     """Return all partitions of these topics."""
     return [
-        TopicPartition(topic.name or "", one.partition_index) for topic in topics for one in topic.partitions
+        TopicPartition(topic.name or "", partition.partition_index)
+        for topic in topics
+        for partition in topic.partitions
     ]
 
 
@@ -39,18 +42,21 @@ def log_ends(
     prober: BrokerProber, places: Iterable[TopicPartition], isolation: int = READ_UNCOMMITTED
 ) -> Steps[tuple[dict[TopicPartition, int], UnservedByPartition]]:
     """Return the end offsets, and the refusals. A partition without a leader that answers is in neither."""
-    led = grouped((prober.topology.leader(*place), place) for place in places)
-    requests = {node: offsets_request(dict.fromkeys(some, LATEST), isolation) for node, some in led.items()}
+    led = grouped((prober.topology.leader(*partition), partition) for partition in places)
+    requests = {
+        node: offsets_request(dict.fromkeys(partitions, LATEST), isolation)
+        for node, partitions in led.items()
+    }
     ends: dict[TopicPartition, int] = {}
     refused: UnservedByPartition = {}
     for node, response in (yield from prober.ask(requests, ListOffsetsResponse)).items():
         for topic in response.topics:
-            for one in topic.partitions:
-                place = TopicPartition(topic.name, one.partition_index)
-                if one.error_code:
-                    refused[place] = UnservedPartition(*place, node, known(one.error_code).name)
+            for result in topic.partitions:
+                partition = TopicPartition(topic.name, result.partition_index)
+                if result.error_code:
+                    refused[partition] = UnservedPartition(*partition, node, known(result.error_code).name)
                 else:
-                    ends[place] = one.offset
+                    ends[partition] = result.offset
     return ends, refused
 
 
@@ -58,6 +64,6 @@ def still_unserved(prober: BrokerProber, earlier: UnservedByPartition) -> Steps[
     """Ask again with fresh metadata, which clears a partition whose leader has changed or whose topic is deleted."""
     if not earlier:
         return {}
-    yield from fetch_metadata(sorted({place.topic for place in earlier}), prober.topology)
+    yield from fetch_metadata(sorted({partition.topic for partition in earlier}), prober.topology)
     _, refused = yield from log_ends(prober, earlier)
     return refused

@@ -1,4 +1,7 @@
-"""Asks the brokers of a health check side by side. A broker that stays silent is waited for once, and then left out."""
+"""Sends the requests of a health check to all brokers in parallel.
+
+A broker that does not answer is waited for only once, and is left out of the later requests.
+"""
 
 from collections.abc import Mapping
 from typing import Any, TypeVar
@@ -14,12 +17,14 @@ R = TypeVar("R", bound=Message)
 
 
 class BrokerProber:
-    """silent: the brokers that have not answered; unchecked: the reason for each thing that could not be checked."""
+    """The state of one health check: which brokers can still be asked, and what could not be checked."""
 
     def __init__(self, topology: Topology) -> None:
         self.topology = topology
         self.silent: set[int] = set()
+        """The brokers that have not answered."""
         self.unchecked: dict[str, str] = {}
+        """Each thing that could not be checked, with the reason."""
 
     @property
     def brokers(self) -> list[int]:

@@ -1,7 +1,7 @@
-"""What clients would feel: whether partitions take and give records, according to their leaders. Nothing is written.
+"""Checks whether partitions accept and serve records, by asking their leaders. Nothing is written.
 
-A leader that has just been elected refuses for a moment, and every transaction is prepared for a moment. So these are
-looked at again, and only what lasts through all PAUSES_MS is reported.
+A newly elected leader refuses requests for a moment, and every transaction is in a prepare state for a moment. So
+these findings are checked again after each of PAUSES_MS, and only those that last are reported.
 """
 
 from collections.abc import Sequence
@@ -27,26 +27,28 @@ PAUSES_MS = (50, 150, 400, 800, 1_600)
 
 @value
 class ServiceFaults:
-    """stuck: transactions that stay prepared; loading: brokers that have not loaded their transactions.
+    """What keeps clients from writing or reading. It is true if there is any such fault.
 
-    A shortened log whose loss is final is no fault any more: its partition takes and gives records.
+    A shortened log whose loss is final is no fault any more, because its partition accepts and serves records.
     """
 
     full_disks: Sequence[FullDisk] = ()
     unserved: Sequence[UnservedPartition] = ()
     stuck: Sequence[TransactionDescription] = ()
+    """The transactions that stay in a prepare state."""
     hanging: Sequence[ActiveProducer] = ()
     loading: Sequence[int] = ()
+    """The brokers that have not finished loading their transactions."""
     shortened: Sequence[ShortenedLog] = ()
 
     def __bool__(self) -> bool:
-        if not all(one.is_final for one in self.shortened):
+        if not all(log.is_final for log in self.shortened):
             return True
         return bool(self.full_disks or self.unserved or self.stuck or self.hanging or self.loading)
 
 
 def service_faults(prober: BrokerProber, topics: Sequence[MetadataResponseTopic]) -> Steps[ServiceFaults]:
-    """Probe the brokers. topics: all that the metadata lists."""
+    """Probe the brokers. `topics` must be all topics that the metadata lists."""
     directories = yield from describe_directories(prober, {topic.name or "" for topic in topics})
     ends, unserved = yield from log_ends(prober, partitions_of(topics))
     stuck, loading = yield from ending_transactions(prober)
@@ -57,15 +59,15 @@ def service_faults(prober: BrokerProber, topics: Sequence[MetadataResponseTopic]
         unserved = yield from still_unserved(prober, unserved)
         if stuck or loading:
             ending, still_loading = yield from ending_transactions(prober)
-            stuck = {key: one for key, one in ending.items() if key in stuck}
+            stuck = {key: transaction for key, transaction in ending.items() if key in stuck}
             loading &= still_loading
-    for place, node, reason in refused_appends(directories):
-        if prober.topology.leader(*place) == node:
-            unserved[place] = UnservedPartition(*place, node, reason)
+    for partition, node, reason in refused_appends(directories):
+        if prober.topology.leader(*partition) == node:
+            unserved[partition] = UnservedPartition(*partition, node, reason)
     return ServiceFaults(
         full_disks=full_disks(directories),
-        unserved=[unserved[place] for place in sorted(unserved)],
-        stuck=sorted(stuck.values(), key=lambda one: one.transactional_id),
+        unserved=[unserved[partition] for partition in sorted(unserved)],
+        stuck=sorted(stuck.values(), key=lambda transaction: transaction.transactional_id),
         hanging=(yield from hanging_below(prober, ends)),
         loading=sorted(loading),
         shortened=shortened_logs(directories, topics),

@@ -30,24 +30,26 @@ def ending_transactions(prober: BrokerProber) -> Steps[tuple[Ending, set[int]]]:
     """Return the transactions that are decided but not complete, and the coordinators that are still loading."""
     request = ListTransactionsRequest(state_filters=list(ENDING))
     responses = yield from prober.ask(dict.fromkeys(prober.brokers, request), ListTransactionsResponse)
-    found: Ending = {}
+    ending: Ending = {}
     for node, response in responses.items():
-        names = [one.transactional_id for one in response.transaction_states]
+        names = [transaction.transactional_id for transaction in response.transaction_states]
         try:
             described = yield from impatient(describe_on(node, names))
         except ClientError:  # the coordinator has moved or died since, so its successor takes these up
             continue
-        for one in described.values():
-            if one.state in ENDING:
-                found[one.transactional_id, one.producer_epoch, one.started_ms] = one
+        for transaction in described.values():
+            if transaction.state in ENDING:
+                ending[transaction.transactional_id, transaction.producer_epoch, transaction.started_ms] = (
+                    transaction
+                )
     loading = ErrorCode.COORDINATOR_LOAD_IN_PROGRESS
-    return found, {node for node, response in responses.items() if response.error_code == loading}
+    return ending, {node for node, response in responses.items() if response.error_code == loading}
 
 
 def hanging_below(prober: BrokerProber, ends: Mapping[TopicPartition, int]) -> Steps[list[ActiveProducer]]:
     """Return the hanging transactions. Only a partition whose last stable offset is below its end can have one."""
     stable, _ = yield from log_ends(prober, ends, READ_COMMITTED)
-    held = sorted(place for place, offset in stable.items() if offset < ends[place])
+    held = sorted(partition for partition, offset in stable.items() if offset < ends[partition])
     if not held:
         return []
     if prober.silent:

@@ -22,24 +22,28 @@ LATE_MS: Final = 60_000
 def describe_backup(topology: Topology) -> Steps[DescribeBackupResponse]:
     """Return the description by the broker that coordinates the backup; by any broker if it is off."""
     metadata = yield from fetch_metadata([], topology)
-    nodes, prober = [one.node_id for one in metadata.brokers], BrokerProber(topology)
+    nodes, prober = [broker.node_id for broker in metadata.brokers], BrokerProber(topology)
     versions = yield from prober.ask(dict.fromkeys(nodes, versions_request()), ApiVersionsResponse)
     if versions and not any(map(_knows_backups, versions.values())):
         raise Unsupported(f"the brokers run a version without {BACKUPS.subject}: {BACKUPS.remedy}")
     answers = yield from _ask(prober, versions)
     for answer in answers.values():
         check(answer.error_code, "the backup")
-    found = _coordinators(answers)
-    if found is None:
+    description = _coordinators(answers)
+    if description is None:
         raise Unanswered("the broker that coordinates the backup does not answer")
-    return found
+    return description
 
 
 def backup_notices(prober: BrokerProber, versions: Mapping[int, ApiVersionsResponse]) -> Steps[list[str]]:
     """Return a line for a health report if the cluster is backed up."""
     answers = yield from _ask(prober, versions)
-    found = _coordinators({node: one for node, one in answers.items() if not one.error_code})
-    return [f"backup: {backup_text(found)}"] if found is not None and found.is_enabled else []
+    description = _coordinators(
+        {node: response for node, response in answers.items() if not response.error_code}
+    )
+    return (
+        [f"backup: {backup_text(description)}"] if description is not None and description.is_enabled else []
+    )
 
 
 def is_late(found: DescribeBackupResponse) -> bool:
@@ -64,18 +68,18 @@ def backup_text(found: DescribeBackupResponse) -> str:
 def _ask(
     prober: BrokerProber, versions: Mapping[int, ApiVersionsResponse]
 ) -> Steps[dict[int, DescribeBackupResponse]]:
-    knowing = [node for node, one in versions.items() if _knows_backups(one)]
-    return prober.ask(dict.fromkeys(knowing, DescribeBackupRequest()), DescribeBackupResponse)
+    capable = [node for node, response in versions.items() if _knows_backups(response)]
+    return prober.ask(dict.fromkeys(capable, DescribeBackupRequest()), DescribeBackupResponse)
 
 
 def _coordinators(answers: Mapping[int, DescribeBackupResponse]) -> DescribeBackupResponse | None:
     """Return the coordinator's answer, or any if all say that the backup is off."""
-    enabled = {node: one for node, one in answers.items() if one.is_enabled}
-    own = (one for node, one in enabled.items() if one.coordinator_id == node)
-    return next(own if enabled else iter(answers.values()), None)
+    enabled = {node: response for node, response in answers.items() if response.is_enabled}
+    of_coordinator = (response for node, response in enabled.items() if response.coordinator_id == node)
+    return next(of_coordinator if enabled else iter(answers.values()), None)
 
 
 def _knows_backups(versions: ApiVersionsResponse) -> bool:
     return BACKUPS.is_in(
-        {one.name: (one.min_version, one.max_version) for one in versions.supported_features}
+        {feature.name: (feature.min_version, feature.max_version) for feature in versions.supported_features}
     )

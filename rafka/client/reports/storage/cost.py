@@ -1,4 +1,9 @@
-"""Each topic's monthly cost, from two samples of the brokers' counters and prices. docs/cost.md has the model."""
+"""Estimates each topic's monthly cost from prices and two samples of the brokers' counters.
+
+A diskless topic is written to the object store twice. A broker first puts the new batches of many partitions into
+one object, a *bundle*. Each partition later uploads its own records as objects, its *extents*. docs/cost.md has the
+model.
+"""
 
 from collections import Counter, defaultdict
 from collections.abc import Mapping
@@ -26,7 +31,11 @@ _SETTINGS: Final = ["cleanup.policy", "segment.bytes", "segment.ms", MIRROR_STAT
 
 @value
 class StoragePrices:
-    """The shares are those of clients' bytes that cross zones; None: clients are spread evenly over the racks."""
+    """The prices of disks, of the object store and of traffic between zones.
+
+    The two shares are the fractions of the clients' bytes that cross zones. None assumes that clients are spread
+    evenly over the racks.
+    """
 
     disk_gib_month: float
     store_gib_month: float
@@ -39,7 +48,7 @@ class StoragePrices:
 
 @value
 class MonthlyCost:
-    """Amounts in the currency of the prices."""
+    """A monthly cost in four parts, in the currency of the prices."""
 
     disk: float
     store: float
@@ -54,12 +63,7 @@ class MonthlyCost:
 
 @value
 class TopicUse:
-    """The sizes of a topic now, and its traffic in a month at the measured rates.
-
-    led_bytes: on the leaders' disks; copied_bytes: between brokers in different racks.
-    bundles: its share of those that the brokers put, or would put if every topic that can be were diskless.
-    upload_ms: how often a diskless partition uploads an extent.
-    """
+    """The sizes of a topic now, and its traffic in a month at the measured rates."""
 
     name: str
     partitions: int
@@ -69,15 +73,19 @@ class TopicUse:
     segment_ms: int
     disk_bytes: int
     led_bytes: int
+    """The bytes on the leaders' disks."""
     stored_bytes: int
     produced_bytes: float
     fetched_bytes: float
     copied_bytes: float
+    """The bytes that are replicated between brokers in different racks."""
     gets: float
     is_diskless: bool = False
     may_be_diskless: bool = False
     bundles: float = 0
+    """Its share of the bundles that the brokers put, or would put if every eligible topic were diskless."""
     upload_ms: int = 1
+    """The interval at which a diskless partition uploads an extent."""
 
     @property
     def closed_bytes(self) -> float:
@@ -120,8 +128,8 @@ class TopicUse:
         """Return the cost in a cluster with so many racks."""
         even = 1 - 1 / max(zones, 1)
         producers, consumers = (
-            even if one is None else one
-            for one in (prices.producer_cross_zone_share, prices.consumer_cross_zone_share)
+            even if share is None else share
+            for share in (prices.producer_cross_zone_share, prices.consumer_cross_zone_share)
         )
         crossing = self.copied_bytes + self.produced_bytes * producers + self.fetched_bytes * consumers
         return MonthlyCost(
@@ -134,11 +142,13 @@ class TopicUse:
 
 @value
 class ClusterUse:
-    """zones: the number of racks; gaps: a sentence for each thing that the figures lack."""
+    """The resource use of all topics of a cluster."""
 
     topics: list[TopicUse]
     zones: int
+    """The number of racks."""
     gaps: list[str]
+    """A sentence for each thing that the figures lack."""
 
 
 def cluster_use(
@@ -146,12 +156,12 @@ def cluster_use(
 ) -> Steps[ClusterUse]:
     """Return the use of the topics that the user may describe, from two samples."""
     metadata = yield from fetch_metadata(None, topology)
-    names = [one.name for one in metadata.topics if one.name and one.partitions]
+    names = [topic.name for topic in metadata.topics if topic.name and topic.partitions]
     settings: dict[str, dict[str, str]] = {}
     for result in (yield from topic_configs(names, _SETTINGS)).results if names else ():
         if result.error_code != ErrorCode.UNKNOWN_TOPIC_OR_PARTITION:
             check(result.error_code, result.resource_name, result.error_message)
-            settings[result.resource_name] = {one.name: one.value or "" for one in result.configs}
+            settings[result.resource_name] = {config.name: config.value or "" for config in result.configs}
     return use_of(metadata, settings, (first, last), apart_ms)
 
 
@@ -163,42 +173,52 @@ def use_of(
 ) -> ClusterUse:
     """Return the use of the topics that have settings."""
     first, last = samples
-    racks = {one.node_id: one.rack for one in metadata.brokers if one.rack}
-    sizes, counts = {one.name: one for one in last.topics()}, _counted(first, last)
+    racks = {broker.node_id: broker.rack for broker in metadata.brokers if broker.rack}
+    sizes, counts = {storage.name: storage for storage in last.topics()}, _counted(first, last)
     topics, scale, billed = [], MONTH_MS / apart_ms, last.billed_bytes()
     bundles = _bundles(settings, counts, samples, scale)
-    upload_ms = min((one.upload_interval_ms for one in last.answers.values()), default=1)
+    upload_ms = min((response.upload_interval_ms for response in last.answers.values()), default=1)
     for topic in metadata.topics:
         name = topic.name or ""
         if name not in settings or name not in sizes:
             continue
-        own, size, by_node = settings[name], sizes[name], counts[name]
+        topic_settings, size, by_node = settings[name], sizes[name], counts[name]
         copies = _copies(topic, racks)
         topics.append(
             TopicUse(
                 name=name,
                 partitions=len(topic.partitions),
                 is_tiered=size.is_tiered,
-                may_be_tiered=_may_be_tiered(name, own),
-                segment_bytes=int(own["segment.bytes"]),
-                segment_ms=int(own["segment.ms"]),
+                may_be_tiered=_may_be_tiered(name, topic_settings),
+                segment_bytes=int(topic_settings["segment.bytes"]),
+                segment_ms=int(topic_settings["segment.ms"]),
                 disk_bytes=size.disk_bytes,
                 led_bytes=size.led_bytes,
                 stored_bytes=billed[name],
-                produced_bytes=scale * sum(one[0] for one in by_node.values()),
-                fetched_bytes=scale * sum(one[1] for one in by_node.values()),
-                copied_bytes=scale * sum(one[0] * copies.get(node, 0) for node, one in by_node.items()),
-                gets=scale * sum(one[2] for one in by_node.values()),
-                is_diskless=is_diskless(own),
-                may_be_diskless=_may_be_diskless(name, own),
+                produced_bytes=scale * sum(counters[0] for counters in by_node.values()),
+                fetched_bytes=scale * sum(counters[1] for counters in by_node.values()),
+                copied_bytes=scale
+                * sum(counters[0] * copies.get(node, 0) for node, counters in by_node.items()),
+                gets=scale * sum(counters[2] for counters in by_node.values()),
+                is_diskless=is_diskless(topic_settings),
+                may_be_diskless=_may_be_diskless(name, topic_settings),
                 bundles=bundles[name],
                 upload_ms=upload_ms,
             )
         )
-    holders = {node for topic in metadata.topics for one in topic.partitions for node in one.replica_nodes}
+    holders = {
+        node
+        for topic in metadata.topics
+        for partition in topic.partitions
+        for node in partition.replica_nodes
+    }
     absent = sorted(holders - (first.answers.keys() & last.answers.keys()))
     gaps = [f"broker {node} has not answered" for node in absent]
-    gaps += (f"{one.name} waits for its list of objects" for one in sizes.values() if one.unlisted_partitions)
+    gaps += (
+        f"{storage.name} waits for its list of objects"
+        for storage in sizes.values()
+        if storage.unlisted_partitions
+    )
     return ClusterUse(topics, len(set(racks.values())), gaps)
 
 
@@ -224,7 +244,7 @@ def _bundles(
         answer = last.answers[node]
         risen = answer.bundle_puts - first.answers[node].bundle_puts
         measured = scale * (answer.bundle_puts if risen < 0 else risen)
-        able = (name for name, own in settings.items() if _may_be_diskless(name, own))
+        able = (name for name, topic_settings in settings.items() if _may_be_diskless(name, topic_settings))
         taken = {name: counts[name][node][0] for name in able if node in counts[name]}
         diskless_bytes = sum(size for name, size in taken.items() if is_diskless(settings[name]))
         all_bytes = sum(taken.values())
@@ -238,16 +258,16 @@ def _bundles(
 
 def _counted(first: StorageReport, last: StorageReport) -> Mapping[str, dict[int, tuple[int, ...]]]:
     """Return the bytes produced, the bytes fetched and the reads of the store, by topic and broker."""
-    found = defaultdict[str, dict[int, tuple[int, ...]]](dict)
+    counts = defaultdict[str, dict[int, tuple[int, ...]]](dict)
     for node in first.answers.keys() & last.answers.keys():
-        earlier = {one.topic_id: _counters(one) for one in first.answers[node].topics}
+        earlier = {topic.topic_id: _counters(topic) for topic in first.answers[node].topics}
         for row in last.answers[node].topics:
             now = _counters(row)
             risen = tuple(
                 new - old for new, old in zip(now, earlier.get(row.topic_id, (0, 0, 0)), strict=True)
             )
-            found[row.name][node] = now if min(risen) < 0 else risen  # they begin anew with a restart
-    return found
+            counts[row.name][node] = now if min(risen) < 0 else risen  # they begin anew with a restart
+    return counts
 
 
 def _counters(row: DescribedStorageTopic) -> tuple[int, ...]:
@@ -256,11 +276,13 @@ def _counters(row: DescribedStorageTopic) -> tuple[int, ...]:
 
 def _copies(topic: MetadataResponseTopic, racks: Mapping[int, str]) -> dict[int, float]:
     """Return for each leader how many replicas in other racks its partitions have on average."""
-    led, abroad = Counter[int](), Counter[int]()
-    for one in topic.partitions:
-        home = racks.get(one.leader_id)
-        led[one.leader_id] += 1
-        abroad[one.leader_id] += (
-            sum(racks.get(node, home) != home for node in one.replica_nodes) if home else 0
+    led, remote_replicas = Counter[int](), Counter[int]()
+    for partition in topic.partitions:
+        leader_rack = racks.get(partition.leader_id)
+        led[partition.leader_id] += 1
+        remote_replicas[partition.leader_id] += (
+            sum(racks.get(node, leader_rack) != leader_rack for node in partition.replica_nodes)
+            if leader_rack
+            else 0
         )
-    return {node: abroad[node] / count for node, count in led.items()}
+    return {node: remote_replicas[node] / count for node, count in led.items()}

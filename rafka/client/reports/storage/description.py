@@ -45,29 +45,38 @@ class TopicStorage:
 
 @value
 class StorageReport:
-    """answers: by broker id; missing: the running brokers that gave none, so that the sums lack their part."""
+    """The brokers' reports on their disks and on the object store."""
 
     answers: Mapping[int, DescribeStorageResponse] = field(factory=dict)
+    """The responses, by broker id."""
     missing: tuple[int, ...] = ()
+    """The running brokers that gave no response, so that the sums lack their part."""
 
     def topics(self) -> list[TopicStorage]:
         """Return the topics in the order of their names."""
-        rows = grouped((one.name, one) for answer in self.answers.values() for one in answer.topics)
+        rows = grouped((topic.name, topic) for answer in self.answers.values() for topic in answer.topics)
         return [_summed(rows[name]) for name in sorted(rows)]
 
     def billed_bytes(self) -> dict[str, int]:
         """Return each topic's part of the store: its own uploads, and a share of the objects that only forks keep."""
         topics = self.topics()
-        own = {one.name: one.stored_bytes - one.inherited_bytes for one in topics}
-        inherited = sum(one.inherited_bytes for one in topics)
-        whole = max((one.object_bytes for one in self.answers.values()), default=0)
-        kept = min(max(whole - sum(own.values()), 0), inherited)
-        return {one.name: own[one.name] + kept * one.inherited_bytes // max(inherited, 1) for one in topics}
+        uploaded = {topic.name: topic.stored_bytes - topic.inherited_bytes for topic in topics}
+        inherited = sum(topic.inherited_bytes for topic in topics)
+        whole = max((response.object_bytes for response in self.answers.values()), default=0)
+        kept = min(max(whole - sum(uploaded.values()), 0), inherited)
+        return {
+            topic.name: uploaded[topic.name] + kept * topic.inherited_bytes // max(inherited, 1)
+            for topic in topics
+        }
 
     def problems(self) -> list[str]:
         """Return a line for each problem of the object store, and one for all those after the first few."""
-        lines = [f"broker {node}: {one.problem}" for node, one in sorted(self.answers.items()) if one.problem]
-        lines += (f"topic {one.name}: {line}" for one in self.topics() for line in _problems(one))
+        lines = [
+            f"broker {node}: {response.problem}"
+            for node, response in sorted(self.answers.items())
+            if response.problem
+        ]
+        lines += (f"topic {topic.name}: {line}" for topic in self.topics() for line in _problems(topic))
         if len(lines) > LINES_MAX + 1:
             lines[LINES_MAX:] = [f"{len(lines) - LINES_MAX:,} more problems"]
         return lines
@@ -78,14 +87,14 @@ def ask_for_storage(
 ) -> Steps[dict[int, DescribeStorageResponse]]:
     """Ask the brokers that know the request. Any other would close the connection."""
     request = DescribeStorageRequest(only_tiered=only_tiered)
-    knowing = [node for node, one in versions.items() if _knows_storage(one)]
-    return prober.ask(dict.fromkeys(knowing, request), DescribeStorageResponse)
+    capable = [node for node, response in versions.items() if _knows_storage(response)]
+    return prober.ask(dict.fromkeys(capable, request), DescribeStorageResponse)
 
 
 def describe_storage(topology: Topology, *, only_tiered: bool = False) -> Steps[StorageReport]:
     """Ask every running broker."""
     metadata = yield from fetch_metadata([], topology)
-    nodes, prober = sorted(one.node_id for one in metadata.brokers), BrokerProber(topology)
+    nodes, prober = sorted(broker.node_id for broker in metadata.brokers), BrokerProber(topology)
     versions = yield from prober.ask(dict.fromkeys(nodes, versions_request()), ApiVersionsResponse)
     answers = yield from ask_for_storage(prober, versions, only_tiered=only_tiered)
     for answer in answers.values():
@@ -105,30 +114,30 @@ def _failure(versions: Mapping[int, ApiVersionsResponse]) -> ClientError:
 
 def _knows_storage(versions: ApiVersionsResponse) -> bool:
     return STORAGE_REPORTS.is_in(
-        {one.name: (one.min_version, one.max_version) for one in versions.supported_features}
+        {feature.name: (feature.min_version, feature.max_version) for feature in versions.supported_features}
     )
 
 
 def _summed(rows: list[DescribedStorageTopic]) -> TopicStorage:
     return TopicStorage(
         name=rows[0].name,
-        is_tiered=any(one.is_tiered for one in rows),
+        is_tiered=any(row.is_tiered for row in rows),
         fork_of=rows[0].fork_of,
-        disk_bytes=sum(one.disk_bytes for one in rows),
-        led_bytes=sum(one.led_bytes for one in rows),
-        stored_bytes=sum(one.stored_bytes for one in rows),
-        inherited_bytes=sum(one.inherited_bytes for one in rows),
-        stored_objects=sum(one.stored_objects for one in rows),
-        lag_bytes=sum(one.lag_bytes for one in rows),
-        lag_ms=max(one.lag_ms for one in rows),
-        unlisted_partitions=sum(one.unlisted_partitions for one in rows),
-        unlisted_ms=max(one.unlisted_ms for one in rows),
-        problem=max(rows, key=lambda one: (one.is_stalled, bool(one.problem))).problem,
+        disk_bytes=sum(row.disk_bytes for row in rows),
+        led_bytes=sum(row.led_bytes for row in rows),
+        stored_bytes=sum(row.stored_bytes for row in rows),
+        inherited_bytes=sum(row.inherited_bytes for row in rows),
+        stored_objects=sum(row.stored_objects for row in rows),
+        lag_bytes=sum(row.lag_bytes for row in rows),
+        lag_ms=max(row.lag_ms for row in rows),
+        unlisted_partitions=sum(row.unlisted_partitions for row in rows),
+        unlisted_ms=max(row.unlisted_ms for row in rows),
+        problem=max(rows, key=lambda row: (row.is_stalled, bool(row.problem))).problem,
     )
 
 
 def _problems(topic: TopicStorage) -> Iterator[str]:
-    """A failure explains the waits, so they are told only without one."""
+    """Yield a topic's problems. A failure explains the delays, so they are reported only if there is no failure."""
     if topic.problem:
         yield topic.problem
         return

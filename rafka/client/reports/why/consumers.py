@@ -40,15 +40,17 @@ def add_groups(topology: Topology, report: RecordReport) -> Steps[None]:
             listing = yield from call(ListGroupsRequest(), ListGroupsResponse, node=node, timeout_ms=PROBE_MS)
             check(listing.error_code, "listing them")
             for group in listing.groups:
-                kind = group.group_type.lower() or "classic"
+                group_type = group.group_type.lower() or "classic"
                 with report.optional(f"The offset of group {group.group_id}"):
-                    found = yield from committed_in(topology, node, group.group_id, kind, [report.place])
-                    for offset in found.values():
+                    offsets = yield from committed_in(
+                        topology, node, group.group_id, group_type, [report.place]
+                    )
+                    for offset in offsets.values():
                         report.groups.append(
-                            GroupProgress(group.group_id, kind, offset, offset > report.offset)
+                            GroupProgress(group.group_id, group_type, offset, offset > report.offset)
                         )
-    report.groups.sort(key=lambda one: one.group)
-    if any(one.type != SHARE for one in report.groups):
+    report.groups.sort(key=lambda group: group.group)
+    if any(group.type != SHARE for group in report.groups):
         report.unknown.append(
             "When and how often a consumer group read it: brokers know only committed offsets."
         )
@@ -66,7 +68,7 @@ def add_dead_letters(
     topology: Topology, report: RecordReport, codecs: Codecs, given: Sequence[str]
 ) -> Steps[None]:
     """Search the given topics, the queues of the share groups, and then topics that are named like queues."""
-    topics = [one.name or "" for one in (yield from fetch_metadata(None, topology)).topics]
+    topics = [topic.name or "" for topic in (yield from fetch_metadata(None, topology)).topics]
     guessed = sorted(filter(QUEUE_NAME.search, topics), key=lambda name: (report.topic not in name, name))
     configured = yield from _share_queues(report)
     search, unfinished = _LetterSearch(topology, report, codecs), []
@@ -84,51 +86,59 @@ def add_dead_letters(
 def _share_queues(report: RecordReport) -> Steps[list[str]]:
     resources = [
         DescribeConfigsResource(
-            resource_type=GROUP, resource_name=one.group, configuration_keys=[QUEUE_SETTING]
+            resource_type=GROUP, resource_name=group.group, configuration_keys=[QUEUE_SETTING]
         )
-        for one in report.groups
-        if one.type == SHARE
+        for group in report.groups
+        if group.type == SHARE
     ]
     names: list[str] = []
     if resources:
-        for one in (
+        for result in (
             yield from call(DescribeConfigsRequest(resources=resources), DescribeConfigsResponse)
         ).results:
             with report.optional("The dead-letter topic of a group"):
-                check(one.error_code, one.resource_name, one.error_message)
-                names += [entry.value for entry in one.configs if entry.name == QUEUE_SETTING and entry.value]
+                check(result.error_code, result.resource_name, result.error_message)
+                names += [
+                    entry.value for entry in result.configs if entry.name == QUEUE_SETTING and entry.value
+                ]
     return names
 
 
 @attrs.define
 class _LetterSearch:
-    """Reads queues within one budget. letters, size_bytes: read so far."""
+    """Searches dead-letter topics for the report's record, within one budget for all of them."""
 
     topology: Topology
     report: RecordReport
     codecs: Codecs
     letters: int = 0
+    """The number of records read so far."""
     size_bytes: int = 0
+    """The bytes read so far."""
 
     @property
     def is_spent(self) -> bool:
-        found = len(self.report.dead_letters)
-        return self.letters >= LETTERS_MAX or self.size_bytes >= LETTER_BYTES_MAX or found >= FOUND_MAX
+        matches = len(self.report.dead_letters)
+        return self.letters >= LETTERS_MAX or self.size_bytes >= LETTER_BYTES_MAX or matches >= FOUND_MAX
 
     def topic(self, name: str) -> Steps[bool]:
         """Search a queue, its likeliest partition first; return whether the search came to the end."""
         (topic,) = (yield from fetch_metadata([name], self.topology)).topics
         check_exists(topic.error_code, name)
         count, report = len(topic.partitions), self.report
-        places = [TopicPartition(name, (report.partition + step) % count) for step in range(count)]
-        starts = dict((yield from offsets_at(self.topology, places, EARLIEST)))
-        ends = yield from offsets_at(self.topology, places, LATEST)
-        times = [one.time_us // 1000 for one in report.events if one.kind == "appended"]
+        partitions = [TopicPartition(name, (report.partition + step) % count) for step in range(count)]
+        starts = dict((yield from offsets_at(self.topology, partitions, EARLIEST)))
+        ends = yield from offsets_at(self.topology, partitions, LATEST)
+        times = [event.time_us // 1000 for event in report.events if event.kind == "appended"]
         times += [report.record.timestamp] if report.record else []
-        if times and (long := [one for one in places if ends[one] - starts[one] > SHORT_QUEUE]):
+        if times and (
+            long := [
+                partition for partition in partitions if ends[partition] - starts[partition] > SHORT_QUEUE
+            ]
+        ):
             starts |= yield from offsets_at(self.topology, long, max(min(times) - CLOCK_SKEW_MS, 0))
-        for place in places:
-            if not (yield from self._partition(place, starts[place], ends[place])):
+        for partition in partitions:
+            if not (yield from self._partition(partition, starts[partition], ends[partition])):
                 return False
         return True
 
@@ -138,15 +148,22 @@ class _LetterSearch:
             batches := (yield from fetch_batches(self.topology, place, offset, 1 << 18))
         ):
             for batch in batches:
-                for key, value, headers, _, at in batch.rows(self.codecs, offset, end):
+                for key, value, headers, _, letter_offset in batch.rows(self.codecs, offset, end):
                     if self.is_spent:
                         return False
                     self.letters += 1
-                    self.size_bytes += sum(len(one or b"") for one in (key, value, *dict(headers).values()))
-                    one = letter_facts(headers)
-                    if one and (one.topic, one.partition, one.offset) == (*report.place, report.offset):
+                    self.size_bytes += sum(
+                        len(content or b"") for content in (key, value, *dict(headers).values())
+                    )
+                    letter = letter_facts(headers)
+                    if letter and (letter.topic, letter.partition, letter.offset) == (
+                        *report.place,
+                        report.offset,
+                    ):
                         report.dead_letters.append(
-                            LetterFacts(*place, at, one.consumer, one.reason, one.deliveries)
+                            LetterFacts(
+                                *place, letter_offset, letter.consumer, letter.reason, letter.deliveries
+                            )
                         )
             offset = max(offset, batches[-1].header.last_offset) + 1
         return True

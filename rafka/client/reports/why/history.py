@@ -24,10 +24,10 @@ def add_history(topology: Topology, report: RecordReport) -> Steps[None]:
         history_offset=report.offset,
         history_epoch=report.batch.leader_epoch if report.batch else topology.epoch(*report.place),
     )
-    nodes = [one.broker for one in report.replicas if one.broker in topology.addresses]
+    nodes = [replica.broker for replica in report.replicas if replica.broker in topology.addresses]
     replies = yield [RequestStep(request, node, timeout_ms=PROBE_MS) for node in nodes]
     by_node, limits = dict(zip(nodes, replies, strict=True)), []
-    for node in (one.broker for one in report.replicas):
+    for node in (replica.broker for replica in report.replicas):
         with report.optional(f"The events on broker {node}"):
             reply = by_node.get(node, Unanswered("it is not running"))
             if isinstance(reply, Unsupported):
@@ -37,21 +37,23 @@ def add_history(topology: Topology, report: RecordReport) -> Steps[None]:
             _add_response(report, node, reply)
             limits.append(reply.history_bytes)
     # Deliveries have whole milliseconds, and may have another broker's clock.
-    report.events.sort(key=lambda one: (one.group is not None, one.time_us))
+    report.events.sort(key=lambda event: (event.group is not None, event.time_us))
     if limits:
         _add_gaps(report, max(limits))
 
 
 def _add_response(report: RecordReport, node: int, response: DescribeProducersResponse) -> None:
-    for result in (one for topic in response.topics for one in topic.partitions):
+    for result in (partition for topic in response.topics for partition in topic.partitions):
         check(result.error_code, str(report.place), result.error_message)
-    for one in response.history:
-        if one.kind in _KINDS:  # a newer broker may have more
-            report.events.append(_event(one, node))
-        if one.kind != HistoryKind.APPENDED or report.state == "marker":
+    for event in response.history:
+        if event.kind in _KINDS:  # a newer broker may have more
+            report.events.append(_event(event, node))
+        if event.kind != HistoryKind.APPENDED or report.state == "marker":
             continue
-        if one.principal:
-            report.writer = WriterFacts(one.principal, one.client_id, one.client_host, one.client_software)
+        if event.principal:
+            report.writer = WriterFacts(
+                event.principal, event.client_id, event.client_host, event.client_software
+            )
         elif response.is_writer_hidden:
             report.unknown.append("The writer: you need DescribeConfigs on the topic to see it.")
         else:
@@ -73,12 +75,12 @@ def _event(one: HistoryEvent, node: int) -> RecordEvent:
 def _add_gaps(report: RecordReport, limit: int) -> None:
     reasons = {NO_HISTORY: "these brokers do not record them", 0: "record.history.bytes is 0"}
     reason = reasons.get(limit, _FORGOTTEN)
-    kinds = {one.kind for one in report.events}
+    kinds = {event.kind for event in report.events}
     if "appended" not in kinds:
         report.unknown.append(f"The writer, and the times of append, sync and replication: {reason}.")
     elif "committed" not in kinds and report.state != "uncommitted":
         report.unknown.append("The time of the commit: it came in a later leader epoch.")
-    first = {one.group for one in report.events if (one.kind, one.delivery) == ("delivered", 1)}
+    first = {event.group for event in report.events if (event.kind, event.delivery) == ("delivered", 1)}
     for group in report.groups:
         if group.type == SHARE and group.group not in first:
             report.unknown.append(f"Earlier deliveries to {group.group}, if there were any: {reason}.")

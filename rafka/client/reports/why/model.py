@@ -22,7 +22,7 @@ class RecordFacts:
 
 @attrs.frozen
 class BatchFacts:
-    """sequence: the record's own; it and the producer are -1 without idempotence."""
+    """The batch that holds the record."""
 
     first_offset: int
     last_offset: int
@@ -34,14 +34,17 @@ class BatchFacts:
     producer_id: int
     producer_epoch: int
     sequence: int
+    """The record's own sequence number. It and the producer id are -1 without idempotence."""
 
 
 @attrs.define
 class TransactionFacts:
-    """outcome: committed, aborted, open or unknown. is_stable: no transaction before or at the record is open."""
+    """The transaction that the record belongs to."""
 
     outcome: str
+    """"committed", "aborted", "open" or "unknown"."""
     is_stable: bool
+    """Whether no transaction that began at or before the record is still open."""
     transactional_id: str | None = None
     marker_offset: int | None = None
     marker_timestamp: int | None = None
@@ -68,11 +71,13 @@ class ReplicaFacts:
 
 @attrs.frozen
 class RecordEvent:
-    """kind: a `HistoryKind` in lower case. broker: the follower for `replicated`, otherwise the leader."""
+    """Something that happened to the record, as a broker remembers it."""
 
     kind: str
+    """The name of a `HistoryKind`, in lower case."""
     time_us: int
     broker: int
+    """The follower for a "replicated" event, and otherwise the leader."""
     acks: int | None = None
     group: str | None = None
     member: str | None = None
@@ -81,34 +86,37 @@ class RecordEvent:
 
 @attrs.frozen
 class GroupProgress:
-    """offset: the committed offset, or a share group's start offset."""
+    """How far one group has read the record's partition."""
 
     group: str
     type: str
     offset: int
+    """The committed offset, or a share group's start offset."""
     has_passed: bool
 
 
 @attrs.frozen
 class LetterFacts:
-    """One end of a dead letter's link to its record. consumer: the group or connector that gave up."""
+    """A dead letter of the record, or the original record if the record is itself a dead letter."""
 
     topic: str
     partition: int
     offset: int
     consumer: str
+    """The group or connector that gave up on the record."""
     reason: str
     deliveries: int | None
 
 
 @attrs.define
 class RecordReport:
-    """state: stored, marker, compacted, deleted or uncommitted. unknown: a sentence for each gap in the report."""
+    """Everything that could be found out about one record."""
 
     topic: str
     partition: int
     offset: int
     state: str = "stored"
+    """"stored", "marker", "compacted", "deleted" or "uncommitted"."""
     log_start_offset: int = 0
     high_watermark: int = 0
     record: RecordFacts | None = None
@@ -122,6 +130,7 @@ class RecordReport:
     dead_letters: list[LetterFacts] = attrs.Factory(list)
     searched_queues: list[str] = attrs.Factory(list)
     unknown: list[str] = attrs.Factory(list)
+    """A sentence for each gap in the report."""
 
     @property
     def place(self) -> TopicPartition:

@@ -19,10 +19,12 @@ from rafka.formats.units import counted
 def explain_record(
     topology: Topology, place: TopicPartition, offset: int, codecs: Codecs, queues: Sequence[str] = ()
 ) -> Steps[RecordReport | str]:
-    """Return a record's report, or the reason why it never existed. queues: further dead-letter topics to search."""
+    """Return a record's report, or the reason why it never existed. `queues` are more dead-letter topics to search."""
     (topic,) = (yield from fetch_metadata([place.topic], topology)).topics
     check_exists(topic.error_code, place.topic)
-    partition = next((one for one in topic.partitions if one.partition_index == place.partition), None)
+    partition = next(
+        (candidate for candidate in topic.partitions if candidate.partition_index == place.partition), None
+    )
     if partition is None:
         return f"{place.topic} has {counted(len(topic.partitions), 'partition')}, numbered from 0"
     report = RecordReport(*place, offset)
@@ -81,6 +83,6 @@ def _add_batch(report: RecordReport, batch: FetchedBatch, codecs: Codecs) -> Non
         if not rows:
             report.state = "compacted"
         for key, value, headers, timestamp, _ in rows:
-            key_bytes, value_bytes = (None if one is None else len(one) for one in (key, value))
+            key_bytes, value_bytes = (None if content is None else len(content) for content in (key, value))
             report.record = RecordFacts(timestamp, key_bytes, value_bytes, len(headers))
             report.dead_letter_of = letter_facts(headers)

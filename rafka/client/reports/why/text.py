@@ -32,26 +32,27 @@ _EVENTS: Final = {
 
 
 class ReportLine(NamedTuple):
-    """about: the group or other record that the label names."""
+    """One labelled line of the report."""
 
     label: str
     text: str
     about: GroupProgress | LetterFacts | None = None
+    """The group or the other record that the label names, if any."""
 
 
 def sections(report: RecordReport) -> dict[str, list[ReportLine]]:
     """Return the lines under each heading. The report's `unknown` is not among them."""
     searched = ", ".join(report.searched_queues)
-    found = {
+    all_sections = {
         "Record": [*_record(report), *_origin(report)],
         "Timeline": list(_timeline(report)),
-        "Groups": [_group(report, one) for one in report.groups]
+        "Groups": [_group(report, group) for group in report.groups]
         or [ReportLine("none found", "with an offset in this partition, among the groups that you may see")],
         "Dead letter of": [_letter(report.dead_letter_of)] if report.dead_letter_of else [],
-        "Dead letters": [_letter(one) for one in report.dead_letters]
+        "Dead letters": [_letter(letter) for letter in report.dead_letters]
         or [ReportLine("none found", f"in {searched}" if searched else "no dead-letter topic was searched")],
     }
-    return {heading: lines for heading, lines in found.items() if lines}
+    return {heading: lines for heading, lines in all_sections.items() if lines}
 
 
 def _record(report: RecordReport) -> Iterator[ReportLine]:
@@ -59,7 +60,7 @@ def _record(report: RecordReport) -> Iterator[ReportLine]:
     record, batch = report.record, report.batch
     if record and batch:
         key, value = (
-            "null" if one is None else size_text(one) for one in (record.key_bytes, record.value_bytes)
+            "null" if size is None else size_text(size) for size in (record.key_bytes, record.value_bytes)
         )
         yield ReportLine("content", f"key {key}, value {value}, {counted(record.headers, 'header')}")
         yield ReportLine("timestamp", f"{iso(record.timestamp)} ({batch.timestamp_type})")
@@ -70,8 +71,8 @@ def _record(report: RecordReport) -> Iterator[ReportLine]:
             f"{size_text(batch.size_bytes)}, {batch.compression}, leader epoch {batch.leader_epoch}",
         )
     replicas = (
-        f"{one.broker} ({'leader' if one.is_leader else 'in sync' if one.is_in_sync else 'out of sync'})"
-        for one in report.replicas
+        f"{replica.broker} ({'leader' if replica.is_leader else 'in sync' if replica.is_in_sync else 'out of sync'})"
+        for replica in report.replicas
     )
     yield ReportLine("replicas now", ", ".join(replicas))
 
@@ -102,18 +103,18 @@ def _transaction(facts: TransactionFacts) -> str:
 
 
 def _timeline(report: RecordReport) -> Iterator[ReportLine]:
-    for one in report.events:
-        text = _EVENTS[one.kind].format(one, acks="all" if one.acks == -1 else one.acks)
-        if one.group is None and one.kind != "appended":
-            ms = (one.time_us - report.events[0].time_us) / 1000
+    for event in report.events:
+        text = _EVENTS[event.kind].format(event, acks="all" if event.acks == -1 else event.acks)
+        if event.group is None and event.kind != "appended":
+            ms = (event.time_us - report.events[0].time_us) / 1000
             text += f", after {ms:.2f} ms" if ms < 1000 else f", after {time_text(ms / 1000)}"
-        yield ReportLine(iso(one.time_us // 1000).replace("T", " "), text)
+        yield ReportLine(iso(event.time_us // 1000).replace("T", " "), text)
 
 
 def _group(report: RecordReport, group: GroupProgress) -> ReportLine:
     name = "start offset" if group.type == SHARE else "committed offset"
     text = f"has {'' if group.has_passed else 'not '}passed it ({group.type} group, {name} {group.offset})"
-    if events := [one for one in report.events if one.group == group.group]:
+    if events := [event for event in report.events if event.group == group.group]:
         text += f"; {events[-1].kind}, {counted(events[-1].delivery or 0, 'delivery', 'deliveries')}"
     return ReportLine(group.group, text, group)
 

@@ -17,20 +17,23 @@ SEARCHED_MIB: Final = 16
 
 
 def add_transaction(topology: Topology, report: RecordReport, header: Header, codecs: Codecs) -> Steps[None]:
-    """Add the outcome, the marker and the transactional id. header: that of the record's batch."""
+    """Add the outcome, the marker and the transactional id to the report. `header` is that of the record's batch."""
     stable = yield from fetch_batches(topology, report.place, report.offset, 1, isolation=1)
     facts = report.transaction = TransactionFacts("unknown", bool(stable))
     if not stable:
         producers = yield from describe_producers(topology, [report.place])
-        start = next((one.start_offset for one in producers if one.producer_id == header.producer_id), None)
+        start = next(
+            (producer.start_offset for producer in producers if producer.producer_id == header.producer_id),
+            None,
+        )
         if start is not None and start <= report.offset:
             facts.outcome = "open"
     elif stable[0].header.base_offset == header.base_offset and not header.is_control:
         facts.outcome = "aborted" if stable[0].is_hidden else "committed"
     if facts.outcome != "open":
         yield from _add_marker(topology, report, facts, header.producer_id, codecs)
-    for one in (yield from list_transactions(topology, [header.producer_id])):
-        facts.transactional_id = one.transactional_id
+    for transaction in (yield from list_transactions(topology, [header.producer_id])):
+        facts.transactional_id = transaction.transactional_id
     if facts.transactional_id is None:
         report.unknown.append(
             "The transactional id: it has expired or has a new producer id, or you may not describe it."
@@ -40,16 +43,16 @@ def add_transaction(topology: Topology, report: RecordReport, header: Header, co
 def _add_marker(
     topology: Topology, report: RecordReport, facts: TransactionFacts, producer_id: int, codecs: Codecs
 ) -> Steps[None]:
-    offset, room = report.offset, SEARCHED_MIB << 20
-    while room > 0 and (batches := (yield from fetch_batches(topology, report.place, offset, 1 << 20))):
+    offset, bytes_left = report.offset, SEARCHED_MIB << 20
+    while bytes_left > 0 and (batches := (yield from fetch_batches(topology, report.place, offset, 1 << 20))):
         for batch in batches:
-            room -= len(batch.data)
+            bytes_left -= len(batch.data)
             if not batch.header.is_control or batch.header.producer_id != producer_id:
                 continue
-            for key, value, _, timestamp, at in rows_of(batch.data, codecs):
+            for key, value, _, timestamp, marker_offset in rows_of(batch.data, codecs):
                 if marker := marker_of(batch.header, Record(key, value)):
                     facts.outcome = "committed" if marker.is_commit else "aborted"
-                    facts.marker_offset, facts.marker_timestamp = at, timestamp
+                    facts.marker_offset, facts.marker_timestamp = marker_offset, timestamp
                     return
         offset = max(offset, batches[-1].header.last_offset) + 1
     report.unknown.append(f"The transaction's marker: it is not in the {SEARCHED_MIB} MiB after the record.")
