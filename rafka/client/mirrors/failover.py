@@ -139,7 +139,8 @@ def promote(
             f"the source has deleted {', '.join(gone)}: delete each here too, "
             f"or keep it with `rafka mirror failover {name} --topic {min(gone)}`, and promote again"
         )
-    is_fenced, frozen = (yield from at(SOURCE, lambda _: has_mirrors())), list[str]()
+    is_fenced = yield from at(SOURCE, lambda _: has_mirrors())
+    frozen: list[str] = []
     if is_fenced:
         yield from _need_writable(_source_names(status, topics))
     try:
@@ -255,12 +256,12 @@ def _catch_up(name: str, topics: Sequence[str], ends: SourceEnds) -> MirrorProce
             return
 
 
-def _why_behind(one: MirrorPartitionStatus | None, end: int) -> str:
-    if one is None:
+def _why_behind(progress: MirrorPartitionStatus | None, end: int) -> str:
+    if progress is None:
         return "it is not mirrored yet"
-    if one.end_offset < end and one.lag:
-        return one.problem or f"{end - one.end_offset} records lag"
-    return "it is being compared with the source" if one.is_unchecked else one.problem
+    if progress.end_offset < end and progress.lag:
+        return progress.problem or f"{end - progress.end_offset} records lag"
+    return "it is being compared with the source" if progress.is_unchecked else progress.problem
 
 
 def _drain(

@@ -97,8 +97,9 @@ class MirrorPartitionStatus:
             )
         if offsets := self.facts.get(MirrorFact.REVIVED):
             yield (
-                f"the source has the offsets {offsets[0]} to {offsets[1] - 1}, which are deleted here; after a restore or "
-                "failover they may be other records: before a promotion, `rafka mirror verify` tells what to do"
+                f"the source has the offsets {offsets[0]} to {offsets[1] - 1}, which are deleted here; "
+                "after a restore or failover they may be other records: "
+                "before a promotion, `rafka mirror verify` tells what to do"
             )
         if MirrorFact.OVERCOMPACTED in self.facts:
             yield (

@@ -202,15 +202,15 @@ def _compare_topic(
 
 
 def _is_reversed(
-    topic: MirrorTopicStatus, theirs: Mapping[str, str], failovers: dict[str, int]
+    topic: MirrorTopicStatus, source_settings: Mapping[str, str], failovers: dict[str, int]
 ) -> MirrorProcedure[bool]:
     """Return whether the source has followed a topic since its last failover.
 
     `source_settings` are those of the source's topic. `failovers` caches the failover epochs of its stopped topics.
     """
-    if topic.state != STOPPED or theirs.get(MIRROR_SOURCE) != topic.topic_id.hex():
+    if topic.state != STOPPED or source_settings.get(MIRROR_SOURCE) != topic.topic_id.hex():
         return False
-    if theirs.get(MIRROR_STATE) != STOPPED:
+    if source_settings.get(MIRROR_STATE) != STOPPED:
         return True
     if not failovers:
         for mirror in (yield from at(SOURCE, describe_mirrors)):
@@ -263,10 +263,10 @@ def _base_of(batch: FetchedBatch | None) -> int:
     return INT64_MAX if batch is None else batch.header.base_offset
 
 
-def _exact(own: _BatchCursor, theirs: _BatchCursor) -> MirrorProcedure[tuple[int, str]]:
+def _exact(target: _BatchCursor, source: _BatchCursor) -> MirrorProcedure[tuple[int, str]]:
     """Compare two logs batch by batch. Return the first differing offset and the reason, or -1 and ""."""
     while True:
-        target_batch, source_batch = (yield from own.peek()), (yield from theirs.peek())
+        target_batch, source_batch = (yield from target.peek()), (yield from source.peek())
         if target_batch is None and source_batch is None:
             return -1, ""
         if target_batch is None or source_batch is None or _base_of(target_batch) != _base_of(source_batch):
@@ -275,26 +275,26 @@ def _exact(own: _BatchCursor, theirs: _BatchCursor) -> MirrorProcedure[tuple[int
             ]
         if bytes(target_batch.data) != bytes(source_batch.data):
             return _base_of(target_batch), "the batches differ"
-        own.skip()
-        theirs.skip()
+        target.skip()
+        source.skip()
 
 
 def _compacted(
-    own: _BatchCursor, theirs: _BatchCursor, later_ends: tuple[int, int], codecs: Codecs
+    target: _BatchCursor, source: _BatchCursor, later_ends: tuple[int, int], codecs: Codecs
 ) -> MirrorProcedure[tuple[int, str]]:
     """Compare two compacted logs record by record. Return the first differing offset and the reason, or -1 and ""."""
     unmatched: dict[bytes | None, tuple[int, str]] = {}
     """The newest record of each key, if only one side has it."""
     live = set[bytes | None](), set[bytes | None]()
     """The keys that have a value at each side."""
-    start = own.offset
+    start = target.offset
     while True:
-        batches = (yield from own.peek()), (yield from theirs.peek())
+        batches = (yield from target.peek()), (yield from source.peek())
         base = min(map(_base_of, batches))
         if base == INT64_MAX:
             break
         rows = []
-        for cursor, batch in zip((own, theirs), batches, strict=True):
+        for cursor, batch in zip((target, source), batches, strict=True):
             is_due = batch is not None and _base_of(batch) == base
             rows.append(
                 {row[4]: row for row in batch.rows(codecs, start, INT64_MAX)} if batch and is_due else {}
@@ -312,17 +312,17 @@ def _compacted(
                 (keys.discard if row[1] is None else keys.add)(row[0])
             if len(holders) == 1 and any(row[0] in keys for keys in live):
                 unmatched[row[0]] = offset, _ONLY[TARGET if offset in rows[0] else SOURCE]
-    for cursor, end in zip((own, theirs), later_ends, strict=True):
+    for cursor, end in zip((target, source), later_ends, strict=True):
         cursor.end = end
         yield from _forget_overwritten(unmatched, cursor, codecs)
     return min(unmatched.values(), default=(-1, ""))
 
 
 def _forget_overwritten(
-    lonely: dict[bytes | None, tuple[int, str]], cursor: _BatchCursor, codecs: Codecs
+    unmatched: dict[bytes | None, tuple[int, str]], cursor: _BatchCursor, codecs: Codecs
 ) -> MirrorProcedure[None]:
     """Drop the unmatched records whose keys have a later record, which explains why compaction removed them."""
-    while lonely and (batch := (yield from cursor.peek())) is not None:
+    while unmatched and (batch := (yield from cursor.peek())) is not None:
         for row in batch.rows(codecs, 0, INT64_MAX):
-            lonely.pop(row[0], None)
+            unmatched.pop(row[0], None)
         cursor.skip()

@@ -77,7 +77,7 @@ def _share(node: int, group_id: str) -> Steps[GroupDescription]:
 def _with_assignments(
     group_id: str,
     group: "consumer_group_describe_response.DescribedGroup | share_group_describe_response.DescribedGroup",
-    kind: str,
+    group_type: str,
 ) -> GroupDescription:
     check(group.error_code, f"group {group_id}", group.error_message, group_id)
     members = []
@@ -90,7 +90,7 @@ def _with_assignments(
         members.append(
             MemberDescription(member.member_id, instance_id, member.client_id, member.client_host, partitions)
         )
-    return GroupDescription(group_id, group.group_state, kind, group.assignor_name, members, kind)
+    return GroupDescription(group_id, group.group_state, group_type, group.assignor_name, members, group_type)
 
 
 def _streams(node: int, group_id: str) -> Steps[GroupDescription]:

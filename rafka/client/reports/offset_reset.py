@@ -66,9 +66,9 @@ def reset_targets(
     }
 
 
-def _shifted(place: TopicPartition, offset: int | None, by: int) -> int:
+def _shifted(partition: TopicPartition, offset: int | None, by: int) -> int:
     if offset is None:
-        raise ClientError(f"{place} has no committed offset to shift")
+        raise ClientError(f"{partition} has no committed offset to shift")
     return offset + by
 
 

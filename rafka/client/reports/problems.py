@@ -93,28 +93,28 @@ def notices(found: ClusterHealth) -> Iterator[str]:
         yield f"{what} not checked: {why}"
 
 
-def _shortened(found: ClusterHealth, *, is_final: bool) -> str:
+def _shortened(health: ClusterHealth, *, is_final: bool) -> str:
     return _some(
         f"offsets {log.start_offset} to {log.end_offset - 1} of {log.topic}-{log.partition} on broker {log.broker}"
-        for log in found.faults.shortened
+        for log in health.faults.shortened
         if log.is_final == is_final
     )
 
 
-def _disk_lines(found: ClusterHealth) -> Iterator[str]:
-    for disk in found.faults.full_disks:
+def _disk_lines(health: ClusterHealth) -> Iterator[str]:
+    for disk in health.faults.full_disks:
         what = f"the disk of broker {disk.broker} is full ({disk.usable_bytes // 1024} KiB free in {disk.directory})"
         yield f"{what}: {SPACE_REMEDY}"
 
 
-def _offline_lines(found: ClusterHealth) -> Iterator[str]:
+def _offline_lines(health: ClusterHealth) -> Iterator[str]:
     """Name the offline replicas of running brokers. The metadata does not tell a failed disk from a replaced one."""
     leaderless = {
         (partition.topic, partition.partition)
-        for partition in found.unhealthy
+        for partition in health.unhealthy
         if partition.problem == LEADERLESS
     }
-    for node, names in found.offline_replicas.items():
+    for node, names in health.offline_replicas.items():
         what = f"broker {node} cannot use the disk of {_count(len(names), 'replica')} ({_some(names)})"
         if leaderless.isdisjoint(names):
             yield f"{what}: see its log output"
@@ -130,30 +130,30 @@ def _restore_voters(quorum: QuorumStatus) -> str:
     return "start stopped voters, or `rafka quorum remove` lost ones"
 
 
-def _limit_lines(found: ClusterHealth) -> Iterator[str]:
-    if limited := found.racks.limited:
+def _limit_lines(health: ClusterHealth) -> Iterator[str]:
+    if limited := health.racks.limited:
         remedy = (
             "the controller removes it once the lost rack is back and in sync"
-            if found.racks.is_automatic
+            if health.racks.is_automatic
             else f"once the lost rack is back and in sync, run `rafka broker config --delete {RACK_LIMIT}`"
         )
-        yield f"{RACK_LIMIT}={found.racks.limit} weakens {_count(len(limited), 'topic')} ({_some(limited)}): {remedy}"
+        yield f"{RACK_LIMIT}={health.racks.limit} weakens {_count(len(limited), 'topic')} ({_some(limited)}): {remedy}"
 
 
-def _preference_lines(found: ClusterHealth) -> Iterator[str]:
+def _preference_lines(health: ClusterHealth) -> Iterator[str]:
     """Name the preferred racks that no broker has. One that is down may have any."""
-    racks = sorted(set(found.racks.racks.values()))
-    for rack, topics in grouped((rack, topic) for topic, rack in found.racks.preferred.items()).items():
-        if rack not in racks and not found.down:
+    racks = sorted(set(health.racks.racks.values()))
+    for rack, topics in grouped((rack, topic) for topic, rack in health.racks.preferred.items()).items():
+        if rack not in racks and not health.down:
             yield (
                 f"{LEADER_RACK}={rack} has no effect on {_count(len(topics), 'topic')} ({_some(topics)}): "
                 f"the brokers' racks are {', '.join(racks)}"
             )
 
 
-def _unserved_lines(found: ClusterHealth) -> Iterator[str]:
+def _unserved_lines(health: ClusterHealth) -> Iterator[str]:
     for reason, unserved in grouped(
-        (partition.reason, partition) for partition in found.faults.unserved
+        (partition.reason, partition) for partition in health.faults.unserved
     ).items():
         what, remedy = REFUSALS.get(reason, (f"reads and writes with {reason}", UNSERVED_REMEDY))
         leaders = sorted({partition.leader for partition in unserved})
@@ -164,8 +164,8 @@ def _unserved_lines(found: ClusterHealth) -> Iterator[str]:
         )
 
 
-def _transaction_lines(found: ClusterHealth) -> Iterator[str]:
-    faults = found.faults
+def _transaction_lines(health: ClusterHealth) -> Iterator[str]:
+    faults = health.faults
     if faults.loading:
         what = f"{_nodes('broker', faults.loading)} still loading transactions, so their producers wait"
         yield f"{what}: wait, or see the log output if it lasts"
@@ -174,7 +174,7 @@ def _transaction_lines(found: ClusterHealth) -> Iterator[str]:
             f"{transaction.transactional_id!r} in {transaction.state}" for transaction in faults.stuck
         )
         what = f"{_count(len(faults.stuck), 'transaction')} cannot end ({names})"
-        yield f"{what}, so read_committed consumers wait: {_unstick(found)}"
+        yield f"{what}, so read_committed consumers wait: {_unstick(health)}"
     if faults.hanging:
         places = _some(
             f"{transaction.place} from offset {transaction.start_offset}" for transaction in faults.hanging
@@ -184,14 +184,14 @@ def _transaction_lines(found: ClusterHealth) -> Iterator[str]:
         yield f"{what} {stop} read_committed consumers for good: run `rafka txn abort --hanging --execute`"
 
 
-def _unstick(found: ClusterHealth) -> str:
+def _unstick(health: ClusterHealth) -> str:
     """Return the remedy for stuck transactions. They are decided, so only their markers are missing."""
-    faults = found.faults
+    faults = health.faults
     places = {place for transaction in faults.stuck for place in transaction.partitions}
     refusing = {(partition.topic, partition.partition) for partition in faults.unserved}
     refusing |= {
         (partition.topic, partition.partition)
-        for partition in found.unhealthy
+        for partition in health.unhealthy
         if partition.problem != UNDER_REPLICATED
     }
     if blocked := sorted(place for place in places if place in refusing):
@@ -214,18 +214,18 @@ def _receipt_lines(incidents: Sequence[ReceiptIncident]) -> Iterator[str]:
             yield text.format(_some(places))
 
 
-def _lead(unhealthy: Sequence[UnhealthyPartition], found: ClusterHealth) -> str:
+def _lead(unhealthy: Sequence[UnhealthyPartition], health: ClusterHealth) -> str:
     """Return the remedy that gives these partitions a leader with all records."""
     candidates = {
         node
         for partition in unhealthy
         for node in partition.eligible or partition.in_sync or partition.replicas
     }
-    if away := candidates.intersection([*found.down, *found.unreachable]):
+    if away := candidates.intersection([*health.down, *health.unreachable]):
         start = f"start {_names('broker', sorted(away))} on the old disk; if that is lost"
         if all(len(partition.replicas) == 1 for partition in unhealthy):
             return f"{start}, so are the records: start it on a new one, and set unclean.leader.election.enable=true"
-        if found.compares_logs:
+        if health.compares_logs:
             return (
                 f"{start}, on a new one, and the longest log is elected; "
                 "unclean.leader.election.enable=true does not wait, and may lose records"
@@ -237,25 +237,25 @@ def _lead(unhealthy: Sequence[UnhealthyPartition], found: ClusterHealth) -> str:
     return "no replica is known to be complete; unclean.leader.election.enable=true elects one, and may lose records"
 
 
-def _catch_up(unhealthy: Sequence[UnhealthyPartition], found: ClusterHealth) -> str:
+def _catch_up(unhealthy: Sequence[UnhealthyPartition], health: ClusterHealth) -> str:
     """Return the remedy that brings the replicas of these partitions in sync."""
     missing = {
         node for partition in unhealthy for node in partition.replicas if node not in partition.in_sync
     }
-    if away := missing.intersection([*found.down, *found.unreachable]):
+    if away := missing.intersection([*health.down, *health.unreachable]):
         return f"start {_names('broker', sorted(away))}"
-    if full := missing.intersection(disk.broker for disk in found.faults.full_disks):
+    if full := missing.intersection(disk.broker for disk in health.faults.full_disks):
         return f"free space on {_names('broker', sorted(full))}"
     return f"wait, {_nodes('broker', sorted(missing))} catching up"
 
 
-def _span_racks(unhealthy: Sequence[UnhealthyPartition], found: ClusterHealth) -> str:
+def _span_racks(unhealthy: Sequence[UnhealthyPartition], health: ClusterHealth) -> str:
     """Return the remedy that lets these partitions commit again."""
     if any(set(partition.replicas) <= set(partition.in_sync) for partition in unhealthy):
         return "check broker.rack, and spread the replicas over racks with `rafka balance`"
-    racks_left = min(found.racks.spanned(partition.in_sync) for partition in unhealthy)
+    racks_left = min(health.racks.spanned(partition.in_sync) for partition in unhealthy)
     command = f"rafka broker config --set {RACK_LIMIT}={racks_left}"
-    return f"{_catch_up(unhealthy, found)}; to go on without a rack, run `{command}`"
+    return f"{_catch_up(unhealthy, health)}; to go on without a rack, run `{command}`"
 
 
 TROUBLES: dict[str, tuple[str, Callable[[Sequence[UnhealthyPartition], ClusterHealth], str]]] = {
@@ -316,11 +316,12 @@ def _some(names: Iterable[object]) -> str:
 
 
 def _count(count: int, what: str) -> str:
-    return f"{count} {what}{'s' * (count != 1)}"
+    return f"{count} {what}" if count == 1 else f"{count} {what}s"
 
 
 def _names(what: str, nodes: Collection[int]) -> str:
-    return f"{what}{'s' * (len(nodes) != 1)} {_some(nodes)}"
+    noun = what if len(nodes) == 1 else f"{what}s"
+    return f"{noun} {_some(nodes)}"
 
 
 def _nodes(what: str, nodes: Collection[int]) -> str:

@@ -100,14 +100,14 @@ def _status(response: DescribeQuorumResponse) -> QuorumStatus:
     # The leader reports the current time as its own last fetch.
     now_ms = max((state.last_fetch_timestamp for state in replicas), default=0)
 
-    def replica(one: ReplicaState) -> QuorumReplica:
+    def replica(state: ReplicaState) -> QuorumReplica:
         return QuorumReplica(
-            node_id=one.replica_id,
-            directory_id=one.replica_directory_id,
-            lag=end - one.log_end_offset if one.log_end_offset >= 0 else None,
-            fetched_ms=one.last_fetch_timestamp,
-            caught_up_ms=one.last_caught_up_timestamp,
-            is_silent=one.last_fetch_timestamp < now_ms - SILENT_MS,
+            node_id=state.replica_id,
+            directory_id=state.replica_directory_id,
+            lag=end - state.log_end_offset if state.log_end_offset >= 0 else None,
+            fetched_ms=state.last_fetch_timestamp,
+            caught_up_ms=state.last_caught_up_timestamp,
+            is_silent=state.last_fetch_timestamp < now_ms - SILENT_MS,
         )
 
     return QuorumStatus(

@@ -68,14 +68,14 @@ def receipt_incidents(
 
 
 def _with_unmatched(
-    found: list[ReceiptIncident], topics: Iterable[MetadataResponseTopic]
+    incidents: list[ReceiptIncident], topics: Iterable[MetadataResponseTopic]
 ) -> list[ReceiptIncident]:
     """Where all replicas have differed from a leader, replace `differs` and `changed` with `unmatched`.
 
     They have taken that leader's leaf, and it is no replica any more. So no move brings back the batch of that leaf.
     """
     differing = grouped(
-        (_place(incident), incident.broker) for incident in found if incident.kind == "differs"
+        (_place(incident), incident.broker) for incident in incidents if incident.kind == "differs"
     )
     names = {topic for topic, _, _ in differing}
     replicas = {
@@ -89,7 +89,7 @@ def _with_unmatched(
         evolve(incident, kind="unmatched")
         if incident.kind == "differs" and _place(incident) in unmatched
         else incident
-        for incident in found
+        for incident in incidents
         if incident.kind != "changed" or _place(incident) not in unmatched
     ]
 

@@ -105,10 +105,10 @@ def reassignments(topic: MetadataResponseTopic | None = None) -> Steps[dict[Topi
     }
 
 
-def _problem(one: MetadataResponsePartition, enough: int, *, lacks_racks: bool) -> str:
-    if one.leader_id < 0:
+def _problem(partition: MetadataResponsePartition, enough: int, *, lacks_racks: bool) -> str:
+    if partition.leader_id < 0:
         return LEADERLESS
-    if len(one.isr_nodes) < enough:
+    if len(partition.isr_nodes) < enough:
         return BELOW_MIN
     return BELOW_MIN_RACKS if lacks_racks else UNDER_REPLICATED
 

@@ -277,7 +277,9 @@ def hanging_among(topology: Topology, producers: list[ActiveProducer]) -> Steps[
         for producer in still_open
         if (producer.place, producer.producer_id, producer.start_offset) in orphans
     ]
-    if {one.producer_id for one in hanging} - {one.producer_id for one in transactions}:
+    listed_ids = {transaction.producer_id for transaction in transactions}
+    # A listing silently leaves out the transactional ids that this user may not describe.
+    if any(producer.producer_id not in listed_ids for producer in hanging):
         yield from require_all_ids(_leader(topology, hanging[0].place))
     return hanging
 

@@ -222,13 +222,15 @@ def use_of(
     return ClusterUse(topics, len(set(racks.values())), gaps)
 
 
-def _may_be_tiered(name: str, own: Mapping[str, str]) -> bool:
-    is_followed = own.get(MIRROR_STATE, "") not in ("", STOPPED)
-    return not ("compact" in entries(own["cleanup.policy"]) or is_followed or name in BROKERS_TOPICS)
+def _may_be_tiered(name: str, topic_settings: Mapping[str, str]) -> bool:
+    is_followed = topic_settings.get(MIRROR_STATE, "") not in ("", STOPPED)
+    return not (
+        "compact" in entries(topic_settings["cleanup.policy"]) or is_followed or name in BROKERS_TOPICS
+    )
 
 
-def _may_be_diskless(name: str, own: Mapping[str, str]) -> bool:
-    return _may_be_tiered(name, own) and own.get(RECEIPTS) != "on"
+def _may_be_diskless(name: str, topic_settings: Mapping[str, str]) -> bool:
+    return _may_be_tiered(name, topic_settings) and topic_settings.get(RECEIPTS) != "on"
 
 
 def _bundles(

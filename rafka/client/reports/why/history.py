@@ -62,14 +62,16 @@ def _add_response(report: RecordReport, node: int, response: DescribeProducersRe
             )
 
 
-def _event(one: HistoryEvent, node: int) -> RecordEvent:
-    kind = _KINDS[one.kind]
+def _event(event: HistoryEvent, node: int) -> RecordEvent:
+    kind = _KINDS[event.kind]
     name = kind.name.lower()
-    if one.group_id:
-        return RecordEvent(name, one.time_us, node, None, one.group_id, one.client_id or None, one.number)
+    if event.group_id:
+        return RecordEvent(
+            name, event.time_us, node, None, event.group_id, event.client_id or None, event.number
+        )
     if kind is HistoryKind.REPLICATED:
-        return RecordEvent(name, one.time_us, one.number)
-    return RecordEvent(name, one.time_us, node, one.number if kind is HistoryKind.APPENDED else None)
+        return RecordEvent(name, event.time_us, event.number)
+    return RecordEvent(name, event.time_us, node, event.number if kind is HistoryKind.APPENDED else None)
 
 
 def _add_gaps(report: RecordReport, limit: int) -> None:

@@ -119,8 +119,8 @@ def _group(report: RecordReport, group: GroupProgress) -> ReportLine:
     return ReportLine(group.group, text, group)
 
 
-def _letter(one: LetterFacts) -> ReportLine:
-    text = f"{one.consumer or 'a consumer'} gave up"
-    text += f" after {counted(one.deliveries, 'delivery', 'deliveries')}" if one.deliveries else ""
-    label = f"{one.topic}-{one.partition} at {one.offset}"
-    return ReportLine(label, f"{text}: {one.reason}" if one.reason else text, one)
+def _letter(letter: LetterFacts) -> ReportLine:
+    text = f"{letter.consumer or 'a consumer'} gave up"
+    text += f" after {counted(letter.deliveries, 'delivery', 'deliveries')}" if letter.deliveries else ""
+    label = f"{letter.topic}-{letter.partition} at {letter.offset}"
+    return ReportLine(label, f"{text}: {letter.reason}" if letter.reason else text, letter)
