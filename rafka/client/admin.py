@@ -79,7 +79,7 @@ GONE: Final = (ErrorCode.UNKNOWN_TOPIC_OR_PARTITION, ErrorCode.GROUP_ID_NOT_FOUN
 
 
 class AdminMachine(ClientMachine):
-    """Admin operations. Each method returns a pending result."""
+    """The admin client as a state machine without I/O. Each operation returns a pending result."""
 
     # ---- topics --------------------------------------------------------------------------------------
 
@@ -100,8 +100,8 @@ class AdminMachine(ClientMachine):
         request = CreateTopicsRequest(topics=[wanted], timeout_ms=REQUEST_MS)
 
         def once() -> Steps[None]:
-            answer = yield from call(request, CreateTopicsResponse)
-            (result,) = answer.topics
+            response = yield from call(request, CreateTopicsResponse)
+            (result,) = response.topics
             check(result.error_code, name, result.error_message)
 
         return self.run(persist(once), now, f"creating topic {name}")
@@ -113,8 +113,8 @@ class AdminMachine(ClientMachine):
         )
 
         def once() -> Steps[None]:
-            answer = yield from call(request, DeleteTopicsResponse)
-            (result,) = answer.responses
+            response = yield from call(request, DeleteTopicsResponse)
+            (result,) = response.responses
             check_exists(result.error_code, name, result.error_message)
 
         return self.run(persist(_deleted(once)), now, f"deleting topic {name}")
@@ -125,18 +125,20 @@ class AdminMachine(ClientMachine):
         request = CreatePartitionsRequest(topics=[topic], timeout_ms=REQUEST_MS)
 
         def once() -> Steps[None]:
-            answer = yield from call(request, CreatePartitionsResponse)
-            (result,) = answer.results
+            response = yield from call(request, CreatePartitionsResponse)
+            (result,) = response.results
             check_exists(result.error_code, name, result.error_message)
 
         return self.run(persist(once), now, f"adding partitions to topic {name}")
 
     def list_topics(self, now: Now, *, internal: bool = False) -> Pending[list[str]]:
-        """Return the names of all topics. internal: include topics such as __consumer_offsets."""
+        """Return the names of all topics. With `internal`, include topics such as __consumer_offsets."""
 
         def once() -> Steps[list[str]]:
-            answer = yield from fetch_metadata(None)
-            return sorted(t.name for t in answer.topics if t.name and (internal or not t.is_internal))
+            response = yield from fetch_metadata(None)
+            return sorted(
+                topic.name for topic in response.topics if topic.name and (internal or not topic.is_internal)
+            )
 
         return self.run(persist(once), now, "listing topics")
 
@@ -144,8 +146,8 @@ class AdminMachine(ClientMachine):
         """Return a topic's id and partitions."""
 
         def once() -> Steps[TopicDescription]:
-            answer = yield from fetch_metadata([name])
-            (reported,) = answer.topics
+            response = yield from fetch_metadata([name])
+            (reported,) = response.topics
             check_exists(reported.error_code, name)
             return describe_topic(reported)
 
@@ -166,7 +168,11 @@ class AdminMachine(ClientMachine):
         return self.run(persist(partial(delete_acls, list(filters))), now, "deleting ACLs")
 
     def revoke_user(self, name: str, now: Now, *, forget: bool = False) -> Pending[None]:
-        """End a user's sessions and tokens, on Rafka only. forget: instead, accept its older bearer tokens again."""
+        """End a user's sessions and tokens, on Rafka only.
+
+        With `forget`, drop an earlier revocation instead, so that the user's older bearer tokens are accepted
+        again.
+        """
         from rafka.client.security.revocations import revoke_user, user_principal
 
         principal = user_principal(name, forget=forget)
@@ -175,19 +181,21 @@ class AdminMachine(ClientMachine):
     # ---- configs -------------------------------------------------------------------------------------
 
     def describe_configs(self, name: str, now: Now, *, kind: int = TOPIC) -> Pending[dict[str, ConfigEntry]]:
-        """Return the configs of a topic, (kind=GROUP) of a group, or (kind=BROKER) of the broker with this id."""
+        """Return the configs of a topic. With `kind=GROUP` or `kind=BROKER`, `name` is a group or a broker id."""
 
         def once() -> Steps[dict[str, ConfigEntry]]:
             resource = DescribeConfigsResource(
                 resource_type=kind, resource_name=name, configuration_keys=None
             )
             request = DescribeConfigsRequest(resources=[resource])
-            answer = yield from self._at_resource(kind, name, request, DescribeConfigsResponse)
-            (result,) = answer.results
+            response = yield from self._at_resource(kind, name, request, DescribeConfigsResponse)
+            (result,) = response.results
             check_exists(result.error_code, name, result.error_message)
             return {
-                c.name: ConfigEntry(c.name, c.value, c.config_source, c.read_only, c.is_sensitive)
-                for c in result.configs
+                config.name: ConfigEntry(
+                    config.name, config.value, config.config_source, config.read_only, config.is_sensitive
+                )
+                for config in result.configs
             }
 
         return self.run(persist(once), now, f"describing the configs of {name}")
@@ -204,8 +212,8 @@ class AdminMachine(ClientMachine):
 
         def once() -> Steps[None]:
             request = IncrementalAlterConfigsRequest(resources=[resource])
-            answer = yield from self._at_resource(kind, name, request, IncrementalAlterConfigsResponse)
-            (result,) = answer.responses
+            response = yield from self._at_resource(kind, name, request, IncrementalAlterConfigsResponse)
+            (result,) = response.responses
             check_exists(result.error_code, name, result.error_message)
 
         return self.run(persist(once), now, f"altering the configs of {name}")
@@ -244,7 +252,11 @@ class AdminMachine(ClientMachine):
 
         def once() -> Steps[dict[TopicPartition, int]]:
             # A finished partition is not repeated: offset -1 would delete newer records too.
-            rest = {place: offset for place, offset in before.items() if place not in starts}
+            rest = {
+                topic_partition: offset
+                for topic_partition, offset in before.items()
+                if topic_partition not in starts
+            }
             yield from self._delete_records(rest, starts)
             return starts
 
@@ -254,7 +266,7 @@ class AdminMachine(ClientMachine):
         self, before: Mapping[TopicPartition, int], starts: dict[TopicPartition, int]
     ) -> Steps[None]:
         """Make one attempt, and add the new log start offsets to `starts`. Raises the first error."""
-        yield from self._must_exist([place[0] for place in before])
+        yield from self._must_exist([topic_partition[0] for topic_partition in before])
         by_node: dict[int, dict[str, DeleteRecordsTopic]] = {}
         for (name, partition), offset in before.items():
             leader = self.cluster.topology.leader(name, partition)
@@ -263,23 +275,23 @@ class AdminMachine(ClientMachine):
                 raise BrokerError(ErrorCode.LEADER_NOT_AVAILABLE, f"{name}-{partition}")
             topic = by_node.setdefault(leader, {}).setdefault(name, DeleteRecordsTopic(name=name))
             topic.partitions.append(DeleteRecordsPartition(partition_index=partition, offset=offset))
-        asks = [
+        requests = [
             RequestStep(DeleteRecordsRequest(topics=list(topics.values()), timeout_ms=REQUEST_MS), node)
             for node, topics in by_node.items()
         ]
         errors: list[ClientError] = []
-        for reply in (yield asks) if asks else ():
+        for reply in (yield requests) if requests else ():
             if isinstance(reply, ClientError):
                 errors.append(reply)
                 continue
             assert isinstance(reply, DeleteRecordsResponse)
             for reported in reply.topics:
-                for part in reported.partitions:
-                    place = TopicPartition(reported.name, part.partition_index)
-                    if part.error_code:
-                        errors.append(BrokerError(part.error_code, str(place)))
+                for result in reported.partitions:
+                    topic_partition = TopicPartition(reported.name, result.partition_index)
+                    if result.error_code:
+                        errors.append(BrokerError(result.error_code, str(topic_partition)))
                     else:
-                        starts[place] = part.low_watermark
+                        starts[topic_partition] = result.low_watermark
         if errors:
             self.cluster.refresh()
             raise errors[0]
@@ -288,20 +300,20 @@ class AdminMachine(ClientMachine):
         self, times: Mapping[TopicPartition, int], now: Now
     ) -> Pending[dict[TopicPartition, OffsetAndTimestamp]]:
         """Return the first offset at or after each timestamp (ms, EARLIEST or LATEST); -1 if there is none."""
-        wanted = {TopicPartition(*place): time for place, time in times.items()}
+        wanted = {TopicPartition(*topic_partition): time for topic_partition, time in times.items()}
 
         def steps() -> Steps[dict[TopicPartition, OffsetAndTimestamp]]:
-            yield from self._must_exist([place.topic for place in wanted])
+            yield from self._must_exist([topic_partition.topic for topic_partition in wanted])
             return (yield from list_offsets(self.cluster, wanted))
 
         return self.run(persist(steps), now, "a look-up of offsets")
 
     def _must_exist(self, names: Iterable[str]) -> Steps[None]:
         """Fetch the metadata of topics. Raises NotThere if one does not exist."""
-        answer = yield from fetch_metadata(dict.fromkeys(names))
-        for reported in answer.topics:
+        response = yield from fetch_metadata(dict.fromkeys(names))
+        for reported in response.topics:
             check_exists(reported.error_code, reported.name or "")
-        self.cluster.topology.learn(answer)
+        self.cluster.topology.learn(response)
 
     # ---- groups --------------------------------------------------------------------------------------
 
@@ -314,17 +326,17 @@ class AdminMachine(ClientMachine):
             if not nodes:
                 raise Unanswered("the cluster's metadata lists no brokers yet")
             replies = yield [RequestStep(ListGroupsRequest(), node) for node in nodes]
-            found: list[GroupListing] = []
+            groups: list[GroupListing] = []
             for reply in replies:
                 if isinstance(reply, ClientError):
                     raise reply
                 assert isinstance(reply, ListGroupsResponse)
                 check(reply.error_code, "the groups")
-                found += [
-                    GroupListing(g.group_id, g.protocol_type, g.group_state, g.group_type)
-                    for g in reply.groups
+                groups += [
+                    GroupListing(group.group_id, group.protocol_type, group.group_state, group.group_type)
+                    for group in reply.groups
                 ]
-            return sorted(found, key=lambda group: group.group_id)
+            return sorted(groups, key=lambda group: group.group_id)
 
         return self.run(persist(once), now, "listing groups")
 
@@ -334,10 +346,10 @@ class AdminMachine(ClientMachine):
 
         def once() -> Steps[GroupDescription]:
             node = yield from group.coordinator()
-            found = yield from describe_any_group(node, group_id)
-            if found is None:
+            description = yield from describe_any_group(node, group_id)
+            if description is None:
                 raise BrokerError(ErrorCode.GROUP_ID_NOT_FOUND, f"group {group_id}")
-            return found
+            return description
 
         return self.run(group.persist(once), now, f"describing group {group_id}")
 
@@ -348,8 +360,8 @@ class AdminMachine(ClientMachine):
         def once() -> Steps[None]:
             node = yield from group.coordinator()
             request = DeleteGroupsRequest(groups_names=[group_id])
-            answer = yield from call(request, DeleteGroupsResponse, node=node)
-            (result,) = answer.results
+            response = yield from call(request, DeleteGroupsResponse, node=node)
+            (result,) = response.results
             check(result.error_code, f"group {group_id}", result.error_message)
 
         return self.run(group.persist(_deleted(once)), now, f"deleting group {group_id}")
@@ -364,11 +376,12 @@ class AdminMachine(ClientMachine):
                 from rafka.client.share.offsets import start_offsets
 
                 return {
-                    place: start for place, (start, _) in (yield from start_offsets(node, group_id)).items()
+                    topic_partition: start
+                    for topic_partition, (start, _) in (yield from start_offsets(node, group_id)).items()
                 }
             yield from fetch_metadata(None, self.cluster.topology)  # newer versions name topics by id
             committed = yield from group.committed(None)
-            return {place: position.offset for place, position in committed.items()}
+            return {topic_partition: position.offset for topic_partition, position in committed.items()}
 
         return self.run(group.persist(once), now, f"the offsets of group {group_id}")
 
@@ -376,11 +389,13 @@ class AdminMachine(ClientMachine):
         self, group_id: str, offsets: Mapping[TopicPartition, int], now: Now
     ) -> Pending[None]:
         """Commit offsets for a group without members."""
-        wanted = {TopicPartition(*place): Position(offset) for place, offset in offsets.items()}
+        wanted = {
+            TopicPartition(*topic_partition): Position(offset) for topic_partition, offset in offsets.items()
+        }
         group = CoordinatorClient(self.cluster, group_id)
 
         def once() -> Steps[None]:
-            yield from self._must_exist([place.topic for place in wanted])
+            yield from self._must_exist([topic_partition.topic for topic_partition in wanted])
             node = yield from group.coordinator()
             if (yield from is_share_group(node, group_id)):
                 from rafka.client.share.offsets import alter_start_offsets
@@ -394,16 +409,19 @@ class AdminMachine(ClientMachine):
     # ---- the cluster ---------------------------------------------------------------------------------
 
     def perform(self, attempt: Callable[[NetworkClient], Steps[T]], now: Now, about: str) -> Pending[T]:
-        """Run the caller's script with retries. about: the operation's name in a timeout error."""
+        """Run the caller's script with retries. `about` names the operation in a timeout error."""
         return self.run(persist(lambda: attempt(self.cluster)), now, about)
 
     def describe_cluster(self, now: Now) -> Pending[ClusterDescription]:
         """Return the cluster's id and brokers."""
 
         def once() -> Steps[ClusterDescription]:
-            answer = yield from fetch_metadata([])
-            brokers = [BrokerAddress(b.node_id, b.host, b.port, b.rack) for b in answer.brokers]
-            return ClusterDescription(answer.cluster_id, answer.controller_id, brokers)
+            response = yield from fetch_metadata([])
+            brokers = [
+                BrokerAddress(broker.node_id, broker.host, broker.port, broker.rack)
+                for broker in response.brokers
+            ]
+            return ClusterDescription(response.cluster_id, response.controller_id, brokers)
 
         return self.run(persist(once), now, "describing the cluster")
 
@@ -492,9 +510,11 @@ class AdminMachine(ClientMachine):
         """Return the idempotent and transactional producers that the partitions' leaders know."""
         from rafka.client.reports.transactions import describe_producers
 
-        places = [TopicPartition(*place) for place in partitions]
+        topic_partitions = [TopicPartition(*topic_partition) for topic_partition in partitions]
         return self.perform(
-            lambda cluster: describe_producers(cluster.topology, places), now, "describing producers"
+            lambda cluster: describe_producers(cluster.topology, topic_partitions),
+            now,
+            "describing producers",
         )
 
     def hanging_transactions(self, topics: Iterable[str] | None, now: Now) -> "Pending[list[ActiveProducer]]":

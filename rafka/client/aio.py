@@ -30,7 +30,11 @@ NEXT_AFTER_S = 2.0
 
 
 class Producer(asynchronous.Producer):
-    """Sends records. bootstrap: host:port, or several; options: the fields of `settings`."""
+    """Sends records.
+
+    `bootstrap` is the address of a broker as `host:port`, or several. The `options` are the fields of
+    `ClientSettings` and `ProducerSettings`.
+    """
 
     def __init__(
         self,
@@ -44,9 +48,12 @@ class Producer(asynchronous.Producer):
 
 
 class Consumer(asynchronous.Consumer):
-    """Reads records. topics: shared with the group of `group_id`; without one, all their partitions are read.
+    """Reads records.
 
-    on_assign, on_revoke, on_lost: rebalance callbacks, called with the consumer and the partitions.
+    With a `group_id`, the partitions of `topics` are shared among the members of that group. Without one, the
+    consumer reads all their partitions. The `options` are the fields of `ClientSettings` and `ConsumerSettings`.
+
+    `on_assign`, `on_revoke` and `on_lost` are rebalance callbacks, called with the consumer and the partitions.
     """
 
     def __init__(
@@ -171,15 +178,15 @@ class AsyncioDriver(ClientDriver):
 
     async def _open_socket(self, host: str, port: int) -> socket.socket:
         """Connect to the first address that accepts. asyncio's own address race leaks sockets when cancelled."""
-        found = await self._loop.getaddrinfo(host, port, type=socket.SOCK_STREAM)
-        wait_s = min(NEXT_AFTER_S, self.machine.settings.connect_timeout_ms / 1000 / (len(found) + 1))
+        addresses = await self._loop.getaddrinfo(host, port, type=socket.SOCK_STREAM)
+        wait_s = min(NEXT_AFTER_S, self.machine.settings.connect_timeout_ms / 1000 / (len(addresses) + 1))
         failure = OSError("no address")
-        for index, (family, kind, protocol, _, address) in enumerate(found, 1):
+        for index, (family, socket_type, protocol, _, address) in enumerate(addresses, 1):
             with ExitStack() as unless_reached:
                 try:
-                    sock = unless_reached.enter_context(socket.socket(family, kind, protocol))
+                    sock = unless_reached.enter_context(socket.socket(family, socket_type, protocol))
                     sock.setblocking(False)
-                    async with asyncio.timeout(None if index == len(found) else wait_s):
+                    async with asyncio.timeout(None if index == len(addresses) else wait_s):
                         await self._loop.sock_connect(sock, address)
                 except OSError as error:
                     failure = error

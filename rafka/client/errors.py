@@ -124,13 +124,14 @@ class Closed(ClientError):
 
 
 class BufferFull(ClientError):
-    """The producer has used up `buffer_memory`. size_bytes: the size of the record that does not fit."""
+    """The producer has used up `buffer_memory`."""
 
     def __init__(self, held_bytes: int, size_bytes: int) -> None:
         super().__init__(
             f"buffer_memory is full: it holds {held_bytes} bytes, and the record needs {size_bytes}"
         )
         self.size_bytes = size_bytes
+        """The size of the record that does not fit."""
 
 
 class NoOffset(ClientError):
@@ -138,7 +139,7 @@ class NoOffset(ClientError):
 
 
 class LogTruncated(NoOffset):
-    """A new leader lacks records that were already consumed. offset: the first at which its log differs."""
+    """A new leader lacks records that were already consumed."""
 
     def __init__(self, topic: str, partition: int, offset: int) -> None:
         super().__init__(
@@ -148,6 +149,7 @@ class LogTruncated(NoOffset):
         self.topic = topic
         self.partition = partition
         self.offset = offset
+        """The first offset at which the leader's log differs."""
 
 
 class CommitFailed(ClientError):
@@ -155,26 +157,25 @@ class CommitFailed(ClientError):
 
 
 class TransactionAborted(ClientError):
-    """The transaction has no effect, and the producer can begin another. cause: the first error in it."""
+    """The transaction has no effect, and the producer can begin another."""
 
     def __init__(self, cause: ClientError) -> None:
         super().__init__(f"the transaction was aborted: {cause}")
         self.cause = cause
+        """The first error in the transaction."""
 
 
 class CommitUnknown(ClientError):
-    """The transaction may or may not be committed, as a whole. cause: the reason that the outcome is unknown."""
+    """The transaction may or may not be committed, as a whole."""
 
     def __init__(self, cause: ClientError) -> None:
         super().__init__(f"the transaction may or may not be committed: {cause}")
         self.cause = cause
+        """The reason why the outcome is unknown."""
 
 
 class BrokerError(ClientError):
-    """The broker returned an error. code: Kafka's error code; about: the topic, partition or group concerned.
-
-    raw_code: the number received, even if it is unknown; message: the broker's text; resource: the name in `about`.
-    """
+    """The broker returned an error code."""
 
     def __new__(cls, code: int, *_args: object, **_named: object) -> Self:
         """Choose the subclass by the code, as OSError does."""
@@ -185,10 +186,15 @@ class BrokerError(ClientError):
         self, code: int, about: str, message: str | None = None, resource: str | None = None
     ) -> None:
         self.code = known(code)
+        """Kafka's error code, or UNKNOWN_SERVER_ERROR for a number that this client does not know."""
         self.raw_code = code
+        """The number that was received."""
         self.about = about
+        """A description of the topic, partition or group concerned."""
         self.message = message
+        """The broker's own message, if it sent one."""
         self.resource = about if resource is None else resource
+        """The bare name of the resource that `about` describes."""
         text = f"{self.code.name}: {denial(code, message)}" if code in DENIED else message
         super().__init__(f"{about}: {text or self.code.name}")
 

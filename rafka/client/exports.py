@@ -5,9 +5,10 @@ from importlib import import_module
 
 
 def lazy_exports(package: str, modules: Mapping[str, str]) -> Callable[[str], object]:
-    """Return a package's `__getattr__`. modules: the exported names of each submodule, separated by spaces.
+    """Return a package's `__getattr__`, which imports a submodule when one of its names is first used.
 
-    An entry of the form `Exported=Original` exports under another name.
+    `modules` has the exported names of each submodule, separated by spaces. An entry of the form
+    `Exported=Original` exports under another name.
     """
 
     def export(name: str) -> object:

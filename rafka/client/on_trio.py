@@ -34,7 +34,11 @@ RECEIVE_BYTES = 256 << 10
 
 
 class Producer(asynchronous.Producer):
-    """Sends records. bootstrap: host:port, or several; options: the fields of `settings`."""
+    """Sends records.
+
+    `bootstrap` is the address of a broker as `host:port`, or several. The `options` are the fields of
+    `ClientSettings` and `ProducerSettings`.
+    """
 
     def __init__(
         self,
@@ -48,9 +52,12 @@ class Producer(asynchronous.Producer):
 
 
 class Consumer(asynchronous.Consumer):
-    """Reads records. topics: shared with the group of `group_id`; without one, all their partitions are read.
+    """Reads records.
 
-    on_assign, on_revoke, on_lost: rebalance callbacks, called with the consumer and the partitions.
+    With a `group_id`, the partitions of `topics` are shared among the members of that group. Without one, the
+    consumer reads all their partitions. The `options` are the fields of `ClientSettings` and `ConsumerSettings`.
+
+    `on_assign`, `on_revoke` and `on_lost` are rebalance callbacks, called with the consumer and the partitions.
     """
 
     def __init__(
@@ -99,17 +106,18 @@ class Admin(asynchronous.Admin):
 
 @mutable
 class TrioLink:
-    """A connection, or an attempt to connect.
-
-    unsent: the writer's queue; sending_bytes: the bytes that it is sending; is_ending: no more will be queued.
-    """
+    """A connection, or an attempt to connect."""
 
     number: int
     scope: trio.CancelScope = field(factory=trio.CancelScope)
     unsent: list[Buffer] = field(factory=list)
+    """The data that waits for the writing task."""
     news: trio.Event = field(factory=trio.Event)
+    """Wakes the writing task."""
     sending_bytes: int = 0
+    """The bytes that the writing task has taken and not sent yet."""
     is_ending: bool = False
+    """Whether no more data will be queued."""
 
     def end(self) -> None:
         """Let the writer close the link once all bytes are sent."""
@@ -257,20 +265,20 @@ class TrioDriver(ClientDriver):
         self._nursery.start_soon(self._run, self._links[link], host, port)
 
     def _transmit(self, link: int, data: Buffer) -> None:
-        known = self._links.get(link)
-        if known is not None:
-            known.unsent.append(data)
-            known.news.set()
+        trio_link = self._links.get(link)
+        if trio_link is not None:
+            trio_link.unsent.append(data)
+            trio_link.news.set()
 
     def _hang_up(self, link: int) -> None:
-        known = self._links.get(link)
-        if known is None:
+        trio_link = self._links.get(link)
+        if trio_link is None:
             return
-        known.end()
-        if known.unsent or known.sending_bytes:
-            known.scope.deadline = trio.current_time() + LINGER_S
+        trio_link.end()
+        if trio_link.unsent or trio_link.sending_bytes:
+            trio_link.scope.deadline = trio.current_time() + LINGER_S
         else:
-            known.scope.cancel()
+            trio_link.scope.cancel()
 
     def _call_from_thread(self, function: Callable[[], None]) -> None:
         with suppress(trio.RunFinishedError):

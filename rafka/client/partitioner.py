@@ -17,12 +17,12 @@ UINT32: Final = 0xFFFF_FFFF
 def murmur2(key: bytes) -> int:
     """Return the 32-bit MurmurHash2 of a key, in 0..2**32-1 (Java shows it signed)."""
     state = (SEED ^ len(key)) & UINT32
-    whole = len(key) // 4
-    for word in unpack_from(f"<{whole}I", key):
+    word_count = len(key) // 4
+    for word in unpack_from(f"<{word_count}I", key):
         mixed = word * MULTIPLIER & UINT32
         mixed ^= mixed >> SHIFT
         state = (state * MULTIPLIER & UINT32) ^ (mixed * MULTIPLIER & UINT32)
-    rest = key[4 * whole :]
+    rest = key[4 * word_count :]
     if rest:
         state = (state ^ int.from_bytes(rest, "little")) * MULTIPLIER & UINT32
     state = (state ^ state >> 13) * MULTIPLIER & UINT32

@@ -125,15 +125,15 @@ class ShareConsumerSettings:
 def addresses_of(bootstrap: str | Sequence[str]) -> list[tuple[str, int]]:
     """Read host:port pairs, IPv6 hosts in brackets, and drop a listener's `PLAINTEXT://`. Raises ConfigError."""
     parts = bootstrap.split(",") if isinstance(bootstrap, str) else list(bootstrap)
-    found: list[tuple[str, int]] = []
+    addresses: list[tuple[str, int]] = []
     for part in parts:
         host, colon, port = part.strip().rpartition("://")[2].rpartition(":")
         if not colon or not port.isdecimal() or not 0 < int(port) < 1 << 16 or not host.strip("[]"):
             raise ConfigError("bootstrap_servers", part.strip(), "not an address", "host:port")
-        found.append((host.strip("[]"), int(port)))
-    if not found:
+        addresses.append((host.strip("[]"), int(port)))
+    if not addresses:
         raise ConfigError("bootstrap_servers", "", "no address given", "host:port")
-    return found
+    return addresses
 
 
 def acks_of(settings: ProducerSettings) -> int:
@@ -204,10 +204,10 @@ def check_consumer(settings: ConsumerSettings) -> None:
     _check_choice("group_protocol", settings.group_protocol, ("classic", "consumer"))
     if settings.group_protocol == "consumer":
         for name in ("session_timeout_ms", "heartbeat_interval_ms"):
-            if (given := getattr(settings, name)) != getattr(ConsumerSettings(), name):
+            if (setting := getattr(settings, name)) != getattr(ConsumerSettings(), name):
                 hint = f"set consumer.{name.replace('_', '.')} with `rafka group config`"
                 raise ConfigError(
-                    name, str(given), 'the broker decides this with group_protocol="consumer"', hint
+                    name, str(setting), 'the broker decides this with group_protocol="consumer"', hint
                 )
     elif settings.group_remote_assignor is not None:
         raise ConfigError(
@@ -332,8 +332,8 @@ class ShareConsumerOptions(ClientOptions, total=False):
 NUMBERS: Final = {
     name
     for options in (ProducerOptions, ConsumerOptions)
-    for name, kind in options.__annotations__.items()
-    if kind is int
+    for name, annotation in options.__annotations__.items()
+    if annotation is int
 }
 """Times, sizes and counts."""
 S = TypeVar("S")
@@ -351,21 +351,23 @@ def settings_from(
     """
     general = ClientOptions.__annotations__
     options = _with_security(options)
-    for name, given in options.items():
+    for name, setting in options.items():
         if name not in general and name not in names:
-            shown = str(given) if isinstance(given, int) else HIDDEN  # a text may be a password
+            shown = str(setting) if isinstance(setting, int) else HIDDEN  # a text may be a password
             raise ConfigError(name, shown, "no such setting", _suggestion(name, sorted({*general, *names})))
-        if name in NUMBERS and (type(given) is not int or given < 0):
-            raise ConfigError(name, str(given), "invalid value", "a whole number, 0 or more")
-    ours = {name: given for name, given in options.items() if name in general}
-    theirs = {name: given for name, given in options.items() if name not in general}
-    return ClientSettings(bootstrap, **ours), kind(**theirs)  # type: ignore[arg-type]  # as the TypedDicts say
+        if name in NUMBERS and (type(setting) is not int or setting < 0):
+            raise ConfigError(name, str(setting), "invalid value", "a whole number, 0 or more")
+    common = {name: setting for name, setting in options.items() if name in general}
+    specific = {name: setting for name, setting in options.items() if name not in general}
+    return ClientSettings(bootstrap, **common), kind(**specific)  # type: ignore[arg-type]  # as the TypedDicts say
 
 
 def _with_security(options: Mapping[str, object]) -> Mapping[str, object]:
     """Merge all security keywords into `security`."""
     keywords = {
-        name: one for name, one in options.items() if name.startswith(("security_", "sasl", "ssl", "https"))
+        name: setting
+        for name, setting in options.items()
+        if name.startswith(("security_", "sasl", "ssl", "https"))
     }
     base = options.get("security")
     if not keywords and base is None:
@@ -376,7 +378,7 @@ def _with_security(options: Mapping[str, object]) -> Mapping[str, object]:
         raise ConfigError("security", HIDDEN, "invalid value", "a dict of properties")
     if keywords or not isinstance(base, ClientSecurity):
         base = ClientSecurity(base or {}, keywords)
-    return {name: one for name, one in options.items() if name not in keywords} | {"security": base}
+    return {name: setting for name, setting in options.items() if name not in keywords} | {"security": base}
 
 
 def _suggestion(name: str, names: list[str]) -> str:

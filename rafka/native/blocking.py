@@ -69,9 +69,10 @@ class _Calls:
 
 
 class Client:
-    """A client of the native protocol. servers: host:port, or several. It connects when it is first used.
+    """A client of Rafka's native protocol. It connects when it is first used.
 
-    Calls raise ClientError, at the latest after `operation_timeout_ms`. `with` waits for open appends at its end.
+    `servers` is the address of a broker as `host:port`, or several. Calls raise ClientError, at the latest after
+    `operation_timeout_ms`. Leaving the `with` block waits for the appends that are still in progress.
     """
 
     def __init__(
@@ -129,8 +130,10 @@ class Client:
     ) -> Appended:
         """Store records, all or none, and wait until they are committed.
 
-        partition: by default that of their key, or the next in turn; at: only if the log ends there, or else raise
-        Conflict; receipt: get and verify the receipt of the last record. Only MaybeStored leaves the outcome open.
+        Without a `partition`, the records' key chooses one, or else the partitions take turns. With `at`, the
+        records are stored only if the log ends at that position, and Conflict is raised otherwise. With `receipt`,
+        the result has the verified receipt of the last record. Only the error MaybeStored leaves open whether the
+        records are stored.
         """
         return self.confirmed(self.enqueue(topic, *records, partition=partition, at=at, receipt=receipt))
 
@@ -199,7 +202,7 @@ class Client:
     def join(
         self, group: str, *topics: str, start: Where = 0, auto_store: bool = True, credit: int = CREDIT
     ) -> "Member":
-        """Read topics as a member of a consumer group. start: where it begins without a stored position."""
+        """Read topics as a member of a consumer group. A partition without a stored position begins at `start`."""
         reader = self._calls.do(
             lambda machine: machine.join(group, topics, start, credit, auto_store=auto_store)
         )
@@ -247,7 +250,7 @@ class Client:
     def prove(
         self, topic: str, partition: int, offset: int, *, size: int | None = None, with_record: bool = False
     ) -> ProofDocument:
-        """Return the verified receipt of a record. size: that of an earlier tree to prove it in."""
+        """Return the verified receipt of a record. With `size`, it is for the earlier tree of that size."""
         place = TopicPartition(topic, partition)
         return self._calls.wait(lambda machine: machine.prove(place, offset, size, with_record=with_record))
 
@@ -301,7 +304,7 @@ class Reader(Generic[R]):
 
 
 class Subscription(Reader[TopicSubscriber]):
-    """Gives each committed record once and in its partition's order, across cuts and changes of leader."""
+    """Delivers each committed record once, in its partition's order, across lost connections and leader changes."""
 
     @property
     def positions(self) -> dict[int, Position]:

@@ -37,10 +37,10 @@ class Admin(AsyncClient[admin.AdminMachine]):
         configs: Mapping[str, str] | None = None,
     ) -> None:
         """Create a topic; -1 takes the broker's default."""
-        made = self.machine.create_topic(
+        pending = self.machine.create_topic(
             name, self._now(), partitions=partitions, replication_factor=replication_factor, configs=configs
         )
-        await self._result(made)
+        await self._result(pending)
 
     async def delete_topic(self, name: str) -> None:
         """Delete a topic with all its records."""
@@ -51,7 +51,7 @@ class Admin(AsyncClient[admin.AdminMachine]):
         await self._result(self.machine.create_partitions(name, count, self._now()))
 
     async def list_topics(self, *, internal: bool = False) -> list[str]:
-        """Return the names of all topics. internal: include topics such as __consumer_offsets."""
+        """Return the names of all topics. With `internal`, include topics such as __consumer_offsets."""
         return await self._result(self.machine.list_topics(self._now(), internal=internal))
 
     async def describe_topic(self, name: str) -> TopicDescription:
@@ -71,11 +71,15 @@ class Admin(AsyncClient[admin.AdminMachine]):
         return await self._result(self.machine.delete_acls(filters, self._now()))
 
     async def revoke_user(self, name: str, *, forget: bool = False) -> None:
-        """End a user's sessions and tokens, on Rafka only. forget: instead, accept its older bearer tokens again."""
+        """End a user's sessions and tokens, on Rafka only.
+
+        With `forget`, drop an earlier revocation instead, so that the user's older bearer tokens are accepted
+        again.
+        """
         await self._result(self.machine.revoke_user(name, self._now(), forget=forget))
 
     async def describe_configs(self, name: str, kind: int = admin.TOPIC) -> dict[str, ConfigEntry]:
-        """Return the configs of a topic, (kind=GROUP) of a group, or (kind=BROKER) of the broker with this id."""
+        """Return the configs of a topic. With `kind=GROUP` or `kind=BROKER`, `name` is a group or a broker id."""
         return await self._result(self.machine.describe_configs(name, self._now(), kind=kind))
 
     async def alter_configs(

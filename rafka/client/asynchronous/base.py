@@ -41,7 +41,7 @@ class AsyncDriver(Protocol):
 
 
 class AsyncClient(Generic[M]):
-    """The base of Producer, Consumer and Admin, for use in `async with`. machine: the state machine."""
+    """The base class of the asynchronous clients, which wrap a state machine and are used in `async with`."""
 
     def __init__(self, machine: M, driver: AsyncDriver) -> None:
         self.machine = machine

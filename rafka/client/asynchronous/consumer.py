@@ -187,8 +187,8 @@ class Consumer(AsyncClient[ConsumerMachine]):
             await super()._end(is_clean=is_processed)
 
     async def _bounds(self, partitions: Iterable[TopicPartition], time: int) -> dict[TopicPartition, int]:
-        found = await self.offsets_for_times(dict.fromkeys(partitions, time))
-        return {place: reported.offset for place, reported in found.items()}
+        offsets = await self.offsets_for_times(dict.fromkeys(partitions, time))
+        return {partition: reported.offset for partition, reported in offsets.items()}
 
     def _start_close(self, *, is_clean: bool) -> Pending[object]:
         return self.machine.close(self._now(), is_processed=is_clean)  # type: ignore[return-value]

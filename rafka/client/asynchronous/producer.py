@@ -20,7 +20,7 @@ D = TypeVar("D", Delivery, BatchDelivery)
 
 
 class Producer(AsyncClient[ProducerMachine]):
-    """Sends records. `async with` flushes at the end, and raises a failure that nobody has asked for."""
+    """Sends records. Leaving `async with` flushes, and raises the error of a send whose result nobody read."""
 
     async def send(
         self,
@@ -34,7 +34,7 @@ class Producer(AsyncClient[ProducerMachine]):
     ) -> Delivery:
         """Send a record and wait until it is acknowledged. Raises ClientError if it is not.
 
-        To send many at once, `enqueue` each, then `flush`. timestamp: ms; None for now.
+        `timestamp` is in ms, and defaults to now. To send many records at once, `enqueue` each, then `flush`.
         """
         delivery = await self.enqueue(
             topic, value, key=key, headers=headers, partition=partition, timestamp=timestamp
@@ -76,9 +76,11 @@ class Producer(AsyncClient[ProducerMachine]):
         partition: int | None = None,
         timestamps: Iterable[int] | int | None = None,
     ) -> BatchDelivery:
-        """Send many records and wait until all are settled. Raises the first ClientError; others may be stored.
+        """Send many records, and wait until each is acknowledged or has failed.
 
-        keys, headers: an item for each value. timestamps: ms, for each value or one for all; None for now.
+        `keys` and `headers` have an item for each value. `timestamps` has one time in ms for each value, or is a
+        single time for all, and defaults to now. Raises the first ClientError, in which case other records may
+        still be stored.
         """
         delivery = await self.enqueue_batch(
             topic, values, keys=keys, headers=headers, partition=partition, timestamps=timestamps
@@ -132,8 +134,11 @@ class Producer(AsyncClient[ProducerMachine]):
     async def transaction(self, consumer: "Consumer | None" = None) -> "AsyncIterator[ProducerTransaction]":
         """Commit the records sent within the block, or abort them if it raises. Needs a `transactional_id`.
 
-        consumer: its positions are committed too. Without a commit it goes back to read the same records again.
-        Raises: TransactionAborted (try again), CommitUnknown, Fenced (close the producer), TimedOut (nothing began).
+        If a `consumer` is given, its positions are committed too. Without a commit it goes back, to read the same
+        records again.
+
+        Raises: TransactionAborted (try again), CommitUnknown, Fenced (close the producer), TimedOut (nothing
+        began).
         """
         manager, transaction = self.machine.transactions, None
         self._do(manager.check_none_open)  # the consumer's records belong to that transaction

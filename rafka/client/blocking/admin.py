@@ -36,7 +36,10 @@ T = TypeVar("T")
 
 
 class Admin(BlockingClient[admin.AdminMachine]):
-    """Manages topics, groups and configs. A failed operation raises ClientError. options: see `settings`."""
+    """Manages topics, groups and configs. A failed operation raises ClientError.
+
+    The `options` are the fields of `ClientSettings`.
+    """
 
     def __init__(
         self,
@@ -74,7 +77,7 @@ class Admin(BlockingClient[admin.AdminMachine]):
         self._wait(lambda: self.machine.create_partitions(name, count, self._now()))
 
     def list_topics(self, *, internal: bool = False) -> list[str]:
-        """Return the names of all topics. internal: include topics such as __consumer_offsets."""
+        """Return the names of all topics. With `internal`, include topics such as __consumer_offsets."""
         return self._wait(lambda: self.machine.list_topics(self._now(), internal=internal))
 
     def describe_topic(self, name: str) -> TopicDescription:
@@ -94,11 +97,15 @@ class Admin(BlockingClient[admin.AdminMachine]):
         return self._wait(lambda: self.machine.delete_acls(filters, self._now()))
 
     def revoke_user(self, name: str, *, forget: bool = False) -> None:
-        """End a user's sessions and tokens, on Rafka only. forget: instead, accept its older bearer tokens again."""
+        """End a user's sessions and tokens, on Rafka only.
+
+        With `forget`, drop an earlier revocation instead, so that the user's older bearer tokens are accepted
+        again.
+        """
         self._wait(lambda: self.machine.revoke_user(name, self._now(), forget=forget))
 
     def describe_configs(self, name: str, kind: int = admin.TOPIC) -> dict[str, ConfigEntry]:
-        """Return the configs of a topic, (kind=GROUP) of a group, or (kind=BROKER) of the broker with this id."""
+        """Return the configs of a topic. With `kind=GROUP` or `kind=BROKER`, `name` is a group or a broker id."""
         return self._wait(lambda: self.machine.describe_configs(name, self._now(), kind=kind))
 
     def alter_configs(self, name: str, changes: Mapping[str, str | None], kind: int = admin.TOPIC) -> None:
@@ -192,7 +199,7 @@ class Admin(BlockingClient[admin.AdminMachine]):
         return self._wait(lambda: self.machine.group_lag(group_id, self._now()))
 
     def perform(self, attempt: Callable[[NetworkClient], Steps[T]], about: str) -> T:
-        """Run a script (`client/script.py`) with retries. about: the operation's name in a timeout error."""
+        """Run a script (`client/script.py`) with retries. `about` names the operation in a timeout error."""
         return self._wait(lambda: self.machine.perform(attempt, self._now(), about))
 
     def _start_close(self, *, is_clean: bool) -> Pending[None]:  # noqa: ARG002 – there is nothing to finish

@@ -16,10 +16,11 @@ CLOSE_S = 30.0
 
 
 class BlockingClient(Generic[M]):
-    """The base of all clients. machine: the state machine, guarded by the driver's lock."""
+    """The base class of the blocking clients. A thread of its own drives the client's state machine."""
 
     def __init__(self, machine: M, clock: ClientClock = SYSTEM.now) -> None:
         self.machine = machine
+        """The state machine, which the driver's lock guards."""
         self._now = clock
         self._driver = ThreadDriver(machine, clock)
 

@@ -27,10 +27,12 @@ T = TypeVar("T")
 
 
 class Consumer(BlockingClient[ConsumerMachine]):
-    """Reads records: `for record in consumer`, or `poll`.
+    """Reads records, with `for record in consumer` or with `poll`.
 
-    topics: shared with the group of `group_id`; without one, all their partitions are read. options: see `settings`.
-    on_assign, on_revoke, on_lost: rebalance callbacks, called with the consumer and the partitions.
+    With a `group_id`, the partitions of `topics` are shared among the members of that group. Without one, the
+    consumer reads all their partitions. The `options` are the fields of `ClientSettings` and `ConsumerSettings`.
+
+    `on_assign`, `on_revoke` and `on_lost` are rebalance callbacks, called with the consumer and the partitions.
     """
 
     def __init__(
@@ -186,8 +188,8 @@ class Consumer(BlockingClient[ConsumerMachine]):
             super()._close(is_clean=is_processed)
 
     def _bounds(self, partitions: Iterable[TopicPartition], time: int) -> dict[TopicPartition, int]:
-        found = self.offsets_for_times(dict.fromkeys(partitions, time))
-        return {place: reported.offset for place, reported in found.items()}
+        offsets = self.offsets_for_times(dict.fromkeys(partitions, time))
+        return {partition: reported.offset for partition, reported in offsets.items()}
 
     def _start_close(self, *, is_clean: bool) -> Pending[None]:
         return self.machine.close(self._now(), is_processed=is_clean)

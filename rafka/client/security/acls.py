@@ -38,34 +38,36 @@ __all__ = [
 def creation(*acls: Acl) -> CreateAclsRequest:
     """Return the request that creates ACLs."""
     return CreateAclsRequest(
-        creations=[AclCreation(**acl_fields(one, "resource_pattern_type")) for one in acls]
+        creations=[AclCreation(**acl_fields(acl, "resource_pattern_type")) for acl in acls]
     )
 
 
 def deletion(*filters: AclFilter | Acl) -> DeleteAclsRequest:
     """Return the request that deletes ACLs. An ACL is a filter for itself."""
-    return DeleteAclsRequest(filters=[DeleteAclsFilter(**filter_fields(AclFilter(*one))) for one in filters])
+    return DeleteAclsRequest(
+        filters=[DeleteAclsFilter(**filter_fields(AclFilter(*acl_filter))) for acl_filter in filters]
+    )
 
 
 def describe_acls(wanted: AclFilter) -> Steps[list[Acl]]:
     """Return the ACLs that match a filter, sorted."""
-    answer = yield from call(DescribeAclsRequest(**filter_fields(wanted)), DescribeAclsResponse)
-    check(answer.error_code, "ACLs", answer.error_message)
-    return sorted(acl_of(entry, resource) for resource in answer.resources for entry in resource.acls)
+    response = yield from call(DescribeAclsRequest(**filter_fields(wanted)), DescribeAclsResponse)
+    check(response.error_code, "ACLs", response.error_message)
+    return sorted(acl_of(entry, resource) for resource in response.resources for entry in resource.acls)
 
 
 def create_acls(acls: Sequence[Acl]) -> Steps[None]:
     """Create the valid ACLs, and raise the error of the first that is not."""
-    answer = yield from call(creation(*acls), CreateAclsResponse)
-    for acl, result in zip(acls, answer.results, strict=False):
+    response = yield from call(creation(*acls), CreateAclsResponse)
+    for acl, result in zip(acls, response.results, strict=False):
         check(result.error_code, str(acl), result.error_message)
 
 
 def delete_acls(filters: Sequence[AclFilter | Acl]) -> Steps[list[Acl]]:
     """Delete the ACLs that match any filter, and return them."""
-    answer = yield from call(deletion(*filters), DeleteAclsResponse)
-    for result in answer.filter_results:
+    response = yield from call(deletion(*filters), DeleteAclsResponse)
+    for result in response.filter_results:
         check(result.error_code, "ACLs", result.error_message)
-        for one in result.matching_acls:
-            check(one.error_code, str(acl_of(one)), one.error_message)
-    return sorted({acl_of(one) for result in answer.filter_results for one in result.matching_acls})
+        for match in result.matching_acls:
+            check(match.error_code, str(acl_of(match)), match.error_message)
+    return sorted({acl_of(match) for result in response.filter_results for match in result.matching_acls})

@@ -1,4 +1,4 @@
-"""A login by password, written as the settings of Java's, librdkafka's and kafka-python's clients.
+"""Writes a password login as the settings that Java's, librdkafka's and kafka-python's clients need.
 
 The result has the protocol, the credentials and the trust store. It never has a client's own key.
 """
@@ -19,44 +19,47 @@ TRUST_TYPE: Final = "ssl.truststore.type"
 
 def java_properties(security: ClientSecurity) -> dict[str, str]:
     """Return the properties for Java's clients and Kafka's tools."""
-    given = security.properties
-    options = {"username": given[names.USERNAME], "password": given[names.PASSWORD]}
+    properties = security.properties
+    options = {"username": properties[names.USERNAME], "password": properties[names.PASSWORD]}
     if security.is_set(names.IS_DELEGATED):
         options["tokenauth"] = "true"
     module = "plain.PlainLoginModule" if security.mechanism == "PLAIN" else "scram.ScramLoginModule"
-    found = _common(security) | {
+    exported = _common(security) | {
         names.JAAS: format_jaas(f"org.apache.kafka.common.security.{module}", options)
     }
-    if TRUST_STORE in given or TRUST_TEXT in given:
-        found[TRUST_TYPE] = "PEM" if _trusts_pem(given) else "PKCS12"
-    found |= {
-        name: given[name] for name in (TRUST_STORE, TRUST_TEXT, "ssl.truststore.password") if name in given
+    if TRUST_STORE in properties or TRUST_TEXT in properties:
+        exported[TRUST_TYPE] = "PEM" if _trusts_pem(properties) else "PKCS12"
+    exported |= {
+        name: properties[name]
+        for name in (TRUST_STORE, TRUST_TEXT, "ssl.truststore.password")
+        if name in properties
     }
-    return found if _checks_host(given) else found | {names.HOST_CHECK: ""}
+    return exported if _checks_host(properties) else exported | {names.HOST_CHECK: ""}
 
 
 def librdkafka_properties(security: ClientSecurity) -> dict[str, str]:
     """Return the properties for librdkafka, confluent-kafka and kcat. Raises RafkaError."""
-    given = security.properties
-    if TRUST_TEXT in given or not _trusts_pem(given):
+    properties = security.properties
+    if TRUST_TEXT in properties or not _trusts_pem(properties):
         raise RafkaError(
             "librdkafka needs the trusted certificates in a PEM file: connect with ssl.ca.location"
         )
-    found = _common(security) | {name: given[name] for name in (names.USERNAME, names.PASSWORD)}
-    if TRUST_STORE in given:
-        found["ssl.ca.location"] = given[TRUST_STORE]
-    return found if _checks_host(given) else found | {names.HOST_CHECK: "none"}
+    exported = _common(security) | {name: properties[name] for name in (names.USERNAME, names.PASSWORD)}
+    if TRUST_STORE in properties:
+        exported["ssl.ca.location"] = properties[TRUST_STORE]
+    return exported if _checks_host(properties) else exported | {names.HOST_CHECK: "none"}
 
 
 def kafka_python_keywords(security: ClientSecurity) -> dict[str, str]:
     """Return the keywords for kafka-python. Raises RafkaError."""
-    own = {
+    keywords = {
         names.USERNAME: "sasl_plain_username",
         names.PASSWORD: "sasl_plain_password",
         "ssl.ca.location": "ssl_cafile",
     }
     return {
-        own.get(name, name.replace(".", "_")): text for name, text in librdkafka_properties(security).items()
+        keywords.get(name, name.replace(".", "_")): text
+        for name, text in librdkafka_properties(security).items()
     }
 
 

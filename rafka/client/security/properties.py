@@ -104,12 +104,12 @@ def is_security(name: str) -> bool:
 
 def translate(given: Mapping[str, object]) -> dict[str, object]:
     """Return properties under the names in NAMES, without those that are unset. Raises ConfigError."""
-    found: dict[str, object] = {}
+    translated: dict[str, object] = {}
     for key, content in given.items():
-        for name, one in _translate(dotted(key), content):
-            if found.setdefault(name, one) != one:
+        for name, setting in _translate(dotted(key), content):
+            if translated.setdefault(name, setting) != setting:
                 raise ConfigError(key, HIDDEN, f"contradicts another setting of {name}", "remove one")
-    return found
+    return translated
 
 
 def _translate(name: str, content: object) -> Iterator[tuple[str, object]]:

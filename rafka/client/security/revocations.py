@@ -33,10 +33,10 @@ def describe_user(principal: str) -> Steps[DescribeUserResponse]:
 
 
 def revocation(principal: str, before_ms: int, *, forget: bool) -> Callable[[], Steps[None]]:
-    """Return the attempt to revoke a user whose last revocation was at `before_ms`.
+    """Return a script that makes one attempt to revoke a user whose last revocation was at `before_ms`.
 
-    One that revokes itself may lose the response, so a later revocation makes a retry needless. The first attempt is
-    always sent, because `before_ms` may be from a broker that lags.
+    A user who revokes itself may lose the response, so a retry is skipped if there is a later revocation. The first
+    attempt is always sent, because `before_ms` may be from a broker that lags.
     """
     is_first = True
 
@@ -64,5 +64,7 @@ def _check_support() -> Steps[None]:
 
     request = ApiVersionsRequest(client_software_name="rafka", client_software_version="unknown")
     features = (yield from call(request, ApiVersionsResponse)).supported_features
-    if not REVOCATIONS.is_in({one.name: (one.min_version, one.max_version) for one in features}):
+    if not REVOCATIONS.is_in(
+        {feature.name: (feature.min_version, feature.max_version) for feature in features}
+    ):
         raise Unsupported(f"the broker runs a version without {REVOCATIONS.subject}: {REVOCATIONS.remedy}")

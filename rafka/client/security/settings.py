@@ -26,23 +26,27 @@ ALTERNATIVES: Final = (
     (("ssl.keystore.location",), ("ssl.keystore.key",), ("ssl.key.location",)),
     (("ssl.keystore.location",), ("ssl.keystore.certificate.chain",), ("ssl.certificate.location",)),
 )
-"""In each row, the ways to give one thing."""
+"""Each row lists the alternative ways to configure one thing. A source may use only one way of a row."""
 _EXTENSION: Final = re.compile(r"\s*(?!auth=)([A-Za-z]+)=([ -~]+)")
 
 
 class ClientSecurity:
-    """Properties of Java's or librdkafka's client; those of a later source win. Raises ConfigError.
+    """A client's TLS and SASL settings, from properties of Java's or librdkafka's client.
 
-    mechanism: "" without SASL. properties: the text settings, by the names in `properties.py`. guard: if set, logins
-    fail once the user has been revoked.
+    If several sources set the same thing, the later one wins. Raises ConfigError.
     """
 
     def __init__(self, *sources: "Mapping[str, object] | ClientSecurity") -> None:
         self._given: dict[str, object] = {}
         for source in sources:
             self._override(source._given if isinstance(source, ClientSecurity) else _translated(source))  # noqa: SLF001
-        guards = [one.guard for one in sources if isinstance(one, ClientSecurity) and one.guard is not None]
+        guards = [
+            source.guard
+            for source in sources
+            if isinstance(source, ClientSecurity) and source.guard is not None
+        ]
         self.guard: RevocationGuard | None = guards[-1] if guards else None
+        """If it is set, logins fail once the user has been revoked."""
         texts = dict(self._given)
         self.ssl_context = texts.pop(names.CONTEXT, None)
         self.token_callback: Callable[[], object] | None = None
@@ -50,15 +54,17 @@ class ClientSecurity:
             self.token_callback = token
             del texts[names.BEARER]
         self.properties = {name: _text(name, content) for name, content in texts.items()}
+        """The settings that are text, under the names in `properties.py`."""
         self.protocol = self._choice(names.PROTOCOL, PROTOCOLS, PLAINTEXT)
         for name in self._given:
             if not _applies(name, self.protocol):
-                wanted = " or ".join(one for one in reversed(PROTOCOLS) if _applies(name, one))
+                wanted = " or ".join(protocol for protocol in reversed(PROTOCOLS) if _applies(name, protocol))
                 raise ConfigError(
                     names.PROTOCOL, self.protocol, f"does not use {name}", f"set it to {wanted}"
                 )
         self.uses_tls = self.protocol in TLS_PROTOCOLS
         self.mechanism = self._choice(names.MECHANISM, MECHANISMS, "") if "SASL" in self.protocol else ""
+        """The SASL mechanism, or "" without SASL."""
         self.needs_token = self.mechanism == OAUTHBEARER
         if self.mechanism:
             self._check_credentials()
@@ -68,11 +74,11 @@ class ClientSecurity:
         return f"<ClientSecurity {self.protocol} {self.mechanism}".rstrip() + ">"
 
     def login(self, token: str, entropy: Entropy, now: MonoNs) -> SaslLogin:
-        """Begin a login. token: the bearer token, if the mechanism needs one."""
+        """Begin a login. `token` is the bearer token, if the mechanism needs one."""
         return SaslLogin(self.credentials(token), entropy, now, self.guard)
 
     def credentials(self, token: str) -> SaslCredentials:
-        """Return the input of a login. token: the bearer token, if the mechanism needs one."""
+        """Return the credentials for a login. `token` is the bearer token, if the mechanism needs one."""
         user, secret = self.properties.get(names.USERNAME, ""), self.properties.get(names.PASSWORD, token)
         return SaslCredentials(self.mechanism, user, secret, self._extensions)
 
@@ -97,13 +103,13 @@ class ClientSecurity:
         for ways in ALTERNATIVES:
             used = {way: name for way in ways for name in way if name in later}
             if len(used) > 1:
-                one, other, *_ = used.values()
-                raise ConfigError(one, HIDDEN, f"excludes {other}", "remove one")
+                first, second, *_ = used.values()
+                raise ConfigError(first, HIDDEN, f"excludes {second}", "remove one")
             obsolete.update(name for way in ways if used and way not in used for name in way)
         protocol = str(later.get(names.PROTOCOL, "SASL_SSL")).upper()
         kept = {
-            name: one
-            for name, one in self._given.items()
+            name: setting
+            for name, setting in self._given.items()
             if name not in obsolete and _applies(name, protocol)
         }
         self._given = {**kept, **later}
@@ -143,14 +149,18 @@ class ClientSecurity:
             return (("tokenauth", "true"),)
         extensions = []
         for part in filter(None, re.split(r"(?<!\\),", self.properties.get(names.EXTENSIONS, ""))):
-            if (found := _EXTENSION.fullmatch(part)) is None:
+            if (match := _EXTENSION.fullmatch(part)) is None:
                 raise ConfigError(names.EXTENSIONS, HIDDEN, "invalid", "name=value,… with letters as names")
-            extensions.append((found[1], found[2].replace(r"\,", ",")))
+            extensions.append((match[1], match[2].replace(r"\,", ",")))
         return tuple(extensions)
 
 
 def _translated(source: Mapping[str, object]) -> dict[str, object]:
-    """Read one source. References count only in a source that declares their providers, so never in a typed login."""
+    """Translate one source.
+
+    References to config providers are resolved only in a source that declares the providers, and so never in a
+    login that a user has typed.
+    """
     if any(name.startswith("config.providers") for name in source):
         from rafka.tls.providers import resolved
 

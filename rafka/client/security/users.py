@@ -30,29 +30,33 @@ def upsertion(
 ) -> AlterUserScramCredentialsRequest:
     """Return the request that sets a password. It carries a salted hash, and not the password.
 
-    salt: by default a random one.
+    The salt is random unless one is given.
     """
     scram, salt = SCRAM_MECHANISMS[mechanism], salt or entropy.bytes(24)
     salted = scram.salted_password(password, salt, iterations)
-    one = ScramCredentialUpsertion(
+    change = ScramCredentialUpsertion(
         name=user, mechanism=scram.number, iterations=iterations, salt=salt, salted_password=salted
     )
-    return AlterUserScramCredentialsRequest(upsertions=[one])
+    return AlterUserScramCredentialsRequest(upsertions=[change])
 
 
 def deletion(user: str, mechanism: str) -> AlterUserScramCredentialsRequest:
     """Return the request that removes one credential."""
-    one = ScramCredentialDeletion(name=user, mechanism=SCRAM_MECHANISMS[mechanism].number)
-    return AlterUserScramCredentialsRequest(deletions=[one])
+    change = ScramCredentialDeletion(name=user, mechanism=SCRAM_MECHANISMS[mechanism].number)
+    return AlterUserScramCredentialsRequest(deletions=[change])
 
 
 def credentials_by_user(
     response: DescribeUserScramCredentialsResponse,
 ) -> dict[str, dict[str, CredentialInfo]]:
     """Return each user's credentials by their mechanisms."""
-    known = {scram.number: name for name, scram in SCRAM_MECHANISMS.items()}
+    mechanisms = {scram.number: name for name, scram in SCRAM_MECHANISMS.items()}
     return {
-        result.user: {known[one.mechanism]: one for one in result.credential_infos if one.mechanism in known}
+        result.user: {
+            mechanisms[credential.mechanism]: credential
+            for credential in result.credential_infos
+            if credential.mechanism in mechanisms
+        }
         for result in response.results
         if not result.error_code
     }
@@ -61,6 +65,6 @@ def credentials_by_user(
 def iterations_by_user(response: DescribeUserScramCredentialsResponse) -> dict[str, dict[str, int]]:
     """Return each user's mechanisms with their iterations."""
     return {
-        user: {mechanism: one.iterations for mechanism, one in own.items()}
-        for user, own in credentials_by_user(response).items()
+        user: {mechanism: credential.iterations for mechanism, credential in credentials.items()}
+        for user, credentials in credentials_by_user(response).items()
     }
