@@ -234,13 +234,13 @@ class AdminMachine(ClientMachine):
 
         return self.run(persist(lambda: alter_quotas(entity, changes)), now, "altering quotas")
 
-    def _at_resource(self, kind: int, name: str, request: Message, answer: type[R]) -> Steps[R]:
+    def _at_resource(self, kind: int, name: str, request: Message, response_type: type[R]) -> Steps[R]:
         """Send a request about a broker to that broker, and one about a topic to any broker."""
         if kind != BROKER or not name.isdecimal():
-            return (yield from call(request, answer))
+            return (yield from call(request, response_type))
         if int(name) not in self.cluster.topology.addresses:
             yield from fetch_metadata([], self.cluster.topology)
-        return (yield from call(request, answer, node=int(name)))
+        return (yield from call(request, response_type, node=int(name)))
 
     # ---- records and offsets -------------------------------------------------------------------------
 

@@ -179,14 +179,14 @@ def check_producer(settings: ProducerSettings) -> None:
             raise ConfigError("enable_idempotence", "False", "transactions need idempotence")
 
 
-def _check_choice(name: str, given: object, choices: Sequence[object]) -> None:
-    if given not in choices:
-        raise ConfigError(name, str(given), "invalid value", " or ".join(map(str, choices)))
+def _check_choice(name: str, setting: object, choices: Sequence[object]) -> None:
+    if setting not in choices:
+        raise ConfigError(name, str(setting), "invalid value", " or ".join(map(str, choices)))
 
 
-def _check_name(name: str, given: object) -> None:
-    if not isinstance(given, str) or not 0 < len(given.encode(errors="replace")) < 1 << 15:
-        raise ConfigError(name, f"{given!s:.80}", "a name is required", "text of 1 to 32767 bytes")
+def _check_name(name: str, setting: object) -> None:
+    if not isinstance(setting, str) or not 0 < len(setting.encode(errors="replace")) < 1 << 15:
+        raise ConfigError(name, f"{setting!s:.80}", "a name is required", "text of 1 to 32767 bytes")
 
 
 def check_share_consumer(settings: ShareConsumerSettings) -> None:

@@ -13,7 +13,10 @@ __all__ = ["Client"]
 
 
 class Client(AsyncNativeClient):
-    """A client of the native protocol. servers: host:port, or several; options: see `rafka.native.settings`."""
+    """A client of Rafka's native protocol.
+
+    `servers` is the address of a broker as `host:port`, or several. `rafka.native.settings` has the `options`.
+    """
 
     def __init__(
         self,

@@ -54,8 +54,9 @@ class BatchWriter:
     def build(
         self, place: TopicPartition, records: Sequence[Record] | Sequence[bytes] | EncodedRecords, time: int
     ) -> bytearray:
-        """Return the batch that follows a partition's last stored one. Records without a timestamp get `time`, in
-        ms.
+        """Return the batch that follows a partition's last stored one.
+
+        Records without a timestamp of their own get `time`, in ms.
         """
         producer = self._producer
         producer_id, epoch = (

@@ -145,10 +145,10 @@ def reverse(
     done = {topic.source_topic_id for mirror in existing for topic in chosen(mirror, (), MIRRORING)}
     stopped = [topic for topic in stopped if topic.topic_id not in done]
     taken_over = {topic.name: topic for mirror in mirrors for topic in chosen(mirror, (), STOPPED)}
-    for one in stopped:
-        if one.name in taken_over and _outdates(taken_over[one.name], one):
+    for candidate in stopped:
+        if candidate.name in taken_over and _outdates(taken_over[candidate.name], candidate):
             raise ClientError(
-                f"{one.name} has taken over here since it failed over to the other cluster, "
+                f"{candidate.name} has taken over here since it failed over to the other cluster, "
                 "so this cluster has the later history: reverse it there, or name the other topics with --topic"
             )
     cuts = yield from _cuts_of(stopped, target_id)
@@ -226,7 +226,7 @@ def _outdates(own: MirrorTopicStatus, theirs: MirrorTopicStatus) -> bool:
     """Return whether a later failover of the topic here has made the cuts of the other cluster's failover invalid."""
     own_epoch, their_epoch = own.failover_epoch, theirs.failover_epoch
     pairs = zip(own.partitions, theirs.partitions, strict=False)
-    return own_epoch >= their_epoch and any(one.cut_offset != other.cut_offset for one, other in pairs)
+    return own_epoch >= their_epoch and any(here.cut_offset != there.cut_offset for here, there in pairs)
 
 
 def _cuts_of(

@@ -83,12 +83,12 @@ def _common(security: ClientSecurity) -> dict[str, str]:
     return {names.PROTOCOL: security.protocol, names.MECHANISM: security.mechanism}
 
 
-def _trusts_pem(given: Mapping[str, str]) -> bool:
-    is_pkcs12 = "ssl.truststore.password" in given or given.get(TRUST_STORE, "").lower().endswith(
+def _trusts_pem(properties: Mapping[str, str]) -> bool:
+    is_pkcs12 = "ssl.truststore.password" in properties or properties.get(TRUST_STORE, "").lower().endswith(
         (".p12", ".pfx")
     )
-    return given[TRUST_TYPE].upper() == "PEM" if TRUST_TYPE in given else not is_pkcs12
+    return properties[TRUST_TYPE].upper() == "PEM" if TRUST_TYPE in properties else not is_pkcs12
 
 
-def _checks_host(given: Mapping[str, str]) -> bool:
-    return given.get(names.HOST_CHECK, "https").lower() == "https"
+def _checks_host(properties: Mapping[str, str]) -> bool:
+    return properties.get(names.HOST_CHECK, "https").lower() == "https"
