@@ -43,7 +43,7 @@ IDS_PER_REQUEST = 1_000
 FETCH_BYTES = 1 << 20
 
 TransactionOutcome = Literal["aborted", "committed", "unknown"]
-"""unknown: the id has had no transaction, or its marker could not be read."""
+"""How a transaction has ended. It is "unknown" if the id has had none, or its marker could not be read."""
 _OUTCOMES: dict[str, TransactionOutcome] = {
     **dict.fromkeys(("PrepareAbort", "PrepareEpochFence", "CompleteAbort"), "aborted"),
     **dict.fromkeys(("PrepareCommit", "CompleteCommit"), "committed"),
