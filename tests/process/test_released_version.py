@@ -185,7 +185,7 @@ def test_a_cluster_keeps_its_journals_while_it_is_upgraded_and_rolled_back_under
                     lambda: upgrade("check", cluster.bootstrap)["next"] == "finalize", "all have registered"
                 )
                 report = command_of(ROOT, "upgrade", "check", "--wait", 60, *at)
-                assert "way back to 0.2.0: open" in report
+                assert "rollback to 0.2.0: possible" in report
                 assert "journal" not in report
                 assert upgrade("rollback", cluster.bootstrap)["node"] in (1, 2, 3)
             trial.go_on()

@@ -251,7 +251,7 @@ def test_topics_and_partitions_can_be_chosen_even_for_a_group_that_is_not_there(
     [
         (["--shift-by", "1", "--topic", "orders:2"], "orders-2 has no committed offset to shift"),
         (["--to-latest", "--topic", "orders:7"], "orders has no partition 7: it has 3"),
-        (["--to-latest", "--topic", "nope"], "there is no topic nope"),
+        (["--to-latest", "--topic", "nope"], "there is no topic nope: `rafka topic list` shows the topics"),
     ],
 )
 def test_what_cannot_be_reset_is_named_and_nothing_is_committed(billing, arguments, sentence):
