@@ -1,8 +1,8 @@
-"""Every channel on which one node sends requests to another; docs/internals/inter-node.md describes them.
+"""The table of all channels on which one node sends requests to another; see docs/internals/inter-node.md.
 
-A channel lists its listener, its APIs, its timeout and its retry backoff. Its lane names the connection: requests on
-different lanes never wait for each other (`net/peers.py`). Lane names appear in client ids and in the log output, so
-they stay as released. Their `send` is the only caller of `Outbox.ask`.
+A channel is one kind of traffic, with its listener, APIs, timeout and retry backoff. Its lane is the name of the
+connection that it uses: requests on different lanes never wait for each other (`net/peers.py`). Lane names appear
+in client ids and in the log output, so they must not change. Only the `send` methods here call `Outbox.ask`.
 """
 
 from typing import Final
@@ -20,17 +20,16 @@ INTER_BROKER: Final = BROKER_PEER
 
 @value
 class Channel:
-    """One kind of traffic between nodes.
-
-    listener: the receiver's listener, CONTROLLER or INTER_BROKER. timeout_ms: 0 if a setting determines it.
-    backoff_ms: the (first) delay before a retry; 0 if there is no retry, or if a setting determines the delay.
-    """
+    """One kind of traffic between nodes."""
 
     lane: str
     listener: str
+    """The kind of listener that receives the requests: CONTROLLER or INTER_BROKER."""
     apis: tuple[str, ...]
     timeout_ms: int = 0
+    """The request timeout; 0 if a setting determines it."""
     backoff_ms: int = 0
+    """The delay before the first retry; 0 if there is no retry, or if a setting determines the delay."""
 
     def send(
         self, out: Outbox, sender: Asker, to: Address, request: Message, timeout_ms: int | None = None
@@ -126,6 +125,9 @@ BACKUP_CUTS: Final = Channel("backup-cuts", INTER_BROKER, ("BackUpLogs",), timeo
 BACKUP_COPIES: Final = Channel("backup-copies", INTER_BROKER, ("BackUpLogs",), timeout_ms=120_000)
 BACKUP_SEGMENTS: Final = Channel("backup-segments", INTER_BROKER, ("BackUpLogs",), timeout_ms=10_000)
 BUSY_CHANNELS: Final = (REPLICA_FETCH, RAFT_FETCH, TRANSACTION_PARTITIONS, TRANSACTION_MARKERS, SHARE_STATE)
-"""Clients wait for these all the time, so they may move to UCX. For the others it is not worth its memory."""
+"""The channels that may move to UCX, because they are on clients' critical path.
+
+The other channels would not gain enough to justify the memory of a UCX connection.
+"""
 PARTITION_LAG: Final = 120
 """The resource type of a DescribeConfigs on LAG; see `lag/legacy.py`."""

@@ -36,7 +36,7 @@ LOG_NS, SEGMENT_NS, PRODUCER_NS = 4_000, 700, 150
 
 @mutable(repr=False)
 class LogManager:
-    """Schedules retention and compaction. map_bytes: log.cleaner.dedupe.buffer.size."""
+    """Schedules retention and compaction for the logs of one node."""
 
     out: Outbox
     partitions: Partitions
@@ -44,6 +44,7 @@ class LogManager:
     retention_check_interval_ms: int
     cleaner_backoff_ms: int
     map_bytes: int
+    """log.cleaner.dedupe.buffer.size."""
     producer_id_expiration_ms: int
     uncleanable: dict[Log, str] = field(factory=dict)
     """The logs that the cleaner skips, with the reason."""
@@ -115,7 +116,9 @@ class LogManager:
     def start_cleaning(self, now: Now) -> None:
         """Compact the dirtiest log, unless a compaction is running."""
         if self._cleaning is None and not self._has_ended:
-            self._survey.begin([one for one in self.partitions if one.log.config.cleanup_compact], now)
+            self._survey.begin(
+                [partition for partition in self.partitions if partition.log.config.cleanup_compact], now
+            )
 
     def _consider(self, partition: Partition, now: Now) -> int:
         self._dirtiest = self._dirtier(partition.log, self._dirtiest, now)
@@ -130,21 +133,21 @@ class LogManager:
             return best
         if log.is_offline or log.replays or log.erasure.is_rewriting or log in self.uncleanable:
             return best
-        found = survey(log, min(partition.last_stable_offset, log.compactable_offset), now.wall)
-        return dirtiest([found] if best is None else [best, found])
+        candidate = survey(log, min(partition.last_stable_offset, log.compactable_offset), now.wall)
+        return dirtiest([candidate] if best is None else [best, candidate])
 
     def _clean_dirtiest(self, now: Now) -> None:
         """Survey the chosen log again, because it may have changed since its turn, and compact it."""
         from rafka.core.log.compaction.cleaner import clean
 
         best, self._dirtiest = self._dirtiest, None
-        found = None if best is None else self._dirtier(best.log, None, now)
-        if found is None:
+        candidate = None if best is None else self._dirtier(best.log, None, now)
+        if candidate is None:
             self._later(self.start_cleaning, self.cleaner_backoff_ms, now)
         else:
-            found.log.removals.expire_holds(now.mono)
-            script = clean(found, self.map_bytes, self.codecs, now.wall)
-            self._cleaning = found.log, run(script, self.out, bind(self._cleaned, found.log))
+            candidate.log.removals.expire_holds(now.mono)
+            script = clean(candidate, self.map_bytes, self.codecs, now.wall)
+            self._cleaning = candidate.log, run(script, self.out, bind(self._cleaned, candidate.log))
 
     def _cleaned(self, log: Log, result: "Cleaned | Uncleanable | None", now: Now) -> None:
         from rafka.core.log.compaction.cleaner import Cleaned, Uncleanable
@@ -170,7 +173,11 @@ class LogManager:
         if isinstance(error, CorruptRecord):
             log.mark_damaged()
         if not is_full:
-            self.uncleanable = {one: why for one, why in self.uncleanable.items() if not one.is_offline}
+            self.uncleanable = {
+                other_log: reason
+                for other_log, reason in self.uncleanable.items()
+                if not other_log.is_offline
+            }
             self.uncleanable[log] = str(error)
 
     def _later(self, alarm: Alarm, delay_ms: int, now: Now) -> None:

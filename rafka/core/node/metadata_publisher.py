@@ -1,8 +1,9 @@
 """Applies changes of the committed metadata to the partitions, replicas, coordinators and settings of a node.
 
-More than LOGS_A_TURN logs are opened or deleted over several turns, and the controller's response waits for the last.
-Until then a new partition is read like one that another broker leads. A write to one opens all logs at once:
-after a refusal, a producer's second batch could be stored before its first.
+If a change opens or deletes more than LOGS_A_TURN logs, the work is spread over several turns of the event loop,
+and the controller's response waits for the last of them. Until its log is open, a read of a new partition is
+treated as if another broker led it. A write to such a partition opens all waiting logs at once: if the write were
+refused, the producer's second batch could be stored before its first.
 
 Source: Kafka's `BrokerMetadataPublisher`.
 """
@@ -28,12 +29,12 @@ if TYPE_CHECKING:
 
 LOGS_A_TURN = 100
 DELETIONS_A_TURN = 25
-"""Each renames a directory, while a new log needs no system call before its first write."""
+"""Fewer than LOGS_A_TURN: a deletion renames a directory, while a new log needs no system call until it is written."""
 
 
 @mutable(repr=False)
 class MetadataPublisher:
-    """The parts of a node that depend on the image. member: None on a single node."""
+    """Passes each change of the metadata image to the parts of a node that depend on it."""
 
     out: Outbox
     image: Image
@@ -44,7 +45,9 @@ class MetadataPublisher:
     dynamic: DynamicConfig
     services: ServiceBuilder
     member: "ClusterMembership | None"
+    """None on a single node."""
     _replies: list[Reply] = field(factory=list)
+    """The controller's replies that wait until all logs have been opened or deleted."""
     _has_ended: bool = False
 
     def begin(self, now: Now) -> None:
@@ -100,6 +103,7 @@ class MetadataPublisher:
             self._step(len(self.partitions.unopened), len(self.partitions.doomed), now)
 
     def _takes_turns(self) -> bool:
+        """Whether so many logs are to be opened or deleted that the work is spread over several turns."""
         changes = self.image.changes
         deleted = sum(len(topic.partitions) for topic in changes.deleted)
         opened = len(self.partitions.unopened) + len(changes.created)
@@ -110,16 +114,19 @@ class MetadataPublisher:
 
     def open_for(self, request: ProduceRequest, now: Now) -> None:
         """Open all waiting logs, if a Produce is about to need one."""
-        for named in request.topic_data:
-            topic = self.image.topic(named.name) or self.image.topic_by_id(named.topic_id)
+        for topic_data in request.topic_data:
+            topic = self.image.topic(topic_data.name) or self.image.topic_by_id(topic_data.topic_id)
             if topic is None:
                 continue
-            if any(self.partitions.find(topic.name, one.index) is None for one in named.partition_data):
+            if any(
+                self.partitions.find(topic.name, partition.index) is None
+                for partition in topic_data.partition_data
+            ):
                 self._step(len(self.partitions.unopened), 0, now)
                 return
 
     def _step(self, opened: int, deleted: int, now: Now) -> None:
-        """Delete some logs, and open some."""
+        """Delete at most `deleted` of the logs that wait for deletion, and open at most `opened` new ones."""
         for directory in list(islice(self.partitions.doomed, deleted)):
             self.partitions.destroy(directory)
         self.events.leadership_changed(self.replicas.follow(self._open(opened, now), now), now)

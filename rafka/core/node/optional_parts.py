@@ -1,6 +1,7 @@
-"""Builds the optional parts that other parts are built with, and that therefore cannot be services.
+"""Builds the optional parts of a node that the constructors of other parts need.
 
-A node without such a part does not import its module.
+Most optional features are services, which are built later (`services.py`). The parts here are needed too early for
+that. A node without such a part does not import its module.
 """
 
 from collections import Counter

@@ -1,7 +1,8 @@
-"""A node's part in SASL: it has the credentials, and gives a connection its principal.
+"""The SASL state of a node: it holds the credentials, and gives a connection its principal after a login.
 
-`net/login.py` runs the exchanges. It calls this object directly, not through the router, because the outcome of
-one frame decides whether the next may be decoded. Only a node that uses SASL imports this module.
+`net/login.py` runs the SASL exchanges. It calls `Authentication` directly, not through the request router, because
+the outcome of one frame decides whether the next frame may be decoded. Only a node that uses SASL imports this
+module.
 """
 
 from base64 import b64encode
@@ -44,10 +45,7 @@ KEYS_LOGGED_MAX: Final = 20
 
 
 class Authentication:
-    """The SASL state of one node. Raises ConfigError.
-
-    logins: this node's own credentials, by the kind of peer. outcomes: counts by listener, mechanism and outcome.
-    """
+    """The SASL state of one node. The constructor raises ConfigError for invalid settings."""
 
     def __init__(self, node: NodeContext, sessions: OpenSessions) -> None:
         settings, image, router, entropy = node.settings, node.image, node.router, node.entropy
@@ -57,7 +55,9 @@ class Authentication:
         self.router = router
         self.listeners = sasl_listeners(settings)
         self.logins = peer_credentials(settings)
+        """The credentials with which this node logs in to other nodes, by the kind of peer."""
         self.outcomes: Counter[tuple[str, str, str]] = Counter()
+        """The number of logins, by listener, mechanism and outcome."""
         self.validators: dict[str, JwtValidator] = {}
         self._entropy = entropy
         self._users: dict[tuple[str, str], ScramDirectory] = {}
@@ -76,7 +76,7 @@ class Authentication:
     @property
     def uses_oauth(self) -> bool:
         """Whether this node needs keys or tokens from an issuer."""
-        return bool(self.validators) or any(one.mechanism == OAUTHBEARER for one in self.logins.values())
+        return bool(self.validators) or any(login.mechanism == OAUTHBEARER for login in self.logins.values())
 
     def exchange(self, listener: SaslListener, mechanism: str) -> ServerMechanism:
         """Begin an exchange of a mechanism that the listener offers."""
@@ -105,7 +105,7 @@ class Authentication:
             hook(self.router.clients[conn], mechanism, now)
 
     def set_groups(self, conn: ConnId, groups: UserGroups) -> None:
-        """Give a connection the groups of its latest login, which ends the rights that it has cached."""
+        """Give a connection the groups of its latest login. Its cached permissions then no longer apply."""
         client = self.router.clients[conn]
         if client.groups != groups:
             self.router.connected(conn, evolve(client, groups=groups))
@@ -126,7 +126,7 @@ class Authentication:
         self.clear_alarm(conn)
 
     def on_fetched(self, event: KeysFetched | TokenFetched, now: Now) -> None:
-        """Take an issuer's keys, or this node's own bearer token."""
+        """Store a token issuer's signing keys, or this node's own bearer token, which have just been fetched."""
         if isinstance(event, KeysFetched):
             for key_id, reason in self.validators[event.listener].update(event.document, now)[
                 :KEYS_LOGGED_MAX
@@ -154,7 +154,11 @@ class _BearerCheck:
 
 @mutable(repr=False)
 class ScramDirectory:
-    """The `ScramUsers` of one listener and mechanism: those of its settings, the stored ones, and delegation tokens."""
+    """Looks up SCRAM credentials for one listener and mechanism. It implements `ScramUsers`.
+
+    A credential comes from a password in the settings, from a user in the cluster metadata, or from a delegation
+    token.
+    """
 
     scram: ScramMechanism
     passwords: dict[str, str]
@@ -163,7 +167,7 @@ class ScramDirectory:
     router: Router
     entropy: Entropy
     _derived: dict[tuple[str, str], UserScramCredentialRecord] = field(factory=dict)
-    """By name and password, so that a client cannot make the broker repeat the derivation."""
+    """Credentials derived from passwords, cached so that a client cannot make the broker repeat the derivation."""
 
     def find(self, name: str, now: Now, *, is_token: bool) -> tuple[UserScramCredentialRecord, Subject]:
         """Return the credential of a user or token id. Raises LoginFailure or LoginDeferred."""

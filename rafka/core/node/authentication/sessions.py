@@ -1,7 +1,8 @@
-"""Closes the connections of a revoked user, and those that have logged in with a credential that is gone.
+"""Closes the connections of a revoked user, and those that logged in with a credential that has been removed.
 
-Each connection with a principal watches the entities of the image that its session rests on: its user's last
-revocation, and its SCRAM credential or delegation token. A new password ends no session, so that it can be rotated.
+A session is an authenticated connection. It depends on up to two entities of the metadata image: the last
+revocation of its user, and its SCRAM credential or delegation token. This module watches those entities for
+changes. A new password ends no session, so that passwords can be rotated.
 """
 
 from rafka.core.api.describe_user_request import DescribeUserRequest
@@ -26,14 +27,14 @@ from rafka.core.types import ConnId, Now
 
 @mutable
 class _Watch:
-    """The connections that rest on one entity, and its record when it was last looked at."""
+    """The connections that depend on one metadata entity, and the entity's record at the last check."""
 
     record: Message | None
     conns: dict[ConnId, None] = field(factory=dict)
 
 
 class OpenSessions:
-    """The connections of one node that have a principal, by whichever protocol and proof."""
+    """Tracks the authenticated connections of one node, whatever their protocol and authentication method."""
 
     def __init__(self, node: NodeContext) -> None:
         self.out, self.image, self.router = node.out, node.image, node.router
@@ -51,7 +52,7 @@ class OpenSessions:
         self._forget(conn)
 
     def on_quorum(self, _now: Now) -> None:
-        """End the sessions that the new records have taken away."""
+        """End the sessions that newly committed metadata records have invalidated."""
         self._check()
 
     def handle(self, request: Requested, _client: ClientIdentity, _now: Now) -> None:
@@ -61,14 +62,16 @@ class OpenSessions:
         watch = self._watches.get(revocation_key(principal))
         response = DescribeUserResponse(
             revoked_at_ms=revoked_at_ms(self.image, principal),
-            credentials=sum(f"User:{one.name}" == principal for one in scram_credentials(self.image)),
+            credentials=sum(
+                f"User:{credential.name}" == principal for credential in scram_credentials(self.image)
+            ),
             tokens=len(token_removals(self.image, {principal})),
             sessions=0 if watch is None else len(watch.conns),
         )
         self.out.effects.append(Reply(request.conn, request.correlation, response))
 
     def opened(self, conn: ConnId, principal: str, credential: EntityKey = ()) -> None:
-        """Begin or renew a connection's session. credential: the key of the stored one that it has used."""
+        """Begin or renew a connection's session. `credential` is the key of the stored credential it used, if any."""
         self._check()
         self._forget(conn)
         self._keys[conn] = [revocation_key(principal), *([credential] if credential else [])]
@@ -105,9 +108,9 @@ def _reason_to_end(before: Message | None, after: Message | None) -> str:
         is_new = not isinstance(before, ConfigRecord) or before.value != after.value
         return "the user is revoked" if is_new else ""
     if isinstance(before, DelegationTokenRecord):
-        lasts = (
+        is_still_valid = (
             isinstance(after, DelegationTokenRecord)
             and after.expiration_timestamp >= before.expiration_timestamp
         )
-        return "" if lasts else "the delegation token is removed or shortened"
+        return "" if is_still_valid else "the delegation token is removed or shortened"
     return "the credential is deleted" if after is None and not isinstance(before, ConfigRecord) else ""

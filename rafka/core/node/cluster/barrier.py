@@ -25,11 +25,13 @@ WAIT_MS_MAX: Final = channels.BARRIER.timeout_ms
 
 @mutable
 class _Held:
-    """offset: the metadata offset that releases the reply; None until the controller has told it."""
+    """A reply that waits for this broker's metadata to catch up."""
 
     reply: Reply
     until: MonoNs
+    """When the reply is sent even if the metadata has not caught up."""
     offset: int | None = None
+    """The metadata offset that releases the reply; None until the controller has answered, -1 if it failed to."""
 
 
 @mutable(repr=False)

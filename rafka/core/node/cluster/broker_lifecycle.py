@@ -86,17 +86,18 @@ class LifecycleState(IntEnum):
 
 @value
 class LifecycleTimeouts:
-    """Intervals and timeouts in ms, with Kafka's defaults.
-
-    request_ms: the request timeout, half of broker.session.timeout.ms. registration_ms:
-    initial.broker.registration.timeout.ms. shutdown_ms: the limit for a controlled shutdown. It ends after
-    `request_ms` without a response, because leaders cannot move without a controller.
-    """
+    """The intervals and timeouts of a broker's lifecycle in ms, with Kafka's defaults."""
 
     heartbeat_ms: int = 2_000
     request_ms: int = 4_500
+    """The request timeout, which is half of broker.session.timeout.ms."""
     registration_ms: int = 60_000
+    """initial.broker.registration.timeout.ms."""
     shutdown_ms: int = 300_000
+    """The time limit of a controlled shutdown.
+
+    The shutdown also ends after `request_ms` without a response, because leaders cannot move without a controller.
+    """
     controlled: bool = True
     """controlled.shutdown.enable: whether a shutdown waits for the controller."""
 
@@ -122,18 +123,24 @@ def registration_of(
 ) -> BrokerRegistrationRequest:
     """Build a broker's registration request.
 
-    listeners: as advertised, with the bound ports; controller listeners are omitted. incarnation: random for each
-    start. previous_epoch: the previous broker epoch after a clean shutdown; otherwise -1.
+    `listeners` are the advertised listeners with their bound ports; controller listeners among them are left out.
+    `incarnation` is random for each start. `previous_epoch` is the last broker epoch after a clean shutdown, and -1
+    otherwise.
     """
-    of_controllers = settings.membership.controller_names
+    controller_names = settings.membership.controller_names
     return BrokerRegistrationRequest(
         broker_id=node_id,
         cluster_id=cluster_id,
         incarnation_id=incarnation,
         listeners=[
-            Endpoint(name=one.name, host=one.host, port=one.port, security_protocol=one.protocol_id)
-            for one in listeners
-            if one.name not in of_controllers
+            Endpoint(
+                name=listener.name,
+                host=listener.host,
+                port=listener.port,
+                security_protocol=listener.protocol_id,
+            )
+            for listener in listeners
+            if listener.name not in controller_names
         ],
         features=[
             Feature(name=name, min_supported_version=low, max_supported_version=high)
@@ -147,34 +154,37 @@ def registration_of(
 
 @mutable(repr=False)
 class BrokerLifecycle:
-    """The lifecycle of one incarnation of a broker.
-
-    metadata_offset: returns the offset of the last record in the image. broker_epoch: -1 until registered. is_fenced,
-    is_caught_up: from the last heartbeat response. failed: why the broker must stop, in one sentence.
-    """
+    """The state machine that registers one incarnation of a broker and sends its heartbeats."""
 
     out: Outbox
     registration: BrokerRegistrationRequest
     controllers: ControllerLocator
     metadata_offset: Callable[[], int]
+    """Returns the offset of the last record in the metadata image."""
     clock: ClusterClock
     times: LifecycleTimeouts = LifecycleTimeouts()
     refresh: Alarm | None = None
     """Called before each timed heartbeat, to update the cordoned directories."""
     state: LifecycleState = LifecycleState.INITIAL
     broker_epoch: int = -1
+    """-1 until the broker is registered."""
     is_fenced: bool = True
+    """From the last heartbeat response, like `is_caught_up`."""
     is_caught_up: bool = False
     heard_ns: MonoNs = MonoNs(0)
     """When a controller last accepted a registration or heartbeat."""
     failed: str | None = None
+    """Why the broker must stop, in one sentence; None if it need not."""
     cordoned: list[Uuid] | None = None
     """Data directories that take no new partitions; None omits the field from heartbeats."""
     _wants_in: bool = False
+    """Whether heartbeats ask the controller to unfence the broker."""
     _is_registered: bool = False
     """Whether the epoch is believed to be current. If not, the broker registers instead of sending heartbeats."""
     _asked: Token | None = None
+    """The token of the request in flight, if any."""
     _due: MonoNs = MonoNs(0)
+    """When the next request is to be sent."""
     _not_before: MonoNs = MonoNs(0)
     """The end of the backoff after a failure."""
     _failures: int = 0
@@ -310,14 +320,14 @@ class BrokerLifecycle:
         return max(now.mono, self._not_before)
 
     def _arm(self) -> None:
-        at = self._due if self._asked is None else None
+        alarm_at = self._due if self._asked is None else None
         if self.state is LifecycleState.PENDING_CONTROLLED_SHUTDOWN:
-            until = min(self._until, self._heard_by)
-            at = until if at is None else min(at, until)
-        if at is None:
+            shutdown_deadline = min(self._until, self._heard_by)
+            alarm_at = shutdown_deadline if alarm_at is None else min(alarm_at, shutdown_deadline)
+        if alarm_at is None:
             self.out.alarms.clear(self._on_alarm)
         else:
-            self.out.alarms.set(self._on_alarm, at)
+            self.out.alarms.set(self._on_alarm, alarm_at)
 
     # ---- responses -----------------------------------------------------------------------------------
 
@@ -345,8 +355,10 @@ class BrokerLifecycle:
                 self.out.note("error", "data directory is outdated", reason=OUTDATED)
             self._adopt_epoch(body.broker_epoch, now)
         elif code in FATAL_ERRORS and is_joining:
-            known = self.registration
-            self._fail(FATAL_ERRORS[code].format(node=known.broker_id, cluster=known.cluster_id))
+            registration = self.registration
+            self._fail(
+                FATAL_ERRORS[code].format(node=registration.broker_id, cluster=registration.cluster_id)
+            )
         elif (
             code is ErrorCode.DUPLICATE_BROKER_REGISTRATION
             and self.state is LifecycleState.REGISTERING
@@ -357,10 +369,10 @@ class BrokerLifecycle:
                 "stop that one, or give this one another node.id and data directory"
             )
         else:
-            is_twice = code is ErrorCode.DUPLICATE_BROKER_REGISTRATION
-            is_new = self.state is LifecycleState.REGISTERING
-            why = {"why": MAYBE_DUPLICATE if is_new else DUPLICATE} if is_twice else {}
-            self._refused("registration refused", code, **why)
+            is_duplicate = code is ErrorCode.DUPLICATE_BROKER_REGISTRATION
+            is_first_registration = self.state is LifecycleState.REGISTERING
+            details = {"why": MAYBE_DUPLICATE if is_first_registration else DUPLICATE} if is_duplicate else {}
+            self._refused("registration refused", code, **details)
             self._back_off(now, code)
 
     def _adopt_epoch(self, epoch: int, now: Now) -> None:
@@ -381,11 +393,11 @@ class BrokerLifecycle:
     def _heartbeat_answered(self, body: BrokerHeartbeatResponse, now: Now) -> None:
         code = code_of(body.error_code)
         if code is not ErrorCode.NONE:
-            why = {}
+            details = {}
             if code is ErrorCode.STALE_BROKER_EPOCH:
                 self._is_registered = False
-                why["why"] = REPLACED
-            self._refused("heartbeat refused", code, **why)
+                details["why"] = REPLACED
+            self._refused("heartbeat refused", code, **details)
             self._back_off(now, code)
             return
         self._succeeded(now)

@@ -32,11 +32,12 @@ from rafka.core.types import ConnId, MonoNs, Now, Token
 
 @mutable(repr=False)
 class BrokerLiveness:
-    """The liveness probes of one controller. listener: the name of the inter-broker listener."""
+    """Probes brokers on behalf of one controller, and expires the sessions of those that have died."""
 
     out: Outbox
     controller: Controller
     listener: str
+    """The name of the inter-broker listener."""
     controller_alarm: Alarm
     _conns: dict[ConnId, Incarnation] = field(factory=dict)
     """The connections that have carried heartbeats, and their brokers."""
@@ -75,9 +76,9 @@ class BrokerLiveness:
         broker = self.controller.image.brokers.get(request.broker_id)
         if broker is None or broker.incarnation_id == request.incarnation_id:
             return
-        last = (broker.node_id, broker.epoch)
-        if list(broker.directories) == request.log_dirs and last not in self._conns.values():
-            self.controller.heartbeats.gone(last, now.mono)
+        previous_incarnation = (broker.node_id, broker.epoch)
+        if list(broker.directories) == request.log_dirs and previous_incarnation not in self._conns.values():
+            self.controller.heartbeats.gone(previous_incarnation, now.mono)
 
     def answered(self, event: PeerEvent, now: Now) -> None:
         """Handle the result of a probe. A failure expires the broker's session."""
@@ -96,7 +97,9 @@ class BrokerLiveness:
     def _is_conclusive(self, node_id: int, reason: str) -> bool:
         """Whether a failed probe shows that the broker's process has ended."""
         broker = self.controller.image.brokers.get(node_id)
-        if broker is None or not any(one.security_protocol in TLS_PROTOCOL_IDS for one in broker.endpoints):
+        if broker is None or not any(
+            endpoint.security_protocol in TLS_PROTOCOL_IDS for endpoint in broker.endpoints
+        ):
             return True
         return "refused" in reason or (bool(self.listener) and "reset" in reason)
 
@@ -107,7 +110,7 @@ class BrokerLiveness:
         address = broker.address(self.listener)
         if address is not None and incarnation not in self._asked.values():
             timeout_ms = self.controller.heartbeats.session_timeout_ms
-            has_sasl = any(one.security_protocol in SASL_PROTOCOL_IDS for one in broker.endpoints)
+            has_sasl = any(endpoint.security_protocol in SASL_PROTOCOL_IDS for endpoint in broker.endpoints)
             channel = channels.SASL_PROBE if has_sasl else channels.LIVENESS_PROBE
             token = channel.send(self.out, self, address, versions_request("1"), timeout_ms)
             self._asked[token] = incarnation

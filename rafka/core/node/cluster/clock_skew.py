@@ -37,10 +37,11 @@ GRACE_NS: Final = 60_000_000_000
 
 @mutable(repr=False)
 class ClusterClock:
-    """The corrected clock of one node. has_leapt: the host's clock jumped, so a heartbeat is due at once."""
+    """The wall clock of one node, corrected by the majority of the cluster."""
 
     out: Outbox
     has_leapt: bool = False
+    """Whether the host's clock has jumped forward, so that a heartbeat is due at once."""
     _own: Now = Now(MonoNs(0), WallMs(0))
     """The host's clocks in this turn."""
     _taken: Now = Now(MonoNs(0), WallMs(0))
@@ -59,17 +60,17 @@ class ClusterClock:
         """Return the corrected time for the host's time. It is constant within a turn."""
         if own is self._own:
             return self._taken
-        last, self._reading = self._reading, reading_of(own.wall, own)
+        previous_reading, self._reading = self._reading, reading_of(own.wall, own)
         self._own = self._taken = own
         if self._others is None:
             return own
-        if self._reading - last > APART_MS:
+        if self._reading - previous_reading > APART_MS:
             self._others = self._told = None
             self.has_leapt = True
             return own
-        kept = min(max(self._reading, self._others - APART_MS), self._others + APART_MS)
-        if kept != self._reading:
-            self._taken = Now(own.mono, WallMs(own.wall + kept - self._reading))
+        clamped = min(max(self._reading, self._others - APART_MS), self._others + APART_MS)
+        if clamped != self._reading:
+            self._taken = Now(own.mono, WallMs(own.wall + clamped - self._reading))
         return self._taken
 
     @property
@@ -84,7 +85,10 @@ class ClusterClock:
         return self._own.wall
 
     def compared(self, ahead_ms: int, *, agree: bool) -> None:
-        """Apply a heartbeat response. agree: `ahead_ms` is relative to a majority, not only to the controller."""
+        """Apply a heartbeat response, which says that this clock is `ahead_ms` ahead.
+
+        `agree` is true if the difference is to a majority of the nodes, and false if it is only to the controller.
+        """
         if self._told is None:
             return
         is_apart = abs(ahead_ms) > APART_MS

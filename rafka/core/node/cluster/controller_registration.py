@@ -29,15 +29,13 @@ REPLACED: Final = (
 
 @mutable(repr=False)
 class ControllerRegistration:
-    """The registration of this controller.
-
-    clock: checked against the timestamp of the registration record; None if the node's heartbeats compare clocks.
-    """
+    """Sends this controller's registration to the active controller until the metadata image shows it."""
 
     out: Outbox
     quorum: RaftManager
     request: ControllerRegistrationRequest
     clock: ClusterClock | None
+    """The clock to check against the timestamp of the registration record; None if heartbeats compare clocks."""
     reporter: ControllerReporter = field(init=False)
     _is_known: bool = False
 
@@ -61,8 +59,8 @@ class ControllerRegistration:
 
     def is_pending(self) -> bool:
         """Whether the image lacks this incarnation."""
-        known = self.quorum.image.controllers.get(self.request.controller_id)
-        return known is None or known.incarnation_id != self.request.incarnation_id
+        registered = self.quorum.image.controllers.get(self.request.controller_id)
+        return registered is None or registered.incarnation_id != self.request.incarnation_id
 
     def build_request(self, now: Now) -> Message:
         """Return the registration, and schedule the next check of the image."""
@@ -92,13 +90,18 @@ def controller_registration_of(
     listeners: list[Listener],
     features: Mapping[str, Range] = ADVERTISED_FEATURES,
 ) -> ControllerRegistrationRequest:
-    """Build a controller's registration request. listeners: its controller listeners, as advertised."""
+    """Build a controller's registration request from its advertised controller listeners."""
     return ControllerRegistrationRequest(
         controller_id=node_id,
         incarnation_id=incarnation,
         listeners=[
-            Endpoint(name=one.name, host=one.host, port=one.port, security_protocol=one.protocol_id)
-            for one in listeners
+            Endpoint(
+                name=listener.name,
+                host=listener.host,
+                port=listener.port,
+                security_protocol=listener.protocol_id,
+            )
+            for listener in listeners
         ],
         features=[
             Feature(name=name, min_supported_version=low, max_supported_version=high)

@@ -1,7 +1,8 @@
-"""The principal, its groups and the address that an Envelope carries. Source: Kafka's `DefaultKafkaPrincipalBuilder`.
+"""Writes a client's principal, groups and address into an Envelope request, and reads them back.
 
-The groups are tagged fields, which other nodes skip. They are sent whatever this node knows of the others: its
-metadata may be behind, and the controller may already have a denial for one of them.
+The groups are tagged fields, which nodes that do not know them skip. They are always sent: this node's metadata may
+be behind, and the controller may already have an ACL that denies access to one of the groups.
+Source: Kafka's `DefaultKafkaPrincipalBuilder`.
 """
 
 from ipaddress import ip_address
@@ -18,9 +19,9 @@ _VERSION: Final = bytes(2)
 
 def envelope_from(client: ClientIdentity, request_data: bytes) -> EnvelopeRequest:
     """Wrap a client's encoded request. Raises: LocalProtocolError."""
-    kind, _, name = client.principal.partition(":")
+    principal_type, _, name = client.principal.partition(":")
     principal = DefaultPrincipalData(
-        type=kind,
+        type=principal_type,
         name=name,
         token_authenticated=client.by_token,
         groups=list(client.groups or ()),

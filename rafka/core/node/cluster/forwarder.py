@@ -47,18 +47,21 @@ FIRST_CONN: Final = ConnId(-(1 << 62))
 
 @mutable
 class _Forwarded:
-    """A client's request that is being forwarded. request: its envelope, if it needs one. until: its deadline."""
+    """A client's request that this broker is forwarding."""
 
     event: Requested
     request: Message
+    """What is sent to the controller: an Envelope, or the request itself if it needs none."""
     until: MonoNs
+    """The deadline, after which the client gets REQUEST_TIMED_OUT."""
 
 
 @mutable
 class _Enveloped:
-    """A request that arrived in an envelope. outer: the Envelope request."""
+    """What the controller needs to answer a request that arrived in an envelope."""
 
     outer: Requested
+    """The Envelope request. The other fields are from the header of the request inside it."""
     key: int
     version: int
     correlation: int
@@ -66,11 +69,12 @@ class _Enveloped:
 
 @mutable(repr=False)
 class Forwarder:
-    """The broker side and the controller side of forwarding. served: this node's version ranges, by API key."""
+    """Both sides of forwarding: a broker sends envelopes, and a controller unwraps and answers them."""
 
     out: Outbox
     controllers: ControllerLocator
     served: Mapping[int, tuple[int, int]]
+    """The lowest and highest version that this node serves, by API key."""
     barrier: Barrier | None = None
     """Delays the responses to writes; None: they leave at once."""
     granted: list[Message] = field(factory=list)
@@ -129,14 +133,14 @@ class Forwarder:
 
     def disconnected(self, conn: ConnId) -> None:
         """Drop the queued retries of a client that has disconnected."""
-        self._waiting = deque(one for one in self._waiting if one.event.conn != conn)
+        self._waiting = deque(forwarded for forwarded in self._waiting if forwarded.event.conn != conn)
 
     def tick(self, now: Now) -> None:
         """Retry the requests whose backoff has ended."""
         if self._waiting and now.mono >= self._again_at:
             waiting, self._waiting = self._waiting, deque()
-            for one in waiting:
-                self._send(one, now)
+            for forwarded in waiting:
+                self._send(forwarded, now)
         if self._waiting:
             self.out.alarms.set(self.tick, self._again_at)
         else:
@@ -213,7 +217,7 @@ class Forwarder:
             self._creating |= dict.fromkeys(topic.name for topic in request.topics)
             return bool(request.topics)
         assert isinstance(request, AllocateProducerIdsRequest)
-        return not any(isinstance(one, AllocateProducerIdsRequest) for one in self._own.values())
+        return not any(isinstance(in_flight, AllocateProducerIdsRequest) for in_flight in self._own.values())
 
     def _own_answered(self, event: PeerEvent) -> None:
         request = self._own.pop(event.token)
@@ -229,11 +233,13 @@ class Forwarder:
         """Return the request in an envelope; None: it is invalid, and the envelope has been answered."""
         envelope = event.body
         assert isinstance(envelope, EnvelopeRequest)
-        found = self._decode_request(envelope.request_data)
-        if isinstance(found, ErrorCode):
-            self.out.effects.append(Reply(event.conn, event.correlation, EnvelopeResponse(error_code=found)))
+        decoded = self._decode_request(envelope.request_data)
+        if isinstance(decoded, ErrorCode):
+            self.out.effects.append(
+                Reply(event.conn, event.correlation, EnvelopeResponse(error_code=decoded))
+            )
             return None
-        header, body = found
+        header, body = decoded
         key, version = header.request_api_key, header.request_api_version
         conn = ConnId(FIRST_CONN + self._conns)
         self._conns += 1
@@ -244,7 +250,7 @@ class Forwarder:
         """Wrap the responses to enveloped requests. All effects of the node pass through here."""
         if not self._enveloped:
             return effects
-        wrapped = [self._wrap(one) if isinstance(one, Reply) else one for one in effects]
+        wrapped = [self._wrap(effect) if isinstance(effect, Reply) else effect for effect in effects]
         return wrapped + self.out.drain()  # with the log notes about encoding errors
 
     def _decode_request(self, data: bytes) -> tuple[RequestHeader, Message] | ErrorCode:

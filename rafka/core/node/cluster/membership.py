@@ -54,7 +54,7 @@ MS: Final = 1_000_000
 
 @mutable(repr=False)
 class ClusterMembership:
-    """One incarnation of a node in its cluster. incarnation: random for each start."""
+    """The parts of one running node that only a member of a cluster needs."""
 
     out: Outbox
     settings: Settings
@@ -64,6 +64,7 @@ class ClusterMembership:
     partitions: Partitions
     clients: dict[ConnId, ClientIdentity]
     incarnation: Uuid
+    """Identifies this run of the node; random for each start."""
     barrier: Barrier = field(init=False)
     forwarder: Forwarder = field(init=False)
     liveness: BrokerLiveness = field(init=False)
@@ -79,8 +80,9 @@ class ClusterMembership:
     registration: ControllerRegistration | None = None
     """None until the node listens, and without the controller role."""
     earlier_incarnations: list[Uuid] = field(factory=list)
-    """Those that the data directory lists, until the broker registers with them."""
+    """The earlier incarnations that the data directory lists. They move into the broker's registration request."""
     _judges_at: MonoNs = MonoNs(0)
+    """When `compare_controller_clock` may next compare clocks."""
 
     def __attrs_post_init__(self) -> None:
         self.barrier = Barrier(self.out, self.quorum)
@@ -119,18 +121,22 @@ class ClusterMembership:
     def begin(self, ports: list[int], last_epoch: int, now: Now) -> None:
         """Register, now that the listeners are bound.
 
-        ports: the bound port of each listener. last_epoch: see `registration_of`.
+        `ports` has the bound port of each listener. `last_epoch` is the last broker epoch after a clean shutdown,
+        and -1 otherwise.
         """
-        known = self.controller
+        controller = self.controller
         listeners = reachable(self.settings, ports)
         if self.is_controller:
             names = self.settings.membership.controller_names
-            mine = [one for one in listeners if one.name in names]
+            controller_listeners = [listener for listener in listeners if listener.name in names]
             self.registration = ControllerRegistration(
                 self.out,
                 self.quorum,
                 controller_registration_of(
-                    known.node_id, self.incarnation, mine, registered_features(self.settings)
+                    controller.node_id,
+                    self.incarnation,
+                    controller_listeners,
+                    registered_features(self.settings),
                 ),
                 None if self.is_broker else self.clock,
             )
@@ -138,9 +144,9 @@ class ClusterMembership:
         if self.is_broker:
             registration = registration_of(
                 self.settings,
-                known.cluster_id,
-                known.node_id,
-                known.directory,
+                controller.cluster_id,
+                controller.node_id,
+                controller.directory,
                 listeners,
                 self.incarnation,
                 last_epoch,
@@ -178,17 +184,17 @@ class ClusterMembership:
         """Whether the image has this incarnation's registration, and thus all earlier metadata."""
         if not self.is_broker:
             return True
-        own = self.quorum.image.brokers.get(self.controller.node_id)
-        return own is not None and own.epoch == self.broker_epoch
+        broker = self.quorum.image.brokers.get(self.controller.node_id)
+        return broker is not None and broker.epoch == self.broker_epoch
 
     @property
     def is_unfenced(self) -> bool:
         """Whether both a heartbeat response and the image show the broker unfenced, so that Metadata lists it."""
         if not self.is_broker:
             return True
-        own = self.quorum.image.brokers.get(self.controller.node_id)
+        broker = self.quorum.image.brokers.get(self.controller.node_id)
         has_heard = self.lifecycle is not None and self.lifecycle.state >= LifecycleState.RUNNING
-        return has_heard and own is not None and not own.fenced
+        return has_heard and broker is not None and not broker.fenced
 
     @property
     def fatal_error(self) -> str | None:
@@ -211,12 +217,12 @@ class ClusterMembership:
         if now.mono < self._judges_at:
             return
         self._judges_at = MonoNs(now.mono + self.settings.broker_heartbeat_interval_ms * MS)
-        heartbeats, own = self.controller.heartbeats, reading_of(now.wall, now)
-        mine = reading_of(self.clock.tell(), now)
-        heartbeats.read_clock((self.controller.node_id, -1), mine, own)
-        right = agreed(heartbeats.clocks(own).values())
-        if right is not None:
-            self.clock.compared(mine - right, agree=True)
+        heartbeats, corrected_reading = self.controller.heartbeats, reading_of(now.wall, now)
+        host_reading = reading_of(self.clock.tell(), now)
+        heartbeats.read_clock((self.controller.node_id, -1), host_reading, corrected_reading)
+        majority_reading = agreed(heartbeats.clocks(corrected_reading).values())
+        if majority_reading is not None:
+            self.clock.compared(host_reading - majority_reading, agree=True)
 
     def logs_opened(self, now: Now) -> None:
         """Ask to be unfenced and start reporting, now that the logs are open."""
@@ -253,8 +259,8 @@ class ClusterMembership:
         # Controllers before Kafka 4.3 only speak heartbeat versions without the field.
         active = image.controllers.get(self.quorum.leader_id)
         is_old = active is not None and active.features.get(METADATA_FEATURE, (0, 0))[1] < CORDONED_LEVEL
-        is_told = image.features.get(METADATA_FEATURE, 0) >= CORDONED_LEVEL or (cordoned and not is_old)
-        self.lifecycle.cordon(cordoned if is_told else None, now)
+        sends_field = image.features.get(METADATA_FEATURE, 0) >= CORDONED_LEVEL or (cordoned and not is_old)
+        self.lifecycle.cordon(cordoned if sends_field else None, now)
 
     def leave(self, now: Now) -> None:
         """Begin a controlled shutdown; a second call stops waiting for the controller."""
@@ -294,10 +300,10 @@ class ClusterMembership:
 
 
 def reachable(settings: Settings, ports: list[int]) -> list[Listener]:
-    """Return a node's listeners as advertised. ports: the bound port of each listener."""
-    advertised = {one.name: one for one in settings.advertised_listeners}
-    found = []
+    """Return a node's listeners as advertised. `ports` has the bound port of each listener."""
+    advertised = {listener.name: listener for listener in settings.advertised_listeners}
+    listeners = []
     for listener, port in zip(settings.listeners, ports, strict=True):
-        told = advertised.get(listener.name, listener)
-        found.append(Listener(listener.name, told.host, told.port or port, listener.protocol))
-    return found
+        public = advertised.get(listener.name, listener)
+        listeners.append(Listener(listener.name, public.host, public.port or port, listener.protocol))
+    return listeners

@@ -42,7 +42,11 @@ ATTEMPTS_MAX: Final = 5
 """After this many attempts a client is served. Random choice among three brokers gets there once in 243 times."""
 CLIENTS_MAX: Final = 10_000
 FOLLOWED_NS: Final = 1_500_000_000
-"""A fetch proves the time of the one before it, so an idle follower's proof is up to two fetch waits old."""
+"""How long a follower's fetch shows that this broker still leads.
+
+A fetch only proves leadership at the time of the previous fetch, so for an idle follower the proof is up to two
+fetch waits old.
+"""
 CLOSE_REASON: Final = "cut off from the other brokers"
 REASON: Final = (
     "neither a controller nor another replica has been heard of: others may lead by now what is led here"
@@ -51,10 +55,7 @@ REASON: Final = (
 
 @mutable(repr=False)
 class IsolationDetector:
-    """Detects that a broker is cut off from the cluster.
-
-    listener: the name of the inter-broker listener. session_ns: broker.session.timeout.ms.
-    """
+    """Detects that a broker is cut off from the cluster."""
 
     out: Outbox
     image: Image
@@ -62,7 +63,9 @@ class IsolationDetector:
     lifecycle: BrokerLifecycle
     clients: Mapping[ConnId, ClientIdentity]
     listener: str
+    """The name of the inter-broker listener."""
     session_ns: int
+    """broker.session.timeout.ms, in ns."""
     is_cut_off: bool = False
     _probes: dict[Token, int] = field(factory=dict)
     """The probes in flight, and the ids of their brokers."""
@@ -98,12 +101,13 @@ class IsolationDetector:
     def _is_alone(self, since: MonoNs) -> bool:
         """Whether this broker leads replicated partitions and no follower has fetched after the given time."""
         led = [partition.leading for partition in self.partitions if partition.leading is not None]
-        return bool(led) and all(one.is_alone(since) for one in led)
+        return bool(led) and all(leader.is_alone(since) for leader in led)
 
     def may_be_replaced(self, partition: Partition, now: Now) -> bool:
-        """Whether another broker may lead a partition that this one still takes for its own.
+        """Whether another broker may have become the leader of a partition that this broker believes it leads.
 
-        A heartbeat is answered within half a session, so the session lasts for another half after the answer.
+        A heartbeat is answered within half a session timeout, so the session lasts for at least another half after
+        the response.
         """
         has_session = (
             not self.lifecycle.is_fenced and now.mono < self.lifecycle.heard_ns + self.session_ns // 2
@@ -151,9 +155,9 @@ class IsolationDetector:
             return False
         if len(self._questions) >= CLIENTS_MAX:
             self._questions.clear()
-        asker = client.host, client.client_id
-        asked = self._questions[asker] = self._questions.get(asker, 0) + 1
-        if asked >= ATTEMPTS_MAX:
+        client_key = client.host, client.client_id
+        attempts = self._questions[client_key] = self._questions.get(client_key, 0) + 1
+        if attempts >= ATTEMPTS_MAX:
             return False
         if self._has_contact(now):  # the next tick may be PAUSE_NS_MAX away
             self.tick(now)

@@ -10,19 +10,20 @@ DIFFER: Final = "nodes differ in a security setting"
 
 
 class ProtectionMonitor:
-    """The comparison at one node. gaps: the present ones, by setting."""
+    """Compares the security settings of all registered nodes, and logs when they begin or cease to differ."""
 
     def __init__(self, node: NodeContext) -> None:
         self.out, self.image, self.settings = node.out, node.image, node.settings
         self.gaps: dict[str, ProtectionGap] = {}
+        """The current differences, by the name of the setting."""
         self._compared: list[Uuid] = []
         """The incarnations of the last comparison. A node's settings change only with its incarnation."""
 
     def on_metadata(self, _topics: list[str], _now: Now) -> None:
         """Compare again if a node has registered or left."""
         image = self.image
-        incarnations = [one.incarnation_id for one in image.brokers.values()]
-        incarnations += [one.incarnation_id for one in image.controllers.values()]
+        incarnations = [broker.incarnation_id for broker in image.brokers.values()]
+        incarnations += [controller.incarnation_id for controller in image.controllers.values()]
         if incarnations == self._compared:
             return
         self._compared, before = incarnations, self.gaps

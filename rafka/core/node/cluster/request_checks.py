@@ -28,13 +28,19 @@ from rafka.core.types import Now
 
 @mutable
 class ClusterChecks:
-    """The checks of one node. Each is a `RequestCheck`."""
+    """The request checks of one cluster node.
+
+    Each check is a `RequestCheck`: it returns True if it has dealt with the request, and False to let it go on.
+    """
 
     member: ClusterMembership
     router: Router
 
     def chain(self, local: CheckChain) -> CheckChain:
-        """Return the checks in order, each with the APIs that it applies to. local: those before forwarding."""
+        """Return the checks in order, each with a test for the APIs that it applies to.
+
+        `local` are further checks, which run on this node before a request is forwarded.
+        """
         return (
             (self._close_if_isolated, lambda rule: rule.has(DISCOVERY)),
             (self._close_on_wrong_listener, lambda rule: len(rule.api.listeners) == 1),
@@ -75,9 +81,13 @@ class ClusterChecks:
         isolation, topic = member.isolation, member.quorum.image.topic(CONSUMER_OFFSETS)
         if not body.require_stable or isolation is None or topic is None or not topic.partitions:
             return False
-        indexes = {partition_for(one, len(topic.partitions)) for one in groups_of(body, event.api_version)}
+        indexes = {
+            partition_for(group_id, len(topic.partitions)) for group_id in groups_of(body, event.api_version)
+        }
         local = [member.partitions.find(CONSUMER_OFFSETS, index) for index in indexes]
-        if not any(one is not None and isolation.may_be_replaced(one, now) for one in local):
+        if not any(
+            partition is not None and isolation.may_be_replaced(partition, now) for partition in local
+        ):
             return False
         refusal = unavailable(body, event.api_version, ErrorCode.NOT_COORDINATOR)
         member.out.effects.append(Reply(event.conn, event.correlation, refusal))
@@ -108,11 +118,11 @@ class ClusterChecks:
         if client.is_forwarded or client.listener.is_controller:
             return False
         image, leader_id = self.member.quorum.image, self.member.quorum.leader_id
-        wrong = wrong_with_own_cordon(event.body, image) or forwarding_refusal(event, image, leader_id)
-        if wrong is None:
+        problem = wrong_with_own_cordon(event.body, image) or forwarding_refusal(event, image, leader_id)
+        if problem is None:
             self.member.forwarder.forward(event, client, now)
             return True
-        refusal = ErrorResults(event.api_key, event.api_version, wrong.code, wrong.message).response(
+        refusal = ErrorResults(event.api_key, event.api_version, problem.code, problem.message).response(
             event.body
         )
         self.member.out.effects.append(Reply(event.conn, event.correlation, refusal))

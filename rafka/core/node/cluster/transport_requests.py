@@ -1,8 +1,10 @@
-"""Grants other nodes' requests to move their connection to UCX. `net/peers.py` asks, and `io/ucx` moves it.
+"""Grants other nodes' requests to move their connection from TCP to UCX, a transport for fast networks.
 
-The request is a tagged field of ApiVersions, so a node without this service answers as if it were not there. So does
-this one where it refuses. UCX trusts its peer with this process's memory, so it is not enough that a client calls
-itself a node: it must have come through a listener that clients do not use, or have a node's right.
+`net/peers.py` sends the request, and `io/ucx` moves the connection. The request is a tagged field of ApiVersions,
+so a node without this service ignores it and answers as usual. This service does the same when it refuses.
+
+UCX trusts its peer with this process's memory. It is therefore not enough that a client calls itself a node: it
+must have connected to a listener that clients do not use, or be authorized as a node.
 """
 
 from rafka.core.api.api_versions_request import ApiVersionsRequest
@@ -28,9 +30,9 @@ class TransportRequests:
         """Warn if replication cannot use UCX."""
         membership = self.node.settings.membership
         listener = ClientListener("", 0, membership.inter_broker)
-        why = self._obstacle(ClientIdentity(listener, "")) if BROKER in membership.roles else None
-        if why is not None and membership.is_clustered:
-            note = Note("warning", "replication stays on TCP", {"listener": listener.name, "why": why})
+        obstacle = self._obstacle(ClientIdentity(listener, "")) if BROKER in membership.roles else None
+        if obstacle is not None and membership.is_clustered:
+            note = Note("warning", "replication stays on TCP", {"listener": listener.name, "why": obstacle})
             self.node.out.effects.append(note)
 
     def take(self, request: Requested, client: ClientIdentity, _now: Now) -> bool:

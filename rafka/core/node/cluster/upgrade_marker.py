@@ -1,7 +1,7 @@
-"""Keeps the file `.finalized` in the data directory exactly while the cluster cannot go back to 0.1.0.
+"""Keeps the file `.finalized` in the data directory exactly while the cluster cannot be downgraded to 0.1.0.
 
-A start must decide about the journal, which 0.1.0 cannot replay, before it has read any metadata. It uses a
-journal only beside that file.
+Release 0.1.0 cannot replay the write-ahead journal. A starting node must decide whether to use the journal before
+it has read any metadata, so it uses the journal only if this marker file exists.
 """
 
 from rafka.core.effects import SyncDir, Unlink, Write
@@ -18,7 +18,7 @@ RETRY_NS = 5_000_000_000
 
 
 class UpgradeMarker:
-    """The marker of one node."""
+    """Creates or removes the marker file of one node as the metadata changes."""
 
     def __init__(self, node: NodeContext) -> None:
         self.out, self.image = node.out, node.image

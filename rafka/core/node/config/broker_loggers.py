@@ -49,9 +49,10 @@ _LOGGER_SOURCE: Final = 6
 
 @mutable(repr=False)
 class _LoggerResults:
-    """The results for the loggers of a request. field: the response's list of results."""
+    """The results for the BROKER_LOGGER resources of a request, to be added to its response."""
 
     field: str
+    """The name of the response's list of results."""
     results: list[Any]
 
     def add_to(self, response: Any, _now: Now) -> object:
@@ -70,19 +71,27 @@ class BrokerLoggers:
     def take(self, request: Requested, client: ClientIdentity, now: Now) -> bool:
         """Serve a DescribeConfigs or IncrementalAlterConfigs that names loggers. It is a `RequestCheck`."""
         body: Any = request.body
-        own = [one for one in body.resources if one.resource_type == BROKER_LOGGER]
-        if not own or client.is_forwarded:
+        logger_resources = [
+            resource for resource in body.resources if resource.resource_type == BROKER_LOGGER
+        ]
+        if not logger_resources or client.is_forwarded:
             return False
         empty: object
         if isinstance(body, DescribeConfigsRequest):
             empty = DescribeConfigsResponse()
-            results = _LoggerResults("results", [self._describe(one) for one in own])
+            results = _LoggerResults("results", [self._describe(resource) for resource in logger_resources])
         else:
-            empty, counts = IncrementalAlterConfigsResponse(), Counter(one.resource_name for one in own)
-            altered = [self._alter(one, counts[one.resource_name], request, client) for one in own]
+            empty, counts = (
+                IncrementalAlterConfigsResponse(),
+                Counter(resource.resource_name for resource in logger_resources),
+            )
+            altered = [
+                self._alter(resource, counts[resource.resource_name], request, client)
+                for resource in logger_resources
+            ]
             results = _LoggerResults("responses", altered)
         stages = self.router.stages
-        others = [one for one in body.resources if one.resource_type != BROKER_LOGGER]
+        others = [resource for resource in body.resources if resource.resource_type != BROKER_LOGGER]
         if not others:
             stages.out.effects.append(Reply(request.conn, request.correlation, results.add_to(empty, now)))
             return True
@@ -105,23 +114,25 @@ class BrokerLoggers:
             result.error_code, result.error_message = refusal.code, refusal.message
             return result
         result.configs = [
-            DescribeConfigsResourceResult(name=one, value=self.levels.of(one), config_source=_LOGGER_SOURCE)
-            for one in LOGGERS
-            if not keys or one in keys
+            DescribeConfigsResourceResult(
+                name=logger, value=self.levels.of(logger), config_source=_LOGGER_SOURCE
+            )
+            for logger in LOGGERS
+            if not keys or logger in keys
         ]
         return result
 
     def _alter(
         self, resource: AlterConfigsResource, mentions: int, request: Requested, client: ClientIdentity
     ) -> AlterConfigsResourceResponse:
-        """Apply all changes of a resource or none. mentions: how often the request names it."""
+        """Apply all changes of a resource or none. `mentions` is how often the request names the resource."""
         body: Any = request.body
         name, changes = resource.resource_name, resource.configs
         result = AlterConfigsResourceResponse(
             error_message=None, resource_type=BROKER_LOGGER, resource_name=name
         )
         refusal = self._refusal_of_node(name) or next(filter(None, map(_refusal_of_change, changes)), None)
-        if mentions > 1 or len({one.name for one in changes}) < len(changes):
+        if mentions > 1 or len({change.name for change in changes}) < len(changes):
             refusal = Refusal(ErrorCode.INVALID_REQUEST, "A node or a logger is named twice.")
         if refusal is not None:
             result.error_code, result.error_message = refusal.code, refusal.message
@@ -152,5 +163,5 @@ def _refusal_of_change(change: AlterableConfig) -> Refusal | None:
         return None
     if operation == _SET and change.value is None:
         return Refusal(ErrorCode.INVALID_REQUEST, "A log level must not be null.")
-    wrong = wrong_with_level(change.name, change.value)
-    return None if wrong is None else Refusal(ErrorCode.INVALID_CONFIG, wrong)
+    problem = wrong_with_level(change.name, change.value)
+    return None if problem is None else Refusal(ErrorCode.INVALID_CONFIG, problem)

@@ -21,7 +21,7 @@ if TYPE_CHECKING:
 
 
 class DynamicConfig:
-    """The parts of one node that have dynamic settings. member: None outside a cluster."""
+    """Passes dynamic broker settings to the parts of one node that use them. `member` is None on a single node."""
 
     def __init__(
         self,

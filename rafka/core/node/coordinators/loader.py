@@ -1,4 +1,4 @@
-"""Loads a shard by folding its partition's log. Source: Kafka's `CoordinatorLoader`."""
+"""Rebuilds a coordinator's shard by replaying its partition's log. Source: Kafka's `CoordinatorLoader`."""
 
 from collections.abc import Callable
 
@@ -13,7 +13,7 @@ from rafka.core.script import Script
 from rafka.core.types import Now, Offset
 
 STEP_BYTES = 16 << 10
-"""The bytes that a turn folds: about 300 committed offsets."""
+"""The bytes that are replayed in one turn of the event loop: about 300 committed offsets."""
 
 
 def load_shard(

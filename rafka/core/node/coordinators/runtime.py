@@ -1,21 +1,26 @@
 """The coordinator runtime: runs one shard for each partition of an internal topic that this broker leads.
 
-    absent ──lead──> loading ──log committed and folded──> serving ──resign──> absent
+A shard is the state of a coordinator for the keys of one partition, such as the groups that hash to it. It handles
+a request by returning a decision: records to append, replies to send, and calls (requests) to other brokers.
 
-Requests get NOT_COORDINATOR while the shard is absent, and COORDINATOR_LOAD_IN_PROGRESS while it loads. A new leader
-waits until its whole log is committed before it folds it. It folds one log at a time, so that turns stay short.
+    absent ──lead──> loading ──log committed and replayed──> serving ──resign──> absent
 
-A decision is appended as one batch. Once that is committed, its records are applied and its replies are sent. A
-decision without a batch is answered at once, unless a response reveals pending writes: then it waits behind them and
-shares their outcome.
+Requests get NOT_COORDINATOR while the shard is absent, and COORDINATOR_LOAD_IN_PROGRESS while it loads. A new
+leader waits until its whole log is committed before it replays ("folds") it. It replays one log at a time, so that
+the turns of the event loop stay short.
 
-On a replicated partition, replies wait at most `Coordinator.write_timeout_ms`. The client is then told to look up its
-coordinator, since this broker may be cut off and replaced. The records stay, and are applied if they commit later.
+A decision is appended as one batch. Once the batch is committed, its records are applied to the shard and its
+replies are sent. A decision without a batch is answered at once, unless a response would reveal uncommitted writes:
+then it waits behind those writes and shares their outcome.
 
-A decision's calls to brokers leave with its replies, and each result is one more decision of the same shard.
+On a replicated partition, replies wait at most `Coordinator.write_timeout_ms`. The client is then told to look up
+its coordinator, since this broker may be cut off and replaced. The records stay, and are applied if they commit
+later.
 
-`coordinator/shard.py` has the interfaces. Source: Kafka's `CoordinatorRuntime`, which applies records before they are
-committed and rolls them back on failure.
+A decision's calls to brokers leave with its replies, and the same shard makes another decision on each result.
+
+`coordinator/shard.py` has the interfaces. Source: Kafka's `CoordinatorRuntime`, which applies records before they
+are committed and rolls them back on failure.
 """
 
 from collections import deque
@@ -51,7 +56,7 @@ S = TypeVar("S", bound=Shard)
 
 
 class _Write:
-    """A decision that waits for a commit, as its `CommitWaiter`. base_offset: of its first record."""
+    """The `CommitWaiter` of a decision that waits for a commit."""
 
     __slots__ = ("base_offset", "decision", "index", "is_answered", "runtime", "shard")
 
@@ -63,6 +68,7 @@ class _Write:
         self.shard = shard
         self.decision = decision
         self.base_offset = -1
+        """The offset of the decision's first record; -1 if it has appended none."""
         self.is_answered = False
 
     def committed(self, now: Now) -> None:
@@ -311,11 +317,11 @@ class CoordinatorRuntime(Generic[S]):
         if not self._is_open or self.shards.get(index) is not shard:
             return
         alarm = self._ticks.get(index) or self._ticks.setdefault(index, bind(self.tick, index))
-        at = shard.deadline()
-        if at is None:
+        deadline = shard.deadline()
+        if deadline is None:
             self.out.alarms.clear(alarm)
         else:
-            self.out.alarms.set(alarm, at)
+            self.out.alarms.set(alarm, deadline)
 
     def _partition(self, index: int) -> Partition | None:
         return self.partitions.find(self.coordinator.topic, index)
@@ -378,7 +384,7 @@ class CoordinatorRuntime(Generic[S]):
         replies = write.decision.replies
         if code is not ErrorCode.NONE:
             failed, error = self.coordinator.failed_response, write_error(code)
-            replies = [Reply(one.conn, one.correlation, failed(one.body, error)) for one in replies]
+            replies = [Reply(reply.conn, reply.correlation, failed(reply.body, error)) for reply in replies]
         self._replies.send(replies)
 
     def _start_timeout(self, partition: Partition, write: _Write, now: Now) -> None:

@@ -1,7 +1,8 @@
-"""The table from internal topic to coordinator runtime, through which start-up, leadership and metadata reach shards.
+"""The table of a node's coordinators, by internal topic.
 
-An unreplicated partition is served from start-up or from its creation. A replicated one is loaded when this broker
-becomes its leader.
+Start-up, leadership changes and metadata changes reach the coordinators' shards through this table. A shard is a
+coordinator's state for one partition of its topic (`runtime.py`). An unreplicated partition is served from start-up
+or from its creation. A replicated one is loaded when this broker becomes its leader.
 """
 
 from collections.abc import Callable
@@ -154,4 +155,8 @@ class Coordinators:
 
     def _replicated(self, name: str) -> list[int]:
         topic = self.image.topic(name)
-        return [] if topic is None else [one.index for one in topic.partitions if len(one.replicas) > 1]
+        return (
+            []
+            if topic is None
+            else [partition.index for partition in topic.partitions if len(partition.replicas) > 1]
+        )

@@ -1,8 +1,9 @@
-"""Where a replica dials the others: an address that it has learned, or else the one in the voter set.
+"""Decides at which address a Raft replica connects to each peer: a learned address, or else that of the voter set.
 
-The voter set changes only through a leader, so after a move of most voters nobody could be elected to correct it. A
-request for a vote that fails therefore also goes to the bootstrap servers. It names the voter and its directory, and
-only that replica answers it without an error. Once there is a leader, UpdateRaftVoter stores the new addresses.
+Only a leader can change the voter set. If most voters have moved to new addresses, nobody could therefore be
+elected to correct it. So a Vote request that fails is also sent to the bootstrap servers, as a guess. The request
+names the voter and its directory, and only that replica answers it without an error. Once there is a leader,
+UpdateRaftVoter stores the new addresses in the voter set.
 """
 
 from rafka.core.effects import Unlink
@@ -25,6 +26,7 @@ class PeerAddresses:
     votes: dict[Token, tuple[Address, bool]] = field(factory=dict)
     """The address of each unanswered request for a vote, and whether it is a guess."""
     moves: Moves = field(factory=dict)
+    """The old and new address of each voter that an operator has moved (`rewrite.py`), by node id."""
     taken: set[Address] = field(factory=set)
     """The addresses at which another node than the expected voter has last answered a request for a vote."""
 
@@ -51,9 +53,10 @@ class PeerAddresses:
     def answered(
         self, token: Token, node_id: int, error: ErrorCode | None, voters: VoterSet
     ) -> list[Address] | None:
-        """Learn from the result of a request. error: None if there was no response.
+        """Learn from the result of a request. `error` is None if there was no response.
 
-        Return the further addresses to send it to; None: it was a wrong guess, and its result means nothing.
+        Return further addresses to send the request to. Return None if the request went to a wrongly guessed
+        address, so that its result must be ignored.
         """
         address, is_guess = self.votes.pop(token, (None, False))
         if address is not None and is_guess:
@@ -69,14 +72,17 @@ class PeerAddresses:
         return [] if address is None else self.elsewhere(address, voters, is_taken=error is not None)
 
     def elsewhere(self, tried: Address, voters: VoterSet, *, is_taken: bool) -> list[Address]:
-        """Return the bootstrap servers that may be a voter which was not found at `tried`.
+        """Return the bootstrap servers at which a voter may be, after it was not found at `tried`.
 
-        is_taken: another node has answered there, so the voters may have exchanged their addresses. Otherwise those of
-        the other voters are left out unless `taken`, so a voter that is only down causes no further request.
+        `is_taken` means that another node answered at `tried`, so the voters may have exchanged their addresses.
+        Otherwise the other voters' addresses are left out unless they are in `taken`, so that a voter that is
+        merely down causes no further request.
         """
-        others = [] if is_taken else [self.of(one, voters) for one in voters.voters]
+        others = [] if is_taken else [self.of(node_id, voters) for node_id in voters.voters]
         return [
-            one for one in self.config.bootstrap if one != tried and (one in self.taken or one not in others)
+            address
+            for address in self.config.bootstrap
+            if address != tried and (address in self.taken or address not in others)
         ]
 
 

@@ -36,36 +36,36 @@ _VOTER = re.compile(r"(\d{1,10})@(\[[^\]]+\]|[^:\[\]]+):(\d{1,5}):([A-Za-z0-9_-]
 
 
 def voters_in(text: str, listener: str) -> VoterSet:
-    """Parse "id@host:port:directory-id,…". listener: the voters' listener name. Raises: ConfigError."""
-    voters = [_voter(one.strip(), listener) for one in text.split(",") if one.strip()]
+    """Parse "id@host:port:directory-id,…" into voters whose listener is named `listener`. Raises ConfigError."""
+    voters = [_voter(entry.strip(), listener) for entry in text.split(",") if entry.strip()]
     if not voters:
         raise ConfigError(
             OPTION, text, "names no controller", "give id@host:port:directory-id, separated by commas"
         )
-    for name, found in (
+    for name, values in (
         ("id", [voter.key.id for voter in voters]),
         ("directory id", [voter.key.directory_id for voter in voters]),
-        ("address", [(one.host, one.port) for voter in voters for one in voter.endpoints]),
+        ("address", [(endpoint.host, endpoint.port) for voter in voters for endpoint in voter.endpoints]),
     ):
-        if len(dict.fromkeys(found)) < len(found):
+        if len(dict.fromkeys(values)) < len(values):
             raise ConfigError(OPTION, text, f"two controllers have the same {name}")
     return VoterSet(voters)
 
 
 def _voter(text: str, listener: str) -> Voter:
-    found = _VOTER.fullmatch(text)
-    if found is None or not 0 < int(found[3]) < 1 << 16:
+    match = _VOTER.fullmatch(text)
+    if match is None or not 0 < int(match[3]) < 1 << 16:
         raise ConfigError(OPTION, text, "is not id@host:port:directory-id", "`rafka random-uuid` makes an id")
     try:
-        directory = uuid_in(found[4])
+        directory = uuid_in(match[4])
     except ValueError:
-        raise ConfigError(OPTION, text, f"{found[4]} is not a directory id") from None
-    host = found[2].removeprefix("[").removesuffix("]")
-    return Voter(ReplicaKey(int(found[1]), directory), (VoterEndpoint(listener, host, int(found[3])),))
+        raise ConfigError(OPTION, text, f"{match[4]} is not a directory id") from None
+    host = match[2].removeprefix("[").removesuffix("]")
+    return Voter(ReplicaKey(int(match[1]), directory), (VoterEndpoint(listener, host, int(match[3])),))
 
 
 def formatted(voters: VoterSet, wall_ms: int, users: Iterable[Message] = ()) -> dict[str, bytes]:
-    """Return the files of a new directory, by name. voters: the initial voters; empty for an observer."""
+    """Return the files of a new data directory, by name. `voters` are the initial voters; empty for an observer."""
     levels = [encode(FeatureLevelRecord(name=name, feature_level=n)) for name, n in FIRST_LEVELS.items()]
     files = {BOOTSTRAP_FILE: _snapshot([*levels, *map(encode, users)], NO_VOTERS, wall_ms)}
     if len(voters):
@@ -82,10 +82,10 @@ def controller_endpoints(settings: Settings) -> tuple[VoterEndpoint, ...]:
     member = settings.membership
     if CONTROLLER not in member.roles:
         return ()
-    listeners = {one.name: one for one in settings.listeners}
-    told = listeners | {one.name: one for one in settings.advertised_listeners}
+    listeners = {listener.name: listener for listener in settings.listeners}
+    advertised = listeners | {listener.name: listener for listener in settings.advertised_listeners}
     return tuple(
-        VoterEndpoint(name, told[name].host, told[name].port or listeners[name].port)
+        VoterEndpoint(name, advertised[name].host, advertised[name].port or listeners[name].port)
         for name in member.controller_names
     )
 
@@ -101,13 +101,13 @@ def quorum_config_of(settings: Settings, cluster_id: str, node_id: int, director
     if not member.is_clustered:
         return alone(cluster_id, node_id, directory_id)
     endpoints = controller_endpoints(settings)
-    mine: list[Address] = [(one.host, one.port) for one in endpoints]
+    own_addresses: list[Address] = [(endpoint.host, endpoint.port) for endpoint in endpoints]
     return QuorumConfig(
         cluster_id,
         ReplicaKey(node_id, directory_id),
         NO_VOTERS,
         endpoints,
-        tuple(one for one in member.bootstrap if one not in mine),
+        tuple(address for address in member.bootstrap if address not in own_addresses),
         RaftSettings(
             election_timeout_ns=settings.controller_quorum_election_timeout_ms * MS,
             fetch_timeout_ns=settings.controller_quorum_fetch_timeout_ms * MS,

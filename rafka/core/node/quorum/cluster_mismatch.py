@@ -25,15 +25,17 @@ EXPLANATIONS: Final = {
 
 
 class ClusterMismatch:
-    """The peers' rejections since the start. is_confirmed: whether the controllers belong to another cluster."""
+    """Collects the peers' rejections since the node started."""
 
     __slots__ = ("_foreign", "_told", "is_confirmed")
 
     def __init__(self) -> None:
         self.is_confirmed = False
+        """Whether enough peers have shown that the controllers belong to another cluster."""
         self._foreign: dict[int, None] | None = {}
         """The ids of peers in another cluster; None once a peer of this cluster has responded."""
         self._told: set[tuple[int, ErrorCode]] = set()
+        """The peers and errors whose explanations have been logged."""
 
     def explanation(self, sender: int, error: ErrorCode, leader_id: int) -> str | None:
         """Return the explanation to log for a peer's error; None: there is none, or it was already logged.

@@ -19,17 +19,16 @@ DIRECTORY: Final = File(f"{METADATA_TOPIC}-0")
 
 @value
 class QuorumConfig:
-    """A node's quorum configuration, known before it reads the metadata log.
-
-    voters: the configured voters, or this node alone; empty: the log or its first snapshot has them. endpoints: this
-    node's controller endpoints, if peers need to reach it. bootstrap: the servers to ask for the leader.
-    """
+    """A node's quorum configuration, known before it reads the metadata log."""
 
     cluster_id: str
     key: ReplicaKey
     voters: VoterSet = NO_VOTERS
+    """The configured voters, or this node alone. Empty if the voters come from the log or its first snapshot."""
     endpoints: tuple[VoterEndpoint, ...] = ()
+    """This node's controller endpoints, if peers need to reach it."""
     bootstrap: tuple[Address, ...] = ()
+    """The servers to ask for the leader."""
     raft: RaftSettings = RaftSettings()
     snapshot_bytes: int = 20 << 20
     """metadata.log.max.record.bytes.between.snapshots."""

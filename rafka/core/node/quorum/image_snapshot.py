@@ -11,19 +11,21 @@ from rafka.core.record.builder import records_of
 
 
 def encode_image(image: Image, epoch: int, voters: VoterSet, *, contained_ms: int, wall_ms: int) -> bytes:
-    """Encode the image as a snapshot. contained_ms: the timestamp of the last record that it covers."""
+    """Encode the image as a snapshot. `contained_ms` is the timestamp of the last record that it covers."""
     records = (encode(record) for record in records_of_image(image))
     return snapshot_bytes(records, epoch, voters, contained_ms=contained_ms, wall_ms=wall_ms)
 
 
 def restore_image(image: Image, snapshot: SnapshotId, data: bytes) -> int:
     """Restore the image from a snapshot, and return its last covered timestamp. Raises: CorruptRecord."""
-    read = read_snapshot(data)
-    restore(image, snapshot_records(read), snapshot.end_offset - 1)
-    return read.contained_ms
+    parsed = read_snapshot(data)
+    restore(image, snapshot_records(parsed), snapshot.end_offset - 1)
+    return parsed.contained_ms
 
 
 def snapshot_records(read: ParsedSnapshot) -> list[Message]:
     """Return the known records of a snapshot. Raises: CorruptRecord."""
-    values = [one.value for view, _ in read.batches for one in records_of(view) if one.value is not None]
+    values = [
+        record.value for view, _ in read.batches for record in records_of(view) if record.value is not None
+    ]
     return [message for value in values if (message := decode(value)) is not None]

@@ -65,7 +65,7 @@ class RaftManager:
         self.config = config
         log = Log(DIRECTORY, out, LogConfig(), (METADATA_TOPIC_ID, 0))
         self.partition = Partition(METADATA_TOPIC, METADATA_TOPIC_ID, 0, log)
-        bootstrap = tuple(-2 - place for place in range(len(config.bootstrap)))
+        bootstrap = tuple(-2 - index for index in range(len(config.bootstrap)))
         self.raft = Raft(config.key, config.raft, entropy, bootstrap)
         self.raft.has_listener = bool(config.endpoints) or not self.has_peers
         self.addresses = PeerAddresses(config)
@@ -88,9 +88,13 @@ class RaftManager:
         self.is_due = False
         """Whether `tick` has work."""
         self._is_troubled = False
+        """Whether the disk has failed since the last successful sync of the log."""
         self._now = Now(MonoNs(0), 0)  # type: ignore[arg-type]
         self._ticket = 0
         self._waiters: dict[int, CommitWaiter] = {}
+        """Who waits for each proposal or voter change, by its ticket: the number under which Raft reports the
+        outcome.
+        """
         self._proposed: dict[int, list[Message]] = {}
         """The records of this node's own proposals by base offset, which saves decoding them."""
         self._asked: dict[Token, messages.Request] = {}
@@ -107,15 +111,17 @@ class RaftManager:
         self.dated_ms = 0
         """The timestamp of the last record in the image, by the clock of the controller that wrote it."""
         self._full_at = -1
+        """The end offset that the storage reported when the disk was last full; -1 if it never was."""
         self._introduced_at = 0
+        """The earliest time for the next UpdateRaftVoter request."""
 
     # ---- state ---------------------------------------------------------------------------------------
 
     @property
     def has_peers(self) -> bool:
         """Whether the configuration names other voters or bootstrap servers, or leaves the voters to the log."""
-        known = self.config
-        return bool(known.bootstrap) or known.voters.keys != [known.key]
+        config = self.config
+        return bool(config.bootstrap) or config.voters.keys != [config.key]
 
     @property
     def is_active(self) -> bool:
@@ -299,21 +305,21 @@ class RaftManager:
         self._correlation += 1
         body = event.body
         assert isinstance(body, Message)
-        found: messages.Request | ErrorCode = ErrorCode.BROKER_NOT_AVAILABLE
+        request: messages.Request | ErrorCode = ErrorCode.BROKER_NOT_AVAILABLE
         if self.is_open and self.broken is None:
-            found = requests.request_in(body, self._local_replica(), self._correlation)
-        if isinstance(found, ErrorCode):
-            refusal = responses.refusal_body(body, found)
+            request = requests.request_in(body, self._local_replica(), self._correlation)
+        if isinstance(request, ErrorCode):
+            refusal = responses.refusal_body(body, request)
             self.out.effects.append(Reply(event.conn, event.correlation, refusal))
             return
         self._requests[self._correlation] = event
         endpoints = getattr(body, "leader_endpoints", None)
         if endpoints:
-            self.addresses.learned[found.sender] = (endpoints[0].host, endpoints[0].port)
-        if isinstance(found, messages.FetchRequest):
-            self._fail_superseded(self._fetches.get(found.replica, 0))
-            self._fetches[found.replica] = found.correlation
-        self.raft.receive(found, now.mono)
+            self.addresses.learned[request.sender] = (endpoints[0].host, endpoints[0].port)
+        if isinstance(request, messages.FetchRequest):
+            self._fail_superseded(self._fetches.get(request.replica, 0))
+            self._fetches[request.replica] = request.correlation
+        self.raft.receive(request, now.mono)
         self.is_due = True
 
     def _fail_superseded(self, correlation: int) -> None:
@@ -328,33 +334,41 @@ class RaftManager:
     def disconnected(self, conn: ConnId) -> None:
         """Forget the requests of a connection that has ended."""
         if self._requests:
-            self._requests = {key: one for key, one in self._requests.items() if one.conn != conn}
+            self._requests = {
+                correlation: event for correlation, event in self._requests.items() if event.conn != conn
+            }
 
     def answered(self, event: PeerEvent, now: Now) -> None:
         """Handle a peer's response, or the failure of a request."""
         from rafka.core.raft.wire import responses
 
-        asked = self._asked.pop(event.token)
+        request = self._asked.pop(event.token)
         role = self.raft.role
-        before = role.snapshot_data if isinstance(role, Follower) else b""
-        response = responses.response_in(event.body, asked, before) if isinstance(event, Answered) else None
+        snapshot_so_far = role.snapshot_data if isinstance(role, Follower) else b""
+        response = (
+            responses.response_in(event.body, request, snapshot_so_far)
+            if isinstance(event, Answered)
+            else None
+        )
         error = None if response is None else response.error
-        guesses = self.addresses.answered(event.token, asked.to, error, self.raft.voters)
+        guesses = self.addresses.answered(event.token, request.to, error, self.raft.voters)
         if guesses is None:
             return
         for guess in guesses:
-            self._ask(asked, guess)
+            self._ask(request, guess)
         if response is not None:
             assert isinstance(event, Answered)
             self.addresses.learned |= responses.leader_in(event.body)
-            if (why := self.mismatch.explanation(asked.to, response.error, self.leader_id)) is not None:
-                host, port = self.address_of(asked.to) or ("", 0)
-                self.out.note("error", "quorum: refused", host=host, port=port, reason=why)
-            self.mismatch.record(asked.to, response.error, self.raft)
+            if (
+                explanation := self.mismatch.explanation(request.to, response.error, self.leader_id)
+            ) is not None:
+                host, port = self.address_of(request.to) or ("", 0)
+                self.out.note("error", "quorum: refused", host=host, port=port, reason=explanation)
+            self.mismatch.record(request.to, response.error, self.raft)
             if isinstance(response, messages.FetchResponse) and response.error is ErrorCode.NONE:
                 self.told_high_watermark = max(self.told_high_watermark, response.high_watermark)
-        elif isinstance(asked, messages.FetchRequest | messages.FetchSnapshotRequest):
-            response = responses.failed(asked, ErrorCode.NETWORK_EXCEPTION)
+        elif isinstance(request, messages.FetchRequest | messages.FetchSnapshotRequest):
+            response = responses.failed(request, ErrorCode.NETWORK_EXCEPTION)
         else:
             return  # Raft retries on its own timer
         self.raft.receive(response, now.mono)
@@ -390,31 +404,35 @@ class RaftManager:
         event = self._requests.pop(message.correlation, None)
         if event is None:
             return
-        is_told = event.api_version >= responses.ENDPOINTS_FROM.get(event.api_key, 0)
-        at = self.address_of(message.leader_id) if is_told and message.leader_id >= 0 else None
-        body = responses.response_body(message, at, self._bytes_of)
+        has_endpoints_field = event.api_version >= responses.ENDPOINTS_FROM.get(event.api_key, 0)
+        leader_address = (
+            self.address_of(message.leader_id) if has_endpoints_field and message.leader_id >= 0 else None
+        )
+        body = responses.response_body(message, leader_address, self._bytes_of)
         self.out.effects.append(Reply(event.conn, event.correlation, body))
 
     def _local_replica(self) -> Any:
         from rafka.core.raft.wire.requests import LocalReplica
 
-        known = self.config
-        return LocalReplica(known.cluster_id, known.key, known.endpoints)
+        config = self.config
+        return LocalReplica(config.cluster_id, config.key, config.endpoints)
 
     def _update_voter(self, now: Now) -> None:
         """Send UpdateRaftVoter if the voter set has other endpoints for this voter (KIP-853)."""
-        known, raft = self.config, self.raft
-        voter = raft.voters.voters.get(known.key.id)
-        if voter is None or voter.key != known.key or known.endpoints in ((), voter.endpoints):
+        config, raft = self.config, self.raft
+        voter = raft.voters.voters.get(config.key.id)
+        if voter is None or voter.key != config.key or config.endpoints in ((), voter.endpoints):
             return
         leader_id = raft.leader_id
         if leader_id < 0 or now.mono < self._introduced_at:
             return
-        self._introduced_at = now.mono + known.raft.fetch_timeout_ns
+        self._introduced_at = now.mono + config.raft.fetch_timeout_ns
         self._correlation += 1
-        told = Voter(known.key, known.endpoints)
-        request = messages.UpdateVoterRequest(known.key.id, leader_id, self._correlation, raft.epoch, told)
-        if leader_id == known.key.id:
+        updated_voter = Voter(config.key, config.endpoints)
+        request = messages.UpdateVoterRequest(
+            config.key.id, leader_id, self._correlation, raft.epoch, updated_voter
+        )
+        if leader_id == config.key.id:
             raft.receive(request, now.mono)
             self.is_due = True
         else:
@@ -444,13 +462,17 @@ class RaftManager:
     def _disk_full(self, end_offset: int) -> int | None:
         """Roll back records that the full disk rejected, if no peer can have them. Resign if the log stays stuck."""
         self.is_due = True
-        left = self.raft.take_back(end_offset, ErrorCode.KAFKA_STORAGE_ERROR)
-        if left is not None:
-            self._proposed = {at: records for at, records in self._proposed.items() if at < left}
+        new_end_offset = self.raft.take_back(end_offset, ErrorCode.KAFKA_STORAGE_ERROR)
+        if new_end_offset is not None:
+            self._proposed = {
+                base_offset: records
+                for base_offset, records in self._proposed.items()
+                if base_offset < new_end_offset
+            }
         elif end_offset == self._full_at:
             self.resign(self._now)
         self._full_at = end_offset
-        return left
+        return new_end_offset
 
     def _write(self, effect: Any, now: Now) -> None:
         is_election = isinstance(effect, raft_effects.SaveElection)
@@ -521,11 +543,11 @@ class RaftManager:
         if event.api_key in _FOR_LEADERS:
             from rafka.core.raft.wire import requests, responses
 
-            asked = requests.request_in(event.body, self._local_replica(), correlation)  # type: ignore[arg-type]
-            assert not isinstance(asked, ErrorCode)
+            request = requests.request_in(event.body, self._local_replica(), correlation)  # type: ignore[arg-type]
+            assert not isinstance(request, ErrorCode)
             code = ErrorCode.NOT_LEADER_OR_FOLLOWER
-            told = responses.failed(asked, code, self.raft.epoch, self.raft.leader_id)
-            self._reply(told, self._now)
+            response = responses.failed(request, code, self.raft.epoch, self.raft.leader_id)
+            self._reply(response, self._now)
 
     def _noted(self, effect: raft_effects.RaftNote, now: Now) -> None:
         del now

@@ -1,14 +1,15 @@
-"""The records with which metadata that was restored from a backup skips the numbers that the original gave out since.
+"""Builds the metadata records that a cluster appends after it has been restored from a backup.
 
-Clients outlive a restore, and keep what they were told:
+The original cluster went on handing out epochs and ids after the backup was taken, and clients that outlive the
+restore remember them. The restored cluster must not hand out the same numbers again:
 
-    leader epochs           each grows by a step that follows from the backup's age
-    producer ids            continue at the wall clock's time, 1,024 to the millisecond, so two restores differ too
+    leader epochs           each grows by a step that depends on the backup's age
+    producer ids            continue from the wall clock, 1,024 per millisecond, so two restores differ too
     transactional epochs    the coordinators end and forget every producer whose id is from before the restore
-    generations of groups   need nothing: a member's changes only through its own requests, and member ids are random
+    group generations       need nothing: a member's changes only through its own requests, and member ids are random
 
-The record of the producer ids names no broker, like that of a snapshot, and has its own offset as the broker epoch.
-Kafka and Rafka 0.1.0 skip the ids too, but their coordinators keep the old producers.
+The ProducerIdsRecord names no broker, like the one in a snapshot, and has its own offset as the broker epoch. Kafka
+and Rafka 0.1.0 skip the ids too when they read it, but their coordinators keep the old producers.
 """
 
 from typing import Final
@@ -23,11 +24,11 @@ from rafka.core.stored.producer_ids_record import ProducerIdsRecord
 EPOCHS_MIN: Final = 1000
 """A restore skips this many leader epochs, and one more for each second of the backup's age."""
 EPOCHS_SHARE: Final = 64
-"""It skips at most one in this many of the epochs that are left, however wrong the clock is."""
+"""A restore skips at most one in this many of the remaining epochs, however wrong the clock is."""
 IDS_PER_MS: Final = 1 << 10
-"""This keeps the ids below 2^53, so that they are exact in JSON."""
+"""The producer ids per millisecond of wall time. This keeps the ids below 2^53, so that they are exact in JSON."""
 IDS_MIN: Final = 1 << 30
-"""The ids that it skips if the clock is behind the last restore."""
+"""The number of producer ids that are skipped if the clock is behind that of the last restore."""
 
 
 def restore_records(image: Image, age_ms: int, wall_ms: int) -> list[Message]:

@@ -1,13 +1,15 @@
-"""A data directory that is a restored copy, until the metadata has skipped the numbers of the original.
+"""Handles the first start on a data directory that is a restored copy, which the file `.restored` marks.
 
-A lone broker appends the records of `restore_records.py` at its start (`restart/epochs.py`). In a cluster a controller
-on a copy appends them before its first decision. Any other node only waits for its own registration: the controller
-that accepted it has appended them, or it is no copy, and then only this node went back and the metadata lost nothing.
+Before the cluster serves clients, its metadata must skip the epochs and producer ids that the original cluster may
+have handed out after the copy was taken (`restore_records.py`). A single node appends those records at its start
+(`restart/epochs.py`). In a cluster, a controller that runs on a copy appends them before its first decision. Any
+other node only waits for its own registration. Either the controller that accepted it has appended the records, or
+that controller does not run on a copy, in which case the metadata has lost nothing.
 
 Copies that were taken while all nodes were stopped agree on each broker's last epoch. A broker whose clean shutdown
-names another is refused, so that an old copy does not lead and make the newer ones cut their logs, unless it made that
-last registration and stopped before the answer. An operator who has no better copies deletes that file, and the broker
-then counts as crashed.
+file names another epoch is refused, so that an old copy does not become leader and make newer copies truncate their
+logs. The exception is a broker that sent that last registration itself and stopped before the response. An operator
+who has no better copies deletes the clean shutdown file, and the broker then counts as crashed.
 """
 
 from typing import Final
@@ -32,14 +34,15 @@ OTHER_TIME: Final = (
 
 @mutable(repr=False)
 class RestoredCopy:
-    """is_pending: whether the directory has the marker."""
+    """The work that remains to be done because a node's data directory is a restored copy."""
 
     out: Outbox
     quorum: RaftManager
     is_pending: bool = False
+    """Whether the directory has the marker file."""
     _age_ms: int = 0
     _doubted: dict[int, Uuid] = field(factory=dict)
-    """The last incarnation of each broker that was logged."""
+    """The last incarnation of each broker for which an inconsistent copy was logged."""
 
     def measure_age(self, now: Now) -> None:
         """Take the age of the last metadata record, before this node appends any."""
@@ -47,7 +50,7 @@ class RestoredCopy:
             self._age_ms = max(self._age_ms, now.wall - self.quorum.dated_ms)
 
     def records(self, now: Now) -> list[Message]:
-        """Return the records that skip the original's numbers."""
+        """Return the records that skip the epochs and ids which the original cluster may have handed out."""
         from rafka.core.metadata.topics.extents_home import home_records
         from rafka.core.node.quorum.restore_records import restore_records
 
@@ -63,19 +66,23 @@ class RestoredCopy:
             self.out.effects.append(Unlink(RESTORED))
 
     def admits(self, request: object) -> bool:
-        """Whether a request is not the registration of a directory from another time. A doubt is logged once."""
+        """Return False for the registration of a broker whose directory was copied at another time than the
+        metadata.
+
+        A broker without a clean shutdown is admitted with a warning. Each incarnation is logged once.
+        """
         from rafka.core.api.broker_registration_request import BrokerRegistrationRequest
 
         if not isinstance(request, BrokerRegistrationRequest):
             return True
         image, node_id, stopped_in = self.quorum.image, request.broker_id, request.previous_broker_epoch
-        known = image.brokers.get(node_id)
+        broker = image.brokers.get(node_id)
         if (
-            known is None
-            or known.epoch >= image.restored_offset
-            or known.epoch == stopped_in
-            or known.incarnation_id == request.incarnation_id
-            or (0 <= stopped_in < known.epoch and known.incarnation_id in request.earlier_incarnations)
+            broker is None
+            or broker.epoch >= image.restored_offset
+            or broker.epoch == stopped_in
+            or broker.incarnation_id == request.incarnation_id
+            or (0 <= stopped_in < broker.epoch and broker.incarnation_id in request.earlier_incarnations)
         ):
             return True
         if self._doubted.get(node_id) != request.incarnation_id:
@@ -83,6 +90,6 @@ class RestoredCopy:
             if stopped_in < 0:
                 self.out.note("warning", "backup may be inconsistent", node=node_id, reason=NOT_STOPPED)
             else:
-                reason = OTHER_TIME.format(age="older" if stopped_in < known.epoch else "newer")
+                reason = OTHER_TIME.format(age="older" if stopped_in < broker.epoch else "newer")
                 self.out.note("error", "backup is inconsistent", node=node_id, reason=reason)
         return stopped_in < 0

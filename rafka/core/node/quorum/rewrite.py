@@ -1,12 +1,15 @@
-"""Changes the stored voters of a stopped node, when no leader exists to change them.
+"""Changes the stored voters of a stopped node, for when no leader exists that could change them.
 
-    all voters, at other addresses    `move` notes the addresses beside the log, and nothing is lost
-    this node alone                   `force` writes one snapshot, which supersedes the log (`raft/forced.py`)
+There are two operations, and each replaces one file atomically:
 
-Each is the atomic replacement of one file. A forced snapshot has the node's whole log, committed or not, as after an
-election that it had won. The brokers' logs may still be newer than that. So the snapshot fences all brokers, skips the
-numbers that the lost voters may have given out, and trusts no ISR. docs/decisions/0069-force-a-quorum-by-a-snapshot.md
-has the reasoning.
+- `move` is for voters that all still exist, at other addresses. It writes the new addresses to a file beside the
+  log, and nothing is lost.
+- `force` makes this node the only voter. It writes a snapshot that supersedes the log (`raft/forced.py`).
+
+A forced snapshot contains the node's whole log, committed or not, as if the node had won an election. The brokers'
+logs may still be newer than that. The snapshot therefore fences all brokers, skips the epochs and ids that the lost
+voters may have handed out, and trusts no ISR. docs/decisions/0069-force-a-quorum-by-a-snapshot.md has the
+reasoning.
 """
 
 from collections.abc import Mapping
@@ -56,8 +59,10 @@ def read(quorum: RaftManager) -> Script[None]:
 def move(quorum: RaftManager, addresses: Mapping[int, Address]) -> Script[None]:
     """Let the node dial the voters at other addresses. Raises StorageError."""
     voters = quorum.raft.voters.voters
-    stored = {one: (voter.endpoints[0].host, voter.endpoints[0].port) for one, voter in voters.items()}
-    text = moves_text({one: (stored[one], address) for one, address in addresses.items()})
+    stored = {
+        node_id: (voter.endpoints[0].host, voter.endpoints[0].port) for node_id, voter in voters.items()
+    }
+    text = moves_text({node_id: (stored[node_id], address) for node_id, address in addresses.items()})
     yield from replace(File(f"{DIRECTORY}/{MOVES}"), text, quorum.files.log.attempt())
 
 
@@ -76,9 +81,14 @@ def force(quorum: RaftManager, address: Address, wall_ms: int) -> Script[None]:
 
 
 def _fence_all(image: Image, voters: VoterSet) -> None:
-    """Fence the other voters first and this node last: where logs are not compared, the last of an ISR must return."""
+    """Fence all brokers: first the other voters, and this node last.
+
+    The order matters where elections do not compare logs, because there the last member of an ISR must return.
+    """
     draft = Draft(image)
-    for node_id in sorted(image.brokers, key=lambda one: (one == image.node_id, one not in voters.voters)):
+    for node_id in sorted(
+        image.brokers, key=lambda broker_id: (broker_id == image.node_id, broker_id not in voters.voters)
+    ):
         if not image.brokers[node_id].fenced:
             fence(draft, image.brokers[node_id])
     for record in draft.records:

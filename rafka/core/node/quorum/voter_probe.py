@@ -20,9 +20,10 @@ from rafka.core.types import Now, Token
 
 
 class VoterProbe:
-    """Asks replicas until `needed` of them have answered, or cannot any more.
+    """Asks replicas until `needed` of them have answered, or until that has become impossible.
 
-    done: receives the error of each replica that failed; none if the probe has succeeded.
+    The callback `done` then receives the error of each replica that failed, or an empty dict if the probe
+    succeeded.
     """
 
     def __init__(
@@ -38,27 +39,27 @@ class VoterProbe:
     def send(self, replicas: Mapping[ReplicaKey, Address | None], now: Now) -> None:
         """Ask each replica at its address."""
         quorum, config = self._quorum, self._quorum.config
-        here = requests.LocalReplica(config.cluster_id, config.key, config.endpoints)
+        local_replica = requests.LocalReplica(config.cluster_id, config.key, config.endpoints)
         timeout_ms = config.raft.request_timeout_ns // MS
         for key, address in replicas.items():
             if address is None:
                 self._failed[key.id] = ErrorCode.NETWORK_EXCEPTION
                 continue
-            asked = BeginQuorumEpochRequest(config.key.id, key.id, 0, quorum.epoch, key)
-            body = requests.request_body(asked, here)
-            self._asked[channels.VOTER_PROBE.send(quorum.out, self, address, body, timeout_ms)] = asked
+            request = BeginQuorumEpochRequest(config.key.id, key.id, 0, quorum.epoch, key)
+            body = requests.request_body(request, local_replica)
+            self._asked[channels.VOTER_PROBE.send(quorum.out, self, address, body, timeout_ms)] = request
         self._conclude(now)
 
     def answered(self, event: PeerEvent, now: Now) -> None:
         """Count a replica's response, or the failure of its request."""
-        asked = self._asked.pop(event.token)
+        request = self._asked.pop(event.token)
         error = ErrorCode.NETWORK_EXCEPTION
         if isinstance(event, Answered):
-            error = responses.response_in(event.body, asked).error
+            error = responses.response_in(event.body, request).error
         if error is ErrorCode.NONE:
             self._needed -= 1
         else:
-            self._failed[asked.to] = error
+            self._failed[request.to] = error
         self._conclude(now)
 
     def _conclude(self, now: Now) -> None:

@@ -54,7 +54,7 @@ WRONG_ADDRESSEE: Final = {
 
 
 def operate(quorum: RaftManager, event: Requested, now: Now, listener: ClientListener) -> None:
-    """Answer a request, now or when it is done. listener: the client's listener."""
+    """Handle one of the three requests, which arrived on `listener`. A voter change is answered later."""
     body = event.body
     if isinstance(body, DescribeQuorumRequest):
         answer = described(quorum, body, event.api_version, now)
@@ -97,9 +97,13 @@ class _VoterChange:
         elif isinstance(body, AddRaftVoterRequest):
             VoterProbe(quorum, 1, probed).send({key: _endpoint_of(body)}, now)
         else:
-            rest = raft.voters.removing(key)
-            others = {one: quorum.address_of(one.id) for one in rest.keys if one != raft.key}
-            VoterProbe(quorum, rest.majority - rest.has(raft.key), probed).send(others, now)
+            remaining = raft.voters.removing(key)
+            others = {
+                voter_key: quorum.address_of(voter_key.id)
+                for voter_key in remaining.keys
+                if voter_key != raft.key
+            }
+            VoterProbe(quorum, remaining.majority - remaining.has(raft.key), probed).send(others, now)
 
     def _probed(self, voters: tuple[ReplicaKey, ...], failed: dict[int, ErrorCode], now: Now) -> None:
         quorum, body = self._quorum, self._event.body
@@ -114,7 +118,12 @@ class _VoterChange:
         elif isinstance(body, RemoveRaftVoterRequest):
             quorum.change_voters(lambda raft, ticket: raft.remove_voter(key, ticket, now.mono), self)
         else:
-            voter = Voter(key, tuple(VoterEndpoint(one.name, one.host, one.port) for one in body.listeners))
+            voter = Voter(
+                key,
+                tuple(
+                    VoterEndpoint(listener.name, listener.host, listener.port) for listener in body.listeners
+                ),
+            )
             is_under_way = quorum.change_voters(
                 lambda raft, ticket: raft.add_voter(voter, ticket, now.mono), self
             )
@@ -136,14 +145,14 @@ class _VoterChange:
             return
         self._is_answered = True
         is_add = isinstance(self._event.body, AddRaftVoterRequest)
-        told = ErrorCode.NOT_LEADER_OR_FOLLOWER if code is ErrorCode.NOT_CONTROLLER else code
-        text = None if code is ErrorCode.NONE else why or MESSAGES.get(told, told.name)
-        if is_add and told is ErrorCode.INVALID_REQUEST:
+        response_code = ErrorCode.NOT_LEADER_OR_FOLLOWER if code is ErrorCode.NOT_CONTROLLER else code
+        text = None if code is ErrorCode.NONE else why or MESSAGES.get(response_code, response_code.name)
+        if is_add and response_code is ErrorCode.INVALID_REQUEST:
             text = "A voter needs a listener that others can dial."
         body: Message = (
-            AddRaftVoterResponse(error_code=told, error_message=text)
+            AddRaftVoterResponse(error_code=response_code, error_message=text)
             if is_add
-            else RemoveRaftVoterResponse(error_code=told, error_message=text)
+            else RemoveRaftVoterResponse(error_code=response_code, error_message=text)
         )
         self._quorum.out.effects.append(Reply(self._event.conn, self._event.correlation, body))
 
