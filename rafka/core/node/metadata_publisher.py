@@ -141,7 +141,9 @@ class MetadataPublisher:
 
     def _open(self, count: int, now: Now) -> list[tuple[TopicImage, int]]:
         """Return the next new partitions that still exist, after opening those whose only replica is here."""
-        image, partitions, created = self.image, self.partitions, []
+        image = self.image
+        partitions = self.partitions
+        created = []
         for _ in range(min(count, len(self.partitions.unopened))):
             topic_id, index = self.partitions.unopened.popleft()
             topic = image.topic_by_id(topic_id)

@@ -87,9 +87,13 @@ class OpenSessions:
     def _check(self) -> None:
         if self._checked_offset == self.image.offset:
             return
-        self._checked_offset, carried = self.image.offset, self.image.carried
-        for key, watch in [one for one in self._watches.items() if carried.get(one[0]) is not one[1].record]:
-            before, watch.record = watch.record, carried.get(key)
+        self._checked_offset = self.image.offset
+        records = self.image.carried
+        changed = [
+            (key, watch) for key, watch in self._watches.items() if records.get(key) is not watch.record
+        ]
+        for key, watch in changed:
+            before, watch.record = watch.record, records.get(key)
             if watch.conns and (reason := _reason_to_end(before, watch.record)):
                 self._end(list(watch.conns), reason)
 

@@ -26,7 +26,8 @@ class ProtectionMonitor:
         incarnations += [controller.incarnation_id for controller in image.controllers.values()]
         if incarnations == self._compared:
             return
-        self._compared, before = incarnations, self.gaps
+        self._compared = incarnations
+        before = self.gaps
         self.gaps = {gap.setting: gap for gap in protection_gaps(image, self.settings)}
         for name, gap in self.gaps.items():
             if gap != before.get(name):

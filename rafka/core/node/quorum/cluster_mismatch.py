@@ -57,7 +57,8 @@ class ClusterMismatch:
             self._foreign = None
             return
         self._foreign[sender] = None
-        voters = [one.id for one in raft.voters.keys if one.id != raft.key.id]
+        voters = [key.id for key in raft.voters.keys if key.id != raft.key.id]
         self.is_confirmed = any(
-            2 * sum(one in self._foreign for one in known) > len(known) for known in (voters, raft.bootstrap)
+            2 * sum(peer in self._foreign for peer in peers) > len(peers)
+            for peers in (voters, raft.bootstrap)
         )

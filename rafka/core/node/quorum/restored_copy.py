@@ -75,7 +75,9 @@ class RestoredCopy:
 
         if not isinstance(request, BrokerRegistrationRequest):
             return True
-        image, node_id, stopped_in = self.quorum.image, request.broker_id, request.previous_broker_epoch
+        image = self.quorum.image
+        node_id = request.broker_id
+        stopped_in = request.previous_broker_epoch
         broker = image.brokers.get(node_id)
         if (
             broker is None
