@@ -37,9 +37,10 @@ class ReportSource(Protocol):
 
 
 class ControllerReporter:
-    """Sends the requests of one source, one at a time. The source decides from which moment a backoff counts.
+    """Sends the requests of one `ReportSource` to the active controller, one at a time.
 
-    retry: the alarm for the end of a backoff; None: the source is ticked every turn and watches `retry_at` itself.
+    The source decides from which moment a backoff counts. `retry` is the alarm to call at the end of a backoff. It
+    is None for a source that is ticked every turn and watches `retry_at` itself.
     """
 
     __slots__ = ("_sent_to", "_token", "channel", "controllers", "out", "retry", "retry_at", "source")

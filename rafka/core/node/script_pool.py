@@ -1,4 +1,7 @@
-"""Many scripts, a few at a time: a start with ten thousand logs must not ask for ten thousand files at once."""
+"""Runs many scripts, a few at a time, so that a start with ten thousand logs does not open all their files at once.
+
+A script is a generator that yields disk effects and receives their results (`core/script.py`).
+"""
 
 from collections import deque
 from collections.abc import Callable, Iterator

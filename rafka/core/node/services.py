@@ -1,14 +1,15 @@
-"""The table of a node's optional parts, and the builder that follows it.
+"""The table of a node's services, and the builder that creates them when they are first needed.
 
-A service is a class that takes a `NodeContext`. Its row says when it is built, and its module is imported only then.
-It hears of events by having methods of `hooks.py`, and may add a stage to the router. Its row gives it requests:
+A service is an optional part of a node: a class whose constructor takes a `NodeContext`. Its row in SERVICES says
+when it is built, and its module is imported only then. It receives events by defining the methods that `hooks.py`
+lists, and it may add a stage to the router. Two fields of its row give it requests:
 
     families  `handle(request, client, now)` serves all of their APIs; the first request builds the service
     checks    `take(request, client, now)` sees these APIs before they are forwarded or handled; see `RequestCheck`
 
-Services are built, and their hooks called, in the order of the table. A service that metrics or sessions read also has
-a line in `VisibleServices`. One that is built late reads the present state from its context: of the earlier events it
-hears only `on_begin` and `on_end`.
+Services are built, and their hooks called, in the order of the table. A service that metrics or sessions read also
+has a line in `VisibleServices`. A service that is built late reads the present state from its context: of the
+earlier events it receives only `on_begin` and `on_end`.
 """
 
 from collections.abc import Callable
@@ -57,9 +58,10 @@ if TYPE_CHECKING:
 
 @value
 class ServiceRow:
-    """path: "module:class", below this package. The first `if_…` that holds builds the service."""
+    """Says where a service's class is, and when to build it: as soon as any of the `if_…` conditions holds."""
 
     path: str
+    """"module:class", with the module relative to this package."""
     if_set: Callable[[Settings], bool] | None = None
     """Asked when the node is built."""
     if_changed: Callable[[Image, list[str]], bool] | None = None
@@ -71,7 +73,7 @@ class ServiceRow:
     families: tuple[Family, ...] = ()
     checks: tuple[str, ...] = ()
     uses: tuple[str, ...] = ()
-    """The services above it that its constructor takes after the context."""
+    """The names of earlier services in the table, which the constructor takes after the context."""
 
     def is_checking(self, rule: ApiRule) -> bool:
         """Return whether the service's `take` sees an API."""
@@ -94,7 +96,7 @@ def _has_previous_release(image: Image, _topics: list[str]) -> bool:
 
 
 def _has_tiering(image: Image, topics: list[str]) -> bool:
-    return REMOTE_EXTENTS in image.topics or any(is_tiered(image.own_config(one)) for one in topics)
+    return REMOTE_EXTENTS in image.topics or any(is_tiered(image.own_config(topic)) for topic in topics)
 
 
 def _logs_requests(settings: Settings) -> bool:
@@ -141,20 +143,26 @@ SERVICES: Final = {
     "loggers": ServiceRow(
         "config.broker_loggers:BrokerLoggers",
         if_set=_logs_requests,
-        if_asked=lambda request: any(one.resource_type == BROKER_LOGGER for one in request.body.resources),
+        if_asked=lambda request: any(
+            resource.resource_type == BROKER_LOGGER for resource in request.body.resources
+        ),
         checks=("DescribeConfigs", "IncrementalAlterConfigs"),
     ),
     "lag_reader": ServiceRow(
         "lag.reader:LagReader",
         if_set=_measures_lag,
-        if_asked=lambda request: any(one.resource_type == PARTITION_LAG for one in request.body.resources),
+        if_asked=lambda request: any(
+            resource.resource_type == PARTITION_LAG for resource in request.body.resources
+        ),
         families=(Family.LAG,),
         checks=("DescribeConfigs",),
     ),
     "lag": ServiceRow("lag.monitor:LagMonitor", if_set=_measures_lag, uses=("lag_reader",)),
     "receipts": ServiceRow(
         "receipts.service:ReceiptService",
-        if_changed=lambda image, topics: any(image.own_config(one).get(RECEIPTS) == "on" for one in topics),
+        if_changed=lambda image, topics: any(
+            image.own_config(topic).get(RECEIPTS) == "on" for topic in topics
+        ),
         if_asked=_asks_for_proof,
         checks=("DescribeProducers", "DeleteRecords"),
     ),
@@ -175,7 +183,7 @@ SERVICES: Final = {
     "tiering": ServiceRow("tiering.service:TieringService", if_changed=_has_tiering, uses=("extents",)),
     "diskless": ServiceRow(
         "tiering.diskless.service:DisklessService",
-        if_changed=lambda image, topics: any(is_diskless(image.own_config(one)) for one in topics),
+        if_changed=lambda image, topics: any(is_diskless(image.own_config(topic)) for topic in topics),
         uses=("tiering",),
     ),
     "storage": ServiceRow("tiering.descriptions:StorageDescriber", families=(Family.STORAGE,)),
@@ -240,9 +248,9 @@ class ServiceBuilder:
         context = self.context
         service = context.services[name]
         if service is None:
-            module, _, kind = SERVICES[name].path.partition(":")
-            used = [self.built(one, now) for one in SERVICES[name].uses]
-            service = getattr(import_module(f"rafka.core.node.{module}"), kind)(context, *used)
+            module, _, class_name = SERVICES[name].path.partition(":")
+            dependencies = [self.built(dependency, now) for dependency in SERVICES[name].uses]
+            service = getattr(import_module(f"rafka.core.node.{module}"), class_name)(context, *dependencies)
             context.add(name, service)
             if self.has_begun and hasattr(service, "on_begin"):
                 service.on_begin(now)

@@ -30,7 +30,10 @@ GRACE_NS = 10_000_000_000
 
 @mutable(repr=False)
 class Shutdown:
-    """Runs from `begin` until it emits Stop(0). A failed start-up emits its own Stop, whose exit code stands."""
+    """The shutdown of one node. It runs from `begin` until it emits Stop(0).
+
+    If the start-up has failed, that has emitted its own Stop, whose exit code stands.
+    """
 
     out: Outbox
     partitions: Partitions
@@ -53,7 +56,9 @@ class Shutdown:
         self._pool = ScriptPool(self.out, LOGS_AT_ONCE)
 
     def begin(self, signal: str, broker_epoch: int, now: Now) -> None:
-        """Start the shutdown; a second call stops at once. broker_epoch: NO_EPOCH unless a cluster broker."""
+        """Start the shutdown; a second call stops at once. `broker_epoch` is NO_EPOCH except for a broker of a
+        cluster.
+        """
         if self.has_begun:
             self._stop()
             return
@@ -79,6 +84,7 @@ class Shutdown:
         """Close the logs once nothing is in flight, and stop once they are closed."""
         if self._has_stopped:
             return
+        # A list, not a generator, so that every hook is called even after one has returned False.
         self._is_drained = self._is_drained or False not in [hook(now) for hook in self.hooks.on_drain]
         if not self._is_drained:
             return

@@ -1,22 +1,26 @@
-"""From a data directory to a node that serves: a chain of stages, each begun when the one before has ended.
+"""Starts a node: a chain of stages that leads from a data directory to a node that serves.
 
     OPENING     list the directory, replay the journal, open the metadata log and the quorum's other files
     JOINING     in a cluster: accept connections; wait until the image has caught up with the leader
     BOOTING     append this start's metadata records, and wait until they are committed
     RECOVERING  open the log of every partition of the image whose directory is there, some at a time
-    LOADING     fold the coordinators' partitions into their shards; alone, raise the leader epochs if needed
+    LOADING     replay the coordinators' partitions; on a single node, raise the leader epochs if needed
     LISTENING   accept connections; in a cluster, wait to be unfenced
     SERVING
 
-A single node has its whole image at once, and elects itself meanwhile. A cluster node listens first, so that its peers
-can reach it, and registers; its image is complete once it contains that registration. Client requests are held until
-the node serves.
+A single node has its whole metadata image at once, and elects itself meanwhile. A cluster node listens first, so
+that its peers can reach it, and registers; its image is complete once it contains that registration. Client
+requests are held until the node serves.
 
-The complete image has every decision from before this start. A replica that was reassigned or whose topic was deleted
-is removed, as it would be at run time. A log of a topic unknown to the metadata is renamed, as Kafka renames stray
-logs: controllers with lost or restored disks forget topics, so it may be the last copy, even if a new topic has the
-same name. The same holds for a replica that moved to brokers of which none can lead. Any other directory stays, with a
-warning, until a new topic needs its name. Deletions that a crash interrupted are completed, and creations undone.
+The complete image has every decision from before this start, so it tells what to do with each directory that
+belongs to no local partition:
+
+- A replica that was reassigned, or whose topic was deleted, is removed, as it would be at run time.
+- A log of a topic unknown to the metadata is renamed, as Kafka renames stray logs. Controllers with lost or
+  restored disks forget topics, so it may be the last copy, even if a new topic has the same name. The same holds
+  for a replica that moved to brokers of which none can lead.
+- A deletion that a crash interrupted is completed, and an interrupted creation is undone.
+- Any other directory stays, with a warning, until a new topic needs its name.
 """
 
 from collections.abc import Mapping
@@ -92,7 +96,7 @@ class Stage(Enum):
 
 @mutable(repr=False)
 class Startup:
-    """Takes a node to SERVING, or stops it and logs the reason. ports: the bound port of each listener."""
+    """Takes a node to SERVING, or stops it and logs the reason."""
 
     out: Outbox
     control: ControllerRuntime
@@ -102,6 +106,7 @@ class Startup:
     member: "ClusterMembership | None" = None
     stage: Stage = Stage.OPENING
     ports: list[int] = field(factory=list)
+    """The bound port of each listener."""
     last_epoch: int = NO_EPOCH
     """The broker epoch of the previous run, if that shut down cleanly."""
     epochs: LeaderEpochs = field(init=False)
@@ -205,10 +210,10 @@ class Startup:
                 if isinstance(users, str):
                     return users
                 self.control.controller.bootstrap_users = users
-        found = yield from self.control.quorum.load()
-        if isinstance(found, str):
-            return found
-        self._stored = found
+        quorum_state = yield from self.control.quorum.load()
+        if isinstance(quorum_state, str):
+            return quorum_state
+        self._stored = quorum_state
         return listed.entries
 
     def _open_journal(self, entries: list[Entry]) -> Script[None]:
@@ -274,21 +279,24 @@ class Startup:
         return True
 
     def _recover(self) -> None:
-        found, self._opening.result = self._opening.result, None
-        assert isinstance(found, list)
+        entries, self._opening.result = self._opening.result, None
+        assert isinstance(entries, list)
         self.stage = Stage.RECOVERING
-        directories, deleted = {entry.name: None for entry in found if entry.is_dir}, leftovers(found)
-        del found  # the partitions can use its memory
+        directories, deleted = {entry.name: None for entry in entries if entry.is_dir}, leftovers(entries)
+        del entries  # the partitions can use its memory
         directories.pop(METADATA_DIRECTORY, None)
         directories.pop(JOURNAL, None)
         image = self.control.image
         # As the image is now: a topic may be deleted while the logs are being opened.
-        known = {**dict.fromkeys(one.topic_id for one in image.changes.deleted), **image.topics_by_id}
+        known_topics = {
+            **dict.fromkeys(topic.topic_id for topic in image.changes.deleted),
+            **image.topics_by_id,
+        }
         stored, spare = [], set()
         for topic in image.topics.values():
             config = image.log_config(topic.name)
-            for index, placed in enumerate(topic.partitions):
-                if image.node_id not in placed.replicas:
+            for index, assignment in enumerate(topic.partitions):
+                if image.node_id not in assignment.replicas:
                     continue
                 partition = self.partitions.create(topic.name, topic.topic_id, index, config)
                 self.partitions.open(partition)
@@ -296,10 +304,12 @@ class Startup:
                 if directory in directories:
                     del directories[directory]
                     stored.append(partition.log)
-                    if is_spare(placed, image.node_id):
+                    if is_spare(assignment, image.node_id):
                         spare.add(partition.log)
         restored, self._restored = self._restored, {}
-        self._pool.add_each(log.recover(known, restored=restored, is_spare=log in spare) for log in stored)
+        self._pool.add_each(
+            log.recover(known_topics, restored=restored, is_spare=log in spare) for log in stored
+        )
         for doomed in deleted:
             del directories[doomed]
             self._pool.add(self._clear(doomed))
@@ -307,7 +317,7 @@ class Startup:
             if name.endswith(STRAY):
                 self.out.note("warning", UNOWNED, directory=name)
             else:
-                self._pool.add(self._clear_stray(File(name), known))
+                self._pool.add(self._clear_stray(File(name), known_topics))
         image.changes.clear()
 
     def _clear(self, directory: File) -> Script[None]:
@@ -319,7 +329,7 @@ class Startup:
     def _clear_stray(self, directory: File, known: Mapping[Uuid, TopicImage | None]) -> Script[None]:
         """Remove or rename a log that the image does not assign to this broker.
 
-        known: the topics of the metadata; None for a deleted one.
+        `known_topics` has the topics of the metadata by id, with None for a deleted one.
         """
         try:
             entries = (yield from entries_of(directory)) or []
@@ -341,7 +351,11 @@ class Startup:
             self.out.note("warning", "log not removed", log=directory, reason=str(error))
 
     def _may_discard(self, directory: File, topic: TopicImage | None) -> bool:
-        """Whether a log is needless, and no metadata that a forced quorum has lost can have placed it here."""
+        """Whether a log that the image does not assign to this broker may be deleted rather than renamed.
+
+        The log of an existing topic is kept if the quorum has been forced since this broker's last epoch: the
+        metadata that was lost then may have assigned the log to this broker.
+        """
         is_forced_since = generation_of(self.control.image.offset) > generation_of(self.last_epoch)
         return _is_needless(directory, topic) and (topic is None or not is_forced_since)
 
@@ -355,10 +369,15 @@ class Startup:
         self.stage = Stage.SERVING
         self.coordinators.open(now)
         controller_names = self.settings.membership.controller_names
-        front = next(
-            (at for at, one in enumerate(self.settings.listeners) if one.name not in controller_names), 0
+        client_listener_index = next(
+            (
+                index
+                for index, listener in enumerate(self.settings.listeners)
+                if listener.name not in controller_names
+            ),
+            0,
         )
-        host, port = self.settings.listeners[front].host, self.ports[front]
+        host, port = self.settings.listeners[client_listener_index].host, self.ports[client_listener_index]
         others = {"listeners": self._addresses()} if len(self.ports) > 1 else {}
         self.out.note("info", SERVING, host=host, port=port, partitions=len(self.partitions), **others)
         image = self.control.image
@@ -367,15 +386,20 @@ class Startup:
 
     def _addresses(self) -> str:
         """Return the bound listeners in the format of the setting `listeners`."""
-        hosts = [f"[{one.host}]" if ":" in one.host else one.host for one in self.settings.listeners]
+        hosts = [
+            f"[{listener.host}]" if ":" in listener.host else listener.host
+            for listener in self.settings.listeners
+        ]
         named = zip(self.settings.listeners, hosts, self.ports, strict=True)
-        return ",".join(f"{one.name}://{host}:{port}" for one, host, port in named)
+        return ",".join(f"{listener.name}://{host}:{port}" for listener, host, port in named)
 
     def _listen(self) -> None:
         native = native_listeners(self.settings.given)
-        for one in self.settings.listeners:
+        for listener in self.settings.listeners:
             token = self.out.token(self)
-            self.out.effects.append(Listen(one.host, one.port, token, one.name, one.name in native))
+            self.out.effects.append(
+                Listen(listener.host, listener.port, token, listener.name, listener.name in native)
+            )
 
     def completed(self, event: object, now: Now) -> None:
         """Take the failure of a Listen."""

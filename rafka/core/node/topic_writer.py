@@ -1,7 +1,8 @@
-"""The way in which a node writes a topic for itself: it has the topic created, finds the leader, produces and retries.
+"""The base class through which a node writes records of its own to a topic, such as dead letters or usage reports.
 
-One batch is in flight at a time, so records keep their order; a retry may store them twice. Each attempt builds its
-batch anew from the subclass's own state, so the writer holds no records. A lasting failure is logged with its reason.
+The writer has the topic created, finds the leader, produces and retries. One batch is in flight at a time, so
+records keep their order; a retry may store them twice. Each attempt builds its batch anew from the subclass's own
+state, so the base class holds no records. A lasting failure is logged with its reason.
 """
 
 from typing import ClassVar, Final
@@ -26,7 +27,12 @@ _WARNING_NS: Final = 30_000_000_000
 
 @mutable(repr=False)
 class TopicWriter:
-    """A subclass begins an attempt with `find_topic` and `produce`. It ends in `_written`, or later in `_resume`."""
+    """Writes one batch at a time to a topic.
+
+    A subclass begins an attempt with `find_topic` and then `produce`. If the batch is committed or refused for
+    good, `_written` is called. Otherwise `_resume` is called after a backoff, and the subclass begins another
+    attempt.
+    """
 
     WARNING: ClassVar[str]
     """What is logged while the attempts fail."""
@@ -42,7 +48,7 @@ class TopicWriter:
     _is_stopped: bool = field(default=False, init=False)
 
     def find_topic(self, wanted: CreatableTopic) -> TopicImage | None:
-        """Return the topic. None: its creation is asked for, which ends this attempt."""
+        """Return the topic. If it does not exist, ask for its creation and return None, which ends this attempt."""
         image = self.brokers.image
         topic = image.topic(wanted.name)
         if topic is not None and topic.partitions:
@@ -67,11 +73,17 @@ class TopicWriter:
         if not isinstance(event, Answered):
             self._retry(event.reason, now)
         elif isinstance(event.body, CreateTopicsResponse):
-            reason = "".join(one.error_message or code_of(one.error_code).name for one in event.body.topics)
+            reason = "".join(
+                result.error_message or code_of(result.error_code).name for result in event.body.topics
+            )
             self._retry(f"the topic's creation is answered with: {reason}", now)
         else:
             assert isinstance(event.body, ProduceResponse)
-            codes = (one.error_code for topic in event.body.responses for one in topic.partition_responses)
+            codes = (
+                partition.error_code
+                for topic in event.body.responses
+                for partition in topic.partition_responses
+            )
             self._appended(code_of(next(codes, ErrorCode.REQUEST_TIMED_OUT)), now)
 
     def _appended(self, code: ErrorCode, now: Now) -> None:

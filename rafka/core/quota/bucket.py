@@ -15,15 +15,16 @@ BUCKETS_MAX: Final = 10_000
 
 @mutable
 class TokenBucket:
-    """A bucket that starts full. rate: units per second; burst_s: the seconds of unused quota that it saves.
-
-    at_ns: the time of the last refill. spent_s: the seconds that it needs from then on to be full again.
-    """
+    """A token bucket that starts full and may go into debt. Its level is kept as a time, in `spent_s`."""
 
     rate: float
+    """In units per second."""
     burst_s: float
+    """The capacity: how many seconds of unused quota the bucket saves."""
     at_ns: int
+    """The time of the last refill."""
     spent_s: float = 0.0
+    """The seconds that the bucket needs from `at_ns` on to be full again. More than `burst_s` is a debt."""
 
     def refill(self, now_ns: int) -> None:
         """Add the quota of the time that has passed."""
@@ -57,17 +58,17 @@ class BucketTable:
 
     def bucket(self, owner: Hashable, rate: float, now_ns: int) -> TokenBucket:
         """Return an owner's bucket, refilled."""
-        found = self.buckets.get(owner)
-        if found is None:
+        bucket = self.buckets.get(owner)
+        if bucket is None:
             self._evict(now_ns)
-            found = self.buckets[owner] = TokenBucket(rate, self.burst_s, now_ns)
-            return found
+            bucket = self.buckets[owner] = TokenBucket(rate, self.burst_s, now_ns)
+            return bucket
         self.buckets.move_to_end(owner)
-        if found.at_ns != now_ns:
-            found.refill(now_ns)
-        if found.rate != rate:
-            found.change_rate(rate)
-        return found
+        if bucket.at_ns != now_ns:
+            bucket.refill(now_ns)
+        if bucket.rate != rate:
+            bucket.change_rate(rate)
+        return bucket
 
     def _evict(self, now_ns: int) -> None:
         while self.buckets:

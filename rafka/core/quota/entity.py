@@ -42,7 +42,9 @@ def entity_of(parts: Iterable[tuple[str, str | None]]) -> QuotaEntity:
 
 def entity_text(entity: QuotaEntity) -> str:
     """Write an entity like `user=alice,client-id=<default>`."""
-    return ",".join(f"{kind}={'<default>' if name is None else name}" for kind, name in reversed(entity))
+    return ",".join(
+        f"{entity_type}={'<default>' if name is None else name}" for entity_type, name in reversed(entity)
+    )
 
 
 def candidates(user: str, client_id: str) -> list[QuotaEntity]:
@@ -52,15 +54,18 @@ def candidates(user: str, client_id: str) -> list[QuotaEntity]:
 
 
 def stored_entity(entity: QuotaEntity, tenant: str) -> QuotaEntity:
-    """Return a tenant's entity as the metadata log has it. tenant: its prefix, which alone names its default."""
-    return tuple((kind, tenant + (name or "")) for kind, name in entity) if tenant else entity
+    """Return a tenant's entity as the metadata log stores it, with the prefix `tenant` before each name.
+
+    The prefix alone stands for the tenant's default entity.
+    """
+    return tuple((entity_type, tenant + (name or "")) for entity_type, name in entity) if tenant else entity
 
 
 def visible_entity(stored: QuotaEntity, tenant: str) -> QuotaEntity | None:
     """Undo `stored_entity`; None if the entity is not the tenant's."""
     if not tenant:
         return stored
-    entity = tuple((kind, (name or "")[len(tenant) :] or None) for kind, name in stored)
+    entity = tuple((entity_type, (name or "")[len(tenant) :] or None) for entity_type, name in stored)
     return entity if stored_entity(entity, tenant) == stored else None
 
 
@@ -82,20 +87,20 @@ def wrong_entity(entity: QuotaEntity) -> str | None:
     """Return the error in an entity, or None."""
     if not entity:
         return "The entity is empty: name a user, a client-id or an ip."
-    for kind, name in entity:
-        if kind not in ENTITY_TYPES:
-            return f"The entity type '{kind}' is not one of {', '.join(ENTITY_TYPES)}."
+    for entity_type, name in entity:
+        if entity_type not in ENTITY_TYPES:
+            return f"The entity type '{entity_type}' is not one of {', '.join(ENTITY_TYPES)}."
         if name == "":
-            return f"The name of the {kind} is empty; the default entity has no name."
-        if kind == IP and len(entity) > 1:
+            return f"The name of the {entity_type} is empty; the default entity has no name."
+        if entity_type == IP and len(entity) > 1:
             return "An entity cannot combine ip with user or client-id."
-        if kind == IP and name is not None and canonical_address(name) is None:
+        if entity_type == IP and name is not None and canonical_address(name) is None:
             return f"'{name}' is not an IP address. Host names are not resolved: give the address."
     return None
 
 
 def wrong_quota(key: str, quota: float, keys: Sequence[str]) -> str | None:
-    """Return the error in a key or its value, or None. keys: those that the entity can set."""
+    """Return the error in a quota key or its value, or None. `keys` are the keys that the entity can set."""
     if key not in keys:
         return f"This entity has no quota '{key}'; it has {', '.join(keys)}."
     if not (math.isfinite(quota) and quota > 0):

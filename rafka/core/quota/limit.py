@@ -14,9 +14,10 @@ WAIT_S_MIN: Final = 0.001
 
 @mutable
 class QuotaUsage:
-    """The counters of one configured quota, over all clients that it applies to. rate: in units per second."""
+    """The counters of one configured quota, over all clients that it applies to."""
 
     rate: float
+    """The quota, in units per second."""
     used: float = 0.0
     throttles: int = 0
     throttle_s: float = 0.0
@@ -29,12 +30,14 @@ class QuotaUsage:
 
 @value
 class ClientLimit:
-    """A client's bucket. owner: equal for all clients that share it; wait_s_max: the longest single wait."""
+    """One quota as it applies to one client. It refers to the client's bucket in a table."""
 
     table: BucketTable
     owner: Hashable
+    """The bucket's key in the table; equal for all clients that share the bucket."""
     usage: QuotaUsage
     wait_s_max: float = INT32_MAX / 1000
+    """The longest single wait."""
 
     def bucket(self, now_ns: int) -> TokenBucket:
         """Return the bucket, refilled."""
@@ -66,15 +69,15 @@ def charge(limits: Sequence[ClientLimit], amount: float, now_ns: int) -> float:
 
 @mutable
 class MutationAllowance:
-    """Counts the partitions that one request creates or deletes (KIP-599).
+    """Counts the partitions that one request creates or deletes against the client's quota (KIP-599).
 
     Nothing is charged before `settle`, because the controller may discard its decision and make it again.
-    is_strict: whether the client understands a refusal; an older one is served and then throttled.
     """
 
     limits: Sequence[ClientLimit]
     now_ns: int
     is_strict: bool
+    """Whether the client understands THROTTLING_QUOTA_EXCEEDED. An older client is served and then throttled."""
     _partitions: int = 0
     _has_refused: bool = False
 

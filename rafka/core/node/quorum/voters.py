@@ -178,8 +178,8 @@ def described(
     if only_partition(body) is None:
         return _unknown(body)
     topic = body.topics[0].topic_name
-    found = description.describe(quorum.raft, now.mono) if quorum.broken is None and quorum.is_open else None
-    if found is None:
+    info = description.describe(quorum.raft, now.mono) if quorum.broken is None and quorum.is_open else None
+    if info is None:
         code = ErrorCode.NOT_LEADER_OR_FOLLOWER
         refused = PartitionData(
             error_code=code,
@@ -191,11 +191,11 @@ def described(
         return DescribeQuorumResponse(topics=[TopicData(topic_name=topic, partitions=[refused])])
     partition = PartitionData(
         error_message=None,
-        leader_id=found.leader_id,
-        leader_epoch=found.leader_epoch,
-        high_watermark=found.high_watermark,
-        current_voters=[_state(one, version, now) for one in found.voters],
-        observers=[_state(one, version, now) for one in found.observers],
+        leader_id=info.leader_id,
+        leader_epoch=info.leader_epoch,
+        high_watermark=info.high_watermark,
+        current_voters=[_state(replica, version, now) for replica in info.voters],
+        observers=[_state(replica, version, now) for replica in info.observers],
     )
     return DescribeQuorumResponse(
         error_message=None,
@@ -205,7 +205,7 @@ def described(
                 node_id=voter.key.id,
                 listeners=[Listener(name=e.name, host=e.host, port=e.port) for e in voter.endpoints],
             )
-            for voter in found.nodes
+            for voter in info.nodes
             if version >= 2
         ],
     )
@@ -219,9 +219,9 @@ def _unknown(body: DescribeQuorumRequest) -> DescribeQuorumResponse:
             topic_name=topic.topic_name,
             partitions=[
                 PartitionData(
-                    partition_index=one.partition_index, error_code=code, error_message=MESSAGES[code]
+                    partition_index=partition.partition_index, error_code=code, error_message=MESSAGES[code]
                 )
-                for one in topic.partitions
+                for partition in topic.partitions
             ],
         )
         for topic in body.topics

@@ -40,19 +40,22 @@ _RATE_MIN: Final = 1e-9
 
 @mutable(repr=False)
 class QuotaManager:
-    """The quotas of one node. usage: by entity and key, for the quotas that have applied to a client."""
+    """Looks up the quotas of one node's clients, and holds their token buckets."""
 
     image: Image
     settings: Settings
     usage: dict[tuple[QuotaEntity, str], QuotaUsage] = field(factory=dict)
+    """The counters of each quota that has applied to a client, by entity and quota key."""
     tables: dict[tuple[str, ...], BucketTable] = field(factory=dict)
-    """By key and entity types, so that a flood of client ids cannot evict the debt of a user."""
+    """The buckets, by quota key and entity types, so that a flood of client ids cannot evict the debt of a user."""
     _addresses: dict[str | None, str] = field(factory=dict)
     """The name of each ip entity, by its canonical address."""
     _connection_rate: int | None = None
 
     def refresh(self, connection_rate: int | None) -> None:
-        """Follow a change of the quotas. connection_rate: max.connection.creation.rate, if it is set."""
+        """Apply a change of the quotas. `connection_rate` is max.connection.creation.rate, or None if it is not
+        set.
+        """
         self._connection_rate = connection_rate
         names = [key[2] for key in self.image.carried if key[0] == QUOTA and key[1] == IP]
         self._addresses = {canonical_address(name) or name: name for name in names if isinstance(name, str)}
@@ -74,7 +77,7 @@ class QuotaManager:
         user, client_id = visible_name(client.principal.partition(":")[2]), client.client_id or ""
         names = {USER: user, CLIENT_ID: _bounded(client_id)}
         for entity in candidates(user, "" if prefix_of(client_id) else client_id):
-            owner = client.tenant, scope, *[names[kind] for kind, _ in entity]
+            owner = client.tenant, scope, *[names[entity_type] for entity_type, _ in entity]
             if limits := self._limits(stored_entity(entity, scope), key, owner):
                 return limits
         return []
@@ -93,7 +96,8 @@ class QuotaManager:
         named: dict[tuple[str, str], QuotaUsage] = {}
         for (entity, key), usage in self.usage.items():
             parts = tuple(
-                (kind, tenant_name(name or "") if kind == TENANT else name) for kind, name in entity
+                (entity_type, tenant_name(name or "") if entity_type == TENANT else name)
+                for entity_type, name in entity
             )
             named[entity_text(parts), key] = usage
         return named
@@ -111,7 +115,7 @@ class QuotaManager:
         return [ClientLimit(table, owner, usage)]
 
     def _rate(self, entity: QuotaEntity, key: str) -> float | None:
-        """Return a quota in units per second; those of request time are seconds."""
+        """Return an entity's quota in units per second, or None. The unit of request time is the second."""
         quota: float | None
         if entity[0][0] == BROKER:
             quota = self._connection_rate

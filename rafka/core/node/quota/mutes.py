@@ -1,4 +1,8 @@
-"""Muted connections: they are not read, and the requests that had already arrived wait in their order (KIP-219)."""
+"""Throttles connections that have exceeded a quota (KIP-219).
+
+A muted connection is not read, and the requests that had already arrived wait in their order. A delayed connection
+is still read, but its requests wait in the same way.
+"""
 
 from collections import deque
 from collections.abc import Callable
@@ -16,19 +20,24 @@ DELAYED_MAX: Final = 5
 
 @mutable
 class _Muted:
+    """A connection whose requests are held until `until_ns`."""
+
     until_ns: int = 0
     is_read: bool = True
+    """Whether the socket is still being read, so that the connection is only delayed."""
     held: deque[Requested] = field(factory=deque)
 
 
 @mutable(repr=False)
 class MutedConnections:
-    """The muted connections of one node. route: passes a held request to the router again."""
+    """The muted and delayed connections of one node."""
 
     out: Outbox
     route: Callable[[Requested, Now], None]
+    """Passes a held request to the router again."""
     muted: dict[ConnId, _Muted] = field(factory=dict)
     _releasing: ConnId | None = None
+    """The connection whose held requests are being routed at this moment."""
 
     def mute(self, conn: ConnId, wait_s: float, now: Now) -> None:
         """Mute a connection for at least this long."""

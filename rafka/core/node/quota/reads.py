@@ -11,7 +11,7 @@ from rafka.core.quota.cost import ITEM_S, REQUEST_S, item_count
 from rafka.core.receipts.documents import ProofKind
 
 SEARCH_S: Final = 500e-6
-"""For each batch that the broker reads without sending it: to prove a record, or to find one by its time."""
+"""The request time charged for each batch that is read but not sent: for a receipt, or a search by timestamp."""
 _FETCHES: Final = (API_KEYS["Fetch"], API_KEYS["ShareFetch"])
 _MAX_TIMESTAMP: Final = -3
 
@@ -25,11 +25,11 @@ def asks_for_records(request: Requested) -> bool:
 
 
 def request_time(body: Message) -> float:
-    """Return the time of any request but a Produce, without its response."""
+    """Return the request time in seconds to charge for any request but a Produce, not counting its response."""
     searches = 0
     if isinstance(body, ListOffsetsRequest):
-        times = [one.timestamp for topic in body.topics for one in topic.partitions]
-        searches = sum(time >= 0 or time == _MAX_TIMESTAMP for time in times)
+        timestamps = [partition.timestamp for topic in body.topics for partition in topic.partitions]
+        searches = sum(time >= 0 or time == _MAX_TIMESTAMP for time in timestamps)
     elif isinstance(body, DescribeProducersRequest):
         searches = _asks_for_receipt(body)
     return REQUEST_S + ITEM_S * item_count(body) + SEARCH_S * searches

@@ -1,8 +1,9 @@
 """Charges each request to its client's quotas, mutes a connection that exceeds one, and reports the throttle time.
 
-A request is charged on arrival, and its response as it leaves. Neither is refused or cut: the next request waits. A new
-connection first waits for the existing debt of its buckets, or a client could evade a quota by reconnecting.
-Requests between nodes are exempt. Source: KIP-13, KIP-124, KIP-219, KIP-599, KIP-612.
+A request is charged on arrival, and its response as it leaves. Neither is refused or shortened: the connection's
+next request waits. A new connection first waits for the existing debt of its token buckets, because a client could
+otherwise evade a quota by reconnecting. Requests between nodes are exempt.
+Source: KIP-13, KIP-124, KIP-219, KIP-599, KIP-612.
 """
 
 from functools import cache
@@ -37,7 +38,10 @@ from rafka.core.shape import field, mutable
 from rafka.core.types import ConnId, MonoNs, Now
 
 FIRST_WAIT_S_MAX: Final = 5.0
-"""The client has not been told of this wait, so it must end well before the client's request timeout."""
+"""The longest wait of a new connection for an existing debt.
+
+The client has not been told of this wait, so it must end well before the client's request timeout.
+"""
 ADDRESS_WAIT_S_MAX: Final = 1.0
 BROKER_WAIT_S_MAX: Final = 10.0
 """A new connection that would have to wait longer is closed instead, after ADDRESS_WAIT_S_MAX."""
@@ -48,27 +52,31 @@ _STRICT_FROM: Final = {
 }
 """The first versions that know THROTTLING_QUOTA_EXCEEDED."""
 _QUOTA_KEYS: Final = {PRODUCE: PRODUCER_BYTE_RATE, **dict.fromkeys(_STRICT_FROM, MUTATION_RATE)}
-"""The quota that applies to an API besides request time. That of consumers applies wherever records are asked for."""
+"""The quota key that applies to an API besides request time. The consumer byte rate applies to any read of records."""
 
 
 @mutable
 class _ConnectionQuotas:
-    """client: the identity that `limits` were found for, or None; used: the keys that it was charged for."""
+    """The cached limits of one connection."""
 
     client: ClientIdentity | None = None
+    """The identity for which `limits` were looked up; None if they must be looked up again."""
     limits: dict[str, list[ClientLimit]] = field(factory=dict)
+    """By quota key."""
     used: dict[str, None] = field(factory=dict)
+    """The quota keys that the connection has been charged for."""
 
 
 @mutable(repr=False)
 class QuotaStage:
-    """The quota stage of one node. refused: the connections that were closed for their rate."""
+    """The `RequestStage` that enforces quotas on one node."""
 
     stages: RequestStages
     manager: QuotaManager
     mutes: MutedConnections
     peers: PeerRequests
     refused: int = 0
+    """The number of connections that were closed because they exceeded a connection rate."""
     _connections: dict[ConnId, _ConnectionQuotas] = field(factory=dict)
 
     def quotas_changed(self, now: Now) -> None:
@@ -83,12 +91,12 @@ class QuotaStage:
         """Delay or close a new connection that exceeds a connection rate."""
         if self.peers.has_own_listener(client):
             return
-        of_address, of_broker = self.manager.address_limits(client.host), self.manager.broker_limits()
+        address_limits, broker_limits = self.manager.address_limits(client.host), self.manager.broker_limits()
         if (
-            wait_s(of_address, 1, now.mono) <= ADDRESS_WAIT_S_MAX
-            and wait_s(of_broker, 1, now.mono) <= BROKER_WAIT_S_MAX
+            wait_s(address_limits, 1, now.mono) <= ADDRESS_WAIT_S_MAX
+            and wait_s(broker_limits, 1, now.mono) <= BROKER_WAIT_S_MAX
         ):
-            self.mutes.mute(conn, charge(of_address + of_broker, 1, now.mono), now)
+            self.mutes.mute(conn, charge(address_limits + broker_limits, 1, now.mono), now)
             return
         self.refused += 1
         self.mutes.mute(conn, INT32_MAX, now)
@@ -112,24 +120,24 @@ class QuotaStage:
         key = _QUOTA_KEYS.get(request.api_key) or (
             CONSUMER_BYTE_RATE if asks_for_records(request) else REQUEST_PERCENTAGE
         )
-        own, time = quotas.limits[key], quotas.limits[REQUEST_PERCENTAGE]
-        if not (own or time) or self.peers.is_from_node(request, client):
+        api_limits, time_limits = quotas.limits[key], quotas.limits[REQUEST_PERCENTAGE]
+        if not (api_limits or time_limits) or self.peers.is_from_node(request, client):
             return request
         if key not in quotas.used:
             quotas.used |= {key: None, REQUEST_PERCENTAGE: None}
-            debt_s = wait_s(time if key == MUTATION_RATE else own + time, 0, now.mono)
+            debt_s = wait_s(time_limits if key == MUTATION_RATE else api_limits + time_limits, 0, now.mono)
             self.mutes.delay(request.conn, min(debt_s, FIRST_WAIT_S_MAX), now)
             if self.mutes.holds(request, now):
                 return None
         body: Any = request.body
         if isinstance(body, ProduceRequest):
             size_bytes, time_s = cost.produce_cost(body)
-            self.mutes.mute(request.conn, charge(own, size_bytes, now.mono), now)
+            self.mutes.mute(request.conn, charge(api_limits, size_bytes, now.mono), now)
         else:
-            time_s = request_time(body) if time else 0.0
-        self.mutes.mute(request.conn, charge(time, time_s, now.mono), now)
-        if key == CONSUMER_BYTE_RATE and own and hasattr(body, "max_bytes"):
-            body.max_bytes = min(body.max_bytes, *map(_fetch_bytes_max, own))
+            time_s = request_time(body) if time_limits else 0.0
+        self.mutes.mute(request.conn, charge(time_limits, time_s, now.mono), now)
+        if key == CONSUMER_BYTE_RATE and api_limits and hasattr(body, "max_bytes"):
+            body.max_bytes = min(body.max_bytes, *map(_fetch_bytes_max, api_limits))
         header = request.conn, request.api_key, request.api_version
         self.stages.amend(request, _OpenRequest(self, client, key, *header).answered)
         return request
@@ -156,19 +164,23 @@ class QuotaStage:
         if produce.conn in self.mutes.muted or produce.head.client_id != client.client_id:
             return False
         limits = self._quotas_of(produce.conn, client).limits
-        own, time, size_bytes = limits[PRODUCER_BYTE_RATE], limits[REQUEST_PERCENTAGE], len(produce.records)
-        if own and wait_s(own, size_bytes, now.mono):
+        byte_limits, time_limits, size_bytes = (
+            limits[PRODUCER_BYTE_RATE],
+            limits[REQUEST_PERCENTAGE],
+            len(produce.records),
+        )
+        if byte_limits and wait_s(byte_limits, size_bytes, now.mono):
             return False
-        return not (time and wait_s(time, cost.produce_time(1, size_bytes), now.mono))
+        return not (time_limits and wait_s(time_limits, cost.produce_time(1, size_bytes), now.mono))
 
     def plain_appended(self, produce: PlainProduce, _client: ClientIdentity, now: Now) -> None:
         """Charge a produce that `allows_plain` has let pass."""
         quotas, size_bytes = self._connections[produce.conn], len(produce.records)
-        own, time = quotas.limits[PRODUCER_BYTE_RATE], quotas.limits[REQUEST_PERCENTAGE]
-        if own or time:
+        byte_limits, time_limits = quotas.limits[PRODUCER_BYTE_RATE], quotas.limits[REQUEST_PERCENTAGE]
+        if byte_limits or time_limits:
             quotas.used[PRODUCER_BYTE_RATE] = quotas.used[REQUEST_PERCENTAGE] = None
-            charge(own, size_bytes, now.mono)
-            charge(time, cost.produce_time(1, size_bytes), now.mono)
+            charge(byte_limits, size_bytes, now.mono)
+            charge(time_limits, cost.produce_time(1, size_bytes), now.mono)
 
     def allowance(self, request: Requested, client: ClientIdentity, now: Now) -> MutationAllowance | None:
         """Return the allowance of a request to the controller; None: it is unlimited."""
@@ -198,6 +210,8 @@ class QuotaStage:
 
 @mutable(repr=False)
 class _OpenRequest:
+    """A request that has been charged, and whose response is still to be charged against the quota `key`."""
+
     stage: QuotaStage
     client: ClientIdentity
     key: str
@@ -210,7 +224,11 @@ class _OpenRequest:
 
 
 def _fetch_bytes_max(limit: ClientLimit) -> int:
-    """Return one burst, or up to ten below 1 MiB: the partial batch that ends a response is wasted quota."""
+    """Return the largest fetch response that a limit allows.
+
+    That is one burst, but up to ten bursts if one is below 1 MiB, because the partial batch at the end of each
+    response wastes quota.
+    """
     burst = limit.usage.rate * limit.table.burst_s
     return int(min(max(burst, 1 << 20), 10 * burst, INT32_MAX))
 
@@ -218,5 +236,6 @@ def _fetch_bytes_max(limit: ClientLimit) -> int:
 @cache
 def _has_throttle_time(api_key: int, version: int) -> bool:
     return any(
-        one.name == "throttle_time_ms" and one.present for one in fields_of(APIS[api_key].response, version)
+        schema_field.name == "throttle_time_ms" and schema_field.present
+        for schema_field in fields_of(APIS[api_key].response, version)
     )

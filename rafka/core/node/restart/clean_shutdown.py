@@ -34,17 +34,17 @@ def write_clean_shutdown(broker_epoch: int) -> Script[None]:
 def take_clean_shutdown(entries: Iterable[Entry]) -> Script[int]:
     """Remove the file durably and return its epoch; NO_EPOCH if it is missing or invalid.
 
-    entries: the listing of the data directory. Raises StorageError.
+    `entries` is the listing of the data directory. Raises StorageError.
     """
     return epoch_in((yield from take_marker(FILE, entries)))
 
 
 def take_marker(file: File, entries: Iterable[Entry]) -> Script[bytes]:
     """Read a file that holds for one start, and remove it durably; empty if there is none. Raises StorageError."""
-    found = next((entry for entry in entries if entry.name == file), None)
-    if found is None:
+    marker = next((entry for entry in entries if entry.name == file), None)
+    if marker is None:
         return b""
-    text = yield from content(file, min(found.size, BYTES_MAX))
+    text = yield from content(file, min(marker.size, BYTES_MAX))
     ensure((yield Unlink(file)))
     ensure((yield SyncDir(ROOT)))
     return text

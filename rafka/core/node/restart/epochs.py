@@ -1,7 +1,8 @@
-"""New leader epochs for a lone broker whose logs may have lost their ends.
+"""Raises the leader epochs when a single-node broker starts with logs that may have lost their last records.
 
-A shorter log gives the same offsets to other records. Consumers notice that only by the leader epoch (KIP-320). In a
-cluster the controller raises it when it fences and unfences a broker; a lone broker does so itself at its start:
+A log that has become shorter gives the same offsets to other records. Consumers notice that only by the leader
+epoch (KIP-320). In a cluster the controller raises the epoch when it fences and unfences a broker. A single node
+does so itself at its start:
 
     the logs end where a clean shutdown left them     the epochs stay
     a crash, a repair, a replaced partition           every epoch grows by one
@@ -36,7 +37,9 @@ CHANGED: Final = "a log does not end where the last shutdown left it: its files 
 
 @mutable(repr=False)
 class LeaderEpochs:
-    """Raises the epochs: `read` the markers, `begin` once the logs are open, then `tick` each turn."""
+    """Raises the leader epochs of one start. Call `read`, then `begin` once the logs are open, then `tick` each
+    turn.
+    """
 
     out: Outbox
     control: ControllerRuntime
@@ -47,7 +50,9 @@ class LeaderEpochs:
     is_done: bool = False
     """Whether every log is safe to append to in its present epoch."""
     _log_ends: bytes = b""
+    """The content of `.log-ends`: a digest of where the last clean shutdown left the logs."""
     _held: list[Partition] = field(factory=list)
+    """The partitions that refuse appends until the new epochs are committed."""
     _retry_at: int = 0
     _has_ended: bool = False
 
@@ -116,7 +121,8 @@ class LeaderEpochs:
 def _records(image: Image, partitions: Sequence[Partition]) -> list[Message]:
     """Return records that raise the leader epoch by one for those of the partitions that this node leads."""
     return [
-        PartitionChangeRecord(topic_id=one.topic_id, partition_id=one.index, leader=image.node_id)
-        for one in partitions
-        if (topic := image.topic_by_id(one.topic_id)) and topic.partitions[one.index].leader == image.node_id
+        PartitionChangeRecord(topic_id=partition.topic_id, partition_id=partition.index, leader=image.node_id)
+        for partition in partitions
+        if (topic := image.topic_by_id(partition.topic_id))
+        and topic.partitions[partition.index].leader == image.node_id
     ]

@@ -1,9 +1,11 @@
-"""The file `.high-watermarks`, by which a broker knows after a restart what its logs had committed.
+"""The file `.high-watermarks`, from which a restarted broker knows what its logs had committed.
 
-It is a checksum, and then the topic id, index and high watermark of each partition. It lags by up to INTERVAL_NS, and
-a torn one is ignored. It never decides what consumers see. It tells that a truncation removes committed records, and
-that a log has lost some, as when its files were removed: such a log does not pass for complete in an election.
-So it must follow at once when an operator rewinds a mirrored log.
+The file has a length and a checksum, and then the topic id, index and high watermark of each partition. It lags by
+up to INTERVAL_NS, and a torn file is ignored.
+
+It never decides what consumers see. It only reveals that a truncation removes committed records, or that a log has
+lost some, for example because its files were removed. Such a log must not count as complete in an election. When an
+operator rewinds a mirrored log on purpose, the file must therefore be updated at once.
 """
 
 from collections.abc import Callable, Iterable
@@ -50,7 +52,7 @@ class HighWatermarks:
     shortened: dict[TopicIdPartition, int] = field(factory=dict)
     """The saved high watermarks that logs did not reach at the start. Each stays until its replica is in the ISR."""
     _entries: list[bytes] = field(factory=list)
-    """Those of the sweep that is under way."""
+    """The entries collected so far by the sweep over all partitions that is under way."""
     _sweep: Sweep[Partition] = field(init=False)
 
     def __attrs_post_init__(self) -> None:
@@ -58,13 +60,13 @@ class HighWatermarks:
 
     def read(self, entries: Iterable[Entry]) -> Script[None]:
         """Read the file, if a listing of the data directory has it."""
-        size = next((one.size for one in entries if one.name == HIGH_WATERMARKS), 0)
+        size = next((entry.size for entry in entries if entry.name == HIGH_WATERMARKS), 0)
         with suppress(StorageError):
             data = (yield from content(HIGH_WATERMARKS, size)) if size else b""
             length, crc = _HEAD.unpack_from(data) if len(data) >= _HEAD.size else (0, 0)
-            found = bytes(data[_HEAD.size : _HEAD.size + length])
-            if crc32(found) == crc and len(found) % _ENTRY.size == 0:
-                self._saved = found
+            saved_entries = bytes(data[_HEAD.size : _HEAD.size + length])
+            if crc32(saved_entries) == crc and len(saved_entries) % _ENTRY.size == 0:
+                self._saved = saved_entries
 
     def begin(self, now: Now) -> None:
         """Tell the open partitions what was committed, and start saving."""
@@ -95,9 +97,9 @@ class HighWatermarks:
         return offset if self.rewind_of is None else min((offset, *self.rewind_of(partition)))
 
     def _committed(self, partition: Partition) -> int:
-        known = min(max(partition.high_watermark, partition.once_committed), partition.log.durable_offset)
+        committed = min(max(partition.high_watermark, partition.once_committed), partition.log.durable_offset)
         return self._limited(
-            partition, max(known, self.shortened.get((partition.topic_id, partition.index), 0))
+            partition, max(committed, self.shortened.get((partition.topic_id, partition.index), 0))
         )
 
     def _rest(self, _result: None, now: Now) -> None:
@@ -113,11 +115,11 @@ class HighWatermarks:
         return PARTITION_NS
 
     def _visited_all(self, now: Now) -> None:
-        found, self._entries = b"".join(self._entries), []
-        if found == self._saved:
+        entries, self._entries = b"".join(self._entries), []
+        if entries == self._saved:
             self._rest(None, now)
         else:
-            run(self._write(found), self.out, self._rest)
+            run(self._write(entries), self.out, self._rest)
 
     def _write(self, found: bytes) -> Script[None]:
         with suppress(StorageError):  # the logs report a failing disk

@@ -1,8 +1,9 @@
 """The file `.incarnations`, by which the controller recognises an emptied or older copy of a data directory.
 
-Each start of a cluster's broker appends its incarnation id, 16 bytes, and syncs it before it registers. The
-registration lists the earlier ids. A directory that lacks the id of the broker's last registration is not the one
-that this registration wrote to, whatever its directory id says.
+An incarnation is one run of a broker, with a random id of 16 bytes. At each start, a broker of a cluster appends
+its incarnation id to the file, and syncs it before it registers. The registration lists the earlier ids. A
+directory that lacks the id of the broker's last registration is not the directory that this registration wrote to,
+whatever its directory id says.
 """
 
 from collections.abc import Iterable
@@ -17,17 +18,23 @@ from rafka.core.types import NO_ANSWER, File, Uuid
 INCARNATIONS: Final = File(".incarnations")
 ID_BYTES: Final = 16
 LISTED_MAX: Final = 1024
-"""After this many starts without a registration, a directory passes for an older copy."""
+"""The number of ids that a registration lists.
+
+After this many starts without a registration, a directory is taken for an older copy.
+"""
 
 
 def read_incarnations(entries: Iterable[Entry]) -> Script[list[Uuid]]:
-    """Return the ids of the last starts. entries: the listing of the data directory. Raises StorageError."""
+    """Return the ids of the last starts. `entries` is the listing of the data directory. Raises StorageError."""
     end = _end(entries)
     if not end:
         return []
     start = max(0, end - LISTED_MAX * ID_BYTES)
     data = data_of((yield Read(INCARNATIONS, start, end - start)))
-    return [Uuid(bytes(data[at : at + ID_BYTES])) for at in range(0, len(data) - ID_BYTES + 1, ID_BYTES)]
+    return [
+        Uuid(bytes(data[position : position + ID_BYTES]))
+        for position in range(0, len(data) - ID_BYTES + 1, ID_BYTES)
+    ]
 
 
 def add_incarnation(entries: Iterable[Entry], incarnation: Uuid) -> Script[None]:
@@ -38,4 +45,4 @@ def add_incarnation(entries: Iterable[Entry], incarnation: Uuid) -> Script[None]
 
 
 def _end(entries: Iterable[Entry]) -> int:
-    return next((one.size - one.size % ID_BYTES for one in entries if one.name == INCARNATIONS), 0)
+    return next((entry.size - entry.size % ID_BYTES for entry in entries if entry.name == INCARNATIONS), 0)

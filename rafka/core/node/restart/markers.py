@@ -20,7 +20,10 @@ LOG_ENDS: Final = File(".log-ends")
 
 def digest_of(partitions: Iterable[Partition]) -> bytes:
     """Return the content of `.log-ends` for these logs, in whatever order they come."""
-    ends = sorted(one.topic_id + pack(">iq", one.index, one.log.log_end_offset) for one in partitions)
+    ends = sorted(
+        partition.topic_id + pack(">iq", partition.index, partition.log.log_end_offset)
+        for partition in partitions
+    )
     return b"%016x\n" % summed(b"".join(ends), 0)
 
 

@@ -1,11 +1,15 @@
 """Serves a request with many independent entries in parts, one after another, and joins their responses.
 
+A request for thousands of topics or groups would otherwise occupy one turn of the event loop for a long time, and
+delay every other client.
+
     whole ─▶ request log ─▶ admission ─▶ quota ─┬▶ part ─▶ the other stages ─▶ checks ─▶ handler or controller
                                                 └─ in a later turn ◀─ response ◀────────────┘
 
-A part has the connection and correlation of the whole, and an amendment keeps its response from the client. The stages
-that may delay a connection see only the whole, so a quota never stalls a request in its middle. A request is served
-whole if an entry repeats, or if its entries can affect each other's results.
+A part has the connection and correlation id of the whole request. An amendment (`stages.py`) intercepts the part's
+response before it reaches the client. The stages that may delay a connection see only the whole request, so a quota
+never stalls a request in its middle. A request is not divided if an entry repeats, or if its entries can affect
+each other's results.
 """
 
 from collections import deque
@@ -31,42 +35,47 @@ from rafka.core.types import ConnId, MonoNs, Now
 
 MS: Final = 1_000_000
 DIVIDING_MS: Final = 5_000
-"""Slow parts must not add up: after half of its timeout, or this time without one, a request's rest is one part."""
-_FOR_WHOLE: Final = [one for one in StageOrder if one <= StageOrder.QUOTA]
-_FOR_PARTS: Final = [one for one in StageOrder if one > StageOrder.QUOTA]
+"""How long a request without a timeout is served in parts; one with a timeout gets half of that timeout.
+
+The rest is then served as one part, so that slow parts do not add up.
+"""
+_FOR_WHOLE: Final = [position for position in StageOrder if position <= StageOrder.QUOTA]
+_FOR_PARTS: Final = [position for position in StageOrder if position > StageOrder.QUOTA]
 
 
 def _creates_within_limit(request: Any, settings: Settings) -> bool:
     """Require that each part sees the topics of those before, and that the whole is within the limit of a request."""
-    counts = [len(one.assignments) or one.num_partitions for one in request.topics]
+    counts = [len(topic.assignments) or topic.num_partitions for topic in request.topics]
     total = sum(count for count in counts if count > 0) + counts.count(USE_DEFAULT) * settings.num_partitions
     return not request.validate_only and total <= PARTITIONS_MAX
 
 
 def _names_one_way(request: Any, _settings: Settings) -> bool:
     """Require only names or only ids: a name and an id may mean the same topic."""
-    return len({one.name is None for one in request.topics}) <= 1
+    return len({topic.name is None for topic in request.topics}) <= 1
 
 
 def _has_only_topics(request: Any, _settings: Settings) -> bool:
     """Require topics: the other kinds of resources have rules for the whole request."""
-    return {one.resource_type for one in request.resources} == {TOPIC}
+    return {resource.resource_type for resource in request.resources} == {TOPIC}
 
 
 @value
 class BulkArray:
-    """An array that can be divided, by its names in the request and the response.
-
-    size: the entries of a part; for topics with partitions, the partitions. key: the fields that identify an entry.
-    results: the array of partitions in the response's topics, if any. index: the field that identifies a partition.
-    """
+    """Describes an array of a request that can be divided into parts."""
 
     asked: str
+    """The array's name in the request."""
     answered: str
+    """The name of the corresponding array in the response."""
     size: int
+    """The number of entries in a part. If the entries are topics with partitions, the number of partitions."""
     key: tuple[str, ...] = ()
+    """The fields that identify an entry; empty if the entries are plain values."""
     results: str = ""
+    """The name of the array of partitions in each topic of the response; empty if there is none."""
     index: tuple[str, ...] = ()
+    """The fields that identify a partition."""
 
 
 _RESOURCE, _INDEX = ("resource_name",), ("partition_index",)
@@ -99,18 +108,19 @@ _CONDITIONS: Final[dict[str, Callable[[Any, Settings], bool]]] = {
 
 @mutable(repr=False)
 class BulkRequests:
-    """The divided requests of one node.
-
-    serve: passes a part through the checks to its handler. route: takes a request that was held.
-    """
+    """Divides the large requests of one node, and tracks those that are being served."""
 
     stages: RequestStages
     settings: Settings
     serve: Callable[[Requested, ClientIdentity, Now], None]
+    """Passes a part through the checks to its handler."""
     route: Callable[[Requested, Now], None]
+    """Routes a request that was held."""
     is_stopping: bool = False
     open: dict[ConnId, dict[int, "_BulkRequest"]] = field(factory=dict)
+    """The divided requests in progress, by connection and correlation id."""
     _held: dict[ConnId, list[Requested]] = field(factory=dict)
+    """The writes that wait behind a divided request of their connection."""
 
     def holds(self, request: Requested) -> bool:
         """Hold a write behind its connection's divided requests, whose later parts must not see it."""
@@ -155,7 +165,7 @@ class BulkRequests:
                 self.stages.disconnected(conn)  # they have just heard of it again
 
     def _is_independent(self, request: Requested, array: BulkArray, entries: Sequence[Any]) -> bool:
-        if array.results and not all(_are_distinct(one.partitions, array.index) for one in entries):
+        if array.results and not all(_are_distinct(topic.partitions, array.index) for topic in entries):
             return False
         condition = _CONDITIONS.get(RULES[request.api_key].api.name)
         return _are_distinct(entries, array.key) and (not condition or condition(request.body, self.settings))
@@ -163,18 +173,19 @@ class BulkRequests:
 
 @mutable(repr=False)
 class _BulkRequest:
-    """A divided request. parts: the entries of those that have not started."""
+    """A request that is being served in parts."""
 
     owner: BulkRequests
     request: Requested
     client: ClientIdentity
     array: BulkArray
     parts: deque[Sequence[Any]]
+    """The entries of each part that has not started."""
     begun: MonoNs
     responses: list[Any] = field(factory=list)
 
     def give_way(self, _now: Now) -> None:
-        """Start in the next turn. This alarm rings in the turn that has decoded the request."""
+        """Schedule the first part for the next turn. This alarm fires in the turn that has decoded the request."""
         self.owner.stages.out.alarms.set(self.proceed, MonoNs(0))
 
     def proceed(self, now: Now) -> None:
@@ -222,7 +233,7 @@ class _BulkRequest:
         """Keep a part's response. Its entries are encoded now: forty settings of each new topic add up."""
         entries, version = getattr(response, self.array.answered), self.request.api_version
         with suppress(LocalProtocolError):  # the session deals with that
-            entries = EncodedArray(entries, version, b"".join([encode(one, version) for one in entries]))
+            entries = EncodedArray(entries, version, b"".join([encode(entry, version) for entry in entries]))
         self.responses.append(replaced(response, **{self.array.answered: entries}))
         self.owner.stages.out.alarms.set(self.proceed, MonoNs(0))
         return TAKEN
@@ -230,9 +241,9 @@ class _BulkRequest:
     def _has_timed_out(self) -> bool:
         """Whether no controller has answered the last part. The response says so at its top, or in every entry."""
         return any(
-            getattr(one, "error_code", 0) == ErrorCode.REQUEST_TIMED_OUT
+            getattr(struct, "error_code", 0) == ErrorCode.REQUEST_TIMED_OUT
             for last in self.responses[-1:]
-            for one in (last, *getattr(last, self.array.answered)[:1])
+            for struct in (last, *getattr(last, self.array.answered)[:1])
         )
 
 
@@ -244,12 +255,12 @@ def _cut(array: BulkArray, entries: Sequence[Any]) -> list[Sequence[Any]]:
     """Return the entries of each part. Only a topic that exceeds a part is cut."""
     size = array.size
     if not array.results:
-        return [entries[at : at + size] for at in range(0, len(entries), size)]
+        return [entries[start : start + size] for start in range(0, len(entries), size)]
     parts: list[Any] = []
     room = -1
     for topic in entries:
-        for at in range(0, len(topic.partitions) or 1, size):
-            piece = topic.partitions[at : at + size]
+        for start in range(0, len(topic.partitions) or 1, size):
+            piece = topic.partitions[start : start + size]
             if len(piece) > room:
                 parts.append([])
                 room = size
@@ -260,7 +271,7 @@ def _cut(array: BulkArray, entries: Sequence[Any]) -> list[Sequence[Any]]:
 
 def _joined(array: BulkArray, responses: list[Any]) -> object:
     """Return the entries of all responses, with the first top-level error and the longest throttle time."""
-    pieces = [getattr(one, array.answered) for one in responses]
+    pieces = [getattr(response, array.answered) for response in responses]
     entries = list(chain.from_iterable(pieces))
     if array.results:
         topics: dict[object, Any] = {}
@@ -269,8 +280,8 @@ def _joined(array: BulkArray, responses: list[Any]) -> object:
                 results = getattr(first, array.results) + getattr(piece, array.results)
                 topics[name] = replaced(first, **{array.results: results})
         entries = list(topics.values())
-    elif all(isinstance(one, EncodedArray) for one in pieces):
-        entries = EncodedArray(entries, pieces[0].version, b"".join([one.data for one in pieces]))
-    head = next((one for one in responses if getattr(one, "error_code", 0)), responses[0])
-    throttle_ms = max(one.throttle_time_ms for one in responses)
+    elif all(isinstance(encoded, EncodedArray) for encoded in pieces):
+        entries = EncodedArray(entries, pieces[0].version, b"".join([encoded.data for encoded in pieces]))
+    head = next((response for response in responses if getattr(response, "error_code", 0)), responses[0])
+    throttle_ms = max(response.throttle_time_ms for response in responses)
     return replaced(head, throttle_time_ms=throttle_ms, **{array.answered: entries})

@@ -57,9 +57,9 @@ _ALSO_PER_ITEM: Final = (
 """Clients of these APIs may look only at the items, although the response has an error code."""
 _ITEMS: Final[dict[str, Callable[[Any], Iterable[object]]]] = {
     "DescribeLogDirs": lambda _: (),
-    "AlterReplicaLogDirs": lambda body: [topic for one in body.dirs for topic in one.topics],
+    "AlterReplicaLogDirs": lambda body: [topic for log_dir in body.dirs for topic in log_dir.topics],
     "AlterUserScramCredentials": lambda body: sorted(
-        {one.name for one in (*body.deletions, *body.upsertions)}
+        {change.name for change in (*body.deletions, *body.upsertions)}
     ),
 }
 """The requests whose results do not correspond to their first array."""
@@ -81,10 +81,10 @@ class ErrorResults:
 
     def response(self, body: object) -> Any:
         """Return the response that refuses a whole request."""
-        kind = self._api.response
-        response = self._blank(kind)
+        struct_class = self._api.response
+        response = self._blank(struct_class)
         is_fetch_by_name = self._api.name == "Fetch" and self._version < _FETCH_BY_ID_FROM
-        if not self._has_code(kind) or is_fetch_by_name or self._api.name in _ALSO_PER_ITEM:
+        if not self._has_code(struct_class) or is_fetch_by_name or self._api.name in _ALSO_PER_ITEM:
             self._add_results(response, _ITEMS.get(self._api.name, self._items_of)(body))
         return response
 
@@ -97,7 +97,8 @@ class ErrorResults:
             elif field == "entity":
                 entity: Any = struct_of(kind, field)
                 result.entity = [
-                    entity(entity_type=one.entity_type, entity_name=one.entity_name) for one in item.entity
+                    entity(entity_type=component.entity_type, entity_name=component.entity_name)
+                    for component in item.entity
                 ]
             elif isinstance(item, Message):
                 for source in filter(item.__slots__.__contains__, _SOURCES.get(field, ())):
@@ -119,8 +120,8 @@ class ErrorResults:
 
     def _add_results(self, parent: Message, items: Iterable[object]) -> None:
         field = array_of(type(parent), self._version)
-        kind = struct_of(type(parent), field)
-        setattr(parent, field, [self.result(kind, item) for item in items])
+        struct_class = struct_of(type(parent), field)
+        setattr(parent, field, [self.result(struct_class, item) for item in items])
 
 
 def _cached(function: F) -> F:

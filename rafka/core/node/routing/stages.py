@@ -3,8 +3,12 @@
     request  ─▶ quota ─▶ tenant ─▶ audit ─▶ authorization ─▶ checks ─▶ handler
     response ◀─ amendments, in the reverse order ◀─────────────────────┘
 
-A stage may answer a request, replace it, and ask to amend its response. A request out of an Envelope passes the stages
-again at the controller, with `client.is_forwarded`. A node's requests to itself pass none.
+A stage may answer a request, replace it, or register an amendment: a function that gets the response before it is
+sent, and may change it. A request out of an Envelope passes the stages again at the controller, with
+`client.is_forwarded`. A node's requests to itself pass no stage.
+
+A plain produce is a simple Produce request that takes the fast path (`core/plain_produce.py`). A stage does not see
+it in `admit`, and is only asked whether to allow it.
 """
 
 from collections.abc import Callable, Iterable
@@ -74,9 +78,14 @@ class RequestStages:
     denial_observers: list[Callable[[ClientIdentity, str, str, Now], None]] = field(factory=list)
     """Called with the client, the API and the reason when a stage denies a request without the authorizer."""
     cleared: dict[ConnId, dict[str | bytes, None]] = field(factory=dict)
-    """The topics, by name and id, that need no stage outside transactions. Only a stage that is alone fills it."""
+    """The topics, by name and id, to which each connection may produce outside transactions without asking any
+    stage.
+
+    A stage may fill this only while it is the only stage.
+    """
     _stages: dict[StageOrder, RequestStage] = field(factory=dict)
     amendments: dict[ConnId, dict[int, list[Amendment]]] = field(factory=dict)
+    """The amendments that wait for a response, by connection and correlation id."""
 
     def add(self, position: StageOrder, stage: RequestStage) -> None:
         """Put a stage in its position, also while the node runs."""
@@ -90,7 +99,7 @@ class RequestStages:
 
     def _reorder(self) -> None:
         self.cleared.clear()
-        self.ordered = tuple(self._stages[one] for one in sorted(self._stages))
+        self.ordered = tuple(self._stages[position] for position in sorted(self._stages))
 
     def admit(self, request: Requested, client: ClientIdentity, now: Now) -> Requested | None:
         """Pass a request through all stages; None: one of them has disposed of it."""
@@ -118,7 +127,9 @@ class RequestStages:
         """Return the effects with their responses amended, followed by the effects of the amendments."""
         done: list[Effect] = []
         while effects and self.amendments:
-            done += filter(None, [self._amended(one) if isinstance(one, Reply) else one for one in effects])
+            done += filter(
+                None, [self._amended(effect) if isinstance(effect, Reply) else effect for effect in effects]
+            )
             effects = self.out.drain()
         return done + effects
 

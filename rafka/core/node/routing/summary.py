@@ -67,19 +67,24 @@ def outcomes(response: Message) -> Counter[str]:
 
 def _fields(message: Any) -> dict[str, object]:
     fields: dict[str, object] = {}
-    for name, kind, *_ in message.SCHEMA:
+    for name, field_type, *_ in message.SCHEMA:
         content = getattr(message, name)
-        if kind == "bytes" or name == "timeout_ms" or content is False or content in (None, [], ZERO_UUID):
+        if (
+            field_type == "bytes"
+            or name == "timeout_ms"
+            or content is False
+            or content in (None, [], ZERO_UUID)
+        ):
             continue
-        if kind == "uuid":
+        if field_type == "uuid":
             content = urlsafe_b64encode(content).rstrip(b"=").decode()
         elif name in ("key_hashes", "adopted"):  # a guess of an erased key could be confirmed by them
             content = len(content)
-        elif kind == "[]uuid":
-            content = [urlsafe_b64encode(one).rstrip(b"=").decode() for one in content]
+        elif field_type == "[]uuid":
+            content = [urlsafe_b64encode(uuid).rstrip(b"=").decode() for uuid in content]
         elif name in _ACL_CODES and hasattr(message, "permission_type"):
             content = _ACL_CODES[name](content).label
-        elif name == "value" and kind == "string" and message.name not in _PUBLIC_SETTINGS:
+        elif name == "value" and field_type == "string" and message.name not in _PUBLIC_SETTINGS:
             content = HIDDEN
         fields[name] = content
     return fields
@@ -89,5 +94,5 @@ def _item_codes(message: Message) -> Iterator[int]:
     """Yield the innermost error codes; an error of a whole part stands for its items."""
     code = getattr(message, "error_code", None)
     arrays = [getattr(message, row[0]) or () for row in message.SCHEMA if row[1] == "[]struct" and not code]
-    inner = [one for array in arrays for part in array for one in _item_codes(part)]
-    yield from inner if inner or code is None else [code]
+    inner_codes = [item_code for array in arrays for part in array for item_code in _item_codes(part)]
+    yield from inner_codes if inner_codes or code is None else [code]

@@ -24,4 +24,4 @@ def read_bootstrap_users(entry: Entry) -> Script[list[Message] | str]:
         records = snapshot_records(read_snapshot(loaded.data))
     except CorruptRecord as error:
         return f"{entry.name} is damaged ({error}): remove it if the cluster has run before, or format again"
-    return [one for one in records if isinstance(one, UserScramCredentialRecord)]
+    return [record for record in records if isinstance(record, UserScramCredentialRecord)]

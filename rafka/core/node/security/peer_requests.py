@@ -1,4 +1,5 @@
-"""Tells the requests of the cluster's own nodes from those of clients.
+"""Distinguishes the requests of the cluster's own nodes from those of clients, for example to exempt them from
+quotas.
 
 Without an authorizer a client can pose as a node, but then it can also change any quota.
 """
@@ -19,7 +20,9 @@ from rafka.core.shape import mutable
 if TYPE_CHECKING:
     from rafka.core.node.security.authorization.stage import AuthorizationStage
 
-_LANES: Final = "|".join(one.lane for one in vars(channels).values() if isinstance(one, channels.Channel))
+_LANES: Final = "|".join(
+    channel.lane for channel in vars(channels).values() if isinstance(channel, channels.Channel)
+)
 _NODE_CLIENT_ID: Final = re.compile(rf"node-\d+-({_LANES})(-\d+)?")
 
 
@@ -36,7 +39,8 @@ class PeerRequests:
         return client.listener.is_controller or (
             membership.is_clustered
             and client.listener.name == membership.inter_broker
-            and sum(one.name not in membership.controller_names for one in self.settings.listeners) > 1
+            and sum(listener.name not in membership.controller_names for listener in self.settings.listeners)
+            > 1
         )
 
     def is_from_node(self, request: Requested, client: ClientIdentity) -> bool:

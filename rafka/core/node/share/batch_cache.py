@@ -23,16 +23,19 @@ SCAN_OFFSETS: Final = 1000
 
 @mutable(repr=False)
 class BatchCache:
-    """The batches before `end_offset`. on_scanned: called after each scan."""
+    """The file positions of the batches that one share partition can deliver next."""
 
     out: Outbox
     partition: Partition
     on_scanned: Alarm
+    """Called after each scan of the log."""
     batches: list[ScannedBatch] = field(factory=list)
     end_offset: int = 0
+    """The offset up to which the log has been scanned."""
     error: ErrorCode | None = None
     """The failure of the last scan, until a fetch reports it."""
     _generation: int = -1
+    """The log's generation when the batches were scanned. Their positions are invalid in another generation."""
     _is_read_committed: bool = False
     _scan: StartedScript[BatchScan | ErrorCode] | None = None
 
@@ -83,7 +86,7 @@ class BatchCache:
     def size_from(self, offset: int) -> int:
         """Return the bytes of the known batches from an offset on."""
         return sum(
-            one.size_bytes for one in self.batches[bisect_left(self.batches, offset, key=LAST_OFFSET) :]
+            batch.size_bytes for batch in self.batches[bisect_left(self.batches, offset, key=LAST_OFFSET) :]
         )
 
     def cancel(self) -> None:
@@ -97,7 +100,7 @@ class BatchCache:
         log = self.partition.log
         if log.config.tiering is None:
             return False
-        first = next((one for one in self.batches if not is_in_chunk(one)), None)
+        first = next((batch for batch in self.batches if not is_in_chunk(batch)), None)
         return first is not None and log.is_remote(first.first_offset)
 
     def _visible(self, scan: BatchScan) -> list[ScannedBatch]:
@@ -105,18 +108,24 @@ class BatchCache:
         transactions = self.partition.log.transactions
         if (transactions is None and not scan.aborted) or not self._is_read_committed or not scan.batches:
             return scan.batches
-        found = scan.aborted
+        aborted_transactions = scan.aborted
         if transactions is not None and not is_in_chunk(scan.batches[0]):
-            found = transactions.aborted.overlapping(scan.batches[0].first_offset, scan.end_offset)
-        aborted = grouped((producer_id, range(first, marker)) for producer_id, first, marker in found)
+            aborted_transactions = transactions.aborted.overlapping(
+                scan.batches[0].first_offset, scan.end_offset
+            )
+        aborted = grouped(
+            (producer_id, range(first, marker)) for producer_id, first, marker in aborted_transactions
+        )
         return [
-            one
-            for one in scan.batches
-            if not any(one.first_offset in span for span in aborted.get(one.transaction_owner, ()))
+            batch
+            for batch in scan.batches
+            if not any(batch.first_offset in span for span in aborted.get(batch.transaction_owner, ()))
         ]
 
     def _is_overtaken(self, scan: BatchScan) -> bool:
-        """Return whether the files of a scan left the disk before its result came, and their aborts with them."""
+        """Return whether the scanned files, with their aborted transactions, left the disk before the scan's result
+        came.
+        """
         first = scan.batches[0] if scan.batches else None
         return (
             first is not None and not is_in_chunk(first) and self.partition.log.is_remote(first.last_offset)

@@ -17,10 +17,11 @@ _DOUBLINGS_MAX: Final = 6
 
 @mutable
 class ShareCounters:
-    """Numbers of offsets since the start. acknowledged: by type."""
+    """The numbers of offsets that a node's share partitions have handled since the start, for metrics."""
 
     acquired: int = 0
     acknowledged: Counter[int] = field(factory=Counter)
+    """By acknowledgement type."""
     expired: int = 0
     dead_letters: int = 0
     dropped_dead_letters: int = 0
@@ -28,7 +29,7 @@ class ShareCounters:
 
 @mutable(repr=False)
 class ShareContext:
-    """One for each node."""
+    """The parts of a node that all its share partitions use."""
 
     out: Outbox
     image: Image

@@ -45,7 +45,10 @@ _Originals = Mapping[int, tuple[bytes | None, bytes | None]]
 
 @mutable(repr=False)
 class DeadLetterWriter(TopicWriter):
-    """Writes one batch at a time for one share partition. on_progress: called when it can write the next."""
+    """Writes the dead letters of one share partition, one batch at a time.
+
+    A dead letter is the record in the dead-letter topic that stands for one offset of the source partition.
+    """
 
     WARNING = "dead letters not written"
     PERMANENT: ClassVar[tuple[ErrorCode, ...]] = (
@@ -61,6 +64,7 @@ class DeadLetterWriter(TopicWriter):
     source: Partition
     share: SharePartition
     on_progress: Alarm
+    """Called when the writer can write the next batch."""
     is_busy: bool = False
     _offsets: list[int] = field(factory=list)
     """The offsets whose letters are in flight."""
@@ -72,9 +76,9 @@ class DeadLetterWriter(TopicWriter):
             return
         image = self.context.image
         if (reason := _misconfiguration(image, self.group_id)) is not None:
-            self._dropped(sum(one.size for one in ranges), reason)
-            for one in ranges:
-                self.share.archive(one.first_offset, one.last_offset)
+            self._dropped(sum(offset_range.size for offset_range in ranges), reason)
+            for offset_range in ranges:
+                self.share.archive(offset_range.first_offset, offset_range.last_offset)
             return
         self.is_busy = True
         first = ranges[0].first_offset
@@ -132,15 +136,17 @@ class DeadLetterWriter(TopicWriter):
 
     def _letters(self, offsets: range, originals: _Originals, bytes_max: int) -> Iterator[Record]:
         """Yield the letters that are due among some offsets. One that would be too large has only its headers."""
-        for one in self.share.dead_letters():
-            for offset in range(max(one.first_offset, offsets.start), min(one.last_offset + 1, offsets.stop)):
+        for offset_range in self.share.dead_letters():
+            for offset in range(
+                max(offset_range.first_offset, offsets.start), min(offset_range.last_offset + 1, offsets.stop)
+            ):
                 fields = {
                     "topic": self.source.topic.removeprefix(prefix_of(self.group_id)),
                     "partition": self.source.index,
                     "offset": offset,
                     "group": visible_name(self.group_id),
-                    "delivery.count": one.delivery_count,
-                    "message": _REJECTED if one.is_rejected else _EXHAUSTED,
+                    "delivery.count": offset_range.delivery_count,
+                    "message": _REJECTED if offset_range.is_rejected else _EXHAUSTED,
                 }
                 headers = tuple((f"__dlq.errors.{name}", str(text).encode()) for name, text in fields.items())
                 key, value = originals.get(offset, (None, None))

@@ -57,13 +57,15 @@ _Request = ShareFetchRequest | ShareAcknowledgeRequest
 
 @mutable(repr=False)
 class DelayedShareRequest:
-    """A request in progress. fetch: None if it is not, or no longer, to acquire records."""
+    """A ShareFetch or ShareAcknowledge that has not been answered yet."""
 
     event: Requested
     session: ShareSession
     fetch: ShareFetchRequest | None
+    """The request, if it is to acquire records; None if it is not, or no longer."""
     arrived_ns: int
     is_native: bool = False
+    """Whether the request came through a listener of Rafka's native protocol."""
     outcomes: dict[TopicIdPartition, ShareOutcome] = field(factory=dict)
     writes: dict[TopicIdPartition, tuple[SharePartitionLeader, int]] = field(factory=dict)
     """The version that each share partition has yet to store."""
@@ -71,18 +73,22 @@ class DelayedShareRequest:
     """The partitions to fetch from that have had no error; None before that stage."""
     has_awaited_scans: bool = False
     ticket: Ticket = Ticket(0)
+    """Identifies the request in the purgatory while it is parked."""
     waits_in: list[SharePartitionLeader] = field(factory=list)
+    """The share partitions whose `waiters` have the ticket."""
 
 
 @mutable
 class _DelayedRefusal:
+    """An error response, which may be parked first to slow down a client that retries at once."""
+
     event: Requested
     error: ShareError
     ticket: Ticket = Ticket(0)
 
 
 class ShareFetchHandler:
-    """Serves both APIs."""
+    """Serves ShareFetch and ShareAcknowledge on one node."""
 
     def __init__(self, node: NodeContext) -> None:
         context = ShareContext(node.out, node.image, node.brokers, node.codecs, node.partitions.history)
@@ -173,7 +179,11 @@ class ShareFetchHandler:
 
     def _update_partitions(self, delayed: DelayedShareRequest, request: ShareFetchRequest, now: Now) -> None:
         session = delayed.session
-        keys = [(topic.topic_id, one.partition_index) for topic in request.topics for one in topic.partitions]
+        keys = [
+            (topic.topic_id, partition.partition_index)
+            for topic in request.topics
+            for partition in topic.partitions
+        ]
         denied = self._denied(delayed, keys, now)
         for key in keys:
             if key in session.partitions:
@@ -267,8 +277,8 @@ class ShareFetchHandler:
             fetch.share_acquire_mode == RECORD_LIMIT,
         )
         for key in sizes:
-            if budget.records > 0 and (taken := sources[key].acquire(budget, now)).ranges:
-                delayed.outcomes.setdefault(key, ShareOutcome()).acquisition = taken
+            if budget.records > 0 and (acquisition := sources[key].acquire(budget, now)).ranges:
+                delayed.outcomes.setdefault(key, ShareOutcome()).acquisition = acquisition
         return until if budget.is_untouched and not is_over else None
 
     def _prepare(
@@ -359,9 +369,11 @@ class ShareFetchHandler:
 
     def _refuse(self, refusal: _DelayedRefusal, _now: Now) -> None:
         event, (code, message) = refusal.event, refusal.error
-        kind = ShareFetchResponse if isinstance(event.body, ShareFetchRequest) else ShareAcknowledgeResponse
+        response_class = (
+            ShareFetchResponse if isinstance(event.body, ShareFetchRequest) else ShareAcknowledgeResponse
+        )
         self.context.out.effects.append(
-            Reply(event.conn, event.correlation, kind(error_code=code, error_message=message))
+            Reply(event.conn, event.correlation, response_class(error_code=code, error_message=message))
         )
 
 
@@ -382,22 +394,22 @@ def _slice_loads(response: object, delayed: DelayedShareRequest) -> list[SliceLo
 
 
 def _acknowledgements(request: _Request) -> dict[TopicIdPartition, list[AnyAcknowledgementBatch]]:
-    found: dict[TopicIdPartition, list[AnyAcknowledgementBatch]] = {}
+    batches_by_partition: dict[TopicIdPartition, list[AnyAcknowledgementBatch]] = {}
     for topic in request.topics:
-        for one in topic.partitions:
-            if one.acknowledgement_batches or isinstance(request, ShareAcknowledgeRequest):
-                found.setdefault((topic.topic_id, one.partition_index), []).extend(
-                    one.acknowledgement_batches
+        for partition in topic.partitions:
+            if partition.acknowledgement_batches or isinstance(request, ShareAcknowledgeRequest):
+                batches_by_partition.setdefault((topic.topic_id, partition.partition_index), []).extend(
+                    partition.acknowledgement_batches
                 )
-    return found
+    return batches_by_partition
 
 
 def _malformed(request: _Request, session: ShareSession | None) -> str | None:
     if not request.group_id or not 0 < len(request.member_id or "") <= MEMBER_ID_MAX:
         return f"A group id and a member id of at most {MEMBER_ID_MAX} characters are required."
     is_opening = request.share_session_epoch == OPENING_EPOCH
-    known = 0 if session is None or is_opening else len(session.partitions)
-    if max(known, sum(len(topic.partitions) for topic in request.topics)) > SESSION_PARTITIONS_MAX:
+    session_size = 0 if session is None or is_opening else len(session.partitions)
+    if max(session_size, sum(len(topic.partitions) for topic in request.topics)) > SESSION_PARTITIONS_MAX:
         return f"A share session has at most {SESSION_PARTITIONS_MAX} partitions."
     if isinstance(request, ShareAcknowledgeRequest):
         return None

@@ -1,4 +1,4 @@
-"""One share partition in one leader epoch: its state machine with its log, coordinator, timer and dead-letter queue."""
+"""Runs one share partition (a share group's view of a partition) on its leader, for one leader epoch."""
 
 from collections.abc import Callable, Sequence
 from typing import Final
@@ -19,7 +19,10 @@ UNCOUNTED_BYTES: Final = 1 << 31
 
 
 class SharePartitionLeader:
-    """on_change: called whenever the requests in `waiters` may be able to go on."""
+    """Connects a share partition's state machine to its log, coordinator, lock timer and dead-letter topic.
+
+    `on_change` is called whenever the parked requests in `waiters` may be able to continue.
+    """
 
     def __init__(
         self,
@@ -62,7 +65,7 @@ class SharePartitionLeader:
         self._on_change(self)
 
     def close(self, error: ShareError) -> None:
-        """Stop all work. error: for the requests that wait."""
+        """Stop all work. The requests that are waiting get `error`."""
         self.persister.stop(error)
         self.cache.cancel()
         self._context.out.alarms.clear(self._expire_locks)
@@ -96,11 +99,11 @@ class SharePartitionLeader:
         """Acquire records, after `prepare` has found some."""
         share, before = self.share, budget.records
         assert share is not None
-        taken = share.acquire(budget, self.cache.batches, self.cache.end_offset, now.mono)
+        acquisition = share.acquire(budget, self.cache.batches, self.cache.end_offset, now.mono)
         self._context.counters.acquired += before - budget.records
-        self.partition.log.traffic.fetched_bytes += sum(one.size_bytes for one in taken.batches)
+        self.partition.log.traffic.fetched_bytes += sum(batch.size_bytes for batch in acquisition.batches)
         self._start_work(now)
-        return taken
+        return acquisition
 
     def acknowledge(self, member_id: str, ranges: Sequence[AcknowledgedRange], now: Now) -> int | ShareError:
         """Apply acknowledgements; return the version that must be stored before they are confirmed."""
@@ -112,8 +115,8 @@ class SharePartitionLeader:
         start = share.start_offset
         if (error := share.acknowledge(member_id, ranges, now.mono)) is not None:
             return error
-        for first, last, kind in ranges:
-            self._context.counters.acknowledged[kind] += max(last + 1 - max(first, start), 0)
+        for first, last, acknowledge_type in ranges:
+            self._context.counters.acknowledged[acknowledge_type] += max(last + 1 - max(first, start), 0)
         self.advance(now)
         return share.version
 

@@ -21,22 +21,23 @@ from rafka.core.types import MonoNs, Now, Ticket, TopicIdPartition
 
 NOT_LEADER: Final = ShareError(ErrorCode.NOT_LEADER_OR_FOLLOWER)
 LOADS_A_TURN: Final = 20
-"""Each is up to three requests, which this broker may serve itself in the same turn."""
+"""The loads that start in one turn. Each makes up to three requests, which this broker may serve in that turn."""
 
 
 @mutable(repr=False)
 class SharePartitionManager:
-    """wake: makes parked requests try again."""
+    """Loads and drops the share partitions of one broker, and holds its share sessions."""
 
     context: ShareContext
     partitions: Partitions
     hints: LeaderHints
     wake: Callable[[Mapping[Ticket, None]], None]
+    """Makes the parked requests with these tickets try again."""
     sessions: ShareSessions = field(factory=ShareSessions)
     _by_partition: dict[Partition, dict[str, SharePartitionLeader]] = field(factory=dict)
     _by_group: dict[str, dict[SharePartitionLeader, None]] = field(factory=dict)
     _unstarted: deque[SharePartitionLeader] = field(factory=deque)
-    """Those whose load waits for its turn."""
+    """The share partitions whose load has not started yet."""
 
     def leaders(self) -> list[SharePartitionLeader]:
         """Return all share partitions."""
@@ -57,8 +58,8 @@ class SharePartitionManager:
 
     def load(self, group_id: str, key: TopicIdPartition) -> SharePartitionLeader | ShareError:
         """Return a share partition, and queue its load if necessary."""
-        if (found := self.find(group_id, key)) is not None:
-            return found
+        if (existing := self.find(group_id, key)) is not None:
+            return existing
         partition = self._partition(key)
         assert partition is not None
         leader = SharePartitionLeader(self.context, group_id, partition, self._changed)

@@ -34,7 +34,7 @@ from rafka.core.share.state import SharePartitionKey, state_ranges
 from rafka.core.types import Now
 
 _DEAD_LETTERS_FROM: Final = 2
-"""The share.version."""
+"""The level of share.version from which dead-letter topics are supported."""
 _TIMESTAMPS: Final = {"latest": -1, "earliest": -2}
 _UNINITIALIZED: Final = ShareError(
     ErrorCode.UNKNOWN_TOPIC_OR_PARTITION, "The group has not been assigned this partition."
@@ -57,13 +57,14 @@ def delivery_rules(image: Image, group_id: str) -> DeliveryRules:
 
 @mutable(repr=False)
 class StatePersister:
-    """The client of one share partition's coordinator. on_progress: called after each result and each backoff."""
+    """The client through which one share partition reads and writes its state at the share coordinator."""
 
     context: ShareContext
     key: SharePartitionKey
     topic: str
     leader_epoch: int
     on_progress: Alarm
+    """Called after each result and at the end of each backoff."""
     share: SharePartition | None = None
     """Set once the state is loaded."""
     error: ShareError | None = None
@@ -76,6 +77,7 @@ class StatePersister:
     """Whether all records are older than by_duration asks for."""
     _sent: StateWrite | None = None
     _is_waiting: bool = False
+    """Whether a request is in flight, or its backoff has not ended."""
     _failures: int = 0
 
     def advance(self, now: Now) -> None:
@@ -127,10 +129,10 @@ class StatePersister:
     def _take(self, response: Message) -> bool:
         """Apply a response; return False if the request must be retried."""
         if isinstance(response, ListOffsetsResponse):
-            found = response.topics[0].partitions[0]
-            if not found.error_code:
-                self._start_offset, self._is_past_end = found.offset, found.offset < 0
-            return not found.error_code
+            listed = response.topics[0].partitions[0]
+            if not listed.error_code:
+                self._start_offset, self._is_past_end = listed.offset, listed.offset < 0
+            return not listed.error_code
         results = [result for _, result in state_entries(response)]
         if len(results) != 1 or results[0].error_code in RETRIABLE_STATE_ERRORS:
             return False
@@ -184,7 +186,8 @@ class StatePersister:
             start_offset=write.start_offset,
             delivery_complete_count=min(write.delivery_complete_count, (1 << 31) - 1),
             state_batches=[
-                write_share_group_state_request.StateBatch(**one._asdict()) for one in write.ranges
+                write_share_group_state_request.StateBatch(**state_range._asdict())
+                for state_range in write.ranges
             ],
         )
         self._send(WRITE_STATE.request(self.key.group_id, [(self.key.topic_id, data)]))

@@ -39,17 +39,17 @@ def share_fetch_response(
     """Build the response to a ShareFetch. It must be sent in the turn of its acquisitions."""
     rows = []
     for key, outcome in outcomes.items():
-        taken = outcome.acquisition or Acquisition([], [])
+        acquisition = outcome.acquisition or Acquisition([], [])
         data = fetch.PartitionData(
             partition_index=key[1],
             error_code=outcome.fetched.code,
             error_message=outcome.fetched.message,
             acknowledge_error_code=outcome.acknowledged.code,
             acknowledge_error_message=outcome.acknowledged.message,
-            records=slices_of(taken.batches) or b"",
+            records=slices_of(acquisition.batches) or b"",
             acquired_records=[
                 fetch.AcquiredRecords(first_offset=first, last_offset=last, delivery_count=count)
-                for first, last, _, count in taken.ranges
+                for first, last, _, count in acquisition.ranges
             ],
         )
         if outcome.needs_hint:
@@ -58,8 +58,8 @@ def share_fetch_response(
     return fetch.ShareFetchResponse(
         acquisition_lock_timeout_ms=lock_ms,
         responses=[
-            fetch.ShareFetchableTopicResponse(topic_id=topic, partitions=own)
-            for topic, own in grouped(rows).items()
+            fetch.ShareFetchableTopicResponse(topic_id=topic, partitions=partitions)
+            for topic, partitions in grouped(rows).items()
         ],
         node_endpoints=[fetch.NodeEndpoint(**fields) for fields in _endpoints(outcomes, hints)],
     )
@@ -79,8 +79,8 @@ def share_acknowledge_response(
     return acknowledge.ShareAcknowledgeResponse(
         acquisition_lock_timeout_ms=lock_ms,
         responses=[
-            acknowledge.ShareAcknowledgeTopicResponse(topic_id=topic, partitions=own)
-            for topic, own in grouped(rows).items()
+            acknowledge.ShareAcknowledgeTopicResponse(topic_id=topic, partitions=partitions)
+            for topic, partitions in grouped(rows).items()
         ],
         node_endpoints=[acknowledge.NodeEndpoint(**fields) for fields in _endpoints(outcomes, hints)],
     )
@@ -88,5 +88,5 @@ def share_acknowledge_response(
 
 def _endpoints(outcomes: ShareOutcomes, hints: LeaderHints) -> list[dict[str, Any]]:
     leaders = dict.fromkeys(hints.leader(*key)[0] for key, outcome in outcomes.items() if outcome.needs_hint)
-    places = filter(None, map(hints.place, leaders))
-    return [dict(zip(("node_id", "host", "port", "rack"), place, strict=True)) for place in places]
+    endpoints = filter(None, map(hints.place, leaders))
+    return [dict(zip(("node_id", "host", "port", "rack"), endpoint, strict=True)) for endpoint in endpoints]

@@ -1,7 +1,8 @@
-"""Puts each connection into its tenant, and closes it when it no longer belongs there.
+"""Assigns each connection to its tenant, and closes the connection when it no longer belongs there.
 
-A connection is admitted at its first request other than ApiVersions. By then it has logged in, so clients without
-credentials cannot use up a tenant's connections.
+A tenant is an isolated namespace in the cluster. Its prefix is put before the names of its topics, groups and
+principals when they are stored. A connection is admitted at its first request other than ApiVersions. By then it
+has logged in, so clients without credentials cannot use up a tenant's connection limit.
 """
 
 from contextlib import suppress
@@ -32,7 +33,7 @@ _API_VERSIONS: Final = API_KEYS["ApiVersions"]
 
 @mutable(repr=False)
 class AdmissionStage:
-    """The first stage of a node with tenants."""
+    """The `RequestStage` that admits connections to tenants. It comes before the quota stage."""
 
     settings: Settings
     router: Router
@@ -51,7 +52,10 @@ class AdmissionStage:
                 self._admitted[conn] = client.principal
 
     def admit(self, request: Requested, client: ClientIdentity, now: Now) -> Requested | None:
-        """Pass on a request of an admitted connection. Any other starts again, with its tenant's principal."""
+        """Pass on a request of an admitted connection.
+
+        Otherwise admit the connection, and route the request again under the principal with the tenant's prefix.
+        """
         conn = request.conn
         if client.is_forwarded:
             return request if conn < 0 else None  # or its connection has ended

@@ -15,14 +15,21 @@ BUSY_NS: Final = 50_000_000
 
 @mutable(repr=False)
 class TenantExpiry:
-    """Runs on every node, and acts while that is the active controller."""
+    """Deletes expired tenants, and the metadata that deleted tenants have left behind (orphans).
+
+    It runs on every node, and acts only while that node is the active controller.
+    """
 
     control: ControllerRuntime
     _search_at_ns: int = 0
-    """A request that was under way when its tenant was deleted may add an orphan at any later time."""
+    """When to search for orphans next.
+
+    The search repeats, because a request that was under way when its tenant was deleted may add one at any later
+    time.
+    """
 
     def tenants_changed(self, now: Now) -> None:
-        """Look at once."""
+        """Schedule an immediate check for expired tenants and orphans."""
         self._search_at_ns = 0
         self.control.out.alarms.set(self.tick, now.mono)
 

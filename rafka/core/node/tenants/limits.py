@@ -37,7 +37,7 @@ _CREATE_GROUPS: Final = frozenset(
 
 @mutable(repr=False)
 class LimitStage:
-    """The last stage of a node with tenants."""
+    """The `RequestStage` that enforces tenants' limits. It comes last, so it sees only authorized requests."""
 
     stages: RequestStages
     coordinators: Coordinators
@@ -50,7 +50,7 @@ class LimitStage:
         account = self.meter.accounts.get(client.tenant)
         if account is None or client.is_forwarded:
             if isinstance(body, DescribeConfigsRequest) and any(
-                one.resource_type == TENANT for one in body.resources
+                resource.resource_type == TENANT for resource in body.resources
             ):
                 self.stages.amend(request, self._with_usage)
             return request
@@ -111,7 +111,9 @@ class LimitStage:
         )
 
     def _with_usage(self, response: DescribeConfigsResponse, _now: Now) -> object:
-        usage = {self.meter.accounts[prefix].tenant.name: one for prefix, one in self.meter.usage().items()}
+        usage = {
+            self.meter.accounts[prefix].tenant.name: counts for prefix, counts in self.meter.usage().items()
+        }
         for result in response.results:
             if result.resource_type == TENANT and not result.error_code and result.resource_name in usage:
                 result.configs += usage_entries(usage[result.resource_name])

@@ -1,6 +1,9 @@
-"""Builds the stages for tenants, and runs their periodic work.
+"""The service that supports tenants on a node: it adds their request stages, and runs their periodic work.
 
-request ─▶ admission ─▶ quota ─▶ namespace ─▶ authorization ─▶ limits ─▶ handler
+A tenant is an isolated namespace in the cluster, with its own limits. Admission, namespace and limits are the
+stages that this service adds:
+
+    request ─▶ admission ─▶ quota ─▶ namespace ─▶ authorization ─▶ limits ─▶ handler
 """
 
 from typing import Final

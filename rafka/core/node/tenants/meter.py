@@ -23,7 +23,7 @@ SEGMENT_BYTES_LEAST: Final = 16 << 10
 
 @mutable
 class TenantAccount:
-    """One tenant on this broker. The counters go by the names of `tenant/usage.py`."""
+    """The usage of one tenant, as this broker knows it. The counters' keys are the measures of `tenant/usage.py`."""
 
     tenant: Tenant
     counted: Counter[str] = field(factory=Counter)
@@ -31,11 +31,13 @@ class TenantAccount:
     held: Counter[str] = field(factory=Counter)
     """Its storage and groups at the last measurement, and those admitted since."""
     new_groups: set[str] = field(factory=set)
+    """The groups that were admitted since the last measurement."""
     segments: dict[TopicIdPartition, int] = field(factory=dict)
     """The number of segments that `held` includes, for each partition that was written since."""
     elsewhere: dict[int, Counter[str]] = field(factory=dict)
     """The last report of each other broker."""
     refused: Counter[str] = field(factory=Counter)
+    """The number of requests that were refused, by the measure whose limit was reached."""
 
     @property
     def has_cluster_limit(self) -> bool:
@@ -50,7 +52,7 @@ class TenantAccount:
         """Whether the storage or the groups of the whole cluster have reached their limit."""
         limit = self.limit(measure)
         return limit is not None and limit <= self.held[measure] + sum(
-            one[measure] for one in self.elsewhere.values()
+            report[measure] for report in self.elsewhere.values()
         )
 
     def produced(self, size_bytes: int) -> None:
@@ -66,11 +68,13 @@ class TenantAccount:
 
 @mutable(repr=False)
 class UsageMeter:
-    """The accounts of all tenants, by prefix."""
+    """Measures the tenants' usage of this broker, and polls the other brokers for theirs."""
 
     coordinators: Coordinators
     accounts: dict[str, TenantAccount] = field(factory=dict)
+    """By tenant prefix."""
     _polls: dict[Token, int] = field(factory=dict)
+    """The requests in flight, each with the id of the broker that was asked."""
     _denied_by: set[int] = field(factory=set)
 
     def tenants_changed(self) -> list[TenantAccount]:
@@ -83,15 +87,18 @@ class UsageMeter:
 
     def usage(self) -> dict[str, Counter[str]]:
         """Return each tenant's usage of this broker at this moment, and change nothing."""
-        found = {prefix: account.counted.copy() for prefix, account in self.accounts.items()}
+        usage_by_prefix = {prefix: account.counted.copy() for prefix, account in self.accounts.items()}
         for partition in self.coordinators.partitions:
-            if partition.following is None and (usage := found.get(prefix_of(partition.topic))) is not None:
+            if (
+                partition.following is None
+                and (usage := usage_by_prefix.get(prefix_of(partition.topic))) is not None
+            ):
                 usage[PARTITIONS] += 1
                 usage[STORAGE] += _stored_bytes(partition.log)
         for group_id in group_ids(self.coordinators):
-            if (usage := found.get(prefix_of(group_id))) is not None:
+            if (usage := usage_by_prefix.get(prefix_of(group_id))) is not None:
                 usage[GROUPS] += 1
-        return found
+        return usage_by_prefix
 
     def measure(self) -> None:
         """Replace the estimates of storage and groups."""
@@ -105,12 +112,14 @@ class UsageMeter:
         partitions = self.coordinators.partitions
         partition = (partitions.by_name(topic) or partitions.by_id(topic_id) or {}).get(index)
         if partition is not None:
-            place, count = (partition.topic_id, index), partition.log.segment_count
-            account.held[STORAGE] += SEGMENT_BYTES_LEAST * max(0, count - account.segments.get(place, count))
-            account.segments[place] = count
+            partition_key, count = (partition.topic_id, index), partition.log.segment_count
+            account.held[STORAGE] += SEGMENT_BYTES_LEAST * max(
+                0, count - account.segments.get(partition_key, count)
+            )
+            account.segments[partition_key] = count
 
     def ask_brokers(self) -> None:
-        """Ask the other brokers for their usage. That of a fenced one has moved to the new leaders."""
+        """Ask the other unfenced brokers for their usage. A fenced broker's usage has moved to the new leaders."""
         image = self.coordinators.image
         limited = [account for account in self.accounts.values() if account.has_cluster_limit]
         others = [
@@ -147,7 +156,7 @@ def _stored_bytes(log: Log) -> int:
     """A record that is both on the disk and in the object store counts once."""
     closed, remote = log.summaries()[:-1], log.remote
     size_bytes = log.size_bytes if remote is None else remote.extents.size_bytes + remote.local_only_bytes
-    return size_bytes + sum(max(0, SEGMENT_BYTES_LEAST - one.size_bytes) for one in closed)
+    return size_bytes + sum(max(0, SEGMENT_BYTES_LEAST - segment.size_bytes) for segment in closed)
 
 
 def group_ids(coordinators: Coordinators) -> Iterator[str]:

@@ -1,7 +1,8 @@
 """Confines the requests of a tenant to its namespace.
 
-`core/tenant/translation.py` maps the names. This stage refuses the requests that no mapping can confine, and handles
-the few fields that are no names but depend on them.
+The cluster stores a tenant's topics, groups and other names with the tenant's prefix. `core/tenant/translation.py`
+adds the prefix to the names in a request, and removes it from the response. This stage refuses the requests that no
+such mapping can confine, and handles the few fields that are not names but depend on them.
 """
 
 from collections.abc import Mapping
@@ -49,11 +50,12 @@ _SHOWN_SETTINGS: Final = (
 
 @mutable(repr=False)
 class NamespaceStage:
-    """The stage between quotas and authorization. listeners: tenant.listeners."""
+    """The `RequestStage` that translates a tenant's names. It comes between quotas and authorization."""
 
     stages: RequestStages
     image: Image
     listeners: Mapping[str, str]
+    """The setting tenant.listeners, by listener name."""
     refusals: TenantRefusals
 
     def admit(self, request: Requested, client: ClientIdentity, now: Now) -> Requested | None:
@@ -99,7 +101,7 @@ def _closed_reason(request: Requested) -> str | None:
     ):
         return f"This form of {name} is for brokers, and is closed to tenants."
     if name in _RESOURCE_TYPES and any(
-        one.resource_type not in _RESOURCE_TYPES[name] for one in body.resources
+        resource.resource_type not in _RESOURCE_TYPES[name] for resource in body.resources
     ):
         return "A tenant has settings only for its topics and groups."
     return None
@@ -107,11 +109,12 @@ def _closed_reason(request: Requested) -> str | None:
 
 @mutable(repr=False)
 class _TenantExchange:
-    """A request and its response. listing: a ListTransactions, whose pattern applies to the translated ids."""
+    """Translates one request of a tenant, and later its response."""
 
     translation: Translation
     image: Image
     listing: ListTransactionsRequest | None = None
+    """The original request if it is a ListTransactions, whose pattern must be applied to the translated ids."""
 
     def request(self, body: object) -> object:
         if isinstance(body, DescribeTopicPartitionsRequest) and not body.topics and body.cursor is None:
@@ -128,7 +131,7 @@ class _TenantExchange:
             return merge_listings(self.listing, [body])
         if isinstance(body, DescribeLogDirsResponse):  # free space shows how much the others store
             return replaced(
-                body, results=[replaced(one, total_bytes=-1, usable_bytes=-1) for one in body.results]
+                body, results=[replaced(log_dir, total_bytes=-1, usable_bytes=-1) for log_dir in body.results]
             )
         if isinstance(body, DescribeConfigsResponse):
             return replaced(body, results=list(map(self._own_settings, body.results)))
@@ -140,13 +143,13 @@ class _TenantExchange:
             return result
         tenant = self.image.tenants.find(self.translation.prefix)
         bounds = topic_bounds(self.translation.prefix, self.image)
-        own = {name: bounds_text(bounds, name) for name in BOUND_SETTINGS}
-        own[SUPER_USERS] = ";".join(tenant.admins) if tenant else ""
+        overrides = {name: bounds_text(bounds, name) for name in BOUND_SETTINGS}
+        overrides[SUPER_USERS] = ";".join(tenant.admins) if tenant else ""
         configs = [
-            replaced(one, value=own[one.name], synonyms=[], read_only=True)
-            if one.name in own
-            else replaced(one, read_only=True)
-            for one in result.configs
-            if one.name.startswith(_SHOWN_SETTINGS)
+            replaced(config, value=overrides[config.name], synonyms=[], read_only=True)
+            if config.name in overrides
+            else replaced(config, read_only=True)
+            for config in result.configs
+            if config.name.startswith(_SHOWN_SETTINGS)
         ]
         return replaced(result, configs=configs)

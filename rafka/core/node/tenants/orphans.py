@@ -22,10 +22,11 @@ GROUPS_MAX: Final = 500
 
 @mutable(repr=False)
 class OrphanCleaner:
-    """due_ns: the time of the next search."""
+    """Periodically searches this broker's coordinators for the groups and transactional ids of deleted tenants."""
 
     coordinators: Coordinators
     due_ns: int = 0
+    """The time of the next search."""
     _is_deleting: bool = False
 
     def tick(self, now: Now) -> None:

@@ -32,16 +32,19 @@ _SETTINGS: Final = {
 
 @mutable(repr=False)
 class UsageWriter(TopicWriter):
-    """interval_ms: 0 writes nothing. replicas: of the topic, which the first record creates."""
+    """Periodically writes one usage record for each tenant to the usage topic."""
 
     WARNING = "tenant usage not written"
 
     meter: UsageMeter
     interval_ms: int
+    """The time between two measurements; 0 writes nothing."""
     replicas: int
+    """The replication factor of the topic, which is created for the first record."""
     _since_ms: int = 0
     _due_ns: int = 0
     _unsent: dict[str, bytes] = field(factory=dict)
+    """The latest record of each tenant that is not committed yet, by prefix."""
     _in_flight: dict[str, bytes] | None = None
 
     def add(self, prefix: str, usage: Counter[str], now: Now) -> None:
@@ -68,17 +71,21 @@ class UsageWriter(TopicWriter):
 
     def _send(self, now: Now) -> None:
         self._in_flight = dict(islice(self._unsent.items(), BATCH_RECORDS_MAX))
-        kept = [CreatableTopicConfig(name=name, value=text) for name, text in _SETTINGS.items()]
+        configs = [CreatableTopicConfig(name=name, value=text) for name, text in _SETTINGS.items()]
         wanted = CreatableTopic(
-            name=USAGE_TOPIC, num_partitions=1, replication_factor=self.replicas, configs=kept
+            name=USAGE_TOPIC, num_partitions=1, replication_factor=self.replicas, configs=configs
         )
         if (topic := self.find_topic(wanted)) is not None:
-            records = [Record(tenant_name(prefix).encode(), one) for prefix, one in self._in_flight.items()]
+            records = [
+                Record(tenant_name(prefix).encode(), payload) for prefix, payload in self._in_flight.items()
+            ]
             self.produce(topic, 0, records, now)
 
     def _written(self, _code: ErrorCode, _now: Now, /) -> None:
         sent, self._in_flight = self._in_flight or {}, None
-        self._unsent = {prefix: one for prefix, one in self._unsent.items() if sent.get(prefix) != one}
+        self._unsent = {
+            prefix: payload for prefix, payload in self._unsent.items() if sent.get(prefix) != payload
+        }
 
     def _resume(self, _now: Now, /) -> None:
         self._in_flight = None  # the next tick sends again

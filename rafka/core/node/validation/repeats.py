@@ -1,8 +1,9 @@
-"""Whether a batch that has the sequence numbers of a stored one is that batch again.
+"""Decides whether a batch with the sequence numbers of a stored batch (a repeat) really is a retry of that batch.
 
-Equal numbers do not prove it. After an abort librdkafka gives the numbers of an unanswered batch to the next one, in
-the same epoch, and two producers may have come to share an id. So a batch of an ended transaction is repeated by
-nothing, and any other is read back and compared. Both rules need only the log, so they hold on every leader.
+Equal numbers do not prove it. After an abort, librdkafka gives the numbers of an unanswered batch to the next
+batch, in the same epoch. Two producers may also have come to share an id. So no batch counts as a retry of one
+whose transaction has ended, and in every other case the stored batch is read back and compared. Both rules need
+only the log, so they hold on every leader.
 
 Timestamps and compression are not compared: a client may encode its retry anew, and a topic may replace both.
 """
@@ -29,7 +30,10 @@ from rafka.core.types import Now
 
 READS_AT_ONCE: Final = 8
 READ_ATTEMPTS: Final = 3
-"""The batches behind a refused repeat succeed, and after five of them the log no longer knows the repeat's numbers."""
+"""How often the stored batch is read before the repeat is refused.
+
+A refusal is costly: the batches behind the repeat succeed, and after five the log has forgotten its numbers.
+"""
 _TAKEN: Final = "another batch of this producer id and epoch has these sequence numbers"
 NEEDS_NEW_EPOCH: Final = BatchRejection(ErrorCode.UNKNOWN_PRODUCER_ID, _TAKEN)
 """Clients abort and take a new epoch after this code. OUT_OF_ORDER_SEQUENCE_NUMBER would be fatal in librdkafka."""
@@ -39,7 +43,10 @@ _DEPOSED: Final = BatchRejection(ErrorCode.NOT_LEADER_OR_FOLLOWER, "")
 
 
 def reuses_sequence(log: Log, header: Header, verdict: ErrorCode | Duplicate) -> bool:
-    """Whether a transactional batch begins like a stored one that it cannot repeat. verdict: of `Producers.check`."""
+    """Whether a transactional batch has the first sequence number of a stored batch, but cannot be its retry.
+
+    `verdict` is the result of `Producers.check` for the batch.
+    """
     if not header.is_transactional:
         return False
     if isinstance(verdict, Duplicate):
@@ -88,7 +95,7 @@ class RepeatChecker:
 
 @mutable(repr=False)
 class PendingRepeat:
-    """A batch that waits for the commit of the one whose numbers it has, at `base_offset`."""
+    """A repeat that waits until the stored batch at `base_offset` is committed, and is then compared with it."""
 
     checker: RepeatChecker
     partition: Partition

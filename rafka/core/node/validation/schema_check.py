@@ -32,12 +32,13 @@ _Suspect = tuple[int, str, int | None]
 
 @mutable(repr=False)
 class SchemaCheck:
-    """wake: continues the validations that have yielded WAIT."""
+    """Checks the schema ids of produced records against the schema registry's topic."""
 
     brokers: BrokerClient
     partitions: Partitions
     codecs: Codecs
     wake: Callable[[], None]
+    """Continues the validations that have yielded WAIT."""
     _readers: dict[str, SchemaIdReader] = field(factory=dict)
     """By the name of the topic; each tenant has its own."""
 
@@ -53,8 +54,8 @@ class SchemaCheck:
             is_current = reader.succeeded >= needed
             suspects = yield from self._suspects(topic, config, batch, reader)
             if suspects and not is_current:
-                why = f"schema ids cannot be checked while {SCHEMAS_TOPIC} is unreadable: {reader.failure}"
-                return BatchRejection(ErrorCode.NOT_ENOUGH_REPLICAS, why)
+                reason = f"schema ids cannot be checked while {SCHEMAS_TOPIC} is unreadable: {reader.failure}"
+                return BatchRejection(ErrorCode.NOT_ENOUGH_REPLICAS, reason)
         elif reader is not None and now.mono - reader.begun_at >= REFRESH_NS:
             reader.refresh(now)
         errors = tuple((index, _reason(side, schema_id)) for index, side, schema_id in suspects)
@@ -69,7 +70,11 @@ class SchemaCheck:
             reader = SchemaIdReader(
                 self.brokers, self.partitions, self.codecs, name, topic.topic_id, self.wake, begun_at=now.mono
             )
-            self._readers = {key: one for key, one in self._readers.items() if image.topic(key) is not None}
+            self._readers = {
+                topic_name: cached
+                for topic_name, cached in self._readers.items()
+                if image.topic(topic_name) is not None
+            }
             self._readers[name] = reader
         return reader
 
@@ -78,19 +83,19 @@ class SchemaCheck:
     ) -> CpuSteps[list[_Suspect]]:
         """Return the first records that have no id, or an unknown one. A null key or value needs none."""
         suspects: list[_Suspect] = []
-        known, count = () if reader is None else reader.ids, 0
+        registered_ids, count = () if reader is None else reader.ids, 0
         sides = ("key", config.key_schema_validation), ("value", config.value_schema_validation)
         for data, records, cost in RecordStream(*batch, self.codecs, bounds_of(config), topic):
             for index, record in enumerate(records, count):
-                _, at = read_varint(data, record[1])  # the offset delta
+                _, position = read_varint(data, record[1])  # the offset delta
                 for side, is_checked in sides:
-                    size, at = read_varint(data, at)
+                    size, position = read_varint(data, position)
                     if is_checked and size >= 0:
-                        schema_id = schema_id_of(data[at : at + min(size, PREFIX_BYTES)])
-                        if schema_id not in known:
+                        schema_id = schema_id_of(data[position : position + min(size, PREFIX_BYTES)])
+                        if schema_id not in registered_ids:
                             suspects.append((index, side, schema_id))
                             break
-                    at += max(size, 0)
+                    position += max(size, 0)
             count += len(records)
             if len(suspects) >= RECORD_ERRORS_MAX:
                 break

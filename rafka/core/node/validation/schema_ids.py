@@ -36,7 +36,7 @@ _EARLIEST: Final = -2
 
 @mutable(repr=False)
 class SchemaIdReader:
-    """begun, ended, succeeded: the numbers of the last such rounds. failure: the cause of the last failed one."""
+    """Reads the registered schema ids from one registry topic, in rounds that are numbered from 1."""
 
     brokers: BrokerClient
     partitions: Partitions
@@ -44,11 +44,15 @@ class SchemaIdReader:
     topic: str
     topic_id: Uuid
     on_ended: Callable[[], None]
+    """Called at the end of each round."""
     ids: Counter[int] = field(factory=Counter)
+    """The registered ids, each with the number of schema versions that use it."""
     begun: int = 0
+    """The number of the last round that has begun. `ended` and `succeeded` are numbers of rounds too."""
     ended: int = 0
     succeeded: int = 0
     failure: str = ""
+    """The cause of the last failed round."""
     begun_at: MonoNs = MonoNs(0)
     _versions: dict[bytes, int] = field(factory=dict)
     """The id of each version, by a digest of its subject and number."""
@@ -58,6 +62,7 @@ class SchemaIdReader:
     """The leader epoch in which the log was read. Another leader may have other records at the same offsets."""
     _end: int = 0
     _is_wanted: bool = False
+    """Whether another round is to begin when the current one ends."""
 
     def refresh(self, now: Now) -> int:
         """Ask for a round that begins after this call, and return its number."""
@@ -94,17 +99,17 @@ class SchemaIdReader:
         self.brokers.send(self, leader, ListOffsetsRequest(replica_id=-1, topics=topics))
 
     def _listed(self, response: ListOffsetsResponse, now: Now) -> None:
-        found = next((one for topic in response.topics for one in topic.partitions), None)
-        if found is None or found.error_code or found.offset < 0:
-            self._finish("no offset" if found is None else code_of(found.error_code).name, now)
+        listed = next((partition for topic in response.topics for partition in topic.partitions), None)
+        if listed is None or listed.error_code or listed.offset < 0:
+            self._finish("no offset" if listed is None else code_of(listed.error_code).name, now)
         elif self._offset < 0:
-            self._offset = found.offset
+            self._offset = listed.offset
             self._list_offset()
-        elif found.offset < self._offset:
+        elif listed.offset < self._offset:
             self._offset = -1
             self._finish("the log was truncated", now)
         else:
-            self._end = found.offset
+            self._end = listed.offset
             self._read_on(ErrorCode.NONE, now)
 
     def _read_on(self, code: ErrorCode, now: Now) -> None:
@@ -133,8 +138,8 @@ class SchemaIdReader:
             return scan
         if scan.end_offset <= self._offset:
             return ErrorCode.OFFSET_NOT_AVAILABLE
-        for one in scan.batches:
-            batch = yield from log.read_batch_at(one.last_offset)
+        for scanned in scan.batches:
+            batch = yield from log.read_batch_at(scanned.last_offset)
             if isinstance(batch, ErrorCode):
                 return batch
             if batch is not None:
@@ -143,12 +148,12 @@ class SchemaIdReader:
         return ErrorCode.NONE
 
     def _fetched(self, response: FetchResponse, now: Now) -> None:
-        found = next((one for topic in response.responses for one in topic.partitions), None)
-        code, before = code_of(response.error_code if found is None else found.error_code), self._offset
+        fetched = next((partition for topic in response.responses for partition in topic.partitions), None)
+        code, before = code_of(response.error_code if fetched is None else fetched.error_code), self._offset
         if code is ErrorCode.OFFSET_OUT_OF_RANGE:
             self._offset = -1
-        elif found is not None and isinstance(found.records, bytes | bytearray | memoryview):
-            data, room = memoryview(found.records), UNPACKED_BYTES_MAX
+        elif fetched is not None and isinstance(fetched.records, bytes | bytearray | memoryview):
+            data, room = memoryview(fetched.records), UNPACKED_BYTES_MAX
             while (
                 room > 0
                 and len(data) >= HEADER_BYTES
@@ -172,17 +177,17 @@ class SchemaIdReader:
         subject, version = key.get("subject"), key.get("version")
         if key.get("keytype") != "SCHEMA" or not isinstance(subject, str) or not isinstance(version, int):
             return
-        new = None if value is None else value.get("id")
-        if value is not None and not isinstance(new, int):
+        new_id = None if value is None else value.get("id")
+        if value is not None and not isinstance(new_id, int):
             return
         name = blake2b(ascii((subject, version)).encode(), digest_size=16).digest()
-        if (old := self._versions.pop(name, None)) is not None:
-            self.ids[old] -= 1
-            if not self.ids[old]:
-                del self.ids[old]
-        if isinstance(new, int):
-            self._versions[name] = new
-            self.ids[new] += 1
+        if (old_id := self._versions.pop(name, None)) is not None:
+            self.ids[old_id] -= 1
+            if not self.ids[old_id]:
+                del self.ids[old_id]
+        if isinstance(new_id, int):
+            self._versions[name] = new_id
+            self.ids[new_id] += 1
 
     def _finish(self, failure: str, now: Now) -> None:
         if not failure:
@@ -199,7 +204,7 @@ class SchemaIdReader:
 
 def _fields(data: bytes) -> dict[str, object]:
     try:
-        found = json.loads(data)
+        parsed = json.loads(data)
     except (ValueError, RecursionError):
         return {}
-    return found if isinstance(found, dict) else {}
+    return parsed if isinstance(parsed, dict) else {}

@@ -1,7 +1,9 @@
-"""Lets produces wait while this broker rebuilds the logs of their diskless partitions.
+"""Lets produce requests wait while this broker takes over a diskless partition.
 
-A client that is refused asks for metadata between its retries. On its connection each such request waits for the
-produces before it, which is the time of a bundle, and holds back those behind it.
+A diskless partition keeps its records in the object store, so its new leader must first rebuild the log from there.
+That is a takeover. Waiting for it is faster than refusing. A refused client asks for metadata between its retries.
+Each Metadata request waits for the produces before it on the connection, which take as long as the upload of a
+bundle of batches, and it holds back the produces behind it.
 """
 
 from collections.abc import Callable
@@ -19,16 +21,17 @@ from rafka.core.types import ConnId, MonoNs, Now
 _MAY_OVERTAKE = BatchRejection(
     ErrorCode.NOT_ENOUGH_REPLICAS, "the new leader lacks the producer's earlier batches"
 )
-"""They may have been refused before this broker had a log that could remember it."""
+"""The earlier batches may have been refused before this broker had a log that could remember the refusal."""
 
 
 @mutable(repr=False)
 class Takeovers:
-    """The takeovers that began within `wait_ns` and have not failed. wake: continues the waiting validations."""
+    """The takeovers of one broker that began within the last `wait_ns` and have not failed."""
 
     alarms: Alarms[Alarm]
     wait_ns: int
     wake: Callable[[], None]
+    """Continues the validations that are waiting."""
     _deadlines: dict[Partition, int] = field(factory=dict)
     """The earliest comes first."""
 
@@ -38,14 +41,17 @@ class Takeovers:
         self._expire(now)
 
     def give_up(self, partition: Partition) -> None:
-        """Have its produces answered at once."""
+        """Stop waiting for a partition's takeover, so that its produces are answered at once."""
         if self._deadlines.pop(partition, None) is not None:
             self.wake()
 
     def wait(
         self, partition: Partition, header: Header, conn: ConnId, timeout_ms: int, now: Now
     ) -> CpuSteps[BatchRejection | None]:
-        """Wait for a takeover, unless the request could time out first. The broker's own writers share one queue."""
+        """Wait for a takeover, unless the request could time out first.
+
+        The broker's own writers never wait, because they share one queue.
+        """
         deadline = self._deadlines.get(partition)
         if deadline is None or conn == LOCAL_CONN:
             return None

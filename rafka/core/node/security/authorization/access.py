@@ -1,4 +1,9 @@
-"""The checks of one request: the vocabulary in which the rule of each API is written."""
+"""The building blocks of authorization, from which `rules.py` and its neighbours write the rule of each API.
+
+A right is an ACL operation on a type of resource. An item is an element of a request's main array, such as a topic
+or a group. To withhold an item is to remove it from the request before the handler runs, and to add an error result
+for it to the response.
+"""
 
 from collections.abc import Callable, Iterable
 from typing import Any, Final, NamedTuple
@@ -43,7 +48,7 @@ class AccessRight(NamedTuple):
 
 
 class RequestDeniedError(Exception):
-    """Refuses a request as a whole. response: None for the usual one."""
+    """Refuses a request as a whole. If `response` is None, the usual error response is built from `refusal`."""
 
     def __init__(self, refusal: Refusal, response: Message | None = None) -> None:
         self.refusal = refusal
@@ -71,21 +76,21 @@ class AccessPolicy:
 
 @mutable(repr=False)
 class RequestAccess:
-    """One request while it is authorized. The name of the cluster is the default of every `name`."""
+    """One request while it is being authorized. Each method's `name` is a resource name, by default the cluster's."""
 
     policy: AccessPolicy
     request: Requested
     client: ClientIdentity
     now: Now
     granted: dict[tuple[AccessRight, str], None] = field(factory=dict)
-    """The rights by which the request is served."""
+    """The rights and resource names that the request needed and was granted."""
     withheld: list[Any] = field(factory=list)
     """The results of the items that the handler does not get; they are added to its response."""
     withheld_topics: dict[str, list[Any]] = field(factory=dict)
     """The same for topics inside groups, by group id."""
 
     def holds(self, right: AccessRight, name: str = CLUSTER_NAME) -> bool:
-        """Check a right that only filters the response. The decision is not reported."""
+        """Check a right that only filters the response. The decision is not reported to the observers or logged."""
         return self._decide(right, name).is_allowed
 
     def may(self, right: AccessRight, name: str = CLUSTER_NAME) -> bool:
@@ -131,11 +136,17 @@ class RequestAccess:
 
     def visible(self, right: AccessRight, results: Iterable[Any]) -> list[Any]:
         """Return the results of a listing on which the client has a right."""
-        return [one for one in results if (name := self.name_of(one)) is not None and self.holds(right, name)]
+        return [
+            result
+            for result in results
+            if (name := self.name_of(result)) is not None and self.holds(right, name)
+        ]
 
     def operations(self, kind: ResourceType, name: str = CLUSTER_NAME) -> int:
         """Return the client's authorized operations on a resource (KIP-430)."""
-        return operation_bits(one for one in OPERATIONS[kind] if self.holds(AccessRight(one, kind), name))
+        return operation_bits(
+            operation for operation in OPERATIONS[kind] if self.holds(AccessRight(operation, kind), name)
+        )
 
     def withhold(self, body: Any, check: Callable[[Any], Refusal | None]) -> Any:
         """Return the request without the items that `check` refuses."""

@@ -42,9 +42,9 @@ def configs(operation: AclOperation, access: RequestAccess, body: Any) -> Any:
     def check(resource: Any) -> Refusal | None:
         if resource.resource_type == RECEIPT_FACTS:
             return access.refusal(rights.CLUSTER_ACTION, CLUSTER_NAME)
-        kind = _CONFIG_RESOURCES.get(resource.resource_type, ResourceType.CLUSTER)
-        name = CLUSTER_NAME if kind is ResourceType.CLUSTER else resource.resource_name
-        return access.refusal(AccessRight(operation, kind), name)
+        resource_type = _CONFIG_RESOURCES.get(resource.resource_type, ResourceType.CLUSTER)
+        name = CLUSTER_NAME if resource_type is ResourceType.CLUSTER else resource.resource_name
+        return access.refusal(AccessRight(operation, resource_type), name)
 
     return access.withhold(body, check)
 
@@ -73,7 +73,9 @@ def visible_tokens(access: RequestAccess, response: Any) -> Any:
     """List the tokens that the client owns, has requested, may renew, or may describe."""
 
     def is_visible(token: Any) -> bool:
-        owner, *renewers = (f"{one.principal_type}:{one.principal_name}" for one in (token, *token.renewers))
+        owner, *renewers = (
+            f"{holder.principal_type}:{holder.principal_name}" for holder in (token, *token.renewers)
+        )
         requester = f"{token.token_requester_principal_type}:{token.token_requester_principal_name}"
         return (
             access.client.principal in (owner, requester, *renewers)

@@ -48,14 +48,17 @@ def topology(access: RequestAccess, body: Any) -> Any:
 
 
 def _topics_of(topology: Any) -> Iterator[str]:
-    for one in (topology and topology.subtopologies) or ():
-        yield from (*one.source_topics, *one.repartition_sink_topics)
+    for subtopology in (topology and topology.subtopologies) or ():
+        yield from (*subtopology.source_topics, *subtopology.repartition_sink_topics)
     yield from _internal_topics_of(topology)
 
 
 def _internal_topics_of(topology: Any) -> Iterator[str]:
-    for one in (topology and topology.subtopologies) or ():
-        yield from (topic.name for topic in (*one.repartition_source_topics, *one.state_changelog_topics))
+    for subtopology in (topology and topology.subtopologies) or ():
+        yield from (
+            topic.name
+            for topic in (*subtopology.repartition_source_topics, *subtopology.state_changelog_topics)
+        )
 
 
 def fetch_offsets(access: RequestAccess, body: Any) -> Any:
@@ -69,10 +72,12 @@ def fetch_offsets(access: RequestAccess, body: Any) -> Any:
 def offsets_of_groups(access: RequestAccess, body: Any) -> Any:
     """Withhold the groups, and the topics of the other groups, that the client may not describe."""
     body = access.withhold(body, partial(access.refusal, rights.DESCRIBE_GROUP))
-    kind = struct_of(struct_of(APIS[access.request.api_key].response, "groups"), "topics")
+    topic_result_class = struct_of(struct_of(APIS[access.request.api_key].response, "groups"), "topics")
     check = partial(access.refusal, rights.DESCRIBE_TOPIC)
     groups = [
-        access.without(group, check, kind, access.withheld_topics.setdefault(group.group_id, []))
+        access.without(
+            group, check, topic_result_class, access.withheld_topics.setdefault(group.group_id, [])
+        )
         for group in body.groups
     ]
     return replaced(body, groups=groups)
@@ -88,7 +93,8 @@ def visible_offsets(access: RequestAccess, response: Any) -> Any:
     if getattr(response, "topics", None):
         return shown(response, [])
     return replaced(
-        response, groups=[shown(one, access.withheld_topics.pop(one.group_id, [])) for one in response.groups]
+        response,
+        groups=[shown(group, access.withheld_topics.pop(group.group_id, [])) for group in response.groups],
     )
 
 
@@ -118,4 +124,4 @@ def _used_topics(group: Any) -> Iterator[str]:
     for member in group.members:
         for field in ("assignment", "target_assignment"):
             assigned = getattr(getattr(member, field, None), "topic_partitions", ())
-            yield from (one.topic_name for one in assigned)
+            yield from (topic.topic_name for topic in assigned)

@@ -31,18 +31,22 @@ class ConnectionGrants:
 
     client: ClientIdentity
     changed_at: int
+    """The image's `acls.changed_at` when the cache was created. The cache is invalid once they differ."""
     until_ms: int
+    """The wall time at which the cache expires: the end of the minute."""
     writable: dict[TopicNameOrId, None] = field(factory=dict)
     readable: dict[TopicNameOrId, None] = field(factory=dict)
     others: dict[tuple[AccessRight, str], None] = field(factory=dict)
+    """Up to _OTHERS_MAX rights on resources that are not topics, each with the resource's name."""
 
 
 @mutable(repr=False)
 class RecordAccess:
-    """The checks of Produce, Fetch and ShareFetch. clients: the router's."""
+    """Authorizes the topics of Produce, Fetch and ShareFetch requests, with a cache for each connection."""
 
     policy: AccessPolicy
     clients: dict[ConnId, ClientIdentity]
+    """The router's table of connected clients."""
     grants: dict[ConnId, ConnectionGrants] = field(factory=dict)
     _departed: dict[ConnId, ClientIdentity] = field(factory=dict)
     """The clients that have disconnected last. Their requests with acks=0 may still wait for validation."""
@@ -115,8 +119,8 @@ class RecordAccess:
                 continue
             if isinstance(topic, str):
                 name = topic
-            elif found := self.policy.image.topic_by_id(Uuid(topic)):
-                name = found.name
+            elif topic_image := self.policy.image.topic_by_id(Uuid(topic)):
+                name = topic_image.name
             else:
                 refusals[topic] = ErrorCode.UNKNOWN_TOPIC_ID
                 continue

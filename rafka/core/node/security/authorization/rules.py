@@ -19,11 +19,12 @@ For a request it may raise RequestDeniedError, or return None if the handler has
 
 
 class AccessRule(NamedTuple):
-    """The steps before and after the handler. needs_handler: even if every item of the request is withheld."""
+    """How one API is authorized: the steps applied to the request, and those applied to the response."""
 
     before: tuple[AccessStep, ...]
     after: tuple[AccessStep, ...]
     needs_handler: bool
+    """Whether the handler runs even if every item of the request has been withheld."""
 
 
 def _rule(*before: AccessStep, after: Iterable[AccessStep] = (), needs_handler: bool = False) -> AccessRule:

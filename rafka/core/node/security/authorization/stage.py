@@ -51,7 +51,10 @@ _LOGGED_LENGTH_MAX: Final = 300
 
 
 class AuthorizationStage:
-    """The `RequestStage` of a node with an authorizer. produce_errors: the Produce handler's counts by code."""
+    """The `RequestStage` of a node with an authorizer.
+
+    It adds the partitions that it refuses to `produce_errors`, the Produce handler's counts by error code.
+    """
 
     def __init__(
         self,
@@ -70,9 +73,11 @@ class AuthorizationStage:
         )
         self.records = RecordAccess(self.policy, clients)
         self._cleared_at = -1
+        """The `changed_at` of the ACLs by which `RequestStages.cleared` was filled."""
         self._logged: dict[tuple[str, ...], None] = {}
         self._logged_until = 0
         self._checking: Requested | None = None
+        """The request that is being authorized, so that a logged denial can name it."""
 
     def is_node(self, client: ClientIdentity) -> bool:
         """Return whether a client has ClusterAction. The decision is not reported."""
@@ -197,7 +202,9 @@ class AuthorizationStage:
         self._stages.out.effects.append(Reply(request.conn, request.correlation, body))
 
     def _count(self, topics: list[Any]) -> None:
-        self._produce_errors.update(one.error_code for topic in topics for one in topic.partition_responses)
+        self._produce_errors.update(
+            partition.error_code for topic in topics for partition in topic.partition_responses
+        )
 
     def _report(self, decision: AccessDecision, now: Now) -> None:
         for observer in self._stages.decision_observers:
@@ -231,10 +238,11 @@ class AuthorizationStage:
 
 @mutable(repr=False)
 class _ResponseFilter:
-    """The `Amendment` of one request. changed_at: the state of the ACLs that admitted it."""
+    """Amends the response to one request: hides what the client may not see, and adds the withheld items' errors."""
 
     access: RequestAccess
     changed_at: int
+    """The `changed_at` of the ACLs that admitted the request. A read is checked again if they have changed since."""
     out: Outbox
 
     def apply(self, response: Any, now: Now) -> object:
@@ -278,5 +286,5 @@ def _alters_loggers(request: Requested) -> bool:
     """Return whether a request changes log levels, which no controller sees."""
     body: Any = request.body
     return request.api_key == API_KEYS["IncrementalAlterConfigs"] and any(
-        one.resource_type == BROKER_LOGGER for one in body.resources
+        resource.resource_type == BROKER_LOGGER for resource in body.resources
     )

@@ -23,8 +23,8 @@ def metadata(access: RequestAccess, body: Any) -> Any:
     by_id = [topic for topic in body.topics if topic.topic_id != ZERO_UUID]
     if access.request.api_version < 12 and (by_id or any(topic.name is None for topic in body.topics)):
         raise RequestDeniedError(Refusal(ErrorCode.INVALID_REQUEST))  # 10 and 11 only encode them
-    asked = {one.topic_id: replaced(one, name=None) for one in by_id} or {
-        one.name: one for one in body.topics
+    requested = {topic.topic_id: replaced(topic, name=None) for topic in by_id} or {
+        topic.name: topic for topic in body.topics
     }
     creates = body.allow_auto_topic_creation and access.policy.settings.auto_create_topics_enable
 
@@ -34,39 +34,43 @@ def metadata(access: RequestAccess, body: Any) -> Any:
             return refusal
         return _creation(access, topic)
 
-    return access.withhold(replaced(body, topics=list(asked.values())), check)
+    return access.withhold(replaced(body, topics=list(requested.values())), check)
 
 
 def visible_metadata(access: RequestAccess, response: Any) -> Any:
     """Hide topics from a listing of all, and report the authorized operations."""
-    asked: Any = access.request.body
-    if not asked.topics:
+    request: Any = access.request.body
+    if not request.topics:
         response = replaced(response, topics=access.visible(rights.DESCRIBE_TOPIC, response.topics))
     elif access.request.api_version == 0:  # to this version, a request without topics asks for all
-        names = {one.name for one in asked.topics} - {one.name for one in access.withheld}
-        response = replaced(response, topics=[one for one in response.topics if one.name in names])
-    return topic_operations(access, response) if asked.include_topic_authorized_operations else response
+        names = {topic.name for topic in request.topics} - {topic.name for topic in access.withheld}
+        response = replaced(response, topics=[topic for topic in response.topics if topic.name in names])
+    return topic_operations(access, response) if request.include_topic_authorized_operations else response
 
 
 def topic_operations(access: RequestAccess, response: Any) -> Any:
     """Report the authorized operations of each topic."""
     topics = [
-        replaced(one, topic_authorized_operations=access.operations(ResourceType.TOPIC, one.name or ""))
-        for one in response.topics
+        replaced(topic, topic_authorized_operations=access.operations(ResourceType.TOPIC, topic.name or ""))
+        for topic in response.topics
     ]
     return replaced(response, topics=topics)
 
 
 def describe_partitions(access: RequestAccess, body: Any) -> Any:
-    """Name the visible topics in the request, so that neither the size of a page nor its cursor betrays another."""
-    cursor, asked = body.cursor, {topic.name for topic in body.topics}
-    if cursor is not None and (cursor.partition_index < 0 or (asked and cursor.topic_name not in asked)):
+    """Name the visible topics in the request, so that neither a page's size nor its cursor reveals a hidden topic."""
+    cursor, requested_names = body.cursor, {topic.name for topic in body.topics}
+    if cursor is not None and (
+        cursor.partition_index < 0 or (requested_names and cursor.topic_name not in requested_names)
+    ):
         raise RequestDeniedError(Refusal(ErrorCode.INVALID_REQUEST))
     first = "" if cursor is None else cursor.topic_name
     topics = [
-        TopicRequest(name=name) for name in sorted(asked or access.policy.image.topics) if name >= first
+        TopicRequest(name=name)
+        for name in sorted(requested_names or access.policy.image.topics)
+        if name >= first
     ]
-    if asked:
+    if requested_names:
         body = access.withhold(replaced(body, topics=topics), partial(access.refusal, rights.DESCRIBE_TOPIC))
     else:
         body = replaced(body, topics=access.visible(rights.DESCRIBE_TOPIC, topics))
@@ -79,7 +83,9 @@ def create(access: RequestAccess, body: Any) -> Any:
     """Withhold the topics that the client may not create, and the forks of those that it may not read."""
 
     def check(topic: Any) -> Refusal | None:
-        parents = (prefix_of(topic.name) + (one.value or "") for one in topic.configs if one.name == FORK_OF)
+        parents = (
+            prefix_of(topic.name) + (config.value or "") for config in topic.configs if config.name == FORK_OF
+        )
         refusals = (access.refusal(rights.READ_TOPIC, name) for name in parents)
         return _creation(access, topic) or next(filter(None, refusals), None)
 
@@ -95,10 +101,12 @@ def hide_created_configs(access: RequestAccess, response: Any) -> Any:
     """Show the settings of a new topic only to a client that may describe them (KIP-525)."""
     code = ErrorCode.TOPIC_AUTHORIZATION_FAILED
     topics = [
-        one
-        if one.error_code or access.holds(rights.DESCRIBE_TOPIC_CONFIGS, one.name)
-        else replaced(one, topic_config_error_code=code, num_partitions=-1, replication_factor=-1, configs=[])
-        for one in response.topics
+        topic
+        if topic.error_code or access.holds(rights.DESCRIBE_TOPIC_CONFIGS, topic.name)
+        else replaced(
+            topic, topic_config_error_code=code, num_partitions=-1, replication_factor=-1, configs=[]
+        )
+        for topic in response.topics
     ]
     return replaced(response, topics=topics)
 
@@ -163,13 +171,17 @@ def erase(access: RequestAccess, body: Any) -> Any:
 
 
 def describe_erasures(access: RequestAccess, body: Any) -> Any:
-    """Require Describe on the topic, and Read for the list, in which keys can be guessed."""
+    """Require Describe on the topic, or Read for the list of erasures, from which the erased keys could be guessed."""
     access.require(rights.DESCRIBE_TOPIC if body.list_from < 0 else rights.READ_TOPIC, body.topic)
     return body
 
 
 def producers_or_proof(access: RequestAccess, body: Any) -> Any:
-    """Require Read on the topic. Write will do for a document without a record, and a tree is for brokers."""
+    """Authorize DescribeProducers, which also carries Rafka's requests for receipts and proofs.
+
+    It requires Read on the topic, but Write is enough for a proof that does not include the record. Only brokers
+    may ask for a replica's hash tree.
+    """
     if body.proof_kind == ProofKind.REPLICA:
         access.require(rights.CLUSTER_ACTION)
         return body
@@ -194,12 +206,12 @@ def visible_history(access: RequestAccess, response: Any) -> Any:
         return response
     body: Any = access.request.body
     events = [
-        one
-        for one in response.history
-        if not one.group_id or access.holds(rights.DESCRIBE_GROUP, one.group_id)
+        event
+        for event in response.history
+        if not event.group_id or access.holds(rights.DESCRIBE_GROUP, event.group_id)
     ]
     if all(access.holds(rights.DESCRIBE_TOPIC_CONFIGS, topic.name) for topic in body.topics):
         return replaced(response, history=events)
     blank = dict.fromkeys(("client_id", "principal", "client_host", "client_software"), "")
-    events = [one if one.group_id else replaced(one, **blank) for one in events]
+    events = [event if event.group_id else replaced(event, **blank) for event in events]
     return replaced(response, history=events, is_writer_hidden=True)

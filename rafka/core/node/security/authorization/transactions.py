@@ -45,9 +45,12 @@ def add_partitions(access: RequestAccess, body: Any) -> Any:
     )
     if rest is body:
         return body
-    known = access.policy.image.topics
+    existing_topics = access.policy.image.topics
     rest = access.withhold(
-        rest, lambda topic: None if topic.name in known else Refusal(ErrorCode.UNKNOWN_TOPIC_OR_PARTITION)
+        rest,
+        lambda topic: (
+            None if topic.name in existing_topics else Refusal(ErrorCode.UNKNOWN_TOPIC_OR_PARTITION)
+        ),
     )
     return access.withhold(rest, lambda _: Refusal(ErrorCode.OPERATION_NOT_ATTEMPTED))
 
@@ -62,8 +65,8 @@ def write_markers(access: RequestAccess, body: Any) -> Any:
 def visible_topics(access: RequestAccess, response: Any) -> Any:
     """Hide topics from the descriptions of transactions."""
     states = [
-        replaced(one, topics=access.visible(rights.DESCRIBE_TOPIC, one.topics))
-        for one in response.transaction_states
+        replaced(state, topics=access.visible(rights.DESCRIBE_TOPIC, state.topics))
+        for state in response.transaction_states
     ]
     return replaced(response, transaction_states=states)
 
