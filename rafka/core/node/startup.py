@@ -326,7 +326,7 @@ class Startup:
         except StorageError as error:
             self.out.note("warning", "log not removed", log=directory, reason=str(error))
 
-    def _clear_stray(self, directory: File, known: Mapping[Uuid, TopicImage | None]) -> Script[None]:
+    def _clear_stray(self, directory: File, known_topics: Mapping[Uuid, TopicImage | None]) -> Script[None]:
         """Remove or rename a log that the image does not assign to this broker.
 
         `known_topics` has the topics of the metadata by id, with None for a deleted one.
@@ -341,7 +341,7 @@ class Startup:
             elif topic_id is None or topic_id == ZERO_UUID:
                 self.partitions.unowned[directory] = None
                 self.out.note("warning", UNOWNED, directory=directory)
-            elif topic_id in known and self._may_discard(directory, known[topic_id]):
+            elif topic_id in known_topics and self._may_discard(directory, known_topics[topic_id]):
                 self.out.note("info", "replica removed", log=directory)
                 yield from discard(directory, topic_id)
             else:

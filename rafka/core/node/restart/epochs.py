@@ -107,7 +107,8 @@ class LeaderEpochs:
         self._has_ended = True
 
     def _finish(self) -> None:
-        self.is_pending, self.is_done = False, True
+        self.is_pending = False
+        self.is_done = True
         held, self._held = self._held, []
         for partition in held:
             partition.log.hold_appends(is_held=False)

@@ -121,10 +121,10 @@ class HighWatermarks:
         else:
             run(self._write(entries), self.out, self._rest)
 
-    def _write(self, found: bytes) -> Script[None]:
+    def _write(self, entries: bytes) -> Script[None]:
         with suppress(StorageError):  # the logs report a failing disk
-            ensure((yield Write(HIGH_WATERMARKS, 0, [_HEAD.pack(len(found), crc32(found)), found])))
+            ensure((yield Write(HIGH_WATERMARKS, 0, [_HEAD.pack(len(entries), crc32(entries)), entries])))
             ensure((yield Sync(HIGH_WATERMARKS, NO_ANSWER)))
             if not self._saved:
                 ensure((yield SyncDir(ROOT)))
-            self._saved = found
+            self._saved = entries

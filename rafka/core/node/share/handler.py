@@ -258,7 +258,8 @@ class ShareFetchHandler:
         scans_until = until + STORE_TIMEOUT_NS
         if any(leader.cache.is_scanning for leader in sources.values()) and now.mono < scans_until:
             # One wait gives every partition its turn. More could starve the fetch while producers append.
-            must_wait, delayed.has_awaited_scans = not (sizes and delayed.has_awaited_scans), True
+            must_wait = not (sizes and delayed.has_awaited_scans)
+            delayed.has_awaited_scans = True
             if must_wait:
                 return scans_until
         delayed.has_awaited_scans = False

@@ -35,7 +35,8 @@ class TenantExpiry:
 
     def tick(self, now: Now) -> None:
         """Propose the next batch, unless another decision is in flight."""
-        control, pause_ns = self.control, IDLE_NS
+        control = self.control
+        pause_ns = IDLE_NS
         if control.controller.is_active and control.quorum.refusal is None:
             if control.is_settled and (records := self._next_batch(now)):
                 control.propose(records, now)

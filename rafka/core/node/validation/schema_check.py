@@ -83,7 +83,8 @@ class SchemaCheck:
     ) -> CpuSteps[list[_Suspect]]:
         """Return the first records that have no id, or an unknown one. A null key or value needs none."""
         suspects: list[_Suspect] = []
-        registered_ids, count = () if reader is None else reader.ids, 0
+        registered_ids = () if reader is None else reader.ids
+        count = 0
         sides = ("key", config.key_schema_validation), ("value", config.value_schema_validation)
         for data, records, cost in RecordStream(*batch, self.codecs, bounds_of(config), topic):
             for index, record in enumerate(records, count):

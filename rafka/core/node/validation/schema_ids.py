@@ -69,7 +69,9 @@ class SchemaIdReader:
         if self.begun > self.ended:
             self._is_wanted = True
             return self.begun + 1
-        self.begun, self.begun_at, self._is_wanted = self.begun + 1, now.mono, False
+        self.begun += 1
+        self.begun_at = now.mono
+        self._is_wanted = False
         self._list_offset()
         return self.begun
 
@@ -149,7 +151,8 @@ class SchemaIdReader:
 
     def _fetched(self, response: FetchResponse, now: Now) -> None:
         fetched = next((partition for topic in response.responses for partition in topic.partitions), None)
-        code, before = code_of(response.error_code if fetched is None else fetched.error_code), self._offset
+        code = code_of(response.error_code if fetched is None else fetched.error_code)
+        before = self._offset
         if code is ErrorCode.OFFSET_OUT_OF_RANGE:
             self._offset = -1
         elif fetched is not None and isinstance(fetched.records, bytes | bytearray | memoryview):

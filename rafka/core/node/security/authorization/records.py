@@ -70,10 +70,8 @@ class RecordAccess:
         if request.conn == LOCAL_CONN:
             return {}
         body: Any = request.body
-        grants, topics = (
-            self.current(request.conn, now),
-            [one.name or one.topic_id for one in body.topic_data],
-        )
+        grants = self.current(request.conn, now)
+        topics = [topic.name or topic.topic_id for topic in body.topic_data]
         owner = body.transactional_id
         if owner is not None and not self._may(grants, "Produce", rights.WRITE_TRANSACTION, owner, now):
             return dict.fromkeys(topics, ErrorCode.TRANSACTIONAL_ID_AUTHORIZATION_FAILED)
@@ -99,7 +97,8 @@ class RecordAccess:
         """Return the errors by topic of the partitions of a ShareFetch or a ShareAcknowledge."""
         body: Any = request.body
         api = type(body).__name__.removesuffix("Request")
-        grants, topics = self.current(request.conn, now), [topic for topic, _ in keys]
+        grants = self.current(request.conn, now)
+        topics = [topic for topic, _ in keys]
         if not self._may(grants, api, rights.READ_GROUP, body.group_id, now):
             return dict.fromkeys(topics, ErrorCode.TOPIC_AUTHORIZATION_FAILED)  # clients know no other here
         return self._refusals(grants, api, rights.READ_TOPIC, topics, now)
@@ -154,7 +153,8 @@ class RecordAccess:
         client = self.clients.get(conn) or self._departed.get(conn)
         if client is None:
             return None
-        grants, changed_at = self.grants.get(conn), self.policy.image.acls.changed_at
+        grants = self.grants.get(conn)
+        changed_at = self.policy.image.acls.changed_at
         if not (
             grants
             and grants.client is client
