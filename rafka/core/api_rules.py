@@ -217,11 +217,12 @@ _TABLE: Final = {
 
 @value
 class ApiRule:
-    """One row of the table. traits: the sum of the constants above that apply."""
+    """The rules for the requests of one API."""
 
     api: Api
     family: Family
     traits: int
+    """The bitwise or of the constants above that apply, such as CONCURRENT and FORWARDED."""
 
     def has(self, trait: int) -> bool:
         """Return whether the API has a trait."""

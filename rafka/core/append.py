@@ -1,7 +1,10 @@
-"""What a sender inside the node can ask of an append, and learn of it, beyond Kafka's Produce.
+"""Options and results of an append that Kafka's Produce lacks, for senders inside the node.
 
-Both ride on a partition's entry in the request and in the response. So they pass every stage, wait wherever the request
-waits, and end with it. No codec knows them: a client of Kafka's protocol can neither send nor receive them.
+They are extra attributes of a partition's entry in the request and in the response. They therefore pass every
+stage, wait wherever the request waits, and end with it. No codec knows them: a client of Kafka's protocol can
+neither send nor receive them.
+
+A repeat is a batch with the same producer and sequence numbers as a stored batch.
 """
 
 from rafka.core.api.produce_request import PartitionProduceData
@@ -15,12 +18,15 @@ class AppendOptions:
     """How one batch is appended."""
 
     expected_offset: int | None = None
-    """Unless the log ends there, the result is OFFSET_OUT_OF_RANGE, with the log's end as its base offset."""
+    """The offset at which the log must end, if any.
+
+    If it ends elsewhere, the result is OFFSET_OUT_OF_RANGE, with the log's end as its base offset.
+    """
     compares_repeats: bool = False
     """The sender compares a repeat with the stored records, so the node does not."""
 
     def allows_plain(self) -> bool:
-        """Return whether the fast path, which appends at the log's end and takes no repeat, obeys them all."""
+        """Return whether the fast path can honour these options. It always appends at the end, and takes no repeat."""
         return self.expected_offset is None
 
     def append_of(self, index: int, records: Buffer) -> "Append":
@@ -44,10 +50,11 @@ class Append(PartitionProduceData):
 
 
 class AppendResult(PartitionProduceResponse):
-    """is_repeat: nothing was stored, because the batch at the base offset has these sequence numbers."""
+    """A partition's entry in the response to an `Append`."""
 
     __slots__: tuple[str, ...] = ("is_repeat",)
     is_repeat: bool
+    """Whether nothing was stored, because the batch at the base offset has the same sequence numbers."""
 
 
 # A message is copied, compared and shown by this list.

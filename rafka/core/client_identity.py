@@ -24,7 +24,10 @@ UserGroups = tuple[str, ...] | None
 
 @value
 class ClientListener:
-    """A listener as one client sees it. host, port: the advertised address, or else the one that it dialled."""
+    """A listener as one client sees it.
+
+    `host` and `port` are the advertised address, or else the address that the client connected to.
+    """
 
     host: str
     port: int
@@ -38,12 +41,14 @@ class ClientListener:
 
 @value
 class ClientIdentity:
-    """The sender of a request. host: its IP address; client_id: from the request's header."""
+    """The sender of a request."""
 
     listener: ClientListener
     host: str
+    """Its IP address."""
     principal: str = ANONYMOUS
     client_id: str | None = None
+    """From the request's header."""
     port: int = 0
     software: tuple[str, str] = ("unknown", "unknown")
     """The name and version of its library, from ApiVersions (KIP-511)."""
@@ -71,7 +76,7 @@ FORWARDED_CLIENT: Final = ClientIdentity(ClientListener("", 0), "")
 
 
 def identify(event: Connected, settings: Settings, ports: Sequence[int]) -> ClientIdentity:
-    """Return the identity of a new connection. ports: the bound ports, in the order of `settings.listeners`."""
+    """Return the identity of a new connection. `ports` are the bound ports, in the order of `settings.listeners`."""
     name = event.listener or _name_by_port(event.local_port, settings, ports)
     host, port = event.server_name or event.local_host, event.local_port  # certificates rarely name addresses
     for advertised in settings.advertised_listeners:

@@ -30,7 +30,7 @@ class RemoteProtocolError(ProtocolError):
 
 
 class LoginRefused(RemoteProtocolError):
-    """A SASL login failed, and would fail again. hint: the remedy, unless it is to check the credentials."""
+    """A SASL login failed, and would fail again. `hint` is the remedy, unless that is to check the credentials."""
 
     def __init__(self, why: str, hint: str = "") -> None:
         super().__init__(f"{why}: {hint}" if hint else why)
@@ -40,7 +40,7 @@ class LoginRefused(RemoteProtocolError):
 class CorruptRecord(RafkaError):
     """Stored or received record bytes that fail a check.
 
-    position: the byte in its file or buffer where the bad batch starts; reason: the failed check.
+    `position` is the byte in the file or buffer at which the bad batch starts, and `reason` names the failed check.
     """
 
     def __init__(self, position: int, reason: str) -> None:
@@ -50,7 +50,10 @@ class CorruptRecord(RafkaError):
 
 
 class StorageError(RafkaError):
-    """An operation on a file failed. op: its name; file: relative path; errno: the system's number."""
+    """An operation on a file failed.
+
+    `op` names the operation, `file` is the relative path, and `errno` is the operating system's error number.
+    """
 
     def __init__(self, op: str, file: str, errno: int, text: str) -> None:
         super().__init__(f"{op} of {file} failed: {text}")
@@ -61,7 +64,7 @@ class StorageError(RafkaError):
 
 
 class ConfigError(RafkaError):
-    """An invalid setting. key, value: as given; why: the problem; hint: the remedy."""
+    """An invalid setting. `key` and `value` are as given, `why` is the problem, and `hint` is the remedy."""
 
     def __init__(self, key: str, value: str, why: str, hint: str = "") -> None:
         if str(value).startswith(("http://", "https://")) and "@" in value:  # a password may precede it

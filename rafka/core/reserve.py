@@ -1,4 +1,4 @@
-"""Which writes may use the disk space that is set aside, because more space is freed only after them.
+"""The disk reserve: space that is set aside for the writes that must succeed before a full disk can be freed.
 
     purpose        writes                                                           share of the reserve
     checkpoints    the log start offset, producer snapshots, elections              all
@@ -6,8 +6,9 @@
     cleaning       a compacted copy; a hash tree, which retention may not pass      1/4
     transactions   markers and the coordinator's outcomes, which compaction awaits  1/8
 
-Each purpose has its own share, so none can starve another. Clients' records have none. The drivers of the broker and of
-the simulator ask when a write finds the disk full, and return freed space to the reserve before anybody else gets it.
+Each purpose has its own share, so none can starve another. Clients' records have none. This module only keeps the
+account. The I/O drivers of the broker and of the simulator consult it when a write finds the disk full, and return
+freed space to the reserve before anybody else gets it.
 """
 
 from collections.abc import Iterable
@@ -40,16 +41,17 @@ class Purpose(Enum):
 
 
 class Reserve:
-    """The account of one reserve. size_bytes: what is left."""
+    """Tracks how much of one disk's reserve is left, and which purposes have used the rest."""
 
     def __init__(self, size_bytes: int) -> None:
         self.size_bytes = size_bytes
+        """The bytes that are left."""
         self._largest_bytes = size_bytes
         self._taken: list[tuple[Purpose, int]] = []
-        """What has not come back yet, oldest first."""
+        """The purpose and size of each withdrawal that has not been returned yet, oldest first."""
 
     def take(self, write: Write) -> bool:
-        """Shrink by the blocks of a write, if it may have them."""
+        """Withdraw the blocks for a write if its purpose may have them. Return whether it may."""
         purpose = purpose_of(write)
         if purpose is None:
             return False
@@ -62,7 +64,9 @@ class Reserve:
         return True
 
     def resize(self, size_bytes: int) -> None:
-        """Take the present size. Growth settles the latest takings first, such as that of a write that failed again."""
+        """Set the present size. Growth repays the latest withdrawals first, such as that of a write that failed
+        again.
+        """
         growth, self.size_bytes = size_bytes - self.size_bytes, size_bytes
         self._largest_bytes = max(self._largest_bytes, size_bytes)
         while growth > 0 and self._taken:
@@ -113,4 +117,4 @@ def _ends_transaction(topic: str, batch: Buffer) -> bool:
     header = Header(batch)
     if topic != TRANSACTION_STATE or header.attributes & CODEC_MASK:
         return header.is_control
-    return are_outcomes(topic, ((one.key or b"", one.value) for one in records_of(batch)))
+    return are_outcomes(topic, ((record.key or b"", record.value) for record in records_of(batch)))

@@ -36,7 +36,10 @@ def field(
     eq: bool = True,
     repr: bool = True,
 ) -> T:
-    """Describe a field. factory: makes its default; init, eq, repr: whether those methods have the field."""
+    """Describe a field.
+
+    `factory` makes its default. `init`, `eq` and `repr` say whether the methods of those names include the field.
+    """
     return _FieldOptions(default, factory, init, eq, repr)  # type: ignore[return-value]
 
 
@@ -52,7 +55,11 @@ def mutable(cls: type[T], /) -> type[T]: ...
 def mutable(*, eq: bool = False, repr: bool = True) -> Callable[[type[T]], type[T]]: ...
 @dataclass_transform(eq_default=False, field_specifiers=(field,))
 def mutable(cls: type | None = None, /, *, eq: bool = False, repr: bool = True) -> object:
-    """Make `cls` a slotted class whose fields may change. eq: compare by fields, not identity; repr: show them."""
+    """Make `cls` a slotted class whose fields may change.
+
+    With `eq`, instances compare by their fields instead of their identity. With `repr`, their text shows the
+    fields.
+    """
     shape = partial(_shaped, eq=eq, repr=repr, is_weakly_referable=True)
     return shape if cls is None else shape(cls)
 
@@ -65,20 +72,20 @@ def evolve(original: T, **changes: object) -> T:
 
 def _shaped(cls: type[T], *, eq: bool, repr: bool, is_weakly_referable: bool) -> type[T]:
     """Rebuild a class with slots, which Python takes only when a class is created."""
-    own = {
+    own_fields = {
         name: _options_of(cls.__dict__.get(name, _ABSENT))
-        for name, kind in cls.__annotations__.items()
-        if not _is_class_variable(kind)
+        for name, annotation in cls.__annotations__.items()
+        if not _is_class_variable(annotation)
     }
     eq, repr = eq and "__eq__" not in cls.__dict__, repr and "__repr__" not in cls.__dict__
-    if _needs_attrs(cls, own):
-        return _by_attrs(cls, own, eq=eq, repr=repr)
+    if _needs_attrs(cls, own_fields):
+        return _by_attrs(cls, own_fields, eq=eq, repr=repr)
     inherited: dict[str, _FieldOptions] = getattr(cls, "__field_options__", {})
-    fields = inherited | own
-    content = {name: one for name, one in cls.__dict__.items() if name not in own}
+    fields = inherited | own_fields
+    content = {name: attribute for name, attribute in cls.__dict__.items() if name not in own_fields}
     content.pop("__dict__", None)
     content.pop("__weakref__", None)
-    slots = [name for name in own if name not in inherited]
+    slots = [name for name in own_fields if name not in inherited]
     if is_weakly_referable and "__weakref__" in cls.__dict__:  # otherwise a base has it
         slots.append("__weakref__")
     content |= {
@@ -87,7 +94,7 @@ def _shaped(cls: type[T], *, eq: bool, repr: bool, is_weakly_referable: bool) ->
         "__match_args__": _arguments(cls, fields),
         "__field_options__": fields,
         "__init__": _OnFirstUse(partial(_initializer, cls, fields)),
-        "__attrs_attrs__": _OnFirstUse(partial(_attributes, cls, own)),
+        "__attrs_attrs__": _OnFirstUse(partial(_attributes, cls, own_fields)),
     }
     if eq:
         content |= {"__eq__": _equal, "__hash__": None}
@@ -108,8 +115,10 @@ def _is_class_variable(kind: object) -> bool:
 
 def _arguments(cls: type, fields: dict[str, _FieldOptions]) -> tuple[str, ...]:
     """Return the names of the fields that `__init__` takes."""
-    taken = {name: one for name, one in fields.items() if one.init}
-    is_optional = [one.default is not _ABSENT or one.factory is not None for one in taken.values()]
+    taken = {name: options for name, options in fields.items() if options.init}
+    is_optional = [
+        options.default is not _ABSENT or options.factory is not None for options in taken.values()
+    ]
     if is_optional != sorted(is_optional):
         raise TypeError(f"{cls.__qualname__}: a field without a default follows one with a default")
     return tuple(taken)
@@ -119,17 +128,17 @@ def _initializer(cls: type, fields: dict[str, _FieldOptions]) -> FunctionType:
     """Compile `__init__`. In its source, `x__default` and `x__factory` are the options of the field `x`."""
     names: dict[str, Any] = {"ABSENT": _ABSENT}
     parameters, body = ["self"], []
-    for name, one in fields.items():
-        names[f"{name}__default"], names[f"{name}__factory"] = one.default, one.factory
-        if one.init and one.factory:
+    for name, options in fields.items():
+        names[f"{name}__default"], names[f"{name}__factory"] = options.default, options.factory
+        if options.init and options.factory:
             parameters.append(f"{name}=ABSENT")
             body.append(f"self.{name} = {name}__factory() if {name} is ABSENT else {name}")
-        elif one.init:
-            parameters.append(name if one.default is _ABSENT else f"{name}={name}__default")
+        elif options.init:
+            parameters.append(name if options.default is _ABSENT else f"{name}={name}__default")
             body.append(f"self.{name} = {name}")
-        elif one.factory:
+        elif options.factory:
             body.append(f"self.{name} = {name}__factory()")
-        elif one.default is not _ABSENT:
+        elif options.default is not _ABSENT:
             body.append(f"self.{name} = {name}__default")
     if hasattr(cls, "__attrs_post_init__"):
         body.append("self.__attrs_post_init__()")
@@ -158,11 +167,11 @@ class _OnFirstUse:
 
 def _needs_attrs(cls: type, own: dict[str, _FieldOptions]) -> bool:
     """Whether a class has a foreign base, a field that attrs describes, or a method that says `super()`."""
-    functions = (one for one in cls.__dict__.values() if isinstance(one, FunctionType))
+    functions = (attribute for attribute in cls.__dict__.values() if isinstance(attribute, FunctionType))
     return (
         any(base not in (object, Generic) and "__field_options__" not in vars(base) for base in cls.__bases__)
-        or any(_is_of_attrs(one.default) for one in own.values())
-        or any("__class__" in one.__code__.co_freevars for one in functions)
+        or any(_is_of_attrs(options.default) for options in own.values())
+        or any("__class__" in function.__code__.co_freevars for function in functions)
     )
 
 
@@ -174,9 +183,11 @@ def _by_attrs(cls: type[T], own: dict[str, _FieldOptions], *, eq: bool, repr: bo
     """Let attrs make a class. The argument of a private field keeps its underscore, as the type checker expects."""
     import attrs
 
-    for name, one in own.items():
-        if not _is_of_attrs(one.default):
-            options: dict[str, Any] = {key: it for key, it in one._asdict().items() if it is not _ABSENT}
+    for name, field_options in own.items():
+        if not _is_of_attrs(field_options.default):
+            options: dict[str, Any] = {
+                key: option for key, option in field_options._asdict().items() if option is not _ABSENT
+            }
             setattr(cls, name, attrs.field(alias=name, **options))
     return attrs.define(cls, eq=eq, repr=repr)
 
@@ -193,12 +204,12 @@ def _equal(self: Any, other: object) -> bool:
     fields = self.__field_options__.items()
     if other.__class__ is not self.__class__:
         return NotImplemented  # type: ignore[no-any-return]
-    return all(getattr(self, name) == getattr(other, name) for name, one in fields if one.eq)
+    return all(getattr(self, name) == getattr(other, name) for name, options in fields if options.eq)
 
 
 @recursive_repr()
 def _text(self: Any) -> str:
     """Write an object as the call that makes it."""
-    shown = (name for name, one in self.__field_options__.items() if one.repr)
+    shown = (name for name, options in self.__field_options__.items() if options.repr)
     fields = (f"{name}={getattr(self, name, ...)!r}" for name in shown)
     return f"{type(self).__qualname__}({', '.join(fields)})"

@@ -16,13 +16,14 @@ T = TypeVar("T")
 
 @mutable(repr=False)
 class Sweep(Generic[T]):
-    """Visits items in order, and calls `on_done` after the last.
-
-    visit: returns its estimated CPU time in ns. The item may have changed or gone since the sweep began.
-    """
+    """Visits items in order, over as many turns of the event loop as needed, and then calls `on_done`."""
 
     alarms: Alarms[Alarm]
     visit: Callable[[T, Now], int]
+    """Handles one item, and returns the estimated CPU time of that in ns.
+
+    The item may have changed or gone since the sweep began.
+    """
     on_done: Alarm
     _left: deque[T] = field(factory=deque)
 

@@ -24,15 +24,18 @@ Content: TypeAlias = Any
 
 @value
 class RaftBatch:
-    """Records that are appended together. end_offset: base_offset plus their number, at least 1.
+    """A batch of the metadata log: records that are appended together.
 
-    epoch: of the leader that appended it. Offset and epoch identify the content in every log (Log Matching).
+    Its offset and epoch identify its content in every replica's log (Raft's Log Matching property).
     """
 
     base_offset: int
     end_offset: int
+    """`base_offset` plus the number of records, which is at least 1."""
     epoch: int
+    """The epoch of the leader that appended the batch."""
     kind: int
+    """DATA, LEADER_CHANGE, VOTERS or NO_OP."""
     content: Content
     data: Buffer | None = field(default=None, init=False, eq=False, repr=False)
     """The cached encoding (`records.encoded`); not part of the batch's identity."""

@@ -9,7 +9,7 @@ from rafka.core.shape import value
 
 @value
 class ReplicaState:
-    """One replica, as the leader knows it. Ages in nanoseconds; -1: never."""
+    """One replica as the leader knows it. The ages are in nanoseconds, and -1 means never."""
 
     key: ReplicaKey
     log_end_offset: int
@@ -19,11 +19,12 @@ class ReplicaState:
 
 @value
 class QuorumInfo:
-    """The quorum. high_watermark: -1 until the leader has committed in its epoch."""
+    """The leader's view of the quorum."""
 
     leader_id: int
     leader_epoch: int
     high_watermark: int
+    """-1 until the leader has committed a record in its epoch."""
     voters: tuple[ReplicaState, ...]
     observers: tuple[ReplicaState, ...]
     nodes: tuple[Voter, ...]
@@ -34,10 +35,10 @@ def describe(raft: Replica, now: int) -> QuorumInfo | None:
     role = raft.role
     if not isinstance(role, Leader):
         return None
-    own = ReplicaState(raft.key, raft.log.end_offset, 0, 0)
-    voters = [state_of(one, now) for one in role.voters.values()]
-    observers = [state_of(one, now) for one in role.observers.values()]
-    (voters if role.is_voter else observers).append(own)
+    leader_state = ReplicaState(raft.key, raft.log.end_offset, 0, 0)
+    voters = [state_of(progress, now) for progress in role.voters.values()]
+    observers = [state_of(progress, now) for progress in role.observers.values()]
+    (voters if role.is_voter else observers).append(leader_state)
     return QuorumInfo(
         raft.key.id,
         raft.epoch,

@@ -1,9 +1,12 @@
-"""The effects of a Raft replica, as data. A RaftMessage in the outbox is sent to `message.to`.
+"""The effects of a Raft replica: plain values that ask its owner to send, write or apply something.
 
-There are two stores: the election file, and the log with its snapshots. Each token is acknowledged exactly
-once, by `Raft.election_synced` or `Raft.log_synced`, when all operations up to it on the same store are
-durable. A store performs and acknowledges operations in order; the two stores are not ordered against each
-other. A crash may keep any prefix of a store's unacknowledged operations.
+The replica does no I/O itself. A RaftMessage among its effects is to be sent to `message.to`.
+
+There are two stores on disk: the election file, and the log with its snapshots. A write carries a token, a number
+that grows with each write to its store. The owner acknowledges each token exactly once, by `Raft.election_synced`
+or `Raft.log_synced`, when all operations up to it on the same store are durable. A store performs and acknowledges
+operations in order; the two stores are not ordered against each other. A crash may keep any prefix of a store's
+unacknowledged operations.
 Source: KIP-595 (quorum-state); KIP-630 (snapshots).
 """
 
@@ -95,19 +98,21 @@ class Restore:
 
 @value
 class TicketResolved:
-    """The result of a proposal, read or voter change. offset: the committed end offset, or -1.
+    """The result of a proposal, a read or a voter change.
 
     NOT_LEADER_OR_FOLLOWER after an append means that the outcome is unknown: the records may still commit.
     """
 
     ticket: int
+    """The number that the caller passed with its command, to recognise the result."""
     error: ErrorCode
     offset: int = -1
+    """The committed end offset, or -1 after an error."""
 
 
 @value
 class RoleChanged:
-    """The replica has a new role. leader_id: -1 if unknown."""
+    """The replica has a new role. `leader_id` is -1 if the leader is unknown."""
 
     role: str
     epoch: int

@@ -251,6 +251,6 @@ def successor_backoff_ns(raft: Replica, message: EndQuorumEpochRequest) -> int:
         return follower.disconnect_timeout_ns(raft)
     if raft.key not in preferred:
         return raft.election_timeout()
-    place = preferred.index(raft.key)
+    rank = preferred.index(raft.key)
     longest = raft.settings.election_backoff_max_ns
-    return 0 if place == 0 else min(longest, (longest >> (len(preferred) - 1)) << (place - 1))
+    return 0 if rank == 0 else min(longest, (longest >> (len(preferred) - 1)) << (rank - 1))

@@ -1,8 +1,10 @@
-"""The numbers of a forced quorum: one replica that an operator has made the only voter, after the majority was lost.
+"""The offsets and epochs of a forced quorum: one replica that an operator made the only voter after losing the
+rest.
 
-The lost voters may have gone further, and may return. So the forced log begins with a snapshot far beyond any offset
-and epoch that they can have reached. A returning replica is then simply behind: it is fenced, and fetches the snapshot.
-No offset is used twice, and thus no broker epoch.
+The lost voters may have had longer logs and higher epochs, and may return. The forced log therefore begins with a
+snapshot far beyond any offset and epoch that they can have reached. A returning replica is then simply behind: it
+is fenced, and fetches the snapshot. No offset is used twice, and so no broker epoch either, because a broker epoch
+is the offset of its registration.
 """
 
 from typing import Final
@@ -12,6 +14,7 @@ from rafka.core.raft.messages import SnapshotId
 GENERATION_BITS: Final = 40
 """An offset's higher bits count the forced quorums before it."""
 EPOCH_GAP: Final = 1 << 23
+"""The number of epochs that a forced quorum skips."""
 
 
 def generation_of(offset: int) -> int:

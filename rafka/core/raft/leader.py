@@ -1,9 +1,10 @@
 """The leader role: append, serve fetches, track replica progress, and check the quorum.
 
-Only this file raises the high watermark of a leader. It is the largest offset that a majority of the newest
-voters has durably, the leader counting itself, if it is a voter, up to where its own log is synced; and it is
-not known before a record of the leader's own epoch is committed (Raft §5.4.2; KIP-595; KAFKA-12619). Source:
-Kafka's `LeaderState`, `KafkaRaftClient.handleFetchRequest`; KAFKA-15489 (check-quorum); KIP-1166.
+Only this file raises the high watermark of a leader. The high watermark is the largest offset that a majority of
+the newest voter set has stored durably. If the leader is a voter, it counts itself up to where its own log is
+synced. The high watermark is unknown until a record of the leader's own epoch is committed (Raft §5.4.2; KIP-595;
+KAFKA-12619).
+Source: Kafka's `LeaderState`, `KafkaRaftClient.handleFetchRequest`; KAFKA-15489 (check-quorum); KIP-1166.
 """
 
 from rafka.core.errors import ErrorCode
@@ -109,8 +110,11 @@ def resign(raft: Replica, now: int, successor: ReplicaKey | None = None) -> None
     role = raft.role
     if not isinstance(role, Leader):
         return
-    others = sorted(role.voters.values(), key=lambda one: (one.key != successor, -one.end_offset, one.key))
-    raft.become_resigned(now, tuple(one.key for one in others))
+    others = sorted(
+        role.voters.values(),
+        key=lambda progress: (progress.key != successor, -progress.end_offset, progress.key),
+    )
+    raft.become_resigned(now, tuple(progress.key for progress in others))
 
 
 # ---- replica progress ----------------------------------------------------------------------------
@@ -118,7 +122,7 @@ def resign(raft: Replica, now: int, successor: ReplicaKey | None = None) -> None
 
 def advance(raft: Replica, role: Leader, now: int) -> None:
     """Raise the high watermark to the majority's offset and resolve the waiting tickets."""
-    offsets = [one.end_offset for one in role.voters.values()]
+    offsets = [progress.end_offset for progress in role.voters.values()]
     if role.is_voter:
         offsets.append(raft.log.durable_offset)
     reached = majority_offset(offsets)
@@ -149,9 +153,11 @@ def finish_change(raft: Replica, role: Leader, now: int) -> None:
 def update_voter_progress(raft: Replica, role: Leader, now: int) -> None:
     """Track the latest voter set, with removed voters as observers, and restart the check-quorum timer."""
     voters = raft.voters
-    known = {**{one.key: one for one in role.voters.values()}, **role.observers}
-    role.voters = {key.id: known.get(key) or Progress(key) for key in voters.keys if key != raft.key}
-    role.observers = {key: one for key, one in known.items() if not voters.has(key)}
+    progress_by_key = {**{progress.key: progress for progress in role.voters.values()}, **role.observers}
+    role.voters = {
+        key.id: progress_by_key.get(key) or Progress(key) for key in voters.keys if key != raft.key
+    }
+    role.observers = {key: progress for key, progress in progress_by_key.items() if not voters.has(key)}
     role.fetched.clear()
     role.deadline = now + check_quorum_ns(raft)
     role.is_voter = voters.has(raft.key)
@@ -201,14 +207,14 @@ def on_fetch_request(raft: Replica, message: FetchRequest, now: int) -> None:
     assert isinstance(role, Leader)
     log = raft.log
     progress = progress_of(role, message.replica)
-    found = validate_fetch_offset(log, message.fetch_offset, message.last_epoch)
-    if found is None:
+    mismatch = validate_fetch_offset(log, message.fetch_offset, message.last_epoch)
+    if mismatch is None:
         _record_caught_up(progress, message.fetch_offset, log.end_offset, now)
     record_fetch(raft, role, progress, now)
-    if isinstance(found, ErrorCode):
-        refuse_fetch(raft, message, found)
-    elif found is not None:
-        answer_fetch(raft, role, message, *found)
+    if isinstance(mismatch, ErrorCode):
+        refuse_fetch(raft, message, mismatch)
+    elif mismatch is not None:
+        answer_fetch(raft, role, message, *mismatch)
     else:
         acknowledge(raft, role, progress, message.fetch_offset, now)
         if raft.role is role and not try_answer(raft, role, message):
@@ -324,15 +330,15 @@ def refuse_fetch(raft: Replica, message: FetchRequest, error: ErrorCode) -> None
 
 def complete_fetches(raft: Replica, role: Leader, now: int) -> None:
     """Answer the parked fetches that have expired or have new data."""
-    for one in (*role.voters.values(), *role.observers.values()):
-        message = one.parked
+    for progress in (*role.voters.values(), *role.observers.values()):
+        message = progress.parked
         if message is None:
             continue
-        if now >= one.parked_until:
-            one.parked = None
+        if now >= progress.parked_until:
+            progress.parked = None
             answer_fetch(raft, role, message, None, None)
         elif role.has_news and try_answer(raft, role, message):
-            one.parked = None
+            progress.parked = None
     role.has_news = False
 
 
@@ -347,17 +353,19 @@ def tick(raft: Replica, role: Leader, now: int) -> None:
         return
     if now >= role.begin_at:
         role.begin_at = now + raft.settings.fetch_timeout_ns // 2
-        for one in role.voters.values():
-            if not one.has_acknowledged or now - one.fetched_at >= raft.settings.fetch_timeout_ns:
-                one.begin_correlation = raft.next_correlation()
+        for progress in role.voters.values():
+            if not progress.has_acknowledged or now - progress.fetched_at >= raft.settings.fetch_timeout_ns:
+                progress.begin_correlation = raft.next_correlation()
                 raft.send(
                     BeginQuorumEpochRequest(
-                        raft.key.id, one.key.id, one.begin_correlation, raft.epoch, one.key
+                        raft.key.id, progress.key.id, progress.begin_correlation, raft.epoch, progress.key
                     )
                 )
         session_ns = raft.settings.observer_session_ns
         role.observers = {
-            key: one for key, one in role.observers.items() if now - one.fetched_at < session_ns
+            key: progress
+            for key, progress in role.observers.items()
+            if now - progress.fetched_at < session_ns
         }
 
 
@@ -372,14 +380,14 @@ def deadline(raft: Replica, role: Leader) -> int:
         return 0
     if not (role.voters or role.observers):
         return NEVER
-    first = min(role.begin_at, quorum_deadline(raft, role))
-    for one in role.voters.values():
-        if one.parked is not None and one.parked_until < first:
-            first = one.parked_until
-    for one in role.observers.values():
-        if one.parked is not None and one.parked_until < first:
-            first = one.parked_until
-    return first
+    earliest = min(role.begin_at, quorum_deadline(raft, role))
+    for progress in role.voters.values():
+        if progress.parked is not None and progress.parked_until < earliest:
+            earliest = progress.parked_until
+    for progress in role.observers.values():
+        if progress.parked is not None and progress.parked_until < earliest:
+            earliest = progress.parked_until
+    return earliest
 
 
 def on_begin_response(raft: Replica, message: BeginQuorumEpochResponse, now: int) -> None:

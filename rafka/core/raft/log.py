@@ -1,12 +1,13 @@
 """The metadata log as a replica holds it: batches, epochs, voter sets, and how much of it is durable.
 
-Only this file tracks durability. `durable_offset` never exceeds `end_offset`, and moves only by `synced`: an
-append that is truncated during its sync counts only up to the truncation point, even if new batches replace
-it (the ABA race of asynchronous storage). `flush` submits the appends once per turn.
+Only this file tracks durability. `flush` submits the appends once per turn, with a token that the storage
+acknowledges later. `durable_offset` never exceeds `end_offset`, and grows only by `synced`. If an append is
+truncated during its sync, it counts only up to the truncation point: otherwise its acknowledgement would declare
+the new batches at the same offsets durable before they are.
 
-The log begins at `start_offset`, where a snapshot ends, or at 0. Batches are kept in memory: metadata is
-small, and snapshots replace old batches. Source: Kafka's `RaftLog`, `KafkaRaftLog`; KIP-101 (epochs), KIP-630
-(snapshots).
+The log begins at `start_offset`, where a snapshot ends, or at 0. Batches are kept in memory: metadata is small, and
+snapshots replace old batches.
+Source: Kafka's `RaftLog`, `KafkaRaftLog`; KIP-101 (epochs), KIP-630 (snapshots).
 """
 
 from bisect import bisect_right
@@ -20,9 +21,10 @@ from rafka.core.shape import field, mutable
 
 @mutable
 class RaftLog:
-    """A log and its latest snapshot. out: the replica's effects. Tokens start at 1."""
+    """A replica's log in memory, with its latest snapshot."""
 
     out: list[RaftEffect]
+    """The replica's list of effects, to which the log adds its disk operations."""
     batches: list[RaftBatch] = field(factory=list)
     bases: list[int] = field(factory=list)
     """The base offset of each batch, for binary search."""
@@ -39,7 +41,7 @@ class RaftLog:
     handed_offset: int = 0
     """The end offset of the batches submitted to the disk."""
     token: int = 0
-    """The last token issued."""
+    """The last token issued for a disk operation. Tokens start at 1."""
     pending: deque[list[int]] = field(factory=deque)
     """Each unacknowledged token, with the end offset that it makes durable."""
 
@@ -144,10 +146,10 @@ class RaftLog:
     def read(self, offset: int, batches_max: int, end_offset: int | None = None) -> tuple[RaftBatch, ...]:
         """Return at most `batches_max` batches from `offset`, none ending after end_offset."""
         first = self._index(offset)
-        found = self.batches[first : first + batches_max]
+        batches = self.batches[first : first + batches_max]
         if end_offset is not None:
-            found = [batch for batch in found if batch.end_offset <= end_offset]
-        return tuple(found)
+            batches = [batch for batch in batches if batch.end_offset <= end_offset]
+        return tuple(batches)
 
     def _index(self, offset: int) -> int:
         """Return the index of the batch that starts at `offset`; the number of batches at the log end."""
@@ -184,11 +186,11 @@ class RaftLog:
         assert 0 <= self.start_offset <= self.durable_offset <= self.handed_offset <= self.end_offset
         assert self.bases == [batch.base_offset for batch in self.batches]
         assert self.start_offset == 0 or self.snapshot is not None
-        at = self.start_offset
+        offset = self.start_offset
         for batch in self.batches:
-            assert batch.base_offset == at
-            at = batch.end_offset
-        assert at == self.end_offset
+            assert batch.base_offset == offset
+            offset = batch.end_offset
+        assert offset == self.end_offset
         assert self.epochs == sorted(set(self.epochs))
         assert self.voters.latest_offset < self.end_offset or self.voters.latest_offset == -1
 

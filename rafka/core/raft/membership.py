@@ -53,7 +53,10 @@ def remove(raft: Replica, key: ReplicaKey, ticket: int, now: int) -> None:
 
 
 def remove_refusal(raft: Replica, key: ReplicaKey) -> ErrorCode:
-    """Return NONE if a voter can be removed. Errors: of any change; VOTER_NOT_FOUND; INVALID_REQUEST for the last."""
+    """Return NONE if a voter can be removed.
+
+    Otherwise return the error of `change_refusal`, VOTER_NOT_FOUND, or INVALID_REQUEST for the last voter.
+    """
     error = change_refusal(raft)
     if error is NONE and not raft.voters.has(key):
         error = ErrorCode.VOTER_NOT_FOUND

@@ -18,7 +18,7 @@ UNKNOWN_OFFSET = -1
 
 @value
 class SnapshotId:
-    """Identifies a snapshot of all records below `end_offset`. epoch: that of the last record (KIP-630)."""
+    """Identifies a snapshot of all records below `end_offset`, the last of which has `epoch` (KIP-630)."""
 
     end_offset: int
     epoch: int
@@ -26,10 +26,7 @@ class SnapshotId:
 
 @value
 class VoteRequest:
-    """Requests a vote. voter: the addressee's key; last_epoch, end_offset: the end of the candidate's log.
-
-    pre_vote: a non-binding poll about the next epoch.
-    """
+    """Requests a vote. `last_epoch` and `end_offset` describe the end of the candidate's log."""
 
     sender: int
     to: int
@@ -37,14 +34,16 @@ class VoteRequest:
     epoch: int
     candidate: ReplicaKey
     voter: ReplicaKey
+    """The key of the replica that is asked."""
     last_epoch: int
     end_offset: int
     pre_vote: bool
+    """Whether this is only a non-binding poll about the next epoch."""
 
 
 @value
 class VoteResponse:
-    """Grants or rejects a vote. leader_id: the leader of `epoch`, if known."""
+    """Grants or rejects a vote. `leader_id` is the leader of `epoch`, or NO_LEADER."""
 
     sender: int
     to: int
@@ -58,7 +57,7 @@ class VoteResponse:
 
 @value
 class BeginQuorumEpochRequest:
-    """Announces the sender as the leader of `epoch`. voter: the addressee's key."""
+    """Announces the sender as the leader of `epoch` to the replica with the key `voter`."""
 
     sender: int
     to: int
@@ -79,13 +78,14 @@ class BeginQuorumEpochResponse:
 
 @value
 class EndQuorumEpochRequest:
-    """Announces a resignation. preferred_candidates: the successors, most advanced log first."""
+    """Announces the leader's resignation."""
 
     sender: int
     to: int
     correlation: int
     epoch: int
     preferred_candidates: tuple[ReplicaKey, ...]
+    """The successors, with the most advanced log first."""
 
 
 @value
@@ -100,11 +100,7 @@ class EndQuorumEpochResponse:
 
 @value
 class FetchRequest:
-    """Requests records from fetch_offset, and acknowledges all earlier records as durable.
-
-    last_epoch: the epoch of the record before fetch_offset; high_watermark: the sender's, and a leader with a
-    higher one responds at once (KIP-1166); max_wait_ns: the longest time to park the request.
-    """
+    """Requests records from `fetch_offset`, and acknowledges all earlier records as durable."""
 
     sender: int
     to: int
@@ -113,18 +109,16 @@ class FetchRequest:
     replica: ReplicaKey
     fetch_offset: int
     last_epoch: int
+    """The epoch of the record before `fetch_offset`."""
     high_watermark: int
+    """The sender's high watermark. A leader with a higher one responds at once (KIP-1166)."""
     max_wait_ns: int
+    """The longest time for which the leader may park the request."""
 
 
 @value
 class FetchResponse:
-    """Carries the batches from the request's fetch_offset, or one of two alternatives.
-
-    diverging: the epoch and end offset beyond which the logs differ; snapshot: the snapshot to fetch, because
-    the leader's log starts after it. high_watermark: UNKNOWN_OFFSET until the leader has committed in its
-    epoch.
-    """
+    """Carries the batches from the request's fetch offset, or else `diverging` or `snapshot`."""
 
     sender: int
     to: int
@@ -134,8 +128,11 @@ class FetchResponse:
     fetch_offset: int
     batches: tuple[RaftBatch, ...]
     high_watermark: int
+    """UNKNOWN_OFFSET until the leader has committed a record in its epoch."""
     diverging: tuple[int, int] | None = None
+    """The epoch and end offset beyond which the two logs differ."""
     snapshot: SnapshotId | None = None
+    """The snapshot to fetch, because the leader's log starts after it."""
     error: ErrorCode = ErrorCode.NONE
 
 
@@ -155,7 +152,7 @@ class FetchSnapshotRequest:
 
 @value
 class FetchSnapshotResponse:
-    """A snapshot chunk at `position`. size_bytes, voters: of the whole snapshot (on the wire, in its header)."""
+    """The chunk of a snapshot at `position`. `size_bytes` and `voters` describe the whole snapshot."""
 
     sender: int
     to: int

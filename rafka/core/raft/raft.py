@@ -61,16 +61,20 @@ from rafka.core.shape import value
 
 @value
 class PersistentState:
-    """The state that a replica recovers from disk. voters: the bootstrap voters, empty for an observer."""
+    """The state that a replica recovers from disk."""
 
     election: ElectionState
     snapshot: Snapshot | None
     batches: Sequence[RaftBatch]
     voters: VoterSet
+    """The bootstrap voters; empty for an observer."""
 
 
 class Raft(Replica):
-    """A replica of the metadata log. Open it first."""
+    """A replica of the metadata log. Call `open` before any other method.
+
+    Commands take a ticket: a number of the caller's choice, which comes back in a `TicketResolved` effect.
+    """
 
     __slots__ = ()
 
@@ -79,18 +83,18 @@ class Raft(Replica):
     def open(self, stored: PersistentState, now: int) -> None:
         """Start from the recovered state."""
         self._load(stored)
-        found = stored.election
-        if found.epoch < self.log.last_epoch:
-            found = ElectionState(self.log.last_epoch)
-        self.election = found
+        election_state = stored.election
+        if election_state.epoch < self.log.last_epoch:
+            election_state = ElectionState(self.log.last_epoch)
+        self.election = election_state
         timeout = now + self.election_timeout()
         role: Role
-        if found.leader_id == self.key.id:
+        if election_state.leader_id == self.key.id:
             others = {key.id: 0 for key in self.voters.keys if key != self.key}
             role = Resigned(timeout, (), others, now)
-        elif found.leader_id >= 0:
-            role = Follower(found.leader_id, now + self.settings.fetch_timeout_ns, retry_at=now)
-        elif found.voted is not None:
+        elif election_state.leader_id >= 0:
+            role = Follower(election_state.leader_id, now + self.settings.fetch_timeout_ns, retry_at=now)
+        elif election_state.voted is not None:
             role = Voted(timeout)
         else:
             role = Unattached(timeout)
@@ -101,29 +105,36 @@ class Raft(Replica):
             # The only voter is a majority, and no other replica can be elected, so its durable log is
             # committed.
             self.commit(self.log.durable_offset)
-        assert is_legal(START, role.NAME, old_epoch=found.epoch, new_epoch=found.epoch)
+        assert is_legal(START, role.NAME, old_epoch=election_state.epoch, new_epoch=election_state.epoch)
         self.role = role
-        self.out.append(RoleChanged(role.NAME, found.epoch, found.leader_id))
+        self.out.append(RoleChanged(role.NAME, election_state.epoch, election_state.leader_id))
 
     def _load(self, stored: PersistentState) -> None:
         log = self.log
         log.voters.restart(stored.voters)
-        kept = stored.snapshot
+        stored_snapshot = stored.snapshot
         batches = list(stored.batches)
-        if kept is not None:
-            end_offset = kept.id.end_offset
+        if stored_snapshot is not None:
+            end_offset = stored_snapshot.id.end_offset
             # The snapshot supersedes older or conflicting batches that a crash left behind.
-            is_covered = any(b.end_offset == end_offset and b.epoch == kept.id.epoch for b in batches)
+            is_covered = any(
+                batch.end_offset == end_offset and batch.epoch == stored_snapshot.id.epoch
+                for batch in batches
+            )
             follows = bool(batches) and batches[0].base_offset == end_offset
-            batches = [b for b in batches if b.base_offset >= end_offset] if is_covered or follows else []
+            batches = (
+                [batch for batch in batches if batch.base_offset >= end_offset]
+                if is_covered or follows
+                else []
+            )
             if is_covered:
                 self.out.append(DeleteBefore(end_offset))
-            log.snapshot = kept
-            log.voters.restart(kept.voters)
+            log.snapshot = stored_snapshot
+            log.voters.restart(stored_snapshot.voters)
             log.start_offset = log.end_offset = end_offset
-            log.last_epoch = kept.id.epoch
+            log.last_epoch = stored_snapshot.id.epoch
             self.high_watermark = self.applied_offset = end_offset
-            self.out.append(Restore(kept))
+            self.out.append(Restore(stored_snapshot))
             if stored.batches and not is_covered and not follows:
                 log.handed_offset = log.durable_offset = end_offset
                 self.out.append(ResetLog(end_offset, log.next_token(end_offset)))
@@ -187,8 +198,11 @@ class Raft(Replica):
 
     def _discover_leader(self) -> None:
         """Discover the leader by fetching from a random node, whose response names it."""
-        others = [*self.voters.voters, *(one for one in self.bootstrap if one not in self.voters.voters)]
-        others = [one for one in others if one != self.key.id]
+        others = [
+            *self.voters.voters,
+            *(node_id for node_id in self.bootstrap if node_id not in self.voters.voters),
+        ]
+        others = [node_id for node_id in others if node_id != self.key.id]
         if others:
             to = others[self.entropy.below(len(others))]
             self.send(follower.fetch_request(self, to, self.next_correlation(), self.settings.fetch_wait_ns))

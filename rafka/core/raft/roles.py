@@ -19,7 +19,7 @@ NEVER = 1 << 63
 
 @mutable
 class Unattached:
-    """The replica has not voted and knows no leader. deadline: the next pre-vote or leader discovery."""
+    """The replica has not voted and knows no leader. At `deadline` it starts a pre-vote or looks for the leader."""
 
     NAME: ClassVar[str] = "unattached"
     deadline: int
@@ -27,7 +27,7 @@ class Unattached:
 
 @mutable
 class Voted:
-    """The replica has voted in this epoch and waits for a leader. deadline: the election timeout."""
+    """The replica has voted in this epoch, and waits for a leader until the election timeout at `deadline`."""
 
     NAME: ClassVar[str] = "voted"
     deadline: int
@@ -35,16 +35,15 @@ class Voted:
 
 @mutable
 class Nominee:
-    """The state shared by Prospective and Candidate: the voters at the start of the election, and their
-    votes.
-
-    waiting: correlation of the request to each voter that has not answered.
-    """
+    """The state of an election that this replica runs, shared by Prospective and Candidate."""
 
     electorate: VoterSet
+    """The voters at the start of the election."""
     deadline: int
     granted: dict[int, bool] = field(factory=dict)
+    """Whether each voter that has answered granted its vote, by voter id."""
     waiting: dict[int, int] = field(factory=dict)
+    """The correlation of the request to each voter that has not answered, by voter id."""
     resend_at: int = NEVER
 
     @property
@@ -68,29 +67,31 @@ class Prospective(Nominee):
 
 @mutable
 class Candidate(Nominee):
-    """The replica has voted for itself and requests votes. is_backing_off: it lost and awaits the deadline."""
+    """The replica has voted for itself and requests votes."""
 
     NAME: ClassVar[str] = "candidate"
     is_backing_off: bool = False
+    """Whether it has lost the election, and waits for the deadline."""
 
 
 @mutable
 class Follower:
-    """The replica fetches from the leader. deadline: the fetch timeout.
-
-    in_flight: the correlation of the pending request, 0 for none; retry_at: the time of the next request or
-    retry; has_fetched: the leader has responded, so pre-votes are rejected (KIP-996); is_leader_gone: the
-    leader has resigned; is_cut_off: the connection to the leader has closed.
-    """
+    """The replica fetches from the leader."""
 
     NAME: ClassVar[str] = "follower"
     leader_id: int
     deadline: int
+    """When the fetch timeout expires."""
     in_flight: int = 0
+    """The correlation of the pending request; 0 if there is none."""
     retry_at: int = 0
+    """The time of the next request or retry."""
     has_fetched: bool = False
+    """Whether the leader has responded, so that pre-votes are rejected (KIP-996)."""
     is_leader_gone: bool = False
+    """Whether the leader has resigned."""
     is_cut_off: bool = False
+    """Whether the connection to the leader has closed."""
     is_overdue: bool = False
     """Whether an observer's fetch timeout has passed since the leader's last response."""
     snapshot: SnapshotId | None = None
@@ -101,28 +102,28 @@ class Follower:
 
 @mutable
 class Progress:
-    """The leader's view of another replica. end_offset: its durable log end, or UNKNOWN_OFFSET.
-
-    fetched_at, caught_up_at: the times of its last fetch and of its last fetch at the log end; 0: never.
-    parked: a fetch that waits for new data until parked_until.
-    """
+    """The leader's view of another replica."""
 
     key: ReplicaKey
     end_offset: int = UNKNOWN_OFFSET
+    """The end of the replica's durable log, or UNKNOWN_OFFSET."""
     fetched_at: int = 0
+    """The time of its last fetch; 0 if it has never fetched."""
     caught_up_at: int = 0
+    """The last time at which it had the leader's whole log; 0 if it never had."""
     end_when_fetched: int = 0
     """The leader's log end offset at the replica's last fetch."""
     has_acknowledged: bool = False
     """Whether the replica has acknowledged this leader, so BeginQuorumEpoch need not be resent."""
     begin_correlation: int = 0
     parked: FetchRequest | None = None
+    """A fetch that waits for new data until `parked_until`."""
     parked_until: int = 0
 
 
 @mutable
 class VoterChange:
-    """A change of the voter set that was appended and is not committed. end_offset: of its record."""
+    """A change of the voter set that is appended but not committed. Its record ends at `end_offset`."""
 
     ticket: int
     end_offset: int
@@ -132,20 +133,21 @@ class VoterChange:
 
 @mutable
 class Leader:
-    """The replica appends, serves fetches and tracks the progress of the others.
-
-    start_offset: the offset of its leader change record. high_watermark: UNKNOWN_OFFSET until that record is
-    committed; records of earlier epochs are never committed by counting replicas (KIP-595).
-    """
+    """The replica appends, serves fetches and tracks the progress of the others."""
 
     NAME: ClassVar[str] = "leader"
     start_offset: int
+    """The offset of the leader change record with which the epoch begins."""
     voters: dict[int, Progress]
     """The other voters by id."""
     is_voter: bool
     """Whether the leader is a voter. A removed leader continues until its removal is committed."""
     observers: dict[ReplicaKey, Progress] = field(factory=dict)
     high_watermark: int = UNKNOWN_OFFSET
+    """UNKNOWN_OFFSET until the leader change record is committed.
+
+    Records of earlier epochs are never committed by counting replicas (KIP-595).
+    """
     waiters: OffsetWaiters[int] = field(factory=OffsetWaiters)
     """Tickets of proposals and reads, by the offset that must be committed."""
     change: VoterChange | None = None
@@ -163,10 +165,11 @@ class Leader:
 
 @mutable
 class Resigned:
-    """The epoch's former leader, which takes no other role in it (KAFKA-18379). deadline: when it leaves it."""
+    """The epoch's former leader, which takes no other role in that epoch (KAFKA-18379)."""
 
     NAME: ClassVar[str] = "resigned"
     deadline: int
+    """When the replica moves on to the next epoch."""
     preferred: tuple[ReplicaKey, ...] = ()
     waiting: dict[int, int] = field(factory=dict)
     """The correlation of the EndQuorumEpoch to each voter that has not responded."""

@@ -19,9 +19,9 @@ NONE = ErrorCode.NONE
 
 
 def save(raft: Replica, end_offset: int, data: bytes) -> bool:
-    """Save a snapshot of the applied state below end_offset, a batch boundary; False if not possible now.
+    """Save a snapshot of the applied state below `end_offset`, a batch boundary; False if not possible now.
 
-    data: the state machine's own bytes, at least one; never changed afterwards.
+    `data` is the state machine's own encoding. It must not be empty, and must not change afterwards.
     """
     log = raft.log
     assert data

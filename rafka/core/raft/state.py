@@ -44,16 +44,14 @@ from rafka.core.shape import field, mutable
 
 @mutable
 class Replica:
-    """The state of one replica, and the steps that all its roles share.
-
-    key: its node id and the id of its directory; bootstrap: ids of nodes that an observer may ask for the
-    leader.
-    """
+    """The state of one replica, and the steps that all its roles share."""
 
     key: ReplicaKey
+    """Its node id and the id of its directory."""
     settings: RaftSettings
     entropy: Entropy
     bootstrap: tuple[int, ...] = ()
+    """The ids of nodes that an observer may ask for the leader."""
     out: list[RaftEffect] = field(factory=list)
     election: ElectionState = field(factory=ElectionState)
     role: Role = field(factory=lambda: Unattached(NEVER))
@@ -106,9 +104,10 @@ class Replica:
 
     @property
     def may_stand(self) -> bool:
-        """Whether this replica may start an election. Any other looks for the leader, as an observer does.
+        """Whether this replica may start an election. If not, it looks for the leader, as an observer does.
 
-        Voters that were given up for lost must not win the next epoch of the quorum that has replaced them.
+        A voter whose log is from before a forced quorum (`forced.py`) may not: it must not win the next epoch of
+        the quorum that has replaced it.
         """
         return self.is_voter and self.has_listener and not is_superseded(self.log.last_epoch, self.epoch)
 

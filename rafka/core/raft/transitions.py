@@ -12,7 +12,7 @@ SAME, HIGHER = "same", "higher"
 
 @value
 class Transition:
-    """One row. epoch: SAME or HIGHER; cause: when it happens."""
+    """One legal change from the role `old` to the role `new`. `epoch` is SAME or HIGHER; `cause` says when."""
 
     old: str
     new: str

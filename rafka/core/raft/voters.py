@@ -89,7 +89,7 @@ class VoterSet:
     def updating(self, voter: Voter) -> "VoterSet":
         """Return the set with one voter's entry replaced."""
         assert self.has(voter.key)
-        return VoterSet(voter if one.key == voter.key else one for one in self.voters.values())
+        return VoterSet(voter if existing.key == voter.key else existing for existing in self.voters.values())
 
     def overlaps(self, other: "VoterSet") -> bool:
         """Whether every majority of this set shares a voter with every majority of the other."""
@@ -105,7 +105,7 @@ def _key(voter: Voter) -> ReplicaKey:
 
 
 def majority_offset(offsets: list[int]) -> int:
-    """Return the largest offset that a majority has reached. offsets: not empty."""
+    """Return the largest offset that a majority has reached. `offsets` must not be empty."""
     return sorted(offsets, reverse=True)[len(offsets) // 2]
 
 

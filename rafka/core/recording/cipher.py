@@ -1,6 +1,7 @@
-"""Encrypts a recording that holds secrets, by AES-256-GCM. Decision 53 says why they are not removed instead.
+"""Encrypts a flight recording that holds secrets, with AES-256-GCM.
 
-Each block, and the header's `secrets`, is a random nonce followed by the ciphertext. A key file holds 64 hex digits.
+Decision 53 in docs/decisions says why the secrets are not removed instead. Each block, and the header's `secrets`,
+is a random nonce followed by the ciphertext. A key file holds 64 hex digits.
 """
 
 import json
@@ -20,7 +21,7 @@ NONCE_BYTES: Final = 12
 
 
 class RecordingCipher:
-    """The key in a key file's content. Raises RecordingError."""
+    """Encrypts and decrypts with the key in a key file's content. Raises RecordingError if it holds no key."""
 
     def __init__(self, content: bytes) -> None:
         from cryptography.hazmat.primitives.ciphers.aead import AESGCM

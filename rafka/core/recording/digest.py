@@ -33,9 +33,12 @@ PRIME = 0xFFFF_FFFB
 
 
 def digests(effects: Sequence[Effect], rare: list[Effect] | None = None) -> list[int]:
-    """Return a 32-bit checksum for each effect, in order. rare: collects all effects but Send, Write and Sync."""
-    found: list[int] = []
-    add = found.append
+    """Return a 32-bit checksum for each effect, in order.
+
+    All effects other than Send, Write and Sync are also appended to `rare`, if that is given.
+    """
+    checksums: list[int] = []
+    add = checksums.append
     for effect in effects:
         kind = effect.__class__
         if kind is Send:
@@ -53,7 +56,7 @@ def digests(effects: Sequence[Effect], rare: list[Effect] | None = None) -> list
             add(summed(effect_text(effect).encode(), 0))
             if rare is not None:
                 rare.append(effect)
-    return found
+    return checksums
 
 
 def _joined(name: bytes, buffers: Sequence[Buffer]) -> bytes:

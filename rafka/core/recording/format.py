@@ -113,7 +113,7 @@ class RecordingError(RafkaError):
 
 
 class Damaged(RecordingError):
-    """A segment with a checksum error. before: the intact part of the stream."""
+    """A segment has a checksum error. `before` is the intact part of its stream of entries."""
 
     def __init__(self, at: int, before: memoryview) -> None:
         super().__init__(f"is damaged at byte {at}")
@@ -122,23 +122,28 @@ class Damaged(RecordingError):
 
 @value
 class RecordingHeader:
-    """The header of a segment.
-
-    source: the hash of the recording code; python, codecs: the versions that its output may depend on; life, segment:
-    counted from 1; turn: the segment's first; frozen: whether it starts from a snapshot instead of a new machine;
-    settings: Kafka's names and their text; identity: the node's; wall_ms: the segment's start time.
-    """
+    """The header of a segment of a recording."""
 
     rafka: str
+    """The version of Rafka."""
     source: str
+    """The hash of the code that made the recording."""
     python: str
+    """The version of Python, on which the output may depend."""
     codecs: str
+    """The versions of the compression libraries, on which the output may depend."""
     life: int
+    """The number of the process that wrote the segment, counted from 1."""
     segment: int
+    """The number of the segment within its life, counted from 1."""
     turn: int
+    """The number of the segment's first turn."""
     frozen: bool
+    """Whether the segment starts from a snapshot of the machine instead of a new machine."""
     wall_ms: int
+    """When the segment began."""
     settings: dict[str, str]
+    """The node's settings as text, by Kafka's names."""
     identity: dict[str, str | int]
     secrets: str = ""
     """The encrypted secret settings; empty if the segment is not encrypted."""
@@ -195,16 +200,16 @@ def event_bytes(event: Event) -> bytes:
 
 def _plain(field: object) -> object:
     if isinstance(field, list):
-        return [[one.name, one.size, one.is_dir, one.modified_ms] for one in field]
+        return [[entry.name, entry.size, entry.is_dir, entry.modified_ms] for entry in field]
     return field
 
 
 def _other(text: bytes) -> Event:
     name, *fields = json.loads(text)
-    kind = _OTHERS[name]
-    if kind is Listed:
-        fields[2] = [Entry(*one) for one in fields[2]]
-    event: Event = kind(*fields)
+    event_class = _OTHERS[name]
+    if event_class is Listed:
+        fields[2] = [Entry(*entry_fields) for entry_fields in fields[2]]
+    event: Event = event_class(*fields)
     return event
 
 
@@ -213,30 +218,35 @@ def _other(text: bytes) -> Event:
 
 @value
 class RecordedTurn:
-    """One recorded turn. raised: the machine's exception, if any; sums: the checksums of its effects.
-
-    A Received in `events` has its bytes; those of each Filled are in `filled`, in order. draws: the random values.
-    """
+    """One turn of the event loop: what the machine was given, and the checksums of what it did."""
 
     number: int
     now: Now
     events: list[Event]
+    """A Received event has its bytes; those of a Filled event are in `filled`."""
     filled: list[memoryview]
+    """The bytes of each Filled event, in order."""
     draws: list[int | bytes]
+    """The random values that the machine drew."""
     sums: tuple[int, ...]
+    """The checksum of each effect."""
     raised: str | None = None
+    """The exception that the machine raised, if any."""
 
 
 class EntryReader:
-    """Reads the entries of one segment's stream. `frozen`, `ended`: seen so far; `turn`: of the last turn read.
+    """Reads the entries of one segment's stream, turn by turn.
 
     A stream may end anywhere, and an incomplete entry is ignored. An invalid entry raises RecordingError.
     """
 
     def __init__(self, stream: memoryview, first_turn: int) -> None:
         self.frozen: memoryview | None = None
+        """The last snapshot of the machine that has been read, if any."""
         self.ended = False
+        """Whether an ENDED entry has been read."""
         self.turn = first_turn - 1
+        """The number of the last turn that has been read."""
         self._stream = stream
         self._at = 0
         self._draws: list[int | bytes] = []
@@ -294,13 +304,13 @@ class EntryReader:
         return None
 
     def _turn(self, code: int) -> RecordedTurn:
-        at = self._at
-        _, mono, wall, count = TURN_HEAD.unpack_from(self._stream, at)
-        at += TURN_HEAD.size
-        end = at + (4 * count if code == TURN else count)
+        position = self._at
+        _, mono, wall, count = TURN_HEAD.unpack_from(self._stream, position)
+        position += TURN_HEAD.size
+        end = position + (4 * count if code == TURN else count)
         if end > len(self._stream):
             raise IndexError
-        rest = self._stream[at:end]
+        rest = self._stream[position:end]
         self._at = end
         self.turn += 1
         turn = RecordedTurn(
@@ -316,9 +326,9 @@ class EntryReader:
         return turn
 
     def _unpack(self, struct: Struct) -> tuple[int, ...]:
-        found = struct.unpack_from(self._stream, self._at)
+        fields = struct.unpack_from(self._stream, self._at)
         self._at += struct.size
-        return found
+        return fields
 
     def _number_data(self) -> tuple[int, memoryview]:
         _, number, length = NUMBER_DATA.unpack_from(self._stream, self._at)
@@ -336,8 +346,8 @@ class EntryReader:
 
     def _loaded(self) -> None:
         _, token, name_length, length = NUMBER_DATA_DATA.unpack_from(self._stream, self._at)
-        at = self._at + NUMBER_DATA_DATA.size
-        both = self._take(at, name_length + length)
+        position = self._at + NUMBER_DATA_DATA.size
+        both = self._take(position, name_length + length)
         file = File(str(both[:name_length], "utf-8"))
         self._events.append(Loaded(file, Token(token), bytes(both[name_length:])))
 

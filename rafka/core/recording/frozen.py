@@ -21,6 +21,7 @@ from rafka.core.recording.format import RecordingError
 from rafka.core.script import StartedScript
 
 RINGS = ("rafka.core.", "rafka.net.")
+"""The packages whose classes a snapshot may contain."""
 CONTAINERS: dict[tuple[str, str], Any] = {
     ("builtins", "bytearray"): bytearray,
     ("builtins", "set"): set,
@@ -38,6 +39,7 @@ FUNCTIONS = {
 """The functions that a machine's state may refer to."""
 PACKING = ("pack", "pack_into", "unpack", "unpack_from")
 CHANCE = "chance"
+"""The name that stands in a snapshot for the source of randomness."""
 
 
 BROKEN = (
@@ -114,28 +116,28 @@ class _Pickler(pickle.Pickler):
         return CHANCE if obj is self._entropy else None
 
     def reducer_override(self, obj: Any) -> Any:
-        kind = type(obj)
-        if kind is memoryview:
+        obj_class = type(obj)
+        if obj_class is memoryview:
             return (view_of, (bytes(obj) if obj.readonly else bytearray(obj),))
-        if kind is MethodType or (kind is BuiltinMethodType and _is_part(type(obj.__self__))):
+        if obj_class is MethodType or (obj_class is BuiltinMethodType and _is_part(type(obj.__self__))):
             return (method_of, (obj.__self__, obj.__name__))
         if isinstance(obj, Enum):
-            return (kind, (obj.value,))
-        if kind is Struct:
+            return (obj_class, (obj.value,))
+        if obj_class is Struct:
             return (struct_of, (obj.format,))
-        if kind is BuiltinMethodType and type(obj.__self__) is Struct:
+        if obj_class is BuiltinMethodType and type(obj.__self__) is Struct:
             return (packing_of, (obj.__self__.format, obj.__name__))
-        if kind.__name__ == "array":
+        if obj_class.__name__ == "array":
             return (array_of, (obj.typecode, obj.tobytes()))
-        if kind is GeneratorType:
+        if obj_class is GeneratorType:
             if obj.gi_frame is not None:
                 raise FreezeError("a script is under way")
             return (FinishedScript, ())
-        if hasattr(kind, "__mypyc_attrs__"):
+        if hasattr(obj_class, "__mypyc_attrs__"):
             fields = obj.__getstate__()
-            if kind is StartedScript and obj.finished:
+            if obj_class is StartedScript and obj.finished:
                 fields["script"] = FinishedScript()
-            return (instance_of, (kind,), fields, None, None, set_fields)
+            return (instance_of, (obj_class,), fields, None, None, set_fields)
         if isinstance(obj, Generator):  # a compiled one, which does not tell whether it has ended
             raise FreezeError("a script is under way")
         return NotImplemented
@@ -164,9 +166,9 @@ class SnapshotUnpickler(pickle.Unpickler):
         if name in FUNCTIONS.get(module, ()):
             return super().find_class(module, name)
         if module.startswith(RINGS) and "." not in name:
-            found = super().find_class(module, name)
-            if isinstance(found, type) and found.__module__ == module:
-                return found
+            candidate = super().find_class(module, name)
+            if isinstance(candidate, type) and candidate.__module__ == module:
+                return candidate
         raise RecordingError(f"forbidden class or function: {module}.{name}")
 
 
@@ -194,10 +196,10 @@ def view_of(data: bytes | bytearray) -> memoryview:
 
 def method_of(owner: object, name: str) -> Any:
     """Rebuild a bound method of a machine."""
-    found = getattr(owner, name)
-    if not isinstance(found, MethodType) or not found.__func__.__module__.startswith(RINGS):
+    method = getattr(owner, name)
+    if not isinstance(method, MethodType) or not method.__func__.__module__.startswith(RINGS):
         raise RecordingError(f"forbidden method: {name}")
-    return found
+    return method
 
 
 def struct_of(text: str) -> Struct:
@@ -216,9 +218,9 @@ def array_of(typecode: str, data: bytes) -> Any:
     """Rebuild an array."""
     from array import array
 
-    found = array(typecode)
-    found.frombytes(data)
-    return found
+    rebuilt = array(typecode)
+    rebuilt.frombytes(data)
+    return rebuilt
 
 
 def unwrapped(machine: Machine) -> Machine:

@@ -39,12 +39,10 @@ CATEGORIES: Final = frozenset(
 
 @value
 class CharacterSet:
-    """The union of some ranges, a Unicode category and other sets, or its complement.
-
-    ranges: the first and the last character of each range, concatenated.
-    """
+    """The union of some ranges, a Unicode category and other sets, or the complement of that union."""
 
     ranges: str = ""
+    """The first and the last character of each range, concatenated: "09az" is [0-9a-z]."""
     category: str = ""
     parts: tuple["CharacterSet", ...] = ()
     is_negated: bool = False
@@ -62,5 +60,6 @@ class CharacterSet:
         if self.category:
             return unicodedata.category(character).startswith(self.category)
         return any(
-            self.ranges[at] <= character <= self.ranges[at + 1] for at in range(0, len(self.ranges), 2)
+            self.ranges[index] <= character <= self.ranges[index + 1]
+            for index in range(0, len(self.ranges), 2)
         )

@@ -23,12 +23,14 @@ _WORD: Final = CharacterSet(PERL_CLASSES["w"])
 
 @mutable
 class PartialMatch:
-    """A text, and the automaton's states before the character at `position`. before: the kind of the last one."""
+    """A match in progress, which `Pattern.advance` continues."""
 
     text: str
     states: frozenset[int]
+    """The automaton's states before the character at `position`."""
     position: int = 0
     before: str = ""
+    """The kind of the previous character, for anchors; see `_holds`."""
 
     @property
     def result(self) -> bool | None:
@@ -71,13 +73,13 @@ class Pattern:
 
         A cached step is charged in full, so a pattern that is restored without its cache stops at the same places.
         """
-        text, states, before, at = match.text, match.states, match.before, match.position
-        while states and at <= len(text) and budget > 0:
-            step = states, before, text[at : at + 1]
+        text, states, before, position = match.text, match.states, match.before, match.position
+        while states and position <= len(text) and budget > 0:
+            step = states, before, text[position : position + 1]
             states, before, cost = self._steps.get(step) or self._step(*step)
             budget -= cost
-            at += 1
-        match.states, match.before, match.position = states, before, at
+            position += 1
+        match.states, match.before, match.position = states, before, position
         return budget
 
     def __reduce__(self) -> tuple[type["Pattern"], tuple[str]]:
@@ -97,7 +99,7 @@ class Pattern:
                 if character and condition.has(character):
                     reached.update(successors)
             elif condition is None or _holds(condition, before, after):
-                stack += [one for one in successors if one not in seen]
+                stack += [state for state in successors if state not in seen]
                 seen.update(successors)
         self.work += cost
         if not character and _ACCEPT in seen:
@@ -116,8 +118,8 @@ class Pattern:
             firsts = []
             for branch in term.branches:
                 first = successor
-                for one in reversed(branch):
-                    first = self._compile(one, first)
+                for branch_term in reversed(branch):
+                    first = self._compile(branch_term, first)
                 firsts.append(first)
             return self._add(None, list(dict.fromkeys(firsts)))
         self._grow(max(1, len(term.parts)) if isinstance(term, CharacterSet) else 1)

@@ -25,9 +25,10 @@ class PatternError(RafkaError):
 
 @value
 class Anchor:
-    """A condition on a position. kind: A or z for the text's ends, ^ or $ for a line's, b or B for word boundaries."""
+    """A condition on a position in the text."""
 
     kind: str
+    """"A" or "z" for the ends of the text, "^" or "$" for those of a line, "b" or "B" for word boundaries."""
 
 
 @value
@@ -65,10 +66,10 @@ class PatternParser:
         return tree
 
     def _take(self, token: str) -> re.Match[str] | None:
-        found = re.compile(token, re.DOTALL).match(self._text, self._at)
-        if found is not None:
-            self._at = found.end()
-        return found
+        match = re.compile(token, re.DOTALL).match(self._text, self._at)
+        if match is not None:
+            self._at = match.end()
+        return match
 
     def _error(self, why: str) -> PatternError:
         return PatternError(f"{why} at position {self._at}")
@@ -81,14 +82,14 @@ class PatternParser:
             terms = branches[-1]
             if self._take(r"\|"):
                 branches.append([])
-            elif found := self._take(_REPETITION):
+            elif match := self._take(_REPETITION):
                 if not terms:
                     raise self._error("missing argument to repetition operator")
-                terms[-1] = self._repetition(terms[-1], found)
-            elif found := self._take(_FLAGS + r"\)"):
-                self._set_flags(found)
-            elif found := self._take(r"\\Q(.*?)(?:\\E|\Z)"):
-                terms += [self._set(one * 2) for one in found[1]]
+                terms[-1] = self._repetition(terms[-1], match)
+            elif match := self._take(_FLAGS + r"\)"):
+                self._set_flags(match)
+            elif match := self._take(r"\\Q(.*?)(?:\\E|\Z)"):
+                terms += [self._set(character * 2) for character in match[1]]
             else:
                 terms.append(self._group(depth) if self._text[self._at] == "(" else self._atom())
         return Alternation(branches)
@@ -109,8 +110,8 @@ class PatternParser:
 
     def _group(self, depth: int) -> Alternation:
         outer = self._flags
-        if found := self._take(_FLAGS + ":"):
-            self._set_flags(found)
+        if match := self._take(_FLAGS + ":"):
+            self._set_flags(match)
         elif not self._take(r"\(\?P?<\w+>|\((?!\?)"):
             raise self._error("invalid or unsupported Perl syntax")
         inner = self._alternation(depth + 1)
@@ -120,24 +121,24 @@ class PatternParser:
         return inner
 
     def _atom(self) -> Term:
-        if found := self._take(r"\\([AzbB])"):
-            return Anchor(found[1])
-        if found := self._take(r"[$^]"):
-            return Anchor(found[0] if "m" in self._flags else {"^": "A", "$": "z"}[found[0]])
+        if match := self._take(r"\\([AzbB])"):
+            return Anchor(match[1])
+        if match := self._take(r"[$^]"):
+            return Anchor(match[0] if "m" in self._flags else {"^": "A", "$": "z"}[match[0]])
         if self._take(r"\."):
             return CharacterSet("" if "s" in self._flags else "\n\n", is_negated=True)
-        if found := self._take(r"\[(\^?)"):
+        if match := self._take(r"\[(\^?)"):
             parts = [self._class_item()]  # the first may be "]"
             while not self._take(r"\]"):
                 parts.append(self._class_item())
-            return CharacterSet(parts=tuple(parts), is_negated=bool(found[1]))
+            return CharacterSet(parts=tuple(parts), is_negated=bool(match[1]))
         return self._escaped_class() or self._set(self._character() * 2)
 
     def _class_item(self) -> CharacterSet:
-        if found := self._take(r"\[:(\^?)(.{0,100}?):\]"):
-            if found[2] not in POSIX_CLASSES:
+        if match := self._take(r"\[:(\^?)(.{0,100}?):\]"):
+            if match[2] not in POSIX_CLASSES:
                 raise self._error("unknown POSIX class")
-            return self._set(POSIX_CLASSES[found[2]], is_negated=bool(found[1]))
+            return self._set(POSIX_CLASSES[match[2]], is_negated=bool(match[1]))
         if escaped := self._escaped_class():
             return escaped
         first = self._character()
@@ -147,10 +148,10 @@ class PatternParser:
         return self._set(first + last)
 
     def _escaped_class(self) -> CharacterSet | None:
-        if found := self._take(r"\\([dswDSW])"):
-            return self._set(PERL_CLASSES[found[1].lower()], is_negated=found[1].isupper())
-        if found := self._take(r"\\([pP])(?:\{(\^?)(\w+)\}|(\w))"):
-            name, is_negated = found[3] or found[4], (found[1] == "P") != bool(found[2])
+        if match := self._take(r"\\([dswDSW])"):
+            return self._set(PERL_CLASSES[match[1].lower()], is_negated=match[1].isupper())
+        if match := self._take(r"\\([pP])(?:\{(\^?)(\w+)\}|(\w))"):
+            name, is_negated = match[3] or match[4], (match[1] == "P") != bool(match[2])
             if name == "Any":
                 return self._set(ALL_CHARACTERS, is_negated=is_negated)
             if name not in CATEGORIES:
@@ -159,17 +160,17 @@ class PatternParser:
         return None
 
     def _character(self) -> str:
-        if found := self._take(r"[^\\]|\\(?![0-9A-Za-z])[\x00-\x7f]"):
-            return found[0][-1]
-        if found := self._take(r"\\([afnrtv])"):
-            return _CONTROLS[found[1]]
-        if found := self._take(r"\\(0[0-7]{0,2}|[1-7][0-7]{1,2})"):
-            return chr(int(found[1], 8))
-        found = self._take(r"\\x(?:([0-9A-Fa-f]{2})|\{([0-9A-Fa-f]{1,8})\})")
-        if found and (code := int(found[1] or found[2], 16)) <= ord(ALL_CHARACTERS[1]):
+        if match := self._take(r"[^\\]|\\(?![0-9A-Za-z])[\x00-\x7f]"):
+            return match[0][-1]
+        if match := self._take(r"\\([afnrtv])"):
+            return _CONTROLS[match[1]]
+        if match := self._take(r"\\(0[0-7]{0,2}|[1-7][0-7]{1,2})"):
+            return chr(int(match[1], 8))
+        match = self._take(r"\\x(?:([0-9A-Fa-f]{2})|\{([0-9A-Fa-f]{1,8})\})")
+        if match and (code := int(match[1] or match[2], 16)) <= ord(ALL_CHARACTERS[1]):
             return chr(code)
         raise self._error(
-            "invalid escape sequence" if found or self._at < len(self._text) else "missing closing ]"
+            "invalid escape sequence" if match or self._at < len(self._text) else "missing closing ]"
         )
 
     def _set(self, ranges: str, category: str = "", *, is_negated: bool = False) -> CharacterSet:

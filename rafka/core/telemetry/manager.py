@@ -38,12 +38,13 @@ SeriesKey = tuple[str, str, bool]
 
 @mutable(eq=True)
 class ClientInstance:
-    """One client. version: that of the subscriptions from which `requested` was computed; times are monotonic."""
+    """The telemetry state of one client. Its times are monotonic."""
 
     client_id: str
     requested: RequestedMetrics
     subscription_id: int
     version: int
+    """The version of the subscriptions from which `requested` was computed."""
     expires_ms: int = 0
     next_get_ms: int = 0
     next_push_ms: int = 0
@@ -53,7 +54,7 @@ class ClientInstance:
 
 @mutable(repr=False)
 class ClientMetricsManager:
-    """The telemetry of one broker's clients. truncated: the pushes of which a part was dropped at a limit."""
+    """Serves the telemetry requests of one broker's clients, and keeps the values that they push."""
 
     image: Image
     entropy: Entropy
@@ -61,6 +62,7 @@ class ClientMetricsManager:
     payload_bytes_max: int
     series_max: int
     truncated: int = 0
+    """The number of pushes of which a part was dropped at a limit."""
     _instances: OrderedDict[Uuid, ClientInstance] = field(factory=OrderedDict)
     """The least recently seen first."""
     _series_count: int = 0
@@ -92,11 +94,15 @@ class ClientMetricsManager:
 
     def _refresh(self, now_ms: int) -> None:
         if self._subscriptions != self.image.client_metrics_configs:
-            self._subscriptions = {name: dict(own) for name, own in self.image.client_metrics_configs.items()}
+            self._subscriptions = {
+                name: dict(config) for name, config in self.image.client_metrics_configs.items()
+            }
             self._version += 1
         if now_ms >= self._sweep_ms:
             self._sweep_ms = now_ms + _SWEEP_INTERVAL_MS
-            for instance_id in [key for key, one in self._instances.items() if one.expires_ms <= now_ms]:
+            for instance_id in [
+                key for key, instance in self._instances.items() if instance.expires_ms <= now_ms
+            ]:
                 self._remove(instance_id)
 
     def _remove(self, instance_id: Uuid) -> None:

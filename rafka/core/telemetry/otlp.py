@@ -25,13 +25,15 @@ _DELTA: Final = 1
 
 @value
 class DataPoint:
-    """One value of a metric. is_counter: it never decreases; is_delta: it is the change since the last push."""
+    """One value of a metric."""
 
     name: str
     attributes: tuple[tuple[str, str], ...]
     number: float
     is_counter: bool
+    """Whether the metric never decreases."""
     is_delta: bool
+    """Whether the value is the change since the last push."""
 
 
 def data_points(payload: Buffer) -> Iterator[DataPoint]:
@@ -52,38 +54,45 @@ def data_points(payload: Buffer) -> Iterator[DataPoint]:
 
 
 class _Protobuf:
-    """One message, split into its fields by number. budget: has an item for each field that may still be read."""
+    """One protobuf message, split into its fields by number.
+
+    All messages of a payload share the iterator `budget`, which has an item for each field that may still be read.
+    """
 
     def __init__(self, data: memoryview, budget: Iterator[int]) -> None:
         self.varints: dict[int, int] = {}
         self._slices: dict[tuple[int, int], list[memoryview]] = {}
         self._budget = budget
-        at = 0
-        while at < len(data):
+        position = 0
+        while position < len(data):
             if next(budget, None) is None:
-                raise TooLarge(at, f"more than {FIELDS_MAX} fields")
-            tag, at = _unsigned(data, at)
+                raise TooLarge(position, f"more than {FIELDS_MAX} fields")
+            tag, position = _unsigned(data, position)
             number, wire_type = tag >> 3, tag & 7
             if wire_type == _VARINT:
-                self.varints[number], at = _unsigned(data, at)
+                self.varints[number], position = _unsigned(data, position)
                 continue
-            size, at = _unsigned(data, at) if wire_type == _BYTES else (_FIXED_SIZES.get(wire_type, -1), at)
-            if not 0 <= size <= len(data) - at:
-                raise CorruptRecord(at, "not a protobuf field")
-            self._slices.setdefault((number, wire_type), []).append(data[at : at + size])
-            at += size
+            size, position = (
+                _unsigned(data, position)
+                if wire_type == _BYTES
+                else (_FIXED_SIZES.get(wire_type, -1), position)
+            )
+            if not 0 <= size <= len(data) - position:
+                raise CorruptRecord(position, "not a protobuf field")
+            self._slices.setdefault((number, wire_type), []).append(data[position : position + size])
+            position += size
 
     def messages(self, number: int) -> Iterator["_Protobuf"]:
         for data in self._slices.get((number, _BYTES), ()):
             yield _Protobuf(data, self._budget)
 
     def text(self, number: int) -> str | None:
-        found = self._slices.get((number, _BYTES))
-        return None if found is None else str(found[-1], "utf-8", "replace")
+        slices = self._slices.get((number, _BYTES))
+        return None if slices is None else str(slices[-1], "utf-8", "replace")
 
     def fixed64(self, number: int, layout: str) -> float | None:
-        found = self._slices.get((number, _FIXED64))
-        return None if found is None else float(struct.unpack(layout, found[-1])[0])
+        slices = self._slices.get((number, _FIXED64))
+        return None if slices is None else float(struct.unpack(layout, slices[-1])[0])
 
 
 def _unsigned(data: memoryview, at: int) -> tuple[int, int]:

@@ -23,14 +23,17 @@ _LIMITS: Final = ("max.storage.bytes", "max.partitions", "max.groups", "max.conn
 
 @value
 class Tenant:
-    """One tenant. users: None admits every client that chooses it. limits, quotas: those that are set, by name."""
+    """A tenant: an isolated namespace in the cluster, with its own users, limits and quotas."""
 
     name: str
     prefix: str
+    """The text with which the stored names of its topics, groups and principals begin (`names.py`)."""
     expires_at_ms: int | None
     users: tuple[str, ...] | None
+    """The principals that belong to it. None admits every client that chooses the tenant."""
     admins: tuple[str, ...]
     limits: Mapping[str, int]
+    """The limits that are set, by the name of the setting. `quotas` is keyed likewise."""
     quotas: Mapping[str, float]
     encryption_key: str | None = None
     topic_bounds: Mapping[str, str] = field(factory=dict)
@@ -47,7 +50,10 @@ class TenantsImage:
     by_prefix: dict[str, Tenant] = field(factory=dict)
     by_user: dict[str, Tenant] = field(factory=dict)
     former_users: dict[str, str] = field(factory=dict)
-    """The name of the tenant that a user has lost. Outside any tenant it would see them all, so it is locked out."""
+    """The name of the tenant that each former user no longer belongs to.
+
+    Such a user is locked out, because a user outside any tenant would see all of them.
+    """
 
     def find(self, prefix: str) -> Tenant | None:
         """Return the tenant with a prefix."""
@@ -63,9 +69,9 @@ def parse_tenants(configs: Mapping[str, Mapping[str, str]], version: int = 0) ->
     """Parse the settings of all tenants, which the controller has validated."""
     former = dict(configs.get("", {}))
     tenants = TenantsImage(version, int(former.pop(LAST_ID, 0)), former_users=former)
-    for name, own in configs.items():
-        if "id" in own:
-            tenant = tenants.by_name[name] = parse_tenant(name, own)
+    for name, config in configs.items():
+        if "id" in config:
+            tenant = tenants.by_name[name] = parse_tenant(name, config)
             tenants.by_prefix[tenant.prefix] = tenant
             tenants.by_user.update(dict.fromkeys(tenant.users or (), tenant))
     return tenants
@@ -88,9 +94,9 @@ def parse_tenant(name: str, own: Mapping[str, str]) -> Tenant:
 
 def principals_in(text: str) -> tuple[str, ...]:
     """Read a list of principals. The subject of a certificate has commas, which are written as %2C."""
-    return tuple(one.replace("%2C", ",").replace("%25", "%") for one in entries(text))
+    return tuple(entry.replace("%2C", ",").replace("%25", "%") for entry in entries(text))
 
 
 def principals_text(principals: Iterable[str]) -> str:
     """Write a list of principals."""
-    return ",".join(one.replace("%", "%25").replace(",", "%2C") for one in principals)
+    return ",".join(principal.replace("%", "%25").replace(",", "%2C") for principal in principals)

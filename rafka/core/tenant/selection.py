@@ -13,22 +13,27 @@ class TenantAccessError(RafkaError):
 def select_tenant(
     tenants: TenantsImage, choice: str | None, server_name: str, principal: str, *, is_super_user: bool
 ) -> Tenant | None:
-    """Return the tenant, or None for the whole cluster. choice: from tenant.listeners. Raises: TenantAccessError."""
+    """Return a connection's tenant, or None if it sees the whole cluster. Raises TenantAccessError.
+
+    `choice` is the listener's entry in tenant.listeners: BY_USER, BY_SERVER_NAME, a tenant's name, or None.
+    """
     if prefix_of_principal(principal):
         raise TenantAccessError("The user's name has a form that is reserved for tenants.")
     if principal in tenants.former_users:
         raise TenantAccessError(f"The user no longer belongs to tenant '{tenants.former_users[principal]}'.")
-    own = tenants.by_user.get(principal)
-    if choice == BY_USER and own is None:
+    users_tenant = tenants.by_user.get(principal)
+    if choice == BY_USER and users_tenant is None:
         raise TenantAccessError("This listener serves only tenants, and the user belongs to none.")
     if choice is None or choice == BY_USER:
-        return own
+        return users_tenant
     name = server_name.partition(".")[0].lower() if choice == BY_SERVER_NAME else choice
     if not name:
         raise TenantAccessError(
             "This listener needs a TLS server name that begins with the name of a tenant."
         )
     tenant = tenants.by_name.get(name)
-    if tenant is not None and (own is tenant or (own is None and (tenant.users is None or is_super_user))):
+    if tenant is not None and (
+        users_tenant is tenant or (users_tenant is None and (tenant.users is None or is_super_user))
+    ):
         return tenant
     raise TenantAccessError(f"Tenant {name!r} does not exist, or the user does not belong to it.")

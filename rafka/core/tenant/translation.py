@@ -1,7 +1,8 @@
-"""Translates a tenant's request to stored names, and its response back, along the paths of `rules.py`.
+"""Translates a tenant's request to stored names, and its response back, along the field paths of `rules.py`.
 
-A row of a response that names anything outside the tenant is dropped. A foreign topic id in a request is masked: it
-gets an odd UUID version, which no topic has, so the handler treats it as it treats any unknown id.
+A stored name is the name that the tenant sees, with the tenant's prefix before it (`names.py`). A row of a response
+that names anything outside the tenant is dropped. A topic id in a request that belongs to someone else is masked:
+it gets an odd UUID version, which no topic has, so the handler treats it like any unknown id.
 
 Messages are never modified. A part that changes is copied.
 """
@@ -25,6 +26,7 @@ from rafka.core.types import ZERO_UUID, Uuid
 _BROKER_RESOURCE: Final = 4
 _MASK: Final = 0x10
 _FOREIGN: Final = object()
+"""The result of translating a value that belongs to another tenant, or to none."""
 
 
 class NameTooLongError(RafkaError):
@@ -49,12 +51,13 @@ class _FieldPlan(NamedTuple):
 
 @mutable
 class Translation:
-    """One request of a tenant, and its response. server_name: set if the client chose the tenant by it."""
+    """Translates one request of a tenant, and its response."""
 
     prefix: str
     api_key: int
     version: int
     server_name: str = ""
+    """The TLS server name, if the client chose its tenant by it."""
     _unmasked: set[Uuid] = field(factory=set)
     """The request's ids that had an odd version already."""
 
@@ -117,7 +120,7 @@ def _translate(
             continue
         new: Any
         if is_array:
-            new = [row for one in old if (row := _translate(one, content, convert)) is not _FOREIGN]
+            new = [row for element in old if (row := _translate(element, content, convert)) is not _FOREIGN]
         elif (new := _translate(old, content, convert)) is _FOREIGN:
             if isinstance(content, _Content):
                 return _FOREIGN

@@ -46,11 +46,11 @@ def usage_entries(usage: Counter[str]) -> list[DescribeConfigsResourceResult]:
 
 def usage_in(response: DescribeConfigsResponse) -> dict[str, Counter[str]]:
     """Return the usage in a response, by the prefix of each tenant."""
-    found = {}
+    usage_by_prefix = {}
     for result in response.results:
-        entries = {one.name: one.value or "0" for one in result.configs}
+        entries = {config.name: config.value or "0" for config in result.configs}
         if "id" in entries:
-            found[prefix_for(result.resource_name, int(entries["id"]))] = Counter(
+            usage_by_prefix[prefix_for(result.resource_name, int(entries["id"]))] = Counter(
                 {name: int(entries.get(_ENTRY + name, 0)) for name in LIMITED + TOTALS}
             )
-    return found
+    return usage_by_prefix

@@ -58,27 +58,33 @@ def snapshot_named(name: str) -> SnapshotId | None:
     """Read a snapshot's file name; None if it is not one."""
     end_offset, _, rest = name.partition("-")
     epoch = rest.removesuffix(CHECKPOINT)
-    is_one = rest.endswith(CHECKPOINT) and len(end_offset) == 20 and len(epoch) == 10
-    return SnapshotId(int(end_offset), int(epoch)) if is_one and (end_offset + epoch).isdecimal() else None
+    is_snapshot = rest.endswith(CHECKPOINT) and len(end_offset) == 20 and len(epoch) == 10
+    return (
+        SnapshotId(int(end_offset), int(epoch)) if is_snapshot and (end_offset + epoch).isdecimal() else None
+    )
 
 
 @mutable
 class RaftStorage:
-    """Performs a replica's disk effects. bytes_of: encodes a batch.
-
-    on_election, on_log: receive acknowledged tokens; on_dead: the log has failed permanently; on_trouble: an
-    operation failed and will be retried; on_full: the disk refuses appends from the given offset, and the
-    owner returns the end offset after a rollback, or None to retry.
-    """
+    """Performs a replica's disk effects, and reports their results through callbacks."""
 
     out: Outbox
     log: Log
     bytes_of: BytesOf
+    """Encodes a batch."""
     on_election: Callable[[int, Now], None]
+    """Receives each acknowledged token of the election file."""
     on_log: Callable[[int, Now], None]
+    """Receives each acknowledged token of the log."""
     on_dead: Callable[[ErrorCode, Now], None]
+    """Called when the log has failed permanently."""
     on_trouble: Callable[[], None]
+    """Called when an operation has failed and will be retried."""
     on_full: Callable[[int], int | None] = lambda end_offset: None  # noqa: ARG005
+    """Called with the offset from which the full disk refuses appends.
+
+    It returns the log's end offset after a rollback, or None to have the appends retried.
+    """
     snapshots: dict[tuple[int, int], None] = field(factory=dict)
     """End offset and epoch of each durable snapshot."""
     moves: Moves = field(factory=dict)
@@ -207,7 +213,7 @@ class RaftStorage:
         if self.log.refuses(now) is not None:
             self._wait(now)
             return False
-        views = [memoryview(self.bytes_of(one)) for one in batches if one.base_offset >= end]
+        views = [memoryview(self.bytes_of(batch)) for batch in batches if batch.base_offset >= end]
         headers = [Header(view) for view in views]
         assert headers[0].base_offset == end, "appends follow each other"
         self.log.append_as_follower(list(zip(views, headers, strict=True)), now)

@@ -48,7 +48,7 @@ def election_in(text: bytes) -> ElectionState | None:
 
 def uuid_in(text: str) -> Uuid:
     """Read an id. Raises ValueError."""
-    found = a2b_base64(text.replace("-", "+").replace("_", "/").encode() + b"==")
-    if len(found) != len(ZERO_UUID):
+    id_bytes = a2b_base64(text.replace("-", "+").replace("_", "/").encode() + b"==")
+    if len(id_bytes) != len(ZERO_UUID):
         raise ValueError(text)
-    return Uuid(found)
+    return Uuid(id_bytes)

@@ -107,16 +107,16 @@ def decoded_all(data: Buffer) -> tuple[RaftBatch, ...]:
 
 def _read_control(view: Buffer) -> tuple[int, LeaderChange | VoterSet | None]:
     """Return kind and content of a control batch: its voter set, else its leader change, else NO_OP."""
-    found: tuple[int, LeaderChange | VoterSet | None] = (NO_OP, None)
-    for kind, content in control_records(view):
-        if kind == control.KRAFT_VOTERS:
+    result: tuple[int, LeaderChange | VoterSet | None] = (NO_OP, None)
+    for record_type, content in control_records(view):
+        if record_type == control.KRAFT_VOTERS:
             return VOTERS, voter_set_of(_message(VotersRecord, content))
-        if kind == control.LEADER_CHANGE:
+        if record_type == control.LEADER_CHANGE:
             message = _message(LeaderChangeMessage, content)
-            voters = tuple(one.voter_id for one in message.voters)
-            granting = tuple(one.voter_id for one in message.granting_voters)
-            found = LEADER_CHANGE, LeaderChange(message.leader_id, voters, granting)
-    return found
+            voters = tuple(voter.voter_id for voter in message.voters)
+            granting = tuple(voter.voter_id for voter in message.granting_voters)
+            result = LEADER_CHANGE, LeaderChange(message.leader_id, voters, granting)
+    return result
 
 
 def control_records(view: Buffer) -> list[tuple[int, bytes]]:
@@ -141,8 +141,8 @@ def _leader_change(change: LeaderChange) -> LeaderChangeMessage:
     """Return the message, in version 0: Kafka writes no other, and its tools read no other."""
     return LeaderChangeMessage(
         leader_id=change.leader_id,
-        voters=[Elector(voter_id=one) for one in change.voters],
-        granting_voters=[Elector(voter_id=one) for one in change.granting],
+        voters=[Elector(voter_id=voter_id) for voter_id in change.voters],
+        granting_voters=[Elector(voter_id=voter_id) for voter_id in change.granting],
     )
 
 
@@ -151,7 +151,7 @@ def _leader_change(change: LeaderChange) -> LeaderChangeMessage:
 
 def voters_record(voters: VoterSet) -> VotersRecord:
     """Return a voter set as its record."""
-    return VotersRecord(voters=[_stored_voter(one) for one in voters.voters.values()])
+    return VotersRecord(voters=[_stored_voter(voter) for voter in voters.voters.values()])
 
 
 def _stored_voter(voter: VoterOf) -> Voter:
@@ -169,12 +169,12 @@ def voter_set_of(record: VotersRecord) -> VoterSet:
     """Return the voter set of a record."""
     return VoterSet(
         VoterOf(
-            ReplicaKey(one.voter_id, one.voter_directory_id),
-            tuple(VoterEndpoint(e.name, e.host, e.port) for e in one.endpoints),
-            one.k_raft_version_feature.min_supported_version,
-            one.k_raft_version_feature.max_supported_version,
+            ReplicaKey(voter.voter_id, voter.voter_directory_id),
+            tuple(VoterEndpoint(e.name, e.host, e.port) for e in voter.endpoints),
+            voter.k_raft_version_feature.min_supported_version,
+            voter.k_raft_version_feature.max_supported_version,
         )
-        for one in record.voters
+        for voter in record.voters
     )
 
 
@@ -183,10 +183,12 @@ def voter_set_of(record: VotersRecord) -> VoterSet:
 
 @value
 class ParsedSnapshot:
-    """A complete snapshot. batches: its validated data batches; voters: empty if it has no voter set."""
+    """A complete snapshot, read from its bytes."""
 
     voters: VoterSet
+    """Empty if the snapshot has no voter set."""
     batches: list[Whole]
+    """Its validated data batches."""
     contained_ms: int
     """The timestamp of the last record that the snapshot covers."""
 
@@ -194,7 +196,7 @@ class ParsedSnapshot:
 def snapshot_bytes(
     values: Iterable[bytes], epoch: int, voters: VoterSet, *, contained_ms: int, wall_ms: int
 ) -> bytes:
-    """Write a snapshot: values are those of its data records. epoch: of its id."""
+    """Encode a snapshot whose data records have the given values. `epoch` is the epoch of its id."""
     head = [
         _control(control.SNAPSHOT_HEADER, SnapshotHeaderRecord(last_contained_log_timestamp=contained_ms), 0)
     ]
@@ -215,9 +217,9 @@ def snapshot_bytes(
 def _parts(values: Iterable[bytes]) -> Iterable[list[Record]]:
     part: list[Record] = []
     size_bytes = 0
-    for one in values:
-        part.append(Record(None, one))
-        size_bytes += len(one)
+    for record_value in values:
+        part.append(Record(None, record_value))
+        size_bytes += len(record_value)
         if size_bytes >= SNAPSHOT_BATCH_BYTES:
             yield part
             part, size_bytes = [], 0
@@ -230,25 +232,25 @@ def read_snapshot(data: Buffer) -> ParsedSnapshot:
     if not len(data):
         raise CorruptRecord(0, "an empty snapshot")
     wholes = split(memoryview(data))
-    found: dict[int, bytes] = {}
+    control_values: dict[int, bytes] = {}
     batches: list[Whole] = []
-    last = -1
+    last_type = -1
     for index, (view, header) in enumerate(wholes):
         if not header.is_control:
             batches.append((view, header))
             continue
-        for last, content in control_records(view):
-            if index == 0 and not found and last != control.SNAPSHOT_HEADER:
+        for last_type, content in control_records(view):
+            if index == 0 and not control_values and last_type != control.SNAPSHOT_HEADER:
                 raise CorruptRecord(0, "a snapshot without a header")
-            found[last] = content
+            control_values[last_type] = content
     if (
-        control.SNAPSHOT_HEADER not in found
+        control.SNAPSHOT_HEADER not in control_values
         or not wholes[-1][1].is_control
-        or last != control.SNAPSHOT_FOOTER
+        or last_type != control.SNAPSHOT_FOOTER
     ):
         raise CorruptRecord(len(data), "a snapshot without an end")
-    header_record = _message(SnapshotHeaderRecord, found[control.SNAPSHOT_HEADER])
+    header_record = _message(SnapshotHeaderRecord, control_values[control.SNAPSHOT_HEADER])
     voters = NO_VOTERS
-    if control.KRAFT_VOTERS in found:
-        voters = voter_set_of(_message(VotersRecord, found[control.KRAFT_VOTERS]))
+    if control.KRAFT_VOTERS in control_values:
+        voters = voter_set_of(_message(VotersRecord, control_values[control.KRAFT_VOTERS]))
     return ParsedSnapshot(voters, batches, header_record.last_contained_log_timestamp)

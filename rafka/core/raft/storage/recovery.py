@@ -28,7 +28,7 @@ from rafka.core.types import File
 
 
 def load(files: RaftStorage, voters: VoterSet) -> Script[PersistentState | str]:
-    """Open the log and return the stored state, or an error message. voters: the configured voters."""
+    """Open the log and return the stored state, or an error message. `voters` are the configured voters."""
     log = files.log
     try:
         entries = yield from entries_of(log.directory)
@@ -46,7 +46,7 @@ def load(files: RaftStorage, voters: VoterSet) -> Script[PersistentState | str]:
             return f"{log.directory} cannot be opened"
         election = yield from _election(log, entries)
         files.moves = yield from _moves(log, entries)
-        first, snapshot = yield from _snapshots(files, entries)
+        bootstrap_voters, snapshot = yield from _snapshots(files, entries)
         batches = yield from _batches(log)
         if snapshot is not None and log.log_end_offset < snapshot.id.end_offset:
             batches = []
@@ -55,8 +55,8 @@ def load(files: RaftStorage, voters: VoterSet) -> Script[PersistentState | str]:
         if snapshot is None and log.log_start_offset > 0:
             return f"{log.directory} begins at {log.log_start_offset}, and there is no snapshot of what was before"
         if snapshot is not None and not len(snapshot.voters):
-            snapshot = Snapshot(snapshot.id, snapshot.data, first or voters)
-        return PersistentState(election, snapshot, batches, first or voters)
+            snapshot = Snapshot(snapshot.id, snapshot.data, bootstrap_voters or voters)
+        return PersistentState(election, snapshot, batches, bootstrap_voters or voters)
     except RafkaError as error:
         return f"{log.directory}: {error}"
 
@@ -86,27 +86,31 @@ def _moves(log: Log, entries: list[Entry]) -> Script[Moves]:
 def _snapshots(files: RaftStorage, entries: list[Entry]) -> Script[tuple[VoterSet | None, Snapshot | None]]:
     """Return the bootstrap voters, if a snapshot at offset 0 exists, and the newest intact snapshot."""
     log = files.log
-    found = [(one, entry.size) for entry in entries if (one := snapshot_named(entry.name)) is not None]
-    found.sort(key=lambda entry: (entry[0].end_offset, entry[0].epoch), reverse=True)
-    files.snapshots |= {(one.end_offset, one.epoch): None for one, _ in found}
+    snapshots = [
+        (snapshot_id, entry.size)
+        for entry in entries
+        if (snapshot_id := snapshot_named(entry.name)) is not None
+    ]
+    snapshots.sort(key=lambda entry: (entry[0].end_offset, entry[0].epoch), reverse=True)
+    files.snapshots |= {(snapshot_id.end_offset, snapshot_id.epoch): None for snapshot_id, _ in snapshots}
     newest: Snapshot | None = None
-    first: VoterSet | None = None
-    for one, size in found:
-        if newest is not None and one.end_offset > 0:
+    bootstrap_voters: VoterSet | None = None
+    for snapshot_id, size in snapshots:
+        if newest is not None and snapshot_id.end_offset > 0:
             continue
-        file = snapshot_file(log.directory, one)
+        file = snapshot_file(log.directory, snapshot_id)
         data = yield from content(file, size)
         try:
-            read = read_snapshot(data)
+            parsed = read_snapshot(data)
         except CorruptRecord as error:
             files.out.note("warning", "snapshot ignored", file=file, reason=str(error))
-            del files.snapshots[one.end_offset, one.epoch]
+            del files.snapshots[snapshot_id.end_offset, snapshot_id.epoch]
             continue
-        if one.end_offset == 0:
-            first = read.voters
+        if snapshot_id.end_offset == 0:
+            bootstrap_voters = parsed.voters
         else:
-            newest = Snapshot(one, data, read.voters)
-    return first, newest if newest is None or _is_of_use(log, newest.id) else None
+            newest = Snapshot(snapshot_id, data, parsed.voters)
+    return bootstrap_voters, newest if newest is None or _is_of_use(log, newest.id) else None
 
 
 def _is_of_use(log: Log, snapshot: SnapshotId) -> bool:
@@ -116,14 +120,14 @@ def _is_of_use(log: Log, snapshot: SnapshotId) -> bool:
 
 def _batches(log: Log) -> Script[list[RaftBatch]]:
     """Read every batch of the log, each checked. Raises StorageError, CorruptRecord."""
-    found: list[RaftBatch] = []
+    batches: list[RaftBatch] = []
 
     def take(batch: memoryview, header: Header) -> None:
         if header.last_offset >= log.log_start_offset:
-            found.append(decoded(batch, header))
+            batches.append(decoded(batch, header))
 
     yield from log.replay(take)
-    for former, following in pairwise(found):
+    for former, following in pairwise(batches):
         if former.end_offset != following.base_offset:
             raise CorruptRecord(0, f"offsets {former.end_offset} to {following.base_offset} are missing")
-    return found
+    return batches

@@ -223,7 +223,10 @@ def _end_in(
     body: end_in.EndQuorumEpochRequest, one: end_in.PartitionData, own: ReplicaKey, correlation: int
 ) -> raft.Request:
     del body
-    preferred = tuple(ReplicaKey(c.candidate_id, c.candidate_directory_id) for c in one.preferred_candidates)
+    preferred = tuple(
+        ReplicaKey(candidate.candidate_id, candidate.candidate_directory_id)
+        for candidate in one.preferred_candidates
+    )
     if not preferred:  # version 0 has no directory ids
         preferred = tuple(
             own if voter_id == own.id else ReplicaKey(voter_id, ZERO_UUID)

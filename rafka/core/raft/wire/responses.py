@@ -41,7 +41,7 @@ ENDPOINTS_FROM: Final = {1: 16, 52: 1, 53: 1, 54: 1, 59: 1}
 def response_body(
     message: raft.Response, at: LeaderAddress, bytes_of: Callable[[RaftBatch], Buffer]
 ) -> Message:
-    """Convert a Raft response to Kafka's message. bytes_of: encodes a batch."""
+    """Convert a Raft response to Kafka's message. `at` is the leader's address, and `bytes_of` encodes a batch."""
     if isinstance(message, raft.FetchResponse):
         return _fetch(message, at, bytes_of)
     return _BODIES[type(message)](message, at)
@@ -167,7 +167,7 @@ _BODIES: Final[dict[type, Callable[[Any, LeaderAddress], Message]]] = {
 
 
 def response_in(body: Message, asked: raft.Request, before: Bytes = b"") -> raft.Response:
-    """Convert Kafka's message to the Raft response to `asked`. before: the snapshot bytes received earlier."""
+    """Convert Kafka's message to the Raft response to `asked`. `before` has the snapshot bytes received so far."""
     if isinstance(body, update_out.UpdateRaftVoterResponse):
         return _update_in(body, asked)
     code = code_of(body.error_code)  # type: ignore[attr-defined]  # all have one
@@ -180,7 +180,7 @@ def response_in(body: Message, asked: raft.Request, before: Bytes = b"") -> raft
 def failed(
     asked: raft.Request, code: ErrorCode, epoch: int | None = None, leader_id: int = NO_LEADER
 ) -> raft.Response:
-    """Return an error response with the given leader. epoch: by default the request's."""
+    """Return an error response that names the given leader. `epoch` defaults to that of the request."""
     frame = _frame(asked, epoch)
     match asked:
         case raft.VoteRequest():
@@ -310,4 +310,4 @@ def leader_in(body: Any) -> dict[int, Address]:
     if isinstance(body, update_out.UpdateRaftVoterResponse):
         leader = body.current_leader
         return {leader.leader_id: (leader.host, leader.port)} if leader.host else {}
-    return {one.node_id: (one.host, one.port) for one in body.node_endpoints}
+    return {endpoint.node_id: (endpoint.host, endpoint.port) for endpoint in body.node_endpoints}

@@ -141,14 +141,16 @@ def _applying(
 def _deciding(index: AclIndex, acls: Mapping[Uuid, Acl], operation: AclOperation, host: str) -> Acl | None:
     """Return the first ACL of one pattern and principal that denies, or else the first that allows.
 
-    The result is kept, or a request would read a long list of hosts once for each name that it has.
+    The result is cached. Otherwise a request would scan a long list of hosts once for each resource that it names.
     """
     key = next(iter(acls)), operation, host
     if key not in index.deciding:
         if len(index.deciding) >= _DECIDING_MAX:
             index.deciding.clear()
-        found = [acl for acl in acls.values() if governs(acl, operation) and host_matches(acl.host, host)]
-        index.deciding[key] = min(found, key=lambda acl: acl.permission == AclPermission.ALLOW, default=None)
+        matching = [acl for acl in acls.values() if governs(acl, operation) and host_matches(acl.host, host)]
+        index.deciding[key] = min(
+            matching, key=lambda acl: acl.permission == AclPermission.ALLOW, default=None
+        )
     return index.deciding[key]
 
 

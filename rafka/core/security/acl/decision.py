@@ -24,15 +24,17 @@ class DefaultRule(Enum):
 
 @value
 class AccessDecision:
-    """One check of a request. api: its name, such as `Produce`; rule: its `str` says why."""
+    """The result of one access check of a request."""
 
     client: ClientIdentity
     api: str
+    """The name of the request's API, such as `Produce`."""
     operation: AclOperation
     resource_type: ResourceType
     name: str
     is_allowed: bool
     rule: Acl | DefaultRule
+    """The ACL or default that decided. Its `str` explains the decision."""
 
 
 DecisionObserver = Callable[[AccessDecision, Now], None]

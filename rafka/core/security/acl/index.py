@@ -26,7 +26,7 @@ AclsByPrincipal = dict[str, dict[Uuid, Acl]]
 
 
 class AclIndex:
-    """Part of the metadata image. changed_at: the offset of the last change, which invalidates cached decisions."""
+    """The ACLs in the metadata image, indexed by resource pattern and by principal."""
 
     def __init__(self, acls: Iterable[Acl] = ()) -> None:
         self.tenant_admins: dict[str, tuple[str, ...]] = {}
@@ -36,6 +36,7 @@ class AclIndex:
     def replace(self, by_id: Mapping[Uuid, Acl], offset: int) -> None:
         """Take the ACLs of a snapshot."""
         self.changed_at = offset
+        """The offset of the last change. Cached decisions are invalid once it differs."""
         self.by_id: dict[Uuid, Acl] = {}
         self.by_principal: AclsByPrincipal = {}
         self.deciding: dict[tuple[Uuid, AclOperation, str], Acl | None] = {}

@@ -95,7 +95,7 @@ OPERATIONS: Final = {
 
 
 class Acl(NamedTuple):
-    """One rule. principal: such as `User:alice`; host: `*`, an IP address or a CIDR range."""
+    """One access rule. The principal is like `User:alice`; the host is `*`, an IP address or a CIDR range."""
 
     principal: str
     operation: AclOperation
@@ -112,7 +112,7 @@ class Acl(NamedTuple):
         return f"{self.permission.label} {self.principal} to {self.operation.label} {resource}{host}"
 
     def stored_in(self, tenant: str) -> "Acl":
-        """Return a tenant's rule as the metadata log has it. tenant: its prefix, or ""."""
+        """Return a tenant's rule as the metadata log stores it. `tenant` is the tenant's prefix, or "" for none."""
         return self._replace(principal=stored_principal(tenant, self.principal), name=tenant + self.name)
 
     def seen_by(self, tenant: str) -> "Acl":

@@ -15,8 +15,12 @@ _LOOSE_ATTRIBUTE: Final = re.compile(r"^/|(?<!\\), +[A-Za-z0-9.]+ *=|(?:^|(?<!\\
 
 def principal_of(text: str) -> str:
     """Read `User:NAME`, `Group:NAME` or a user's name, which may have colons."""
-    kind, colon, name = text.partition(":")
-    return f"{_TYPES[kind.lower()]}:{name}" if colon and kind.lower() in _TYPES else f"User:{text}"
+    principal_type, colon, name = text.partition(":")
+    return (
+        f"{_TYPES[principal_type.lower()]}:{name}"
+        if colon and principal_type.lower() in _TYPES
+        else f"User:{text}"
+    )
 
 
 def has_other_type(text: str) -> bool:
@@ -25,10 +29,10 @@ def has_other_type(text: str) -> bool:
 
 
 def why_unmatched(principal: str) -> str | None:
-    """Return why the principal of an ACL does not stand for those whom its author means, if so."""
-    kind, _, name = principal.partition(":")
-    if kind not in _TYPES.values() and not has_other_type(principal):
-        return f"no login has the type {kind!r}: write {principal_of(principal)!r}"
+    """Return why an ACL's principal probably does not match the users that its author means; None if it does."""
+    principal_type, _, name = principal.partition(":")
+    if principal_type not in _TYPES.values() and not has_other_type(principal):
+        return f"no login has the type {principal_type!r}: write {principal_of(principal)!r}"
     if not name.strip():
         return "the name is empty; '*' stands for every user"
     if name != name.strip():

@@ -13,7 +13,7 @@ from rafka.core.security.acl.model import (
 
 
 def acl_of(entry: Any, resource: Any = None) -> Acl:
-    """Read an ACL. resource: the struct that has its pattern, if that is not the entry itself."""
+    """Read an ACL from a struct. `resource` is the struct that has its pattern, if that is not the entry itself."""
     resource = resource or entry
     is_creation = hasattr(resource, "resource_pattern_type")
     return Acl(

@@ -15,16 +15,16 @@ LINK: Final = "link"
 
 
 class AuditLink(NamedTuple):
-    """What the partition's leader adds to an entry.
-
-    previous, previous_ms: the key and timestamp of the record before, or "" and 0. writer: the entry's sender, as the
-    leader saw it. retention_ms: the topic's retention at the time.
-    """
+    """The header by which the partition's leader chains an audit entry to the record before it."""
 
     previous: str
+    """The key of the previous record; "" for the first."""
     previous_ms: int
+    """The timestamp of the previous record; 0 for the first."""
     writer: str
+    """The entry's sender, as the leader saw it."""
     retention_ms: int
+    """The topic's retention when the entry was appended."""
 
 
 def chained(offset: int, time_ms: int, link: AuditLink, entry: bytes) -> Record:

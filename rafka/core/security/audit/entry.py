@@ -47,19 +47,19 @@ class AuditEntry(NamedTuple):
 
 def parse_entry(data: bytes | None) -> AuditEntry | None:
     """Read a record's value; None if it is no entry. Fields of later versions are ignored."""
-    given, blank = parse_object(data), AuditEntry("")._asdict()
-    fields = {name: given.get(name, default) for name, default in blank.items()}
-    is_typed = all(type(fields[name]) is type(default) for name, default in blank.items())
+    parsed, defaults = parse_object(data), AuditEntry("")._asdict()
+    fields = {name: parsed.get(name, default) for name, default in defaults.items()}
+    is_typed = all(type(fields[name]) is type(default) for name, default in defaults.items())
     return AuditEntry._make(fields.values()) if is_typed and fields["event"] else None
 
 
 def parse_object(data: bytes | None) -> dict[str, object]:
     """Read a JSON object; anything else gives an empty one."""
     try:
-        found = json.loads(data or b"")
+        parsed = json.loads(data or b"")
     except (ValueError, RecursionError):
         return {}
-    return found if isinstance(found, dict) else {}
+    return parsed if isinstance(parsed, dict) else {}
 
 
 def shortened(text: str, length_max: int = TEXT_MAX) -> str:

@@ -1,7 +1,8 @@
-"""Bounds the entries that a flood of events makes, and still counts every event.
+"""Limits the audit entries that a flood of events produces, while still counting every event.
 
-An event is written at once if it is new and both its source and the node have budget left. Repeats are counted until
-the next `flush`. Events beyond the budget are counted by source, without their details.
+The source of an event is its principal, or the client's address for a failed login. An event is written at once if
+it is new and both its source and the node have budget left. Repeats are counted until the next `flush`. Events
+beyond the budget are counted by source, without their details.
 """
 
 from typing import Final
@@ -18,9 +19,10 @@ UNLISTED: Final = "too many to list"
 
 @mutable
 class AuditLimiter:
-    """rate: the entries per second of one source, which is a principal or, for logins, an address."""
+    """Decides which audit events of one node are written at once, and counts the others."""
 
     rate: float
+    """The entries per second that one source may write."""
     _buckets: BucketTable = field(factory=lambda: BucketTable(BURST_S))
     _repeats: dict[AuditEntry, int] = field(factory=dict)
     _unlisted: dict[AuditEntry, int] = field(factory=dict)
@@ -31,12 +33,12 @@ class AuditLimiter:
             self._repeats[entry] += 1
             return False
         principal = "" if entry.event == LOGIN_FAILED else entry.principal  # nobody has logged in yet
-        own = self._buckets.bucket(principal or entry.host, self.rate, now_ns)
-        if not own.wait_s(1):
-            own.take(1)
-            shared = self._buckets.bucket(None, self.rate * SOURCES_AT_FULL_RATE, now_ns)
-            if not shared.wait_s(1):
-                shared.take(1)
+        source_bucket = self._buckets.bucket(principal or entry.host, self.rate, now_ns)
+        if not source_bucket.wait_s(1):
+            source_bucket.take(1)
+            node_bucket = self._buckets.bucket(None, self.rate * SOURCES_AT_FULL_RATE, now_ns)
+            if not node_bucket.wait_s(1):
+                node_bucket.take(1)
                 self._repeats[entry] = 0
                 return True
         source = AuditEntry(entry.event, principal, entry.host, entry.tenant, result=UNLISTED)

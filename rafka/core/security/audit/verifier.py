@@ -24,9 +24,13 @@ class AuditFinding(NamedTuple):
 
 @mutable
 class AuditVerifier:
-    """heads: hashes by offset that were noted earlier. `problems` and `gaps` list the first FINDINGS_MAX."""
+    """Verifies the audit log: call `add` for each record in order, and then `finish`.
+
+    `problems` and `gaps` each list the first FINDINGS_MAX findings.
+    """
 
     heads: dict[int, str] = field(factory=dict)
+    """Hashes of records that were noted earlier, by offset. The log must still contain these records."""
     problems: list[AuditFinding] = field(factory=list)
     gaps: list[AuditFinding] = field(factory=list)
     writers: Counter[str] = field(factory=Counter)
@@ -39,6 +43,7 @@ class AuditVerifier:
     _next: dict[tuple[int, str], int] = field(factory=dict)
     """The next sequence number of each incarnation of a node."""
     _running: dict[int, str] = field(factory=dict)
+    """The current incarnation of each node that has not recorded a stop."""
 
     def add(self, record: Record) -> None:
         """Check the next record."""

@@ -32,15 +32,14 @@ _SERVER_FIRST: Final = re.compile(rb"r=([!-+\--~]+),s=([^,]+),i=(\d{1,9})(?:,|\Z
 
 @value
 class SaslCredentials:
-    """The input of a login. secret: the password, bearer token or delegation token's HMAC.
-
-    extensions: sent with SCRAM and OAUTHBEARER; a delegation token has ("tokenauth", "true").
-    """
+    """The credentials with which a client logs in."""
 
     mechanism: str
     username: str
     secret: str
+    """The password, the bearer token, or the HMAC of a delegation token."""
     extensions: tuple[tuple[str, str], ...] = ()
+    """Sent with SCRAM and OAUTHBEARER. A delegation token has ("tokenauth", "true")."""
 
     def __repr__(self) -> str:
         return f"SaslCredentials({self.mechanism!r}, {self.username!r})"
@@ -93,19 +92,19 @@ class ScramClient:
         return None
 
     def _final(self, challenge: bytes) -> bytes:
-        found = _SERVER_FIRST.match(challenge)
-        if found is None or not found[1].startswith(self._nonce) or found[1] == self._nonce:
+        match = _SERVER_FIRST.match(challenge)
+        if match is None or not match[1].startswith(self._nonce) or match[1] == self._nonce:
             raise LoginRefused("the broker's SCRAM challenge is invalid")
-        if (iterations := int(found[3])) not in ITERATIONS_ACCEPTED:
+        if (iterations := int(match[3])) not in ITERATIONS_ACCEPTED:
             limits = f"{ITERATIONS_ACCEPTED[0]} to {ITERATIONS_ACCEPTED[-1]}"
             raise LoginRefused(f"the broker asks for {iterations} iterations; {limits} are accepted")
         try:
-            salt = b64decode(found[2], validate=True)
+            salt = b64decode(match[2], validate=True)
         except binascii.Error:
             raise LoginRefused("the broker's SCRAM salt is invalid") from None
         scram = SCRAM_MECHANISMS[self._credentials.mechanism]
         salted = scram.salted_password(self._credentials.secret, salt, iterations)
-        final = b"c=biws,r=" + found[1]  # biws: "n,," in base64
+        final = b"c=biws,r=" + match[1]  # biws: "n,," in base64
         signed = b",".join((self._first, challenge, final))
         self._verifier = b"v=" + b64encode(scram.signature(scram.server_key(salted), signed))
         return final + b",p=" + b64encode(scram.client_proof(salted, signed))
@@ -138,9 +137,11 @@ def mechanism_of(credentials: SaslCredentials, entropy: Entropy) -> ClientMechan
 
 @mutable
 class RevocationGuard:
-    """Makes several logins one session, which ends when the user is revoked although its credential still holds.
+    """Treats several logins as one session, which ends when the user is revoked even if its credential is still
+    valid.
 
-    A revocation closes all connections, and Rafka's brokers tell each new login the time of the user's last one.
+    A revocation closes all of the user's connections, and a client would simply log in again. Rafka's brokers
+    therefore tell each new login the time of the user's last revocation.
     """
 
     _revoked_at_ms: int | None = None
@@ -154,10 +155,7 @@ class RevocationGuard:
 
 
 class SaslLogin:
-    """One login, begun at `now`. request: the next one to send, or None once the login is complete.
-
-    renew_at: the time from which a request needs a new login before it; None if the session does not expire.
-    """
+    """The client's side of one login, begun at `now`."""
 
     def __init__(
         self,
@@ -167,7 +165,9 @@ class SaslLogin:
         guard: RevocationGuard | None = None,
     ) -> None:
         self.request: Message | None = SaslHandshakeRequest(mechanism=credentials.mechanism)
+        """The next request to send; None once the login is complete."""
         self.renew_at: MonoNs | None = None
+        """The time from which the client must log in again before a request; None if the session does not expire."""
         self._name = credentials.mechanism
         self._began = now
         self._guard = guard
@@ -181,8 +181,10 @@ class SaslLogin:
             return
         assert isinstance(response, SaslAuthenticateResponse)
         if code := code_of(response.error_code):
-            kind = LoginRefused if code == ErrorCode.SASL_AUTHENTICATION_FAILED else RemoteProtocolError
-            raise kind(_printable(response.error_message or code.name))
+            error_class = (
+                LoginRefused if code == ErrorCode.SASL_AUTHENTICATION_FAILED else RemoteProtocolError
+            )
+            raise error_class(_printable(response.error_message or code.name))
         message = self._mechanism.respond(bytes(response.auth_bytes))
         if message is None and self._guard is not None:
             self._guard.logged_in(response.revoked_at_ms)
@@ -204,4 +206,4 @@ class SaslLogin:
 
 def _printable(text: str) -> str:
     """Make a broker's text fit one line of a log."""
-    return "".join(one if one.isprintable() else " " for one in text[:500])
+    return "".join(character if character.isprintable() else " " for character in text[:500])

@@ -61,10 +61,12 @@ def token_hmac(key: str, token_id: str) -> bytes:
 
 def initial_users(settings: Settings, entropy: Entropy) -> list[UserScramCredentialRecord]:
     """Return the credentials of sasl.scram.initial.users. Raises ConfigError."""
-    given = settings.secrets.get(INITIAL_USERS)
+    secret = settings.secrets.get(INITIAL_USERS)
     try:
         return [
-            parse_add_scram(one, entropy) for one in _SEPARATOR.split(given.reveal() if given else "") if one
+            parse_add_scram(entry, entropy)
+            for entry in _SEPARATOR.split(secret.reveal() if secret else "")
+            if entry
         ]
     except ConfigError as error:
         raise ConfigError(INITIAL_USERS, HIDDEN, error.why, error.hint) from None
@@ -99,14 +101,14 @@ def _fields(body: str) -> dict[str, str]:
     if body.encode(errors="replace").decode() != body:
         raise _invalid("the fields are not UTF-8")
     fields: dict[str, str] = {}
-    at, end = 1, len(body) - 1
-    while at < end:
-        found = _FIELD.match(body, at, end)
-        if found is None or found[1] not in _FIELD_NAMES:
+    position, end = 1, len(body) - 1
+    while position < end:
+        match = _FIELD.match(body, position, end)
+        if match is None or match[1] not in _FIELD_NAMES:
             raise _invalid(f"field {len(fields) + 1} is none of {', '.join(_FIELD_NAMES)}")
-        if found[1] in fields or not (found[2] or found[3]):
-            raise _invalid(f"{found[1]} is empty or given twice")
-        fields[found[1]], at = found[2] or found[3], found.end()
+        if match[1] in fields or not (match[2] or match[3]):
+            raise _invalid(f"{match[1]} is empty or given twice")
+        fields[match[1]], position = match[2] or match[3], match.end()
     return fields
 
 

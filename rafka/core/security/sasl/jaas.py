@@ -30,7 +30,7 @@ _QUOTING: Final = str.maketrans({"\\": "\\\\", '"': '\\"', "\n": "\\n", "\r": "\
 
 @value
 class JaasEntry:
-    """A login module. module: its Java class; options: by name, passwords among them."""
+    """A login module: the name of its Java class, and its options by name, which include passwords."""
 
     module: str
     options: dict[str, str]
@@ -40,7 +40,7 @@ class JaasEntry:
 
 
 def parse_jaas(text: str, setting: str = "sasl.jaas.config") -> JaasEntry:
-    """Read a login module. setting: its name in errors. Raises ConfigError."""
+    """Read a login module from the value of a setting, which errors name as `setting`. Raises ConfigError."""
     try:
         return _entry(_tokens(text))
     except ValueError as error:
@@ -55,21 +55,21 @@ def format_jaas(module: str, options: Mapping[str, str]) -> str:
 
 def _entry(tokens: Iterator[tuple[str, str, int]]) -> JaasEntry:
     def expect(wanted: str, what: str) -> str:
-        kind, text, at = next(tokens)
+        kind, text, position = next(tokens)
         if kind != wanted:
-            raise ValueError(f"{what} is expected at character {at + 1}")
+            raise ValueError(f"{what} is expected at character {position + 1}")
         return text
 
     entry = JaasEntry(expect("text", "a login module"), {})
     if expect("text", "`required`").lower() not in FLAGS:
         raise ValueError("`required` is expected after the login module")
-    kind, name, at = next(tokens)
+    kind, name, position = next(tokens)
     while kind == "text":
         expect("=", "`=`")
         entry.options[name] = expect("text", "a value")
-        kind, name, at = next(tokens)
+        kind, name, position = next(tokens)
     if kind == "=":
-        raise ValueError(f"the value around character {at + 1} needs quotes")
+        raise ValueError(f"the value around character {position + 1} needs quotes")
     if kind == ";":
         expect("end", "only one login module is allowed: the end")
     return entry
@@ -77,19 +77,19 @@ def _entry(tokens: Iterator[tuple[str, str, int]]) -> JaasEntry:
 
 def _tokens(text: str) -> Iterator[tuple[str, str, int]]:
     """Yield the kind ("text", "=", ";" or "end"), content and position of each token."""
-    at = 0
-    while at < len(text):
-        token = _TOKEN.match(text, at)
+    position = 0
+    while position < len(text):
+        token = _TOKEN.match(text, position)
         if token is None:
-            raise ValueError(f"the value around character {at + 1} needs a pair of straight quotes")
+            raise ValueError(f"the value around character {position + 1} needs a pair of straight quotes")
         if token["sign"]:
-            yield token[0], "", at
+            yield token[0], "", position
         elif token["word"]:
-            yield "text", token[0], at
+            yield "text", token[0], position
         elif token["quoted"]:
-            yield "text", _ESCAPE.sub(_unescape, token[0][1:-1]), at
-        at = token.end()
-    yield "end", "", at
+            yield "text", _ESCAPE.sub(_unescape, token[0][1:-1]), position
+        position = token.end()
+    yield "end", "", position
 
 
 def _unescape(escape: re.Match[str]) -> str:

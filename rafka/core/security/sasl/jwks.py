@@ -18,10 +18,11 @@ _BASE64URL: Final = str.maketrans("+/", "-_", "= \t\r\n")
 
 
 class KeySet(NamedTuple):
-    """unusable: the id of each key that is left out, and the reason. Keys for encryption are in neither list."""
+    """The signing keys of an issuer. Keys for encryption are in neither list."""
 
     keys: list[jwk.Key]
     unusable: list[tuple[str, str]]
+    """The id of each key that cannot be used, and the reason."""
 
 
 @lru_cache(maxsize=16)
@@ -31,15 +32,15 @@ def key_set(document: str) -> KeySet:
         members = list(json.loads(document)["keys"])
     except MALFORMED:
         raise ValueError("the document is not a JSON Web Key Set") from None
-    found = KeySet([], [])
+    result = KeySet([], [])
     for member in members:
         fields = member if isinstance(member, dict) else {}
         key = _key_of(fields) if _is_for_signatures(fields) else None
         if isinstance(key, str):
-            found.unusable.append((f"{fields.get('kid', '')!s:.200}", key))
+            result.unusable.append((f"{fields.get('kid', '')!s:.200}", key))
         elif key is not None:
-            found.keys.append(key)
-    return found
+            result.keys.append(key)
+    return result
 
 
 def has_thumbprint(key: jwk.Key, header: Mapping[str, Any]) -> bool:

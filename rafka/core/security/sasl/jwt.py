@@ -43,21 +43,25 @@ _REGISTRY.max_header_length = 16 << 10  # some issuers include their certificate
 
 @mutable
 class JwtValidator:
-    """The validator of one listener. wants_keys: whether a login waits for a fetch.
+    """Validates the bearer tokens of one listener.
 
-    It holds the keys as text, because a snapshot cannot hold parsed ones.
+    It holds the issuer's keys as text, because a snapshot of the node for a flight recording cannot hold parsed
+    keys.
     """
 
     settings: JwtSettings
     wants_keys: bool = False
+    """Whether a login is waiting for the keys to be fetched."""
     fetched_at: MonoNs | None = None
     _document: str = '{"keys": []}'
 
     def update(self, document: str, now: Now) -> list[tuple[str, str]]:
-        """Take the keys of a valid JWKS document. Return the unusable ones that the last did not have."""
-        known = set(key_set(self._document).unusable)
+        """Store the keys of a valid JWKS document. Return the unusable keys that the previous document did not
+        have.
+        """
+        already_unusable = set(key_set(self._document).unusable)
         self._document, self.fetched_at, self.wants_keys = document, now.mono, False
-        return [one for one in key_set(document).unusable if one not in known]
+        return [unusable for unusable in key_set(document).unusable if unusable not in already_unusable]
 
     def validate(self, token: str, now: Now) -> Subject:
         """Return the subject of a token. Raises LoginFailure or LoginDeferred."""
@@ -72,14 +76,14 @@ class JwtValidator:
         return self._subject(claims, now)
 
     def _check_signature(self, signed: jws.CompactSignature, now: Now) -> None:
-        header, known = signed.headers(), key_set(self._document)
+        header, issuer_keys = signed.headers(), key_set(self._document)
         key_id = header.get("kid")
         named = [
             key
-            for key in known.keys
+            for key in issuer_keys.keys
             if (has_thumbprint(key, header) if key_id is None else key.kid == key_id)
         ]
-        candidates = named or (known.keys if key_id is None else [])
+        candidates = named or (issuer_keys.keys if key_id is None else [])
         fitting = [key for key in candidates if key.key_type == _KEY_TYPES[header["alg"][:2]]]
         if any(_is_signed_by(signed, key) for key in fitting[:KEYS_TRIED_MAX]):
             return
@@ -92,7 +96,7 @@ class JwtValidator:
             raise LoginFailure(
                 f"the token has no key id, and none of the first {KEYS_TRIED_MAX} keys has signed it"
             )
-        for name, reason in known.unusable:
+        for name, reason in issuer_keys.unusable:
             if name == key_id:
                 raise LoginFailure(f"the key with the token's key id is unusable: {reason}")
         raise LoginFailure("the issuer has no key for signatures with the token's key id")
@@ -103,7 +107,7 @@ class JwtValidator:
             raise LoginFailure(f"the token's issuer is {claims.get('iss')!r:.200}")
         audience = claims.get("aud")
         audiences = audience if isinstance(audience, list) else [audience]
-        if settings.audiences and not any(one in audiences for one in settings.audiences):
+        if settings.audiences and not any(expected in audiences for expected in settings.audiences):
             raise LoginFailure(f"the token's audience is {audience!r:.200}")
         name = claims.get(settings.subject_claim)
         if not isinstance(name, str) or not name.strip():
@@ -129,19 +133,21 @@ def _groups(claims: Mapping[str, Any], claim: str, delimiter: str) -> UserGroups
     elsewhere = claims.get("_claim_names")  # OpenID Connect Core, section 5.6.2
     if not claim or (isinstance(elsewhere, dict) and (claim in elsewhere or path[0] in elsewhere)):
         return None
-    found: Any = claims
+    claim_value: Any = claims
     for step in path:
-        if not isinstance(found, dict):
+        if not isinstance(claim_value, dict):
             return None
-        if (found := found.get(step)) is None:
+        if (claim_value := claim_value.get(step)) is None:
             return None if claim == "groups" and claims.get("hasgroups") else ()  # Entra ID's "too many"
-    names = _split(found, delimiter) if isinstance(found, str) else found
+    names = _split(claim_value, delimiter) if isinstance(claim_value, str) else claim_value
     if not isinstance(names, list) or len(names) > GROUPS_MAX:
         return None
-    if not all(type(one) is str and len(one) <= GROUP_CHARS_MAX for one in names):
+    if not all(type(name) is str and len(name) <= GROUP_CHARS_MAX for name in names):
         return None
     # No ACL can name the others, and one with a tenant's prefix would pass for a group of that tenant.
-    return tuple(sorted({f"Group:{one}" for one in names if not (prefix_of(one) or _SURROGATE.search(one))}))
+    return tuple(
+        sorted({f"Group:{name}" for name in names if not (prefix_of(name) or _SURROGATE.search(name))})
+    )
 
 
 def _split(text: str, delimiter: str) -> list[str] | None:
@@ -151,7 +157,7 @@ def _split(text: str, delimiter: str) -> list[str] | None:
     if delimiter:
         return [name for part in text.split(delimiter) if (name := part.strip())]
     parts = re.split(r"(?<!\\),", text)
-    is_ldap_name = all("=" in one for one in parts) and text.upper().count("CN=") <= 1
+    is_ldap_name = all("=" in part for part in parts) and text.upper().count("CN=") <= 1
     return [text] if ";" not in text and (len(parts) == 1 or is_ldap_name) else None
 
 

@@ -9,23 +9,25 @@ from rafka.core.types import Now
 
 @value
 class Subject:
-    """A proven identity. expires_ms: the wall time at which its credential ends, if it does.
-
-    issued_ms: when a bearer token was issued. credential: the key of a stored one in the metadata image.
-    """
+    """The identity that a login has proven."""
 
     principal: str
     by_token: bool = False
+    """Whether the login used a delegation token."""
     expires_ms: int | None = None
+    """The wall time at which the credential expires, if it does."""
     groups: UserGroups = ()
     issued_ms: int | None = None
+    """When the bearer token was issued, if the login used one."""
     credential: tuple[object, ...] = ()
+    """The key of the stored credential in the metadata image; empty if the login used none."""
 
 
 class LoginFailure(Exception):
-    """A refused login. reason: for the broker's log; message: for the client, or "" for Kafka's general one.
+    """A refused login.
 
-    Neither text quotes the client's input, in which a password may have taken the place of a name.
+    `reason` is for the broker's log. `message` is for the client; "" stands for Kafka's general message. Neither
+    text quotes the client's input, in which a password may have taken the place of a name.
     """
 
     def __init__(self, reason: str, message: str = "") -> None:

@@ -16,11 +16,13 @@ ITERATIONS_MAX: Final = 16384
 
 @value
 class ScramMechanism:
-    """SCRAM with one hash. number: its code in Kafka's requests and records; digest: its name in `hashlib`."""
+    """SCRAM with one hash function."""
 
     name: str
     number: int
+    """The mechanism's code in Kafka's requests and records."""
     digest: str
+    """The name of the hash function in `hashlib`."""
 
     def salted_password(self, password: str, salt: bytes, iterations: int) -> bytes:
         """Derive the secret from which both keys follow. This takes milliseconds."""

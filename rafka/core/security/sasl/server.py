@@ -56,10 +56,10 @@ class PlainServer:
             reason = f"{'password' if name else 'username'} not specified"
             raise LoginFailure(reason, f"Authentication failed: {reason}")
         # Digests have one length, so the time of the comparison says nothing about the password.
-        given, expected = (
-            hashlib.sha256(one.encode()).digest() for one in (password, self._passwords.get(name, ""))
+        offered, expected = (
+            hashlib.sha256(text.encode()).digest() for text in (password, self._passwords.get(name, ""))
         )
-        if not hmac.compare_digest(given, expected):
+        if not hmac.compare_digest(offered, expected):
             reason = f"wrong password for User:{name}" if name in self._passwords else "unknown user"
             raise LoginFailure(reason, "Authentication failed: Invalid username or password")
         _check_authzid(authzid, name)
@@ -119,14 +119,12 @@ class ScramServer:
 
 
 class OAuthBearerServer:
-    """OAUTHBEARER: one message with a token. An invalid token gets a challenge, and the next message fails.
-
-    rejection: the reason for that challenge.
-    """
+    """OAUTHBEARER: one message with a token. An invalid token gets a challenge, and the next message fails."""
 
     def __init__(self, validate: Callable[[str, Now], Subject]) -> None:
         self._validate = validate
         self.rejection = ""
+        """Why the token was invalid; empty unless it was."""
 
     def evaluate(self, message: bytes, now: Now) -> tuple[bytes, Subject | None]:
         if self.rejection:
@@ -152,10 +150,10 @@ def _text(message: bytes) -> str:
 
 
 def _match(pattern: re.Pattern[str], message: bytes) -> re.Match[str]:
-    found = pattern.fullmatch(_text(message))
-    if found is None:
+    match = pattern.fullmatch(_text(message))
+    if match is None:
         raise LoginFailure("malformed message")
-    return found
+    return match
 
 
 def _unescape(name: str) -> str:

@@ -31,7 +31,7 @@ _USER: Final = "user_"
 
 @value
 class JwtSettings:
-    """The rules for bearer tokens. issuer, audiences: empty if they are not checked."""
+    """The rules for bearer tokens. An empty `issuer` or `audiences` is not checked."""
 
     issuer: str
     audiences: tuple[str, ...]
@@ -43,7 +43,7 @@ class JwtSettings:
 
 @attrs.frozen
 class MechanismSettings:
-    """One mechanism of a listener. passwords: of the users in its JAAS configuration."""
+    """The settings of one mechanism on one listener. `passwords` are those of the users in its JAAS configuration."""
 
     reauth_ms: int
     passwords: dict[str, str] = attrs.field(repr=False)
@@ -87,7 +87,7 @@ class MechanismScope:
         entry = parse_jaas(text, name)
         if _is_for(entry, self.mechanism):
             return entry.options
-        if name not in self.settings.given and any(_is_for(entry, one) for one in _MODULES):
+        if name not in self.settings.given and any(_is_for(entry, mechanism) for mechanism in _MODULES):
             return {}  # the value is shared, and meant for another mechanism
         raise self.error(JAAS_CONFIG, f"{self.mechanism} needs the login module {_module_of(self.mechanism)}")
 
@@ -102,10 +102,10 @@ def _is_for(entry: JaasEntry, mechanism: str) -> bool:
 
 def check_sasl(settings: Settings, entropy: Entropy) -> None:
     """Raise the ConfigError that a node with these settings would meet."""
-    in_use = [name for one in sasl_listeners(settings).values() for name in one.mechanisms]
-    in_use += [one.mechanism for one in peer_credentials(settings).values()]
+    in_use = [name for listener in sasl_listeners(settings).values() for name in listener.mechanisms]
+    in_use += [credentials.mechanism for credentials in peer_credentials(settings).values()]
     general = MechanismScope(settings, "", "").text(JAAS_CONFIG)
-    if general and in_use and not any(_is_for(parse_jaas(general), one) for one in in_use):
+    if general and in_use and not any(_is_for(parse_jaas(general), mechanism) for mechanism in in_use):
         why = "no enabled mechanism uses its login module"
         raise ConfigError(JAAS_CONFIG, HIDDEN, why, f"set {names.ENABLED_MECHANISMS}")
     initial_users(settings, entropy)
@@ -114,7 +114,9 @@ def check_sasl(settings: Settings, entropy: Entropy) -> None:
 def sasl_listeners(settings: Settings) -> dict[str, SaslListener]:
     """Return this node's SASL listeners by name. Raises ConfigError."""
     return {
-        one.name: _listener(settings, one.name) for one in settings.listeners if settings.has_sasl(one.name)
+        listener.name: _listener(settings, listener.name)
+        for listener in settings.listeners
+        if settings.has_sasl(listener.name)
     }
 
 
@@ -124,17 +126,17 @@ def peer_scopes(settings: Settings) -> dict[str, MechanismScope]:
         return {}
     kinds = {CONTROLLER_PEER: names.CONTROLLER_MECHANISM, BROKER_PEER: names.BROKER_MECHANISM}
     scopes = {}
-    for kind, setting in kinds.items():
-        listener = settings.peer_listener(kind)
+    for peer_kind, setting in kinds.items():
+        listener = settings.peer_listener(peer_kind)
         if settings.has_sasl(listener):
             offered = _enabled(settings, listener)
             mechanism = settings.given.get(setting, offered[0]).upper()
-            if mechanism not in offered and any(one.name == listener for one in settings.listeners):
+            if mechanism not in offered and any(local.name == listener for local in settings.listeners):
                 why = f"the listener {listener} does not offer it"
                 raise ConfigError(setting, mechanism, why, f"add it to {names.ENABLED_MECHANISMS}")
             scope = MechanismScope(settings, listener, mechanism)
-            if kind == CONTROLLER_PEER or BROKER in settings.membership.roles or _has_login(scope):
-                scopes[kind] = scope
+            if peer_kind == CONTROLLER_PEER or BROKER in settings.membership.roles or _has_login(scope):
+                scopes[peer_kind] = scope
     return scopes
 
 
@@ -148,7 +150,7 @@ def _has_login(scope: MechanismScope) -> bool:
 
 def peer_credentials(settings: Settings) -> dict[str, SaslCredentials]:
     """Return this node's logins by the kind of peer. A bearer token is empty until it is fetched."""
-    return {kind: _credentials(scope) for kind, scope in peer_scopes(settings).items()}
+    return {peer_kind: _credentials(scope) for peer_kind, scope in peer_scopes(settings).items()}
 
 
 def _credentials(scope: MechanismScope) -> SaslCredentials:
@@ -171,7 +173,10 @@ def _listener(settings: Settings, name: str) -> SaslListener:
     scope = MechanismScope(settings, name, "")
     return SaslListener(
         name,
-        {one: _mechanism(MechanismScope(settings, name, one)) for one in _enabled(settings, name)},
+        {
+            mechanism: _mechanism(MechanismScope(settings, name, mechanism))
+            for mechanism in _enabled(settings, name)
+        },
         int(scope.text(names.RECEIVE_SIZE)),
         int(scope.text(names.LOGIN_TIMEOUT)),
         settings.number(names.FAILURE_DELAY),
