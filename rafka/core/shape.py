@@ -107,10 +107,10 @@ def _options_of(default: object) -> _FieldOptions:
     return default if isinstance(default, _FieldOptions) else _FieldOptions(default)
 
 
-def _is_class_variable(kind: object) -> bool:
-    if isinstance(kind, str):
-        return kind.startswith("ClassVar")
-    return getattr(kind, "__origin__", kind) is ClassVar
+def _is_class_variable(annotation: object) -> bool:
+    if isinstance(annotation, str):
+        return annotation.startswith("ClassVar")
+    return getattr(annotation, "__origin__", annotation) is ClassVar
 
 
 def _arguments(cls: type, fields: dict[str, _FieldOptions]) -> tuple[str, ...]:
@@ -165,12 +165,12 @@ class _OnFirstUse:
         return made.__get__(instance, owner) if isinstance(made, FunctionType) else made
 
 
-def _needs_attrs(cls: type, own: dict[str, _FieldOptions]) -> bool:
+def _needs_attrs(cls: type, own_fields: dict[str, _FieldOptions]) -> bool:
     """Whether a class has a foreign base, a field that attrs describes, or a method that says `super()`."""
     functions = (attribute for attribute in cls.__dict__.values() if isinstance(attribute, FunctionType))
     return (
         any(base not in (object, Generic) and "__field_options__" not in vars(base) for base in cls.__bases__)
-        or any(_is_of_attrs(options.default) for options in own.values())
+        or any(_is_of_attrs(options.default) for options in own_fields.values())
         or any("__class__" in function.__code__.co_freevars for function in functions)
     )
 
@@ -179,11 +179,11 @@ def _is_of_attrs(default: object) -> bool:
     return type(default).__module__.partition(".")[0] in ("attr", "attrs")
 
 
-def _by_attrs(cls: type[T], own: dict[str, _FieldOptions], *, eq: bool, repr: bool) -> type[T]:
+def _by_attrs(cls: type[T], own_fields: dict[str, _FieldOptions], *, eq: bool, repr: bool) -> type[T]:
     """Let attrs make a class. The argument of a private field keeps its underscore, as the type checker expects."""
     import attrs
 
-    for name, field_options in own.items():
+    for name, field_options in own_fields.items():
         if not _is_of_attrs(field_options.default):
             options: dict[str, Any] = {
                 key: option for key, option in field_options._asdict().items() if option is not _ABSENT
@@ -192,11 +192,11 @@ def _by_attrs(cls: type[T], own: dict[str, _FieldOptions], *, eq: bool, repr: bo
     return attrs.define(cls, eq=eq, repr=repr)
 
 
-def _attributes(cls: type, own: dict[str, _FieldOptions]) -> object:
+def _attributes(cls: type, own_fields: dict[str, _FieldOptions]) -> object:
     """Return the metadata of attrs."""
     import attrs
 
-    return attrs.fields(_by_attrs(cls, own, eq=False, repr=False))
+    return attrs.fields(_by_attrs(cls, own_fields, eq=False, repr=False))
 
 
 def _equal(self: Any, other: object) -> bool:

@@ -61,8 +61,8 @@ def state_of(progress: Progress, now: int) -> ReplicaState:
     )
 
 
-def _age(at: int, now: int) -> int:
-    return now - at if at else -1
+def _age(time_ns: int, now: int) -> int:
+    return now - time_ns if time_ns else -1
 
 
 def _key(state: ReplicaState) -> ReplicaKey:

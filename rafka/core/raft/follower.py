@@ -66,14 +66,14 @@ def on_fetch_response(raft: Replica, message: FetchResponse, now: int) -> None:
             role.is_cut_off = True
             role.deadline = min(role.deadline, now + disconnect_timeout_ns(raft))
         elif message.error is ErrorCode.NOT_LEADER_OR_FOLLOWER and not role.is_leader_gone:
-            role.is_leader_gone = (
-                True  # the leader has resigned or restarted, and never leads this epoch again
-            )
+            # The leader has resigned or restarted, and never leads this epoch again.
+            role.is_leader_gone = True
             role.deadline = min(role.deadline, now + disconnect_timeout_ns(raft))
         return
     role.is_cut_off = False
     role.deadline = now + raft.settings.fetch_timeout_ns
-    role.has_fetched, role.is_overdue = True, False
+    role.has_fetched = True
+    role.is_overdue = False
     role.retry_at = now
     if message.diverging is not None:
         truncate(raft, role, message.diverging, now)

@@ -338,11 +338,11 @@ class EntryReader:
         _, length = DATA.unpack_from(self._stream, self._at)
         return self._take(self._at + DATA.size, length)
 
-    def _take(self, at: int, length: int) -> memoryview:
-        if at + length > len(self._stream):
+    def _take(self, position: int, length: int) -> memoryview:
+        if position + length > len(self._stream):
             raise IndexError
-        self._at = at + length
-        return self._stream[at : at + length]
+        self._at = position + length
+        return self._stream[position : position + length]
 
     def _loaded(self) -> None:
         _, token, name_length, length = NUMBER_DATA_DATA.unpack_from(self._stream, self._at)

@@ -94,10 +94,10 @@ class PatternParser:
                 terms.append(self._group(depth) if self._text[self._at] == "(" else self._atom())
         return Alternation(branches)
 
-    def _repetition(self, term: Term, found: re.Match[str]) -> Repetition:
+    def _repetition(self, term: Term, match: re.Match[str]) -> Repetition:
         if isinstance(term, Repetition):
             raise self._error("invalid nested repetition operator")
-        operator, first, comma, last = found.groups()
+        operator, first, comma, last = match.groups()
         if operator:
             return Repetition(term, int(operator == "+"), 1 if operator == "?" else None)
         low, high = int(first), int(last or first)
@@ -105,8 +105,8 @@ class PatternParser:
             raise self._error("invalid repeat count")
         return Repetition(term, low, None if comma and not last else high)
 
-    def _set_flags(self, found: re.Match[str]) -> None:
-        self._flags = (self._flags | set(found[1])) - set(found[2] or "")
+    def _set_flags(self, match: re.Match[str]) -> None:
+        self._flags = (self._flags | set(match[1])) - set(match[2] or "")
 
     def _group(self, depth: int) -> Alternation:
         outer = self._flags

@@ -140,7 +140,8 @@ class ClientMetricsManager:
         if now_ms < instance.next_get_ms:
             return GetTelemetrySubscriptionsResponse(error_code=ErrorCode.THROTTLING_QUOTA_EXCEEDED)
         # Clients shorten their first interval at random.
-        instance.next_get_ms, instance.next_push_ms = now_ms + instance.requested.interval_ms, 0
+        instance.next_get_ms = now_ms + instance.requested.interval_ms
+        instance.next_push_ms = 0
         return GetTelemetrySubscriptionsResponse(
             client_instance_id=instance_id,
             subscription_id=instance.subscription_id,
@@ -195,7 +196,8 @@ class ClientMetricsManager:
                     series[key] = point.number + (instance.series.get(key, 0) if point.is_delta else 0)
         except TooLarge:
             is_truncated = True
-        self.truncated += is_truncated
+        if is_truncated:
+            self.truncated += 1
         return series
 
 

@@ -95,9 +95,9 @@ class _Protobuf:
         return None if slices is None else float(struct.unpack(layout, slices[-1])[0])
 
 
-def _unsigned(data: memoryview, at: int) -> tuple[int, int]:
-    signed, at = read_varint(data, at)
-    return (signed << 1) ^ (signed >> 63), at
+def _unsigned(data: memoryview, position: int) -> tuple[int, int]:
+    signed, position = read_varint(data, position)
+    return (signed << 1) ^ (signed >> 63), position
 
 
 def _points(name: str, data: _Protobuf, *, is_counter: bool, is_delta: bool) -> Iterator[DataPoint]:

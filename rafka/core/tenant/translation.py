@@ -69,20 +69,20 @@ class Translation:
         """Return the response as the tenant sees it."""
         return _translate(body, _plans(self.api_key, self.version)[1], self._visible)
 
-    def _stored(self, content: _Content, given: Any) -> object:
+    def _stored(self, content: _Content, visible: Any) -> object:
         if content is _Content.TOPIC_ID:
-            if self._owns(given):
-                return given
-            if given[6] & _MASK:
-                self._unmasked.add(given)
-                return given
-            return _toggled(given)
-        if content is _Content.OPTIONAL_NAME and not given:
-            return given
+            if self._owns(visible):
+                return visible
+            if visible[6] & _MASK:
+                self._unmasked.add(visible)
+                return visible
+            return _toggled(visible)
+        if content is _Content.OPTIONAL_NAME and not visible:
+            return visible
         room = STRING_LENGTH_MAX - len(self.prefix)
-        if len(given) * 4 > room and len(given.encode()) > room:
+        if len(visible) * 4 > room and len(visible.encode()) > room:
             raise NameTooLongError(f"A name in this tenant may have {room} bytes at most.")
-        return self.prefix + given
+        return self.prefix + visible
 
     def _visible(self, content: _Content, stored: Any) -> object:
         if content is _Content.TOPIC_ID:

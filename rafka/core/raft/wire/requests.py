@@ -49,7 +49,7 @@ def request_body(message: raft.Request, here: LocalReplica) -> Message:
     return _REQUEST_BODIES[type(message)](message, here)
 
 
-def _vote(message: raft.VoteRequest, here: LocalReplica) -> Message:
+def _vote(message: raft.VoteRequest, local: LocalReplica) -> Message:
     partition = vote_in.PartitionData(
         replica_epoch=message.epoch,
         replica_id=message.candidate.id,
@@ -60,26 +60,26 @@ def _vote(message: raft.VoteRequest, here: LocalReplica) -> Message:
         pre_vote=message.pre_vote,
     )
     topics = [vote_in.TopicData(topic_name=TOPIC, partitions=[partition])]
-    return vote_in.VoteRequest(cluster_id=here.cluster_id, voter_id=message.voter.id, topics=topics)
+    return vote_in.VoteRequest(cluster_id=local.cluster_id, voter_id=message.voter.id, topics=topics)
 
 
-def _begin(message: raft.BeginQuorumEpochRequest, here: LocalReplica) -> Message:
+def _begin(message: raft.BeginQuorumEpochRequest, local: LocalReplica) -> Message:
     partition = begin_in.PartitionData(
         voter_directory_id=Uuid(message.voter.directory_id),
         leader_id=message.sender,
         leader_epoch=message.epoch,
     )
     return begin_in.BeginQuorumEpochRequest(
-        cluster_id=here.cluster_id,
+        cluster_id=local.cluster_id,
         voter_id=message.voter.id,
         topics=[begin_in.TopicData(topic_name=TOPIC, partitions=[partition])],
         leader_endpoints=[
-            begin_in.LeaderEndpoint(name=e.name, host=e.host, port=e.port) for e in here.endpoints
+            begin_in.LeaderEndpoint(name=e.name, host=e.host, port=e.port) for e in local.endpoints
         ],
     )
 
 
-def _end(message: raft.EndQuorumEpochRequest, here: LocalReplica) -> Message:
+def _end(message: raft.EndQuorumEpochRequest, local: LocalReplica) -> Message:
     preferred = message.preferred_candidates
     partition = end_in.PartitionData(
         leader_id=message.sender,
@@ -91,15 +91,15 @@ def _end(message: raft.EndQuorumEpochRequest, here: LocalReplica) -> Message:
         ],
     )
     return end_in.EndQuorumEpochRequest(
-        cluster_id=here.cluster_id,
+        cluster_id=local.cluster_id,
         topics=[end_in.TopicData(topic_name=TOPIC, partitions=[partition])],
         leader_endpoints=[
-            end_in.LeaderEndpoint(name=e.name, host=e.host, port=e.port) for e in here.endpoints
+            end_in.LeaderEndpoint(name=e.name, host=e.host, port=e.port) for e in local.endpoints
         ],
     )
 
 
-def _fetch(message: raft.FetchRequest, here: LocalReplica) -> Message:
+def _fetch(message: raft.FetchRequest, local: LocalReplica) -> Message:
     partition = fetch_in.FetchPartition(
         current_leader_epoch=message.epoch,
         fetch_offset=message.fetch_offset,
@@ -109,7 +109,7 @@ def _fetch(message: raft.FetchRequest, here: LocalReplica) -> Message:
         high_watermark=message.high_watermark,
     )
     return fetch_in.FetchRequest(
-        cluster_id=here.cluster_id,
+        cluster_id=local.cluster_id,
         replica_state=fetch_in.ReplicaState(replica_id=message.replica.id),
         max_wait_ms=-(-message.max_wait_ns // MS),
         max_bytes=FETCH_BYTES_MAX,
@@ -117,7 +117,7 @@ def _fetch(message: raft.FetchRequest, here: LocalReplica) -> Message:
     )
 
 
-def _fetch_snapshot(message: raft.FetchSnapshotRequest, here: LocalReplica) -> Message:
+def _fetch_snapshot(message: raft.FetchSnapshotRequest, local: LocalReplica) -> Message:
     partition = piece_in.PartitionSnapshot(
         current_leader_epoch=message.epoch,
         snapshot_id=piece_in.SnapshotId(end_offset=message.snapshot.end_offset, epoch=message.snapshot.epoch),
@@ -125,17 +125,17 @@ def _fetch_snapshot(message: raft.FetchSnapshotRequest, here: LocalReplica) -> M
         replica_directory_id=Uuid(message.replica.directory_id),
     )
     return piece_in.FetchSnapshotRequest(
-        cluster_id=here.cluster_id,
+        cluster_id=local.cluster_id,
         replica_id=message.replica.id,
         max_bytes=message.size_bytes_max,
         topics=[piece_in.TopicSnapshot(name=TOPIC, partitions=[partition])],
     )
 
 
-def _update(message: raft.UpdateVoterRequest, here: LocalReplica) -> Message:
+def _update(message: raft.UpdateVoterRequest, local: LocalReplica) -> Message:
     voter = message.voter
     return update_in.UpdateRaftVoterRequest(
-        cluster_id=here.cluster_id,
+        cluster_id=local.cluster_id,
         current_leader_epoch=message.epoch,
         voter_id=voter.key.id,
         voter_directory_id=Uuid(voter.key.directory_id),
@@ -190,96 +190,116 @@ def _first_of(thing: object, names: tuple[str, ...], default: object) -> object:
 
 
 def _vote_in(
-    body: vote_in.VoteRequest, one: vote_in.PartitionData, own: ReplicaKey, correlation: int
+    body: vote_in.VoteRequest, partition: vote_in.PartitionData, local_key: ReplicaKey, correlation: int
 ) -> raft.Request:
     return raft.VoteRequest(
-        one.replica_id,
-        own.id,
+        partition.replica_id,
+        local_key.id,
         correlation,
-        one.replica_epoch,
-        ReplicaKey(one.replica_id, one.replica_directory_id),
-        _addressee(body.voter_id, one.voter_directory_id, own),
-        one.last_offset_epoch,
-        one.last_offset,
-        one.pre_vote,
+        partition.replica_epoch,
+        ReplicaKey(partition.replica_id, partition.replica_directory_id),
+        _addressee(body.voter_id, partition.voter_directory_id, local_key),
+        partition.last_offset_epoch,
+        partition.last_offset,
+        partition.pre_vote,
     )
 
 
-def _addressee(voter_id: int, directory_id: Uuid, own: ReplicaKey) -> ReplicaKey:
+def _addressee(voter_id: int, directory_id: Uuid, local_key: ReplicaKey) -> ReplicaKey:
     """Return the key that a request addresses; omitted parts default to this replica's."""
     return ReplicaKey(
-        own.id if voter_id < 0 else voter_id, own.directory_id if directory_id == ZERO_UUID else directory_id
+        local_key.id if voter_id < 0 else voter_id,
+        local_key.directory_id if directory_id == ZERO_UUID else directory_id,
     )
 
 
 def _begin_in(
-    body: begin_in.BeginQuorumEpochRequest, one: begin_in.PartitionData, own: ReplicaKey, correlation: int
+    body: begin_in.BeginQuorumEpochRequest,
+    partition: begin_in.PartitionData,
+    local_key: ReplicaKey,
+    correlation: int,
 ) -> raft.Request:
-    voter = _addressee(body.voter_id, one.voter_directory_id, own)
-    return raft.BeginQuorumEpochRequest(one.leader_id, own.id, correlation, one.leader_epoch, voter)
+    voter = _addressee(body.voter_id, partition.voter_directory_id, local_key)
+    return raft.BeginQuorumEpochRequest(
+        partition.leader_id, local_key.id, correlation, partition.leader_epoch, voter
+    )
 
 
 def _end_in(
-    body: end_in.EndQuorumEpochRequest, one: end_in.PartitionData, own: ReplicaKey, correlation: int
+    body: end_in.EndQuorumEpochRequest,
+    partition: end_in.PartitionData,
+    local_key: ReplicaKey,
+    correlation: int,
 ) -> raft.Request:
     del body
     preferred = tuple(
         ReplicaKey(candidate.candidate_id, candidate.candidate_directory_id)
-        for candidate in one.preferred_candidates
+        for candidate in partition.preferred_candidates
     )
     if not preferred:  # version 0 has no directory ids
         preferred = tuple(
-            own if voter_id == own.id else ReplicaKey(voter_id, ZERO_UUID)
-            for voter_id in one.preferred_successors
+            local_key if voter_id == local_key.id else ReplicaKey(voter_id, ZERO_UUID)
+            for voter_id in partition.preferred_successors
         )
-    return raft.EndQuorumEpochRequest(one.leader_id, own.id, correlation, one.leader_epoch, preferred)
+    return raft.EndQuorumEpochRequest(
+        partition.leader_id, local_key.id, correlation, partition.leader_epoch, preferred
+    )
 
 
 def _fetch_in(
-    body: fetch_in.FetchRequest, one: fetch_in.FetchPartition, own: ReplicaKey, correlation: int
+    body: fetch_in.FetchRequest, partition: fetch_in.FetchPartition, local_key: ReplicaKey, correlation: int
 ) -> raft.Request | ErrorCode:
-    if min(body.max_wait_ms, one.fetch_offset, one.last_fetched_epoch, one.current_leader_epoch) < 0:
+    numbers = (
+        body.max_wait_ms,
+        partition.fetch_offset,
+        partition.last_fetched_epoch,
+        partition.current_leader_epoch,
+    )
+    if min(numbers) < 0:
         return ErrorCode.INVALID_REQUEST
     replica_id = body.replica_id if body.replica_id >= 0 else body.replica_state.replica_id
     return raft.FetchRequest(
         replica_id,
-        own.id,
+        local_key.id,
         correlation,
-        one.current_leader_epoch,
-        ReplicaKey(replica_id, one.replica_directory_id),
-        one.fetch_offset,
-        one.last_fetched_epoch,
-        one.high_watermark,
+        partition.current_leader_epoch,
+        ReplicaKey(replica_id, partition.replica_directory_id),
+        partition.fetch_offset,
+        partition.last_fetched_epoch,
+        partition.high_watermark,
         body.max_wait_ms * MS,
     )
 
 
 def _fetch_snapshot_in(
-    body: piece_in.FetchSnapshotRequest, one: piece_in.PartitionSnapshot, own: ReplicaKey, correlation: int
+    body: piece_in.FetchSnapshotRequest,
+    partition: piece_in.PartitionSnapshot,
+    local_key: ReplicaKey,
+    correlation: int,
 ) -> raft.Request:
     return raft.FetchSnapshotRequest(
         body.replica_id,
-        own.id,
+        local_key.id,
         correlation,
-        one.current_leader_epoch,
-        ReplicaKey(body.replica_id, one.replica_directory_id),
-        raft.SnapshotId(one.snapshot_id.end_offset, one.snapshot_id.epoch),
-        one.position,
+        partition.current_leader_epoch,
+        ReplicaKey(body.replica_id, partition.replica_directory_id),
+        raft.SnapshotId(partition.snapshot_id.end_offset, partition.snapshot_id.epoch),
+        partition.position,
         body.max_bytes,
     )
 
 
 def _update_in(
-    body: update_in.UpdateRaftVoterRequest, one: None, own: ReplicaKey, correlation: int
+    body: update_in.UpdateRaftVoterRequest, partition: None, local_key: ReplicaKey, correlation: int
 ) -> raft.Request:
-    del one
+    del partition
     voter = Voter(
         ReplicaKey(body.voter_id, body.voter_directory_id),
         tuple(VoterEndpoint(e.name, e.host, e.port) for e in body.listeners),
         body.k_raft_version_feature.min_supported_version,
         body.k_raft_version_feature.max_supported_version,
     )
-    return raft.UpdateVoterRequest(body.voter_id, own.id, correlation, body.current_leader_epoch, voter)
+    return raft.UpdateVoterRequest(body.voter_id, local_key.id, correlation, body.current_leader_epoch, voter)
 
 
 _REQUESTS_IN: Final[dict[type, Callable[[Any, Any, ReplicaKey, int], raft.Request | ErrorCode]]] = {

@@ -62,13 +62,13 @@ _REFUSALS: Final[dict[str, Callable[..., Message]]] = {
 }
 
 
-def _endpoints(message: Any, at: LeaderAddress, cls: Callable[..., Any]) -> list[Any]:
-    if at is None or message.leader_id < 0:
+def _endpoints(message: Any, leader_address: LeaderAddress, cls: Callable[..., Any]) -> list[Any]:
+    if leader_address is None or message.leader_id < 0:
         return []
-    return [cls(node_id=message.leader_id, host=at[0], port=at[1])]
+    return [cls(node_id=message.leader_id, host=leader_address[0], port=leader_address[1])]
 
 
-def _vote(message: raft.VoteResponse, at: LeaderAddress) -> Message:
+def _vote(message: raft.VoteResponse, leader_address: LeaderAddress) -> Message:
     partition = vote_out.PartitionData(
         error_code=message.error,
         leader_id=message.leader_id,
@@ -77,32 +77,32 @@ def _vote(message: raft.VoteResponse, at: LeaderAddress) -> Message:
     )
     return vote_out.VoteResponse(
         topics=[vote_out.TopicData(topic_name=TOPIC, partitions=[partition])],
-        node_endpoints=_endpoints(message, at, vote_out.NodeEndpoint),
+        node_endpoints=_endpoints(message, leader_address, vote_out.NodeEndpoint),
     )
 
 
-def _begin(message: raft.BeginQuorumEpochResponse, at: LeaderAddress) -> Message:
+def _begin(message: raft.BeginQuorumEpochResponse, leader_address: LeaderAddress) -> Message:
     partition = begin_out.PartitionData(
         error_code=message.error, leader_id=message.leader_id, leader_epoch=message.epoch
     )
     return begin_out.BeginQuorumEpochResponse(
         topics=[begin_out.TopicData(topic_name=TOPIC, partitions=[partition])],
-        node_endpoints=_endpoints(message, at, begin_out.NodeEndpoint),
+        node_endpoints=_endpoints(message, leader_address, begin_out.NodeEndpoint),
     )
 
 
-def _end(message: raft.EndQuorumEpochResponse, at: LeaderAddress) -> Message:
+def _end(message: raft.EndQuorumEpochResponse, leader_address: LeaderAddress) -> Message:
     partition = end_out.PartitionData(
         error_code=message.error, leader_id=message.leader_id, leader_epoch=message.epoch
     )
     return end_out.EndQuorumEpochResponse(
         topics=[end_out.TopicData(topic_name=TOPIC, partitions=[partition])],
-        node_endpoints=_endpoints(message, at, end_out.NodeEndpoint),
+        node_endpoints=_endpoints(message, leader_address, end_out.NodeEndpoint),
     )
 
 
 def _fetch(
-    message: raft.FetchResponse, at: LeaderAddress, bytes_of: Callable[[RaftBatch], Buffer]
+    message: raft.FetchResponse, leader_address: LeaderAddress, bytes_of: Callable[[RaftBatch], Buffer]
 ) -> Message:
     pieces: list[Buffer] = []
     room = FETCH_BYTES_MAX
@@ -126,11 +126,11 @@ def _fetch(
         partition.snapshot_id = fetch_out.SnapshotId(end_offset=named.end_offset, epoch=named.epoch)
     topic = fetch_out.FetchableTopicResponse(topic=TOPIC, topic_id=TOPIC_ID, partitions=[partition])
     return fetch_out.FetchResponse(
-        responses=[topic], node_endpoints=_endpoints(message, at, fetch_out.NodeEndpoint)
+        responses=[topic], node_endpoints=_endpoints(message, leader_address, fetch_out.NodeEndpoint)
     )
 
 
-def _fetch_snapshot(message: raft.FetchSnapshotResponse, at: LeaderAddress) -> Message:
+def _fetch_snapshot(message: raft.FetchSnapshotResponse, leader_address: LeaderAddress) -> Message:
     named = message.snapshot
     partition = piece_out.PartitionSnapshot(
         error_code=message.error,
@@ -142,12 +142,12 @@ def _fetch_snapshot(message: raft.FetchSnapshotResponse, at: LeaderAddress) -> M
     )
     return piece_out.FetchSnapshotResponse(
         topics=[piece_out.TopicSnapshot(name=TOPIC, partitions=[partition])],
-        node_endpoints=_endpoints(message, at, piece_out.NodeEndpoint),
+        node_endpoints=_endpoints(message, leader_address, piece_out.NodeEndpoint),
     )
 
 
-def _update(message: raft.UpdateVoterResponse, at: LeaderAddress) -> Message:
-    host, port = ("", 0) if at is None or message.leader_id < 0 else at
+def _update(message: raft.UpdateVoterResponse, leader_address: LeaderAddress) -> Message:
+    host, port = ("", 0) if leader_address is None or message.leader_id < 0 else leader_address
     leader = update_out.CurrentLeader(
         leader_id=message.leader_id, leader_epoch=message.epoch, host=host, port=port
     )
@@ -197,59 +197,63 @@ def failed(
             return raft.UpdateVoterResponse(*frame, leader_id, code)
 
 
-def _no_piece(asked: raft.FetchSnapshotRequest, leader_id: int, epoch: int, code: ErrorCode) -> raft.Response:
+def _no_piece(
+    request: raft.FetchSnapshotRequest, leader_id: int, epoch: int, code: ErrorCode
+) -> raft.Response:
     return raft.FetchSnapshotResponse(
-        *_frame(asked, epoch), leader_id, asked.snapshot, asked.position, 0, b"", None, code
+        *_frame(request, epoch), leader_id, request.snapshot, request.position, 0, b"", None, code
     )
 
 
-def _frame(asked: raft.Request, epoch: int | None = None) -> tuple[int, int, int, int]:
+def _frame(request: raft.Request, epoch: int | None = None) -> tuple[int, int, int, int]:
     """Return sender, receiver, correlation and epoch of a response."""
-    return asked.to, asked.sender, asked.correlation, asked.epoch if epoch is None else epoch
+    return request.to, request.sender, request.correlation, request.epoch if epoch is None else epoch
 
 
-def _vote_in(one: vote_out.PartitionData, asked: raft.VoteRequest, before: Bytes) -> raft.Response:
+def _vote_in(partition: vote_out.PartitionData, request: raft.VoteRequest, before: Bytes) -> raft.Response:
     del before
     return raft.VoteResponse(
-        *_frame(asked, one.leader_epoch),
-        one.leader_id,
-        one.vote_granted,
-        asked.pre_vote,
-        code_of(one.error_code),
+        *_frame(request, partition.leader_epoch),
+        partition.leader_id,
+        partition.vote_granted,
+        request.pre_vote,
+        code_of(partition.error_code),
     )
 
 
 def _begin_in(
-    one: begin_out.PartitionData, asked: raft.BeginQuorumEpochRequest, before: Bytes
+    partition: begin_out.PartitionData, request: raft.BeginQuorumEpochRequest, before: Bytes
 ) -> raft.Response:
     del before
     return raft.BeginQuorumEpochResponse(
-        *_frame(asked, one.leader_epoch), one.leader_id, code_of(one.error_code)
+        *_frame(request, partition.leader_epoch), partition.leader_id, code_of(partition.error_code)
     )
 
 
-def _end_in(one: end_out.PartitionData, asked: raft.EndQuorumEpochRequest, before: Bytes) -> raft.Response:
+def _end_in(
+    partition: end_out.PartitionData, request: raft.EndQuorumEpochRequest, before: Bytes
+) -> raft.Response:
     del before
     return raft.EndQuorumEpochResponse(
-        *_frame(asked, one.leader_epoch), one.leader_id, code_of(one.error_code)
+        *_frame(request, partition.leader_epoch), partition.leader_id, code_of(partition.error_code)
     )
 
 
-def _fetch_in(one: fetch_out.PartitionData, asked: raft.FetchRequest, before: Bytes) -> raft.Response:
+def _fetch_in(partition: fetch_out.PartitionData, request: raft.FetchRequest, before: Bytes) -> raft.Response:
     del before
-    code = code_of(one.error_code)
+    code = code_of(partition.error_code)
     batches: tuple[RaftBatch, ...] = ()
     try:
-        batches = decoded_all(_joined(one.records))
+        batches = decoded_all(_joined(partition.records))
     except CorruptRecord:
         code = ErrorCode.CORRUPT_MESSAGE
-    leader, diverging, named = one.current_leader, one.diverging_epoch, one.snapshot_id
+    leader, diverging, named = partition.current_leader, partition.diverging_epoch, partition.snapshot_id
     return raft.FetchResponse(
-        *_frame(asked, leader.leader_epoch),
+        *_frame(request, leader.leader_epoch),
         leader.leader_id,
-        asked.fetch_offset,
+        request.fetch_offset,
         batches,
-        one.high_watermark,
+        partition.high_watermark,
         (diverging.epoch, diverging.end_offset) if diverging.epoch >= 0 else None,
         raft.SnapshotId(named.end_offset, named.epoch) if named.end_offset >= 0 else None,
         code,
@@ -257,36 +261,36 @@ def _fetch_in(one: fetch_out.PartitionData, asked: raft.FetchRequest, before: By
 
 
 def _fetch_snapshot_in(
-    one: piece_out.PartitionSnapshot, asked: raft.FetchSnapshotRequest, before: Bytes
+    partition: piece_out.PartitionSnapshot, request: raft.FetchSnapshotRequest, before: Bytes
 ) -> raft.Response:
-    leader = one.current_leader
-    code = code_of(one.error_code)
+    leader = partition.current_leader
+    code = code_of(partition.error_code)
     if code is not NONE:
-        return _no_piece(asked, leader.leader_id, leader.leader_epoch, code)
-    data = bytes(_joined(one.unaligned_records))
+        return _no_piece(request, leader.leader_id, leader.leader_epoch, code)
+    data = bytes(_joined(partition.unaligned_records))
     voters: VoterSet | None = None
-    if one.position + len(data) >= one.size:
+    if partition.position + len(data) >= partition.size:
         try:
-            voters = read_snapshot(bytes(before[: one.position]) + data).voters
+            voters = read_snapshot(bytes(before[: partition.position]) + data).voters
         except CorruptRecord:
-            return _no_piece(asked, leader.leader_id, leader.leader_epoch, ErrorCode.CORRUPT_MESSAGE)
+            return _no_piece(request, leader.leader_id, leader.leader_epoch, ErrorCode.CORRUPT_MESSAGE)
     return raft.FetchSnapshotResponse(
-        *_frame(asked, leader.leader_epoch),
+        *_frame(request, leader.leader_epoch),
         leader.leader_id,
-        raft.SnapshotId(one.snapshot_id.end_offset, one.snapshot_id.epoch),
-        one.position,
-        one.size,
+        raft.SnapshotId(partition.snapshot_id.end_offset, partition.snapshot_id.epoch),
+        partition.position,
+        partition.size,
         data,
         voters,
     )
 
 
-def _update_in(body: update_out.UpdateRaftVoterResponse, asked: raft.Request) -> raft.Response:
+def _update_in(body: update_out.UpdateRaftVoterResponse, request: raft.Request) -> raft.Response:
     leader = body.current_leader
     code = code_of(body.error_code)
     if leader.leader_epoch < 0:
-        return failed(asked, code)
-    return raft.UpdateVoterResponse(*_frame(asked, leader.leader_epoch), leader.leader_id, code)
+        return failed(request, code)
+    return raft.UpdateVoterResponse(*_frame(request, leader.leader_epoch), leader.leader_id, code)
 
 
 def _joined(records: Any) -> Buffer:

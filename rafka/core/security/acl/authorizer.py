@@ -76,7 +76,9 @@ class Authorizer:
                 return True, DefaultRule.TENANT_ADMIN
         if principal in self.settings.super_users:
             return True, DefaultRule.SUPER_USER
-        index, allowing, is_covered = self.acls.of_tenant(tenant), None, False
+        index = self.acls.of_tenant(tenant)
+        allowing: Acl | None = None
+        is_covered = False
         for by_principal in index.covering(kind, name):
             is_covered = True
             for acls, may_allow in _applying(by_principal, principal, groups):

@@ -108,7 +108,8 @@ def _fields(body: str) -> dict[str, str]:
             raise _invalid(f"field {len(fields) + 1} is none of {', '.join(_FIELD_NAMES)}")
         if match[1] in fields or not (match[2] or match[3]):
             raise _invalid(f"{match[1]} is empty or given twice")
-        fields[match[1]], position = match[2] or match[3], match.end()
+        fields[match[1]] = match[2] or match[3]
+        position = match.end()
     return fields
 
 

@@ -70,5 +70,5 @@ def escape_name(name: str) -> str:
     return name.replace("=", "=3D").replace(",", "=2C")
 
 
-def _xor(one: bytes, other: bytes) -> bytes:
-    return bytes(a ^ b for a, b in zip(one, other, strict=True))
+def _xor(left: bytes, right: bytes) -> bytes:
+    return bytes(a ^ b for a, b in zip(left, right, strict=True))
