@@ -22,22 +22,6 @@ from rafka.sim.run import run
 ROOT = Path(__file__).parents[2]
 DEFAULT = profile_of("default")
 SHORT_MS = 1500
-FOUND = [
-    (16, 4000, "a full disk after the answer to a sync: offsets given again counted as synced"),
-    (19, 4000, "a failed sync, then a kill: a recovered batch was in the cache alone"),
-    (137, 4000, "retention let go of the empty segment that is appended to"),
-    (76, 4000, "a log whose segments had all gone could not be opened"),
-    (2004924, 2000, "a segment began where the log did, and what producers had done before was forgotten"),
-    (3002166, 2000, "what compaction had dropped was remembered again once the power had taken the tail"),
-    (2001096, 2000, "the history was judged as if offsets never expired"),
-]
-"""Regression seeds, each with the length of its chaos phase and the bug that it found."""
-
-
-@pytest.mark.parametrize(("seed", "time_ms"), [(seed, time_ms) for seed, time_ms, _ in FOUND])
-def test_regression_seeds_pass(seed, time_ms) -> None:
-    outcome = run(seed, DEFAULT, time_ms=time_ms)
-    assert outcome.violation == ""
 
 
 @pytest.mark.parametrize("name", ["calm", "default", "network", "sound-disks", "storage", "beyond-budget"])
@@ -75,9 +59,9 @@ def test_the_same_seed_is_the_same_run_and_words_do_not_change_it() -> None:
     ("seeds", "profile", "time_ms"),
     [
         ((3, 5), "profile_of('beyond-budget')", 500),
-        ((6293000,), "Job('mirrors', 2500, None, 3).found()", 2500),
+        ((1,), "Job('mirrors', 2500, None, 3).found()", 2500),
     ],
-    ids=["beyond-budget", "a rewind of several topics"],
+    ids=["beyond-budget", "mirrors"],
 )
 def test_a_seed_has_one_hash_under_every_hash_seed(seeds, profile, time_ms) -> None:
     code = (

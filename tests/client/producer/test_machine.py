@@ -245,7 +245,9 @@ def test_a_batch_is_alone_in_flight_until_the_broker_knows_the_producer_and_afte
     values = [b"%d" % n + b"." * 30 for n in range(9)]
     send(net, "t", *values)
     alone, together = 0, 0
-    while cluster.logs["t", 0].end < 9:
+    for _ in range(2_000):  # ten simulated seconds
+        if cluster.logs["t", 0].end >= len(values):
+            break
         net.run(5)
         for queue in machine._queues.values():
             if not queue.acknowledged or queue.failures:

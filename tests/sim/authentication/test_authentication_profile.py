@@ -1,5 +1,7 @@
 """The authentication profile passes, repeats, and finds a planted bug for each of its invariants."""
 
+from types import SimpleNamespace
+
 import pytest
 
 from rafka.core.effects import Close
@@ -8,8 +10,11 @@ from rafka.core.node.authentication import sasl
 from rafka.core.node.authentication.sessions import OpenSessions
 from rafka.core.security.sasl import jwt
 from rafka.core.security.sasl.login import LoginFailure, Subject
+from rafka.core.types import Now
 from rafka.net.kafka.sasl import SaslAuthenticator
+from rafka.sim.authentication import client
 from rafka.sim.profile import profile_of, with_nodes
+from rafka.sim.random_streams import RandomStream
 from rafka.sim.run import run
 from tests.sim.seed_search import run_until_checked, search
 
@@ -22,8 +27,22 @@ def test_logins_hold_under_faults(nodes):
     assert run_until_checked(with_nodes(PROFILE, nodes), ("AU1", "AU3", "AU5"), 4000)
 
 
-def test_tokens_follow_the_corrected_clock_of_a_node():
-    assert run(30, with_nodes(PROFILE, 3)).violation == ""
+def test_tokens_follow_the_corrected_clock_of_a_node(monkeypatch):
+    host_ms, node_ms = 1_000_000, 90_000_000
+    host = SimpleNamespace(process=SimpleNamespace(now=Now(0, host_ms)))
+    service = SimpleNamespace(time_at=lambda mono: Now(mono, node_ms))
+    monkeypatch.setattr(client, "node_on", lambda _: SimpleNamespace(context=None))
+    monkeypatch.setattr(client, "services_of", lambda _: {"authentication": service})
+    expiries = []
+
+    def issue_token(user, expires_ms):
+        expiries.append(expires_ms)
+        return "token"
+
+    issuer = SimpleNamespace(token=issue_token)
+    login = client.LoginClient(host, bytes(16), issuer, None, RandomStream(1), has_steady_clock=True)
+    next(login.bearer_token())
+    assert expiries == [pytest.approx(node_ms, abs=1_000)]
 
 
 def test_a_seed_repeats():

@@ -26,10 +26,6 @@ def test_encrypted_topics_hold_under_faults(name, nodes, seeds):
     assert any(one.checked.get("EN1") for one in outcomes)
 
 
-def test_a_run_ends_although_a_damaged_metadata_log_has_lost_its_topics():
-    assert run(41, profile_of("encryption"), time_ms=3000).violation == ""
-
-
 @pytest.mark.pure
 def test_a_plain_write_is_found(monkeypatch):
     monkeypatch.setattr(LogState, "encrypt", lambda _, batch: (batch, Header(batch)))

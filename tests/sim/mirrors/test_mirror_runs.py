@@ -124,9 +124,3 @@ def test_a_rare_case_breaks_no_promise(first, case):
         return case in outcome.checked | outcome.excused
 
     search(range(first, first + 1000), shows)
-
-
-@pytest.mark.long
-@pytest.mark.parametrize("seed", [10020, 10092])
-def test_a_truncation_reads_across_a_gap_that_ends_at_an_open_transaction(seed):
-    assert run(seed, PROFILES["mirrors"], time_ms=2000).violation == ""

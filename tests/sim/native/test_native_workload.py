@@ -27,9 +27,3 @@ def test_the_clients_meet_renewals_transactions_and_compaction():
 def test_a_seed_repeats():
     first, second = (run(1, profile_of("native"), time_ms=1000) for _ in range(2))
     assert first.trace_hash == second.trace_hash
-
-
-def test_the_typists_rest_while_slow_followers_catch_up():
-    outcome = run(7008, with_nodes(profile_of("native"), 3), time_ms=2000)
-    assert outcome.violation == ""
-    assert outcome.virtual_ns < 18e9

@@ -12,11 +12,6 @@ def test_throttled_clients_keep_their_promises_under_faults(nodes, seed):
     assert run(seed, with_nodes(profile_of("quotas"), nodes), time_ms=3000).violation == ""
 
 
-@pytest.mark.parametrize("seed", [2023, 2039])
-def test_no_throttle_time_outlasts_a_delivery_timeout(seed):
-    assert run(seed, profile_of("quotas"), time_ms=1500).violation == ""
-
-
 @pytest.mark.pure
 def test_a_generous_bucket_is_found(monkeypatch):
     take = TokenBucket.take

@@ -11,6 +11,7 @@ from rafka.core.api.add_raft_voter_request import AddRaftVoterRequest, Listener
 from rafka.core.api.describe_quorum_request import DescribeQuorumRequest, PartitionData, TopicData
 from rafka.core.api.describe_quorum_response import DescribeQuorumResponse
 from rafka.core.api.remove_raft_voter_request import RemoveRaftVoterRequest
+from rafka.core.effects import Write
 from rafka.core.errors import ErrorCode
 from rafka.core.message import decode, encode
 from rafka.core.node.quorum.raft_manager import DIRECTORY
@@ -284,20 +285,38 @@ def test_a_leader_whose_disk_stays_full_lets_another_lead():
     world.settle()
 
 
-@pytest.mark.parametrize("writes", range(1, 6))
-def test_a_node_on_its_own_whose_disk_is_full_refuses_and_goes_on_once_there_is_room(writes):
+@pytest.mark.parametrize("refusals", range(1, 6))
+@pytest.mark.parametrize("restarts", [False, True], ids=["a proposal", "the first records of an epoch"])
+def test_a_node_on_its_own_whose_disk_is_full_refuses_and_goes_on_once_there_is_room(
+    restarts, refusals, monkeypatch
+):
+    """A proposal is rolled back and refused. The records that begin an epoch cannot be, and are retried."""
     world = World(1)
     world.commit()
-    world.crash(1, restart_ms=1)
-    world.run(20)
     (alone,) = world.members.values()
-    for _ in range(writes):
-        alone.disk.fail("write", errno.ENOSPC)
-    if alone.quorum is not None:
-        world.propose(alone)
-    world.run(5_000)
-    waiting = world.propose(alone)
-    assert world.run(5_000, lambda: waiting.outcome == "committed")
+    perform, refused_writes = alone.disk.perform, []
+
+    def refuse_appends(effect):
+        is_segment_write = isinstance(effect, Write) and effect.file.endswith(".log")
+        is_append = is_segment_write and effect.position >= len(alone.disk.files[effect.file].data)
+        if is_append and len(refused_writes) < refusals:
+            refused_writes.append(effect)
+            return alone.disk.fail_now(effect, errno.ENOSPC, share=0.0)
+        return perform(effect)
+
+    monkeypatch.setattr(alone.disk, "perform", refuse_appends)
+    if restarts:
+        world.crash(1, restart_ms=1)
+        world.run(3_000 * refusals)
+    else:
+        for _ in range(refusals):
+            proposal = world.propose(world.elect())
+            world.run(3_000)
+            assert proposal.outcome == ErrorCode.KAFKA_STORAGE_ERROR
+    assert len(refused_writes) == refusals
+
+    proposal = world.propose(alone)
+    assert world.run(5_000, lambda: proposal.outcome == "committed")
     assert alone.quorum.broken is None
     world.settle()
 

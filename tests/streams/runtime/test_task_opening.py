@@ -1,0 +1,35 @@
+"""The look-up of a task survives a lagging broker that denies one of the task's topics."""
+
+from types import SimpleNamespace
+
+import pytest
+
+from rafka.client.errors import BrokerError
+from rafka.client.network.topology import Topology
+from rafka.core.api.metadata_response import (
+    MetadataResponse,
+    MetadataResponsePartition,
+    MetadataResponseTopic,
+)
+from rafka.core.errors import ErrorCode
+from rafka.streams.runtime.engine.opening import look_up_task
+
+
+def metadata_of(name):
+    partitions = [MetadataResponsePartition(partition_index=0, leader_id=1)]
+    topic = MetadataResponseTopic(name=name, topic_id=name.encode().ljust(16), partitions=partitions)
+    return MetadataResponse(topics=[topic])
+
+
+def test_an_input_that_is_denied_while_the_sinks_are_looked_up_is_a_retriable_error():
+    cluster = SimpleNamespace(topology=Topology(), track=lambda names: None)
+    plan = SimpleNamespace(stores=[], input_topics=["in"], repartition_sinks=[], sink_topics=["out"])
+    script = look_up_task(SimpleNamespace(cluster=cluster), plan, 0, is_active=True)
+    next(script)
+    script.send(metadata_of("in"))
+
+    denial = MetadataResponseTopic(name="in", error_code=ErrorCode.UNKNOWN_TOPIC_OR_PARTITION)
+    cluster.topology.learn(MetadataResponse(topics=[denial]))
+    with pytest.raises(BrokerError, match="topic in") as raised:
+        script.send(metadata_of("out"))
+    assert raised.value.code == ErrorCode.UNKNOWN_TOPIC_OR_PARTITION
