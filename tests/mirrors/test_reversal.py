@@ -9,6 +9,7 @@ from rafka.client.mirrors.procedure import MirrorSide, drive
 from rafka.client.mirrors.rewind import reverse
 from rafka.client.mirrors.status import alter_mirror
 from rafka.client.mirrors.verify import verify
+from rafka.client.offsets import TopicPartition
 from rafka.core.log.epochs import Epochs
 from rafka.core.metadata.mirrors.model import UNREVERSED, MirrorAction
 from rafka.core.node.quorum.restored_copy import RESTORED
@@ -230,3 +231,10 @@ def test_the_cut_is_in_the_last_epoch_that_both_logs_have(monkeypatch, theirs, o
     logs[MirrorSide.SOURCE].entries, logs[MirrorSide.TARGET].entries = [*theirs, (1000, 10)], own
     monkeypatch.setattr(rewind, "_epoch_end", lambda log, _place, epoch: log.end(epoch, 12))
     assert drive(rewind._shared_end(FIRST, 1000), lambda step: step.script(logs[step.side]), None) == shared
+
+
+def test_a_rewind_names_its_topics_in_an_order_that_does_not_depend_on_the_hash_seed(monkeypatch):
+    names = [f"topic-{number:02}" for number in range(20)]
+    monkeypatch.setattr(rewind, "_need_coordinators", tuple)
+    script = rewind._move_groups_back(None, {TopicPartition(name, 0): None for name in names})
+    assert [topic.name for topic in next(script).request.topics] == names

@@ -6,6 +6,7 @@ from random import Random
 import pytest
 
 from rafka.core.log.formats.checkpoint import LOG_START, log_start_text
+from rafka.core.node.startup import Stage
 from rafka.core.record.builder import build_batch
 from rafka.core.replication.leader import LeaderState
 from rafka.sim.oracles.ledger import Violation
@@ -150,3 +151,13 @@ def test_a_leader_is_still_probed_after_its_log_has_failed() -> None:
         cluster[node_id].partition().log.is_offline = True
         assert len(list(probe.shown())) == is_seen
         assert probe.led() == []
+
+
+def test_replicas_are_not_probed_while_their_broker_is_loading() -> None:
+    # Until it has taken up its roles, a sole replica looks like the leader of epoch 0, even if it has moved away.
+    cluster = Seen()
+    cluster.topic("t", [1])
+    broker = cluster[1]
+    assert len(list(Probe(broker.node, broker.disk).views())) == 1
+    broker.node.startup.stage = Stage.LOADING
+    assert list(Probe(broker.node, broker.disk).views()) == []

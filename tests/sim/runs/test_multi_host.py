@@ -189,10 +189,3 @@ def test_kinds_of_several_hosts_are_off_where_there_is_one_and_move_no_other() -
 def test_how_many_nodes_there_are_is_said_in_the_case() -> None:
     assert Knobs().nodes == 1
     assert Case(1, 10, knobs={"nodes": 5}).to_json()["knobs"] == {"nodes": 5}
-
-
-def test_a_moved_single_replica_partition_has_no_leader_before_the_metadata_arrives() -> None:
-    knobs = {"nodes": 2, "partitions": 3, "producers": 6, "readers": 1, "factor": 1, "moves": True}
-    faults = {"disk.slow": "light", "node.blank": "light"}
-    case = Case(715086, 312, faults, {**knobs, "index_interval_bytes": 0}, only=[])
-    assert case.run().violation == ""

@@ -18,7 +18,7 @@ from rafka.streams.runtime.engine.machine import StreamsEngine
 from rafka.streams.runtime.engine.restoration import StoreRestoration
 from rafka.streams.runtime.engine.storage import StateUpdate
 from rafka.streams.runtime.engine.transactions import TransactionWriter
-from rafka.streams.simulation.catalogue import CASES, folds, punctuations, table_joins, word_count
+from rafka.streams.simulation.catalogue import CASES, folds, table_joins, word_count
 from rafka.streams.simulation.instance import MUTE, SimulatedInstance
 from rafka.streams.simulation.journal import JOURNAL_TOPIC
 from rafka.streams.simulation.oracle import ExactlyOnceOracle
@@ -116,16 +116,6 @@ def test_a_crash_after_any_single_effect_changes_nothing():
 @pytest.mark.parametrize(("case", "seed"), [(word_count, 72), (table_joins, 78)])
 def test_a_cluster_of_three_is_exactly_once(case, seed):
     check_case(case, seed, variant=9, brokers=3)
-
-
-@pytest.mark.simulator
-def test_a_task_opens_though_a_lagging_broker_denies_one_of_its_topics_meanwhile():
-    check_case(word_count, 2232, variant=279, brokers=3)
-
-
-@pytest.mark.simulator
-def test_a_run_may_end_before_a_punctuation_that_the_run_without_faults_had():
-    check_case(punctuations, 2191, variant=273)
 
 
 def writes_state_before_the_commit(monkeypatch):

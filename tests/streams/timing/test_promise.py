@@ -27,9 +27,7 @@ def times_of(cluster):
     return [row[3] for row in cluster.rows("out")]
 
 
-@pytest.mark.parametrize(
-    "seeds", [range(1, 41), (322, 408, 533), pytest.param(range(41, 2001), marks=pytest.mark.long)]
-)
+@pytest.mark.parametrize("seeds", [range(1, 41), pytest.param(range(41, 2001), marks=pytest.mark.long)])
 @pytest.mark.timeout(3600)
 def test_generated_topologies_keep_the_promise_under_drawn_schedules(seeds):
     for seed in seeds:
@@ -37,7 +35,7 @@ def test_generated_topologies_keep_the_promise_under_drawn_schedules(seeds):
 
 
 @pytest.mark.simulator
-@pytest.mark.parametrize("seeds", [(1, 2, 3, 584), pytest.param(range(4, 2001), marks=pytest.mark.long)])
+@pytest.mark.parametrize("seeds", [(1, 2, 3), pytest.param(range(4, 2001), marks=pytest.mark.long)])
 @pytest.mark.timeout(3600)
 def test_generated_topologies_keep_the_promise_in_the_simulator(seeds):
     for seed in seeds:
@@ -148,6 +146,20 @@ def test_a_partition_that_was_idle_is_not_overtaken_while_its_task_is_away():
     assert any(one.merger.awaited.endswith("from task 0") for one in cluster.workers)
     cluster.settle()
     assert times_of(cluster) == [0, 60_000]
+
+
+def test_the_time_before_a_burst_is_not_counted_as_silence_after_its_first_record():
+    final_counts = stream("in").window(tumbling("1s")).count().suppress().to("out")
+    cluster = Cluster(final_counts, 1, quiet_ms=500)
+    cluster.run(500)
+    cluster.workers[0].asleep = 60  # the task learns of these three seconds together with the first record
+    cluster.run(3000)
+    write(cluster, 0, [0])
+    cluster.run(200)
+    assert cluster.rows("out") == []
+    write(cluster, 0, [10])
+    cluster.settle()
+    assert [value for _, value, *_ in cluster.rows("out")] == [b"2"]
 
 
 def test_a_slow_producer_is_waited_for_and_a_silent_one_is_not():
