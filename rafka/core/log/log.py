@@ -18,7 +18,7 @@ A read that cannot succeed returns an error code (`replay` raises instead):
 
     OFFSET_OUT_OF_RANGE   The offset is deleted, or not written yet. `scan_batches` and `read_batch_at` find nothing.
     KAFKA_STORAGE_ERROR   Not now: the disk failed, a key is missing, or the segment kept changing. A retry may work.
-                          Three disk errors in a row set `is_damaged`.
+                          Three disk errors in a row, of all searches or of the same read, set `is_damaged`.
     CORRUPT_MESSAGE       The bytes are not those that were written, and `is_damaged` is set; or they do not decrypt.
                           A retry on this replica does not help.
 

@@ -252,6 +252,7 @@ class LogState:
         "is_offline": "Whether appends are refused for good.",
         "is_damaged": "Whether stored data is corrupt, so that the log must be copied from a complete replica.",
         "failed_searches": "The number of consecutive searches that ended in a disk error.",
+        "failed_reads": "How often each read of a segment, by file, position and length, has failed in a row.",
         "next_verification_at": "The earliest time for the next `verify`.",
     }
 
@@ -320,6 +321,7 @@ class LogState:
         self.is_offline = False
         self.is_damaged = False
         self.failed_searches = 0
+        self.failed_reads: dict[tuple[File, int, int], int] = {}
         self.next_verification_at = 0
 
     @abstractmethod

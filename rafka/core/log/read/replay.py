@@ -5,7 +5,7 @@ from collections.abc import Callable
 from rafka.core.effects import Read
 from rafka.core.errors import CorruptRecord
 from rafka.core.log.compaction import swap
-from rafka.core.log.directory import data_of
+from rafka.core.log.read.segment_reader import data_of_read
 from rafka.core.log.segment import Segment
 from rafka.core.log.state import LogState
 from rafka.core.record.batch import HEADER_BYTES, Header, check, size_at
@@ -27,7 +27,7 @@ def replay(
     generation = log.generation
     try:
         for segment, end in [(segment, segment.size_bytes) for segment in log.segments]:
-            yield from _walk(segment, take, end, step_bytes)
+            yield from _walk(log, segment, take, end, step_bytes)
     except CorruptRecord:
         if log.generation == generation:  # otherwise the log was truncated under a new leader
             log.mark_damaged()
@@ -37,12 +37,12 @@ def replay(
 
 
 def _walk(
-    segment: Segment, take: Callable[[memoryview, Header], None], end: int, step_bytes: int
+    log: LogState, segment: Segment, take: Callable[[memoryview, Header], None], end: int, step_bytes: int
 ) -> Script[None]:
     position, length = 0, READ_BYTES
     while position < end:
         loaded = yield Read(segment.file, position, length)
-        view = memoryview(data_of(loaded))[: end - position]
+        view = memoryview(data_of_read(log, segment.file, position, length, loaded))[: end - position]
         used, pause_at = 0, step_bytes
         while len(view) - used >= HEADER_BYTES:
             size = size_at(view, used)[1]

@@ -10,7 +10,7 @@ from collections.abc import Callable
 from rafka.core.errors import CorruptRecord, ErrorCode, StorageError
 from rafka.core.log.formats.chain import chained
 from rafka.core.log.read import index_loader, segment_reader
-from rafka.core.log.read.segment_reader import Moved
+from rafka.core.log.read.segment_reader import UNREADABLE, Moved
 from rafka.core.log.segment import UNBOUNDED, Segment
 from rafka.core.log.state import LogState
 from rafka.core.record.batch import HEADER_BYTES, LENGTH_OVERHEAD, MAGIC, Header
@@ -19,8 +19,6 @@ from rafka.core.script import Script, T
 
 LOOKUP_BYTES = 16 << 10
 ATTEMPTS = 8
-UNREADABLE = 3
-"""The number of consecutive searches with a disk error after which a log counts as damaged."""
 
 
 def with_retries(log: LogState, attempt: Callable[[], Script[T]]) -> Script[T | ErrorCode]:

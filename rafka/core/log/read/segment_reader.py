@@ -5,14 +5,20 @@ from contextlib import suppress
 
 from rafka.core.effects import Read
 from rafka.core.errors import CorruptRecord
+from rafka.core.events import DiskEvent, Failed
 from rafka.core.log.directory import data_of
 from rafka.core.log.segment import Segment
 from rafka.core.log.state import LogState
 from rafka.core.record.batch import HEADER_BYTES, Batch, Header, check, size_at
 from rafka.core.script import Script
+from rafka.core.types import File
 
 CHECK_BYTES = 128 << 10
 """The bytes checked per read; a single batch may be larger."""
+UNREADABLE = 3
+"""The number of consecutive disk errors, of one read or of all searches, after which a log counts as damaged."""
+FAILED_READS_MAX = 16
+"""The number of different failed reads that a log remembers."""
 
 
 class Moved(Exception):
@@ -32,6 +38,22 @@ def read(log: LogState, segment: Segment, position: int, length: int) -> Script[
     is_here = bool(log.segments) and log.segment_of(segment.base_offset) is segment
     if not is_here or generation != log.generation or segment.file != file:
         raise Moved
+    return data_of_read(log, file, position, length, loaded)
+
+
+def data_of_read(log: LogState, file: File, position: int, length: int, loaded: DiskEvent) -> bytes:
+    """Return the bytes that a read of a segment gave, or raise StorageError. Repeated failures set `is_damaged`.
+
+    Each read has its own count, so that reads which succeed elsewhere in the log cannot hide an unreadable sector.
+    """
+    failed_reads, key = log.failed_reads, (file, position, length)
+    failures = failed_reads.pop(key, 0)
+    if isinstance(loaded, Failed):
+        failed_reads[key] = failures + 1
+        if failed_reads[key] >= UNREADABLE:
+            log.mark_damaged()
+        if len(failed_reads) > FAILED_READS_MAX:
+            del failed_reads[next(iter(failed_reads))]
     return data_of(loaded)
 
 

@@ -440,4 +440,10 @@ def _after_pending_writes(partition: Partition, method: Callable[[ErrorCode, Now
 
 
 def _can_retry_load(partition: Partition) -> bool:
-    return not (partition.log.is_damaged or partition.log.is_offline)
+    """Return whether a failed load may succeed later.
+
+    Corrupt bytes stay corrupt, but a disk error may end. An unreadable log is therefore tried again although it counts
+    as damaged, because there may be no other replica to take over.
+    """
+    log = partition.log
+    return not log.is_offline and (not log.is_damaged or bool(log.failed_reads))

@@ -8,12 +8,13 @@ from rafka.core.api.fetch_request import FetchPartition, ReplicaState
 from rafka.core.errors import CorruptRecord, ErrorCode
 from rafka.core.log.log import Log
 from rafka.core.log.read import search
-from rafka.core.log.read.search import UNREADABLE
+from rafka.core.log.read.segment_reader import UNREADABLE
 from rafka.core.node.replicas.manager import RENEW_NS
 from rafka.core.record.batch import Header
 from rafka.core.record.builder import Record, build_batch
 from rafka.core.replication.follower import whole_batches
-from rafka.sim.world.disk import Inode
+from rafka.core.script import run
+from rafka.sim.world.disk import SECTOR_BYTES, Inode
 from tests.core.node.brokers import MS, Cluster
 from tests.core.node.replicas.test_manager import Producer, fetched
 from tests.core.node.replicas.test_offline_replicas import Sick
@@ -209,6 +210,24 @@ def test_an_unreadable_sector_fails_only_its_own_partition(replica_id):
     unreadable, sound = cluster[1].connect().ask(request).responses[0].partitions
     assert (unreadable.error_code, bool(unreadable.records)) == (ErrorCode.KAFKA_STORAGE_ERROR, False)
     assert (sound.error_code, bool(sound.records)) == (ErrorCode.NONE, True)
+
+
+@pytest.mark.pure
+def test_reads_that_succeed_in_between_do_not_hide_an_unreadable_sector():
+    """The reader of schema ids scans the headers before each attempt to read a batch."""
+    cluster, _ = three_have(b"a" * 3 * search.LOOKUP_BYTES)
+    Sick(cluster, 1)
+    broker, log = cluster[1], cluster[1].partition().log
+    broker.disk.files[log.segments[0].file].bad.add(2 * search.LOOKUP_BYTES // SECTOR_BYTES)
+    results = []
+    for _ in range(UNREADABLE):
+        assert not log.is_damaged
+        for script in (log.scan_batches(0, 1), log.read_batch_at(0)):
+            run(script, log.out, lambda result, _now: results.append(result))
+            cluster.wait(100)
+    assert [result is ErrorCode.KAFKA_STORAGE_ERROR for result in results] == [False, True] * UNREADABLE
+    cluster.wait(1_000)
+    assert cluster.image().leader == 2
 
 
 def test_a_follower_takes_what_is_sound_before_the_damage():
