@@ -9,14 +9,16 @@ from typing import Generic, TypeVar
 T = TypeVar("T")
 BYTES_MAX = 8 << 20
 ENTRY_BYTES = 512
+"""The memory that each entry is assumed to take in addition to its value."""
 
 
 class ExpiringCache(Generic[T]):
-    """Drops the least recently used entries beyond `bytes_max`."""
+    """A cache that drops its least recently used entries once their total size exceeds `bytes_max`."""
 
     def __init__(self, bytes_max: int = BYTES_MAX) -> None:
         self._bytes_max = bytes_max
         self._entries: OrderedDict[Hashable, tuple[T, int, float]] = OrderedDict()
+        """Each entry is a value, its size in bytes, and its expiry by `time.monotonic`. The oldest use comes first."""
         self._size_bytes = 0
 
     def get(self, key: Hashable) -> T | None:
@@ -26,6 +28,7 @@ class ExpiringCache(Generic[T]):
         return entry[0]
 
     def put(self, key: Hashable, value: T, size_bytes: int, keep_s: float = inf) -> None:
+        """Store a value for `keep_s` seconds. With 0, only remove the key's earlier value."""
         if key in self._entries:
             self._size_bytes -= self._entries.pop(key)[1]
         if keep_s:

@@ -29,15 +29,17 @@ T = TypeVar("T", bound=bytes | SchemaData)
 TIMEOUT_S = 35.0
 RESPONSE_BYTES_MAX = 32 << 20
 SCHEMA_S = 300.0
+"""How long a fetched schema is reused."""
 RECENT_S = 1.0
 """The time for which an error, or an answer that can change, is reused."""
 
 
 class DecodedRecord(NamedTuple):
-    """A key or value as JSON. kind: AVRO, JSON or PROTOBUF. The rest is as in `operations.ShownData`."""
+    """A record's key or value, decoded to JSON. `message` and `is_exact` are as in `operations.ShownData`."""
 
     schema_id: int | UUID
     kind: str
+    """AVRO, JSON or PROTOBUF."""
     value: Any
     message: str | None = None
     is_exact: bool = True
@@ -60,7 +62,7 @@ def subject_path(subject: str) -> str:
 
 
 def schema_path(schema_id: int | UUID, subject: str, below: str = "", **query: str) -> str:
-    """Return the path and query of a schema, or of something `below` it. subject: tells the context of an id."""
+    """Return the path and query of a schema, or of the resource `below` it. `subject` selects the id's context."""
     if isinstance(schema_id, UUID):
         return f"/schemas/guids/{schema_id}{below}"
     query |= {"subject": subject} if subject else {}
@@ -68,9 +70,10 @@ def schema_path(schema_id: int | UUID, subject: str, below: str = "", **query: s
 
 
 class RegistryClient:
-    """Use it in `async with`. The methods raise RegistryError.
+    """An asynchronous schema registry client, for use in `async with`. Its methods raise RegistryError.
 
-    url: may hold user:password@. token: a bearer token instead. tls: by default the system's certificates are trusted.
+    `url` may contain `user:password@`; `token` is a bearer token to send instead. Without `tls`, the system's
+    certificates are trusted.
     """
 
     def __init__(self, url: str, *, token: str = "", tls: ssl.SSLContext | None = None) -> None:
@@ -91,10 +94,10 @@ class RegistryClient:
         if not (token.isascii() and token.isprintable()) or " " in token:
             raise RafkaError("the registry's token has spaces, line ends or characters outside ASCII")
         self.url = str(parsed.copy_with(userinfo=b"")).rstrip("/")
-        """Without the login."""
+        """The registry's URL without the login."""
         *_, folder, last = ["", *parsed.raw_path.decode().rstrip("/").split("/")]
         self.context = context_named(unquote(last)) if folder == "contexts" else DEFAULT_CONTEXT
-        """That of the subjects which name none."""
+        """The context of subjects that name none. A URL selects one by ending in /contexts/NAME."""
         basic = b64encode(f"{parsed.username}:{parsed.password}".encode()).decode()
         self._authorization = f"Bearer {token}" if token else f"Basic {basic}" if parsed.userinfo else ""
         trust = tls or default_context_for(self.url)
@@ -118,7 +121,7 @@ class RegistryClient:
         return other
 
     async def request(self, method: str, path: str, json: object = None, *, keep_s: float = 0) -> Any:
-        """Return a response's JSON. keep_s: the time for which the same request gets the same answer."""
+        """Send a request and return the response's JSON. The same request reuses the answer for `keep_s` seconds."""
         body = b"" if json is None else dump_json(json)
         key = self._authorization, method, path, body
         if not keep_s or (answer := self._answers.get(key)) is None:
@@ -139,14 +142,14 @@ class RegistryClient:
         return await self.request("GET", path)
 
     async def source(self, schema_id: int | UUID, subject: str = "") -> SchemaSource:
-        """Return a schema with all that it references. subject: one that may have it, which tells its context."""
+        """Return a schema with all that it references. `subject` selects the context in which the id is looked up."""
 
         async def content(path: str) -> SchemaContent:
             answer = json_object(await self.request("GET", path, keep_s=SCHEMA_S), "The registry's answer")
-            found, owner = SchemaContent.from_json(answer), optional(answer, "subject", str)
-            if owner is None and found.references and isinstance(schema_id, UUID):
+            schema, owner = SchemaContent.from_json(answer), optional(answer, "subject", str)
+            if owner is None and schema.references and isinstance(schema_id, UUID):
                 owner = await self._context_of_guid(schema_id)
-            return found.qualified(owner or subject)
+            return schema.qualified(owner or subject)
 
         async def fetch(reference: SchemaReference) -> SchemaContent:
             return await content(
@@ -156,10 +159,10 @@ class RegistryClient:
         return await resolve(await content(schema_path(schema_id, subject)), fetch)
 
     async def ids_of(self, guid: UUID) -> list[tuple[str, int]]:
-        """Return the contexts that have a schema, each as a subject without a name, and its id there."""
+        """Return where a schema is registered, as pairs of a context (spelled `:.context:`) and the id in it."""
         answer = await self.request("GET", f"/schemas/guids/{guid}/ids", keep_s=RECENT_S)
-        places = [json_object(one, "The registry's answer") for one in answer]
-        return [(f":{required(one, 'context', str)}:", required(one, "id", int)) for one in places]
+        entries = [json_object(entry, "The registry's answer") for entry in answer]
+        return [(f":{required(entry, 'context', str)}:", required(entry, "id", int)) for entry in entries]
 
     async def _context_of_guid(self, guid: UUID) -> str:
         try:
@@ -181,7 +184,7 @@ class RegistryClient:
     async def encode(
         self, value: Any, schema_id: int | UUID, message: str | None = None, subject: str = ""
     ) -> bytes:
-        """Serialize a JSON value. message: the name of a Protobuf message, by default the schema's first."""
+        """Serialize a JSON value. For Protobuf, `message` names the message, by default the schema's first."""
         data = await in_worker(operations.encode, await self.source(schema_id, subject), value, message)
         return prefix_of(schema_id) + data
 
@@ -189,26 +192,28 @@ class RegistryClient:
         """Decode many keys or values at a fraction of the cost. Use `decode` for those that the result lacks."""
         parts = [(data, item) for data in dict.fromkeys(items) if (item := _taken_apart(data))]
         sources = await self._sources([item for _, item in parts])
-        calls = {at: (source, parts[at][1].body) for at, source in sources.items()}
+        calls = {index: (source, parts[index][1].body) for index, source in sources.items()}
         return {
-            parts[at][0]: DecodedRecord(parts[at][1].schema_id, sources[at].kind, *shown)
-            for at, shown in (await batch_in_worker(operations.show, calls)).items()
+            parts[index][0]: DecodedRecord(parts[index][1].schema_id, sources[index].kind, *shown)
+            for index, shown in (await batch_in_worker(operations.show, calls)).items()
         }
 
     async def encode_batch(self, items: list[SchemaValue]) -> dict[SchemaValue, bytes]:
         """Serialize many values at a fraction of the cost. Use `encode` for those that the result lacks."""
         sources = await self._sources(items)
-        calls = {at: (source, items[at].value, items[at].message) for at, source in sources.items()}
+        calls = {
+            index: (source, items[index].value, items[index].message) for index, source in sources.items()
+        }
         encoded = await batch_in_worker(operations.encode, calls)
-        return {items[at]: prefix_of(items[at].schema_id) + data for at, data in encoded.items()}
+        return {items[index]: prefix_of(items[index].schema_id) + data for index, data in encoded.items()}
 
     async def _sources(self, items: list[SchemaData] | list[SchemaValue]) -> dict[int, SchemaSource]:
-        """Return the items' schemas by index, up to the first failure, which may have taken TIMEOUT_S."""
+        """Return the items' schemas by index. It stops at the first failure, since each failure can take TIMEOUT_S."""
         names, sources = [(one.schema_id, one.subject) for one in items], {}
         with suppress(RegistryError):
             for name in dict.fromkeys(names):
                 sources[name] = await self.source(*name)
-        return {at: sources[name] for at, name in enumerate(names) if name in sources}
+        return {index: sources[name] for index, name in enumerate(names) if name in sources}
 
     async def _send(self, method: str, path: str, body: bytes) -> bytes:
         headers = {

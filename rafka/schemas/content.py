@@ -1,4 +1,4 @@
-"""A schema as a registry holds it, and the collection of all that it references."""
+"""A schema as a registry stores it, and the resolution of its references to other schemas."""
 
 from base64 import b64decode
 from collections.abc import Awaitable, Callable
@@ -19,42 +19,49 @@ DEPTH_MAX = 100
 
 
 class SchemaReference(NamedTuple):
-    """name: a type's name in Avro, a `$ref` in JSON Schema, an import in Protobuf."""
+    """A schema's reference to one version of another subject."""
 
     name: str
+    """A type's name in Avro, a `$ref` in JSON Schema, or an import in Protobuf."""
     subject: str
     version: int
 
 
 @attrs.frozen
 class SchemaContent:
-    """All that an id stands for. contract: `metadata` and `ruleSet`, which only clients interpret."""
+    """Everything that a schema id stands for."""
 
     kind: str
     text: str
     references: tuple[SchemaReference, ...] = ()
     contract: JsonObject = attrs.field(factory=dict, hash=False)
+    """The data contract: `metadata` and `ruleSet`, which only clients interpret."""
     stored_md5: str | None = attrs.field(default=None, eq=False)
+    """A stored digest in base64. If present, it is the GUID, and none is computed."""
 
     @classmethod
     def from_json(cls, body: JsonObject) -> "SchemaContent":
         """Read a request, a response or a stored value. Raises HttpError."""
-        listed = [json_object(one, "A reference") for one in optional(body, "references", list) or ()]
+        listed = [json_object(entry, "A reference") for entry in optional(body, "references", list) or ()]
         return cls(
             (optional(body, "schemaType", str) or AVRO).upper(),
             optional(body, "schema", str) or "",
             tuple(
                 SchemaReference(
-                    required(one, "name", str), required(one, "subject", str), required(one, "version", int)
+                    required(entry, "name", str),
+                    required(entry, "subject", str),
+                    required(entry, "version", int),
                 )
-                for one in listed
+                for entry in listed
             ),
             {name: body[name] for name in ("metadata", "ruleSet") if optional(body, name, dict) is not None},
         )
 
     def to_json(self) -> JsonObject:
         kind = {} if self.kind == AVRO else {"schemaType": self.kind}
-        references = {"references": [one._asdict() for one in self.references]} if self.references else {}
+        references = (
+            {"references": [reference._asdict() for reference in self.references]} if self.references else {}
+        )
         return {**kind, **references, **self.contract, "schema": self.text}
 
     @cached_property
@@ -69,7 +76,9 @@ class SchemaContent:
 
     def qualified(self, subject: str) -> "SchemaContent":
         """Return the schema of a subject with references that name their context, which by default is the subject's."""
-        references = tuple(one._replace(subject=qualified(one.subject, subject)) for one in self.references)
+        references = tuple(
+            reference._replace(subject=qualified(reference.subject, subject)) for reference in self.references
+        )
         return self if references == self.references else attrs.evolve(self, references=references)
 
     def metadata_property(self, name: str) -> object:
@@ -81,7 +90,7 @@ async def resolve(
     content: SchemaContent, fetch: Callable[[SchemaReference], Awaitable[SchemaContent]]
 ) -> SchemaSource:
     """Return a schema with all its dependencies. Of references with one name, the schema's own or the first wins."""
-    own = {one.name: one for one in content.references}
+    direct = {reference.name: reference for reference in content.references}
     seen: set[str] = set()
     dependencies = []
 
@@ -93,7 +102,7 @@ async def resolve(
             if len(seen) > DEPENDENCIES_MAX or depth > DEPTH_MAX:
                 why = f"A schema may reference {DEPENDENCIES_MAX} others, {DEPTH_MAX} levels deep."
                 raise RegistryError(RegistryCode.TOO_LARGE, why)
-            target = await fetch(own.get(reference.name, reference))
+            target = await fetch(direct.get(reference.name, reference))
             if target.kind != content.kind:
                 why = f"The reference {reference.name} is of type {target.kind}, not {content.kind}."
                 raise RegistryError(RegistryCode.INVALID_SCHEMA, why)

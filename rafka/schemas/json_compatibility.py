@@ -21,13 +21,17 @@ _SIZES = {"string": "Length", "array": "Items", "object": "Properties"}
 
 
 class JsonComparison:
-    """One comparison of two schemas."""
+    """Checks a reader's JSON Schema against a writer's, and remembers the result for each pair of subschemas."""
 
     def __init__(self, is_lenient: bool) -> None:
         self._is_lenient = is_lenient
         self._failed: dict[object, list[str]] = {}
         self._assumed: dict[object, None] = {}
-        """The pairs that are being compared, which ends recursion, and those that hold if these do."""
+        """The pairs that count as compatible, in order of insertion.
+
+        A pair is added when its comparison starts, which ends the recursion of a recursive schema. If the pair
+        fails, it is removed with all later pairs, because their proofs may have relied on it.
+        """
 
     def problems(
         self, writer: JsonNode, reader: JsonNode, path: str, types: frozenset[str] = ALL_TYPES
@@ -40,11 +44,11 @@ class JsonComparison:
             return self._failed[pair]
         before = len(self._assumed)
         self._assumed[pair] = None
-        if found := list(islice(self._compare(writer, reader, path, types), PROBLEMS_MAX)):
-            self._failed[pair] = found
+        if problems := list(islice(self._compare(writer, reader, path, types), PROBLEMS_MAX)):
+            self._failed[pair] = problems
             while len(self._assumed) > before:
                 self._assumed.popitem()
-        return found
+        return problems
 
     def _compare(self, writer: JsonNode, reader: JsonNode, path: str, types: frozenset[str]) -> Iterator[str]:
         parts = list(writer.conjuncts(set()))
@@ -59,32 +63,40 @@ class JsonComparison:
                 return
         unions = [union for part in parts for union in part.unions()]
         for needed in reader.conjuncts(set()):
-            found = _best(self._keywords(part, needed, path, types) for part in parts)
+            problems = _best(self._keywords(part, needed, path, types) for part in parts)
             for options in needed.unions():
-                found += _best(self._one_of(cases, options, path, types) for cases in (*unions, [writer]))
-            if found and unions:
-                found = (
+                problems += _best(self._one_of(cases, options, path, types) for cases in (*unions, [writer]))
+            # The writer as a whole gave no proof, but it is enough if every case of one of its unions has one.
+            if problems and unions:
+                problems = (
                     _best(
                         (problem for case in cases for problem in self.problems(case, needed, path, types))
                         for cases in unions
                     )
-                    and found
+                    and problems
                 )
-            yield from found
+            yield from problems
 
     def _one_of(
         self, cases: list[JsonNode], options: list[JsonNode], path: str, types: frozenset[str]
     ) -> Iterator[str]:
-        """Find one of the reader's options for each type of each of the writer's cases."""
+        """Yield problems unless, for each JSON type, each case of the writer's union fits an option of the
+        reader's.
+        """
         for case in cases:
-            for kind in sorted(types):
+            for json_type in sorted(types):
                 likeliest = sorted(
-                    options, key=lambda one: (one.schema != case.schema, kind not in one.types())
+                    options,
+                    key=lambda option: (option.schema != case.schema, json_type not in option.types()),
                 )
-                found = _best(self.problems(case, one, path, frozenset([kind])) for one in likeliest)
+                problems = _best(
+                    self.problems(case, option, path, frozenset([json_type])) for option in likeliest
+                )
                 inner = (union for part in case.conjuncts(set()) for union in part.unions())
-                if found and all(any(self._one_of(one, options, path, frozenset([kind]))) for one in inner):
-                    yield from found
+                if problems and all(
+                    any(self._one_of(union, options, path, frozenset([json_type]))) for union in inner
+                ):
+                    yield from problems
 
     def _keywords(
         self, writer: JsonNode, reader: JsonNode, path: str, types: frozenset[str]
@@ -96,8 +108,8 @@ class JsonComparison:
         if reader.values() is not None:
             yield f"{path}: the reader allows only listed values"
         types &= reader.types()
-        for kind in sorted(types & _SIZES.keys()):
-            yield from _sizes(writer, reader, path, _SIZES[kind])
+        for json_type in sorted(types & _SIZES.keys()):
+            yield from _sizes(writer, reader, path, _SIZES[json_type])
         if "string" in types and reader.get("pattern") not in (None, writer.get("pattern")):
             yield _stricter(path, "pattern")
         if types & {"integer", "number"}:
@@ -125,9 +137,11 @@ class JsonComparison:
     def _arrays(self, writer: JsonNode, reader: JsonNode, path: str) -> Iterator[str]:
         written, read = writer.items(), reader.items()
         count = max(len(written), len(read))
-        for at in range(count):
-            where = f"{path}/items" if at == count - 1 else f"{path}/items/{at}"
-            yield from self.problems(written[min(at, len(written) - 1)], read[min(at, len(read) - 1)], where)
+        for index in range(count):
+            where = f"{path}/items" if index == count - 1 else f"{path}/items/{index}"
+            yield from self.problems(
+                written[min(index, len(written) - 1)], read[min(index, len(read) - 1)], where
+            )
         if reader.get("uniqueItems") and not writer.get("uniqueItems"):
             yield _stricter(path, "uniqueItems")
         if reader.get("contains") is not None:
@@ -142,24 +156,24 @@ class JsonComparison:
         for name in written | read:
             if self._is_lenient and not (name in written and name in read):
                 continue
-            where, given = f"{path}/properties/{name}", writer.property_schemas(name)
+            where, written_schemas = f"{path}/properties/{name}", writer.property_schemas(name)
             for needed in reader.property_schemas(name):
-                found = _best(self.problems(one, needed, where) for one in given)
-                if found and name not in written and given[0].schema is True:
+                problems = _best(self.problems(schema, needed, where) for schema in written_schemas)
+                if problems and name not in written and written_schemas[0].schema is True:
                     yield (
                         f"{where}: the writer allows any value for this undeclared property; use schemas with "
                         '"additionalProperties": false, or set compatibilityPolicy to LENIENT'
                     )
                 else:
-                    yield from found
+                    yield from problems
         old, new = writer.get("patternProperties", {}), reader.get("patternProperties", {})
         others = writer.other_properties()
         for pattern in old | new:
             needed = reader.at(new[pattern]) if pattern in new else reader.other_properties()
-            for one in (
+            for schema in (
                 [writer.at(old[pattern])] if pattern in old else [others, *map(writer.at, old.values())]
             ):
-                yield from self.problems(one, needed, f"{path}/patternProperties/{pattern}")
+                yield from self.problems(schema, needed, f"{path}/patternProperties/{pattern}")
         if not (self._is_lenient and (others.schema is True or reader.other_properties().schema is False)):
             yield from self.problems(others, reader.other_properties(), f"{path}/additionalProperties")
         key = "propertyNames"
@@ -170,14 +184,14 @@ class JsonComparison:
         for name in reader.get("required", ()):
             if name not in required and reader.property_schemas(name)[0].get("default", ...) is ...:
                 yield f"{path}/required: only the reader requires {name}, and it has no default"
-        given = writer.dependencies()
+        written_dependencies = writer.dependencies()
         for (name, is_list), needed in reader.dependencies().items():
             if not is_list:
-                old = writer.at(given.get((name, False), True))
+                old = writer.at(written_dependencies.get((name, False), True))
                 yield from self.problems(
                     old, reader.at(needed), f"{path}/dependencies/{name}", frozenset(["object"])
                 )
-            elif set(needed) - required - set(given.get((name, True), ())):
+            elif set(needed) - required - set(written_dependencies.get((name, True), ())):
                 yield _stricter(path, f"dependencies/{name}")
 
 
@@ -185,9 +199,9 @@ def _best(attempts: Iterable[Iterable[str]]) -> list[str]:
     """Return no problems if one attempt at a proof has none, and otherwise those of the first."""
     first: list[str] = []
     for attempt in attempts:
-        if not (found := list(islice(attempt, PROBLEMS_MAX))):
+        if not (problems := list(islice(attempt, PROBLEMS_MAX))):
             return []
-        first = first or found
+        first = first or problems
     return first
 
 

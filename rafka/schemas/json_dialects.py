@@ -46,11 +46,11 @@ _POSIX = {
 def mend(schema: Any) -> None:
     """Change a schema and its subschemas in place. They accept the same documents."""
     if isinstance(schema, list):
-        for one in schema:
-            mend(one)
+        for subschema in schema:
+            mend(subschema)
     if not isinstance(schema, dict):
         return
-    if isinstance(names := schema.get("required"), list) and all(isinstance(one, str) for one in names):
+    if isinstance(names := schema.get("required"), list) and all(isinstance(name, str) for name in names):
         schema["required"] = list(dict.fromkeys(names))
         if not names:
             del schema["required"]
@@ -59,7 +59,9 @@ def mend(schema: Any) -> None:
     if isinstance(schema.get("pattern"), str):
         schema["pattern"] = _Pattern(schema["pattern"])
     if isinstance(schema.get("patternProperties"), dict):
-        schema["patternProperties"] = {_Pattern(key): one for key, one in schema["patternProperties"].items()}
+        schema["patternProperties"] = {
+            _Pattern(key): subschema for key, subschema in schema["patternProperties"].items()
+        }
     for key, content in schema.items():
         if key not in _DATA:
             mend(list(content.values()) if key in _BY_NAME and isinstance(content, dict) else content)
@@ -84,7 +86,10 @@ class _Pattern(str):
 
 
 def _translated(pattern: str) -> str:
-    """An unknown property stays, and fails the documents that it is matched with."""
+    """Translate a Java or JavaScript pattern to the syntax of `re`.
+
+    An unknown Unicode property stays as it is, so documents that are matched against the pattern fail.
+    """
     is_in_class = False
 
     def respell(found: re.Match[str]) -> str:
@@ -109,7 +114,12 @@ def _spans(name: str, *, is_negated: bool) -> str:
     else:
         name = re.sub("^(Is|gc=|General_Category=)", "", name)
         name = _CATEGORIES.get(name, name)
-        spans = sorted(one for key, some in _by_category().items() if name in (key, key[0]) for one in some)
+        spans = sorted(
+            span
+            for key, category_spans in _by_category().items()
+            if name in (key, key[0])
+            for span in category_spans
+        )
     if spans and is_negated:
         starts, ends = (
             [0, *(last + 1 for _, last in spans)],
@@ -121,9 +131,9 @@ def _spans(name: str, *, is_negated: bool) -> str:
 
 @cache
 def _by_category() -> dict[str, list[tuple[int, int]]]:
-    spans, at = defaultdict(list), 0
+    spans, start = defaultdict(list), 0
     for category, run in groupby(map(unicodedata.category, map(chr, range(sys.maxunicode + 1)))):
         size = len(list(run))
-        spans[category].append((at, at + size - 1))
-        at += size
+        spans[category].append((start, start + size - 1))
+        start += size
     return spans

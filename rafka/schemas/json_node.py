@@ -1,4 +1,4 @@
-"""A position in a JSON Schema, with the differences between drafts evened out."""
+"""Navigates a JSON Schema for the compatibility check, and hides the differences between drafts."""
 
 import re
 from collections.abc import Iterator
@@ -14,7 +14,7 @@ _REFERENCES = ("$ref", "$dynamicRef", "$recursiveRef")
 
 
 def resource_of(schema: Any, draft: Any) -> Resource[Any]:
-    """Wrap a schema for the resolver. draft: the validator, or its class, for a schema without `$schema`."""
+    """Wrap a schema for the resolver. The validator or validator class `draft` applies if it has no `$schema`."""
     return Resource.from_contents(schema, specification_with(draft.META_SCHEMA["$schema"]))
 
 
@@ -38,15 +38,23 @@ class JsonNode:
 
     def child(self, *keywords: str) -> "JsonNode":
         """Return the subschema under the first of these keywords that is present, or one that accepts all."""
-        return self.at(next((self.get(one) for one in keywords if self.get(one) is not None), True))
+        return self.at(
+            next((self.get(keyword) for keyword in keywords if self.get(keyword) is not None), True)
+        )
 
     def children(self) -> list["JsonNode"]:
-        return [self.at(one.contents) for one in resource_of(self.schema, self.validator).subresources()]
+        return [
+            self.at(resource.contents) for resource in resource_of(self.schema, self.validator).subresources()
+        ]
 
     def targets(self) -> list["JsonNode"]:
         """Return the schemas that this one refers to. Raises Unresolvable."""
-        found = [self.resolver.lookup(self.get(one)) for one in _REFERENCES if self.get(one) is not None]
-        return [JsonNode(one.contents, one.resolver, self.validator) for one in found]
+        resolved = [
+            self.resolver.lookup(self.get(keyword))
+            for keyword in _REFERENCES
+            if self.get(keyword) is not None
+        ]
+        return [JsonNode(target.contents, target.resolver, self.validator) for target in resolved]
 
     def conjuncts(self, seen: set[int]) -> Iterator["JsonNode"]:
         """Yield the schemas that a value must all match: this one, and those of `$ref` and `allOf`."""
@@ -63,7 +71,7 @@ class JsonNode:
             yield from part.conjuncts(seen)
 
     def unions(self) -> list[list["JsonNode"]]:
-        return [[self.at(one) for one in self.get(key)] for key in ("anyOf", "oneOf") if self.get(key)]
+        return [[self.at(option) for option in self.get(key)] for key in ("anyOf", "oneOf") if self.get(key)]
 
     def accepts(self, value: Any) -> bool:
         return next(self.validator.descend(value, self.schema, resolver=self.resolver), None) is None
@@ -93,12 +101,14 @@ class JsonNode:
 
     def property_schemas(self, name: str) -> list["JsonNode"]:
         """Return the schemas that a property must all match."""
-        found = [
-            one for pattern, one in self.get("patternProperties", {}).items() if re.search(pattern, name)
+        schemas = [
+            schema
+            for pattern, schema in self.get("patternProperties", {}).items()
+            if re.search(pattern, name)
         ]
         if name in self.get("properties", {}):
-            found.insert(0, self.get("properties")[name])
-        return [self.at(one) for one in found] or [self.other_properties()]
+            schemas.insert(0, self.get("properties")[name])
+        return [self.at(schema) for schema in schemas] or [self.other_properties()]
 
     def items(self) -> list["JsonNode"]:
         """Return the schemas of an array's items by position. The last applies to all further items."""
@@ -111,5 +121,7 @@ class JsonNode:
         """Return what the presence of a property requires, by its name and by whether that is a list of names."""
         keywords = ("dependencies", "dependentRequired", "dependentSchemas")
         return {
-            (name, isinstance(one, list)): one for key in keywords for name, one in self.get(key, {}).items()
+            (name, isinstance(needed, list)): needed
+            for key in keywords
+            for name, needed in self.get(key, {}).items()
         }

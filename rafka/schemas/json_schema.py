@@ -1,4 +1,7 @@
-"""JSON Schema, drafts 4 to 2020-12. A `$ref` reaches the schema, its registered references and the metaschemas."""
+"""The JSON Schema format, drafts 4 to 2020-12.
+
+A `$ref` can reach the schema itself, its registered references and the metaschemas. Nothing is fetched by URL.
+"""
 
 from collections.abc import Callable, Iterator
 from decimal import Decimal
@@ -23,7 +26,7 @@ _COMPARISONS = ("minimum", "maximum", "exclusiveMinimum", "exclusiveMaximum", "c
 
 
 class JsonSchema:
-    """See `ParsedSchema`."""
+    """A parsed JSON Schema. `ParsedSchema` describes the methods that all formats share."""
 
     def __init__(self, source: SchemaSource) -> None:
         self._text = source.text
@@ -32,14 +35,14 @@ class JsonSchema:
         root = resource_of(document, draft)
         named = {name: resource_of(_usable(text), draft) for name, text in source.dependencies}
         # A name is the text of a `$ref`, so it is relative to the schema that has the reference.
-        ids = ["", *(one.id() or "" for one in (root, *named.values()))]
+        ids = ["", *(resource.id() or "" for resource in (root, *named.values()))]
         bases = dict.fromkeys(
             urljoin(base, "_") for base in (*ids, *(urljoin(ids[1], name) for name in named))
         )
         registry = METASCHEMAS.with_resources(  # it has no function to retrieve with
-            (urljoin(base, name).partition("#")[0], one)
+            (urljoin(base, name).partition("#")[0], resource)
             for base in reversed(bases)
-            for name, one in named.items()
+            for name, resource in named.items()
         )
         registry = registry.with_resource(root.id() or "", root).crawl()
         validator = _with_exact_numbers(draft)(document, registry=registry)
@@ -59,7 +62,7 @@ class JsonSchema:
         return list(self.root.get("properties", ()))
 
     def check_as_new(self) -> None:
-        """What its metaschema accepts is valid."""
+        """Do nothing: the constructor has already checked the schema against its metaschema."""
 
     def problems_reading(self, writer: Self, *, is_lenient: bool) -> list[str]:
         return JsonComparison(is_lenient).problems(writer.root, self.root, "#")
@@ -111,8 +114,8 @@ def _with_exact_numbers(draft: Any) -> Any:
     def by_digits(
         check: Callable[..., Iterator[ValidationError]],
     ) -> Callable[..., Iterator[ValidationError]]:
-        return lambda validator, given, value, schema: check(
-            validator, _digits(given), _digits(value), schema
+        return lambda validator, expected, value, schema: check(
+            validator, _digits(expected), _digits(value), schema
         )
 
     compared = {name: by_digits(check) for name, check in draft.VALIDATORS.items() if name in _COMPARISONS}
@@ -121,6 +124,8 @@ def _with_exact_numbers(draft: Any) -> Any:
 
 
 class _Digits(Decimal):
+    """A Decimal that error messages show as a plain number."""
+
     def __repr__(self) -> str:
         return str(self)
 
@@ -128,14 +133,15 @@ class _Digits(Decimal):
 def _sorted(value: Any) -> Any:
     if isinstance(value, dict):
         return {name: _sorted(value[name]) for name in sorted(value)}
-    return [_sorted(one) for one in value] if isinstance(value, list) else value
+    return [_sorted(element) for element in value] if isinstance(value, list) else value
 
 
 def _digits(value: Any) -> Any:
+    """Replace each float in a JSON value by a Decimal of its digits, so that comparisons are exact."""
     if isinstance(value, list):
-        return [_digits(one) for one in value]
+        return [_digits(element) for element in value]
     if isinstance(value, dict):
-        return {name: _digits(one) for name, one in value.items()}
+        return {name: _digits(member) for name, member in value.items()}
     return _Digits(str(value)) if isinstance(value, float) else value
 
 

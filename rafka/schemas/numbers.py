@@ -31,7 +31,7 @@ def read_number(data: bytes, form: str) -> int | float | str:
 
 
 def write_number(text: str, form: str) -> bytes:
-    """Return the bytes that `read_number` reads as this very number. Raises ValueError."""
+    """Encode a number. Raises ValueError unless `read_number` would return exactly this number."""
     text, layout = text.strip(), NUMBER_FORMATS[form]
     if form in _FLOATS and text in NOT_FINITE:
         return layout.pack(float(text))
@@ -48,13 +48,13 @@ def write_number(text: str, form: str) -> bytes:
 
 def number_spellings(text: str) -> set[bytes]:
     """Return a number in each format that can hold it."""
-    found = set()
+    encodings = set()
     for form in NUMBER_FORMATS:
         with suppress(ValueError):
-            found.add(write_number(text, form))
-    return found
+            encodings.add(write_number(text, form))
+    return encodings
 
 
 def likely_number(data: bytes) -> str | None:
-    """Return the format of bytes that look like an int or a long of Java's: their first only repeats the sign."""
+    """Guess whether bytes are a Java int or long, from their length and from leading bytes that only hold the sign."""
     return {4: "int32", 8: "int64"}.get(len(data)) if data.startswith((b"\0", b"\xff\xff")) else None

@@ -15,18 +15,22 @@ PROBLEMS_MAX = 20
 
 
 class PreparedSchema(NamedTuple):
-    """See `ParsedSchema`. fingerprints: the hashes of its identities."""
+    """What a registry needs of a schema to store it and to recognize it later."""
 
     texts: list[str]
+    """See `ParsedSchema.texts`."""
     fingerprints: frozenset[bytes]
+    """The SHA-256 of each of `ParsedSchema.identities`. Two spellings of a schema share at least one."""
 
 
 class ShownData(NamedTuple):
-    """is_exact: whether `encode` turns the value and the message into the same bytes again."""
+    """A key or value decoded to JSON, with what is needed to encode it again."""
 
     value: Any
     message: str | None
+    """The name of the Protobuf message. None for the schema's first message, and for other formats."""
     is_exact: bool
+    """Whether `encode` turns the value and the message into the same bytes again."""
 
 
 def prepare(source: SchemaSource, normalize: bool) -> PreparedSchema:
@@ -34,12 +38,12 @@ def prepare(source: SchemaSource, normalize: bool) -> PreparedSchema:
     schema = parse(source)
     with _refusing(RegistryCode.INVALID_SCHEMA, f"Invalid {source.kind} schema"):
         identities = schema.identities(normalize=normalize)
-        fingerprints = frozenset(sha256(one.encode()).digest() for one in identities)
+        fingerprints = frozenset(sha256(identity.encode()).digest() for identity in identities)
         return PreparedSchema(schema.texts(normalize=normalize), fingerprints)
 
 
 def check_as_new(source: SchemaSource) -> None:
-    """Check what a stored or imported schema need not keep to."""
+    """Apply the stricter checks for a new schema, which a stored or imported schema need not pass."""
     schema, summary = (
         parse(source),
         f"Invalid {source.kind} schema (unless validateNewSchemas is set to false)",
@@ -58,8 +62,8 @@ def problems(reader: SchemaSource, writer: SchemaSource, is_lenient: bool = Fals
     if reader.kind != writer.kind:
         return [f"the reader's type is {reader.kind}, and the writer's is {writer.kind}"]
     with _refusing(RegistryCode.INVALID_SCHEMA, "The schemas cannot be compared"):
-        found = parse(reader).problems_reading(parse(writer), is_lenient=is_lenient)
-    return [one[:MESSAGE_CHARACTERS_MAX] for one in dict.fromkeys(found)][:PROBLEMS_MAX]
+        reasons = parse(reader).problems_reading(parse(writer), is_lenient=is_lenient)
+    return [reason[:MESSAGE_CHARACTERS_MAX] for reason in dict.fromkeys(reasons)][:PROBLEMS_MAX]
 
 
 def encode(source: SchemaSource, value: Any, message: str | None = None) -> bytes:
@@ -134,6 +138,7 @@ def parse(source: SchemaSource) -> ParsedSchema:
 
 @contextmanager
 def _refusing(code: RegistryCode, summary: str) -> Iterator[None]:
+    """Turn an error of a format's library into a RegistryError whose message starts with `summary`."""
     try:
         yield
     except (RegistryError, MemoryError, RecursionError):

@@ -13,14 +13,12 @@ DEPENDENCIES_MAX = 1000
 
 @attrs.frozen
 class SchemaSource:
-    """A self-contained schema.
-
-    dependencies: the name and text of all that it references, directly or not. Each follows its own dependencies.
-    """
+    """A schema's text together with everything that it references, so that it can be parsed without a registry."""
 
     kind: str
     text: str
     dependencies: tuple[tuple[str, str], ...] = ()
+    """The name and text of each direct or indirect reference. Each comes after the schemas that it depends on."""
 
 
 class ParsedSchema(Protocol):
@@ -30,7 +28,7 @@ class ParsedSchema(Protocol):
         """Return the text that a registry stores, and then those that earlier releases would have stored."""
 
     def identities(self, *, normalize: bool) -> list[str]:
-        """Return texts of which two spellings of one schema share at least one."""
+        """Return canonical texts for comparison. Two spellings of the same schema have at least one in common."""
 
     def field_names(self) -> list[str]:
         """Return the names of the fields at the top level."""
@@ -42,7 +40,7 @@ class ParsedSchema(Protocol):
         """Return the reasons that this schema cannot read all data that was written with `writer`."""
 
     def encode(self, value: Any, message: str | None) -> bytes:
-        """Serialize a JSON value. message: the name of a Protobuf message, by default the first."""
+        """Serialize a JSON value. For Protobuf, `message` names the message, by default the first."""
 
     def decode(self, data: bytes) -> Any:
         """Return serialized data as a JSON value."""
@@ -52,7 +50,7 @@ class ParsedSchema(Protocol):
 
 
 def compact_json(text: str, *, normalize: bool) -> str:
-    """Remove the spaces from valid JSON. normalize: also sort its keys."""
+    """Remove the whitespace from valid JSON. With `normalize`, also sort its keys."""
     if normalize:
         return json.dumps(json.loads(text), sort_keys=True, separators=(",", ":"))
     return without_space(text)

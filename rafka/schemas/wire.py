@@ -13,17 +13,18 @@ _GUID_END = 17
 
 
 class SchemaData(NamedTuple):
-    """A key or value without the name of its schema. subject: tells the context of the id, unless it is empty."""
+    """A serialized key or value, split into its schema's id or GUID and the data that follows."""
 
     schema_id: int | UUID
     body: bytes
     subject: str = ""
+    """The subject that selects the id's context. Empty if there is none."""
 
 
 def schema_data(
     data: bytes | None, headers: Iterable[tuple[str, bytes | None]] = (), topic: str = "", side: str = "value"
 ) -> SchemaData | None:
-    """Take a record's "key" or "value" apart; None if it names no schema. A header comes before a prefix."""
+    """Split a record's key or value (`side`), or return None if it names no schema. A header overrides a prefix."""
     if data is None:
         return None
     header, subject = dict(headers).get(ID_HEADERS[side]) or b"", topic and f"{topic}-{side}"
@@ -46,7 +47,7 @@ def guid_data(data: bytes) -> SchemaData | None:
 
 
 def with_prefix(data: bytes, headers: Iterable[tuple[str, bytes | None]], side: str) -> bytes:
-    """Return a key or value that starts with the name of its schema, if a header has that."""
+    """Return a key or value with its schema's id or GUID in front, if the record carries that in a header."""
     header = dict(headers).get(ID_HEADERS[side]) or b""
     return header + data if guid_data(header) or schema_id_of(header) is not None else data
 
@@ -64,9 +65,9 @@ def split_header(data: bytes, kind: str) -> tuple[bytes, bytes]:
 
 def message_indexes(data: bytes) -> tuple[tuple[int, ...], int]:
     """Return the position of a Protobuf message in its file, and the start of its data."""
-    count, at = read_varint(data, 0)
+    count, position = read_varint(data, 0)
     indexes = []
     for _ in range(count):
-        index, at = read_varint(data, at)
+        index, position = read_varint(data, position)
         indexes.append(index)
-    return tuple(indexes) if count else (0,), at
+    return tuple(indexes) if count else (0,), position

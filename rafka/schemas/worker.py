@@ -1,7 +1,8 @@
 """Runs the work on schemas in worker processes, with limits on time and memory.
 
-A schema acts as a program: an empty Avro record can hold 2^60 others, and a pattern can take years to match. In a
-worker that costs one request its answer. The server also never imports the formats' libraries.
+A schema can cause unbounded work: an empty Avro record can hold 2^60 others, and a pattern can take years to match.
+In a worker process, that fails one request and leaves the server running. It also means that the server never
+imports the formats' libraries.
 """
 
 import asyncio
@@ -34,9 +35,12 @@ REQUESTER: ContextVar[Hashable] = ContextVar("requester", default=None)
 
 
 class _LoopState(NamedTuple):
+    """What the calls on one event loop share."""
+
     limiter: anyio.CapacityLimiter
     results: ExpiringCache[Any]
     shares: WeakValueDictionary[Hashable, asyncio.Semaphore]
+    """For each requester, a semaphore that keeps it from occupying all workers."""
 
 
 _STATE: RunVar[_LoopState] = RunVar("schema workers")

@@ -1,9 +1,9 @@
-"""Why a value did not become bytes, or bytes a value."""
+"""The errors of serializing and deserializing keys and values."""
 
 from rafka.core.errors import RafkaError
 
 ERASED_FIELDS = "erased_fields"
-"""The field that lists those whose key is forgotten."""
+"""The name of the field, added to a decoded value, that lists the encrypted fields whose key was deleted."""
 
 
 class Unreadable(ValueError):
@@ -19,8 +19,8 @@ class RegistryUnavailable(Exception):
 
 
 class PersonKeysError(RafkaError):
-    """The topic of persons' keys, or the master keys, are not the right ones. Waiting does not help."""
+    """The topic of per-person encryption keys, or the master keys, are not the right ones. Retrying does not help."""
 
 
 class KeysUnavailable(RegistryUnavailable):
-    """The topic of persons' keys cannot be used now. Nor is the record at fault for this."""
+    """The topic of per-person encryption keys cannot be used at the moment. The record is not at fault."""

@@ -27,7 +27,10 @@ def json_text_of(lookup: SchemaLookup, data: SchemaData | None) -> bytes:
 def json_text_writer(
     lookup: SchemaLookup, schema_id: int, subject: str, message: str | None
 ) -> Callable[[bytes], bytes]:
-    """Return what writes JSON by a schema, and raises Unwritable. Raises Unreadable, RegistryUnavailable."""
+    """Return a function that encodes JSON text with a schema, and raises Unwritable if the text does not fit.
+
+    Fetching the schema raises Unreadable or RegistryUnavailable.
+    """
     source, prefix = lookup.source(schema_id, subject), schema_prefix(schema_id)
 
     def write(text: bytes) -> bytes:

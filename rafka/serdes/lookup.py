@@ -1,4 +1,4 @@
-"""Blocking look-ups in a schema registry, with retries while it is away."""
+"""Blocking look-ups in a schema registry, with retries while the registry is unavailable."""
 
 import asyncio
 import ssl
@@ -20,7 +20,10 @@ UNKNOWN_MAX = 10_000
 
 
 class SchemaLookup:
-    """Fetches each schema once. The arguments are those of `SchemaRegistry`; methods raise RegistryUnavailable."""
+    """A blocking registry client that fetches each schema once. Its methods raise RegistryUnavailable.
+
+    `SchemaRegistry` describes the arguments.
+    """
 
     def __init__(
         self, url: str, token: str, tls: ssl.SSLContext | None, patience_s: float, unknown_s: float
@@ -31,7 +34,7 @@ class SchemaLookup:
         self._unknown_until: dict[tuple[int | UUID, str], float] = {}
 
     def source(self, schema_id: int | UUID, subject: str = "") -> SchemaSource:
-        """Return a schema. subject: tells its context. Raises Unreadable if there is none of that id or GUID."""
+        """Return a schema, or raise Unreadable if the id or GUID is unknown. `subject` selects the context."""
         if self._unknown_until.get(key := (schema_id, subject), 0) > time.monotonic():
             raise Unreadable(f"the registry has no schema {schema_id}")
         if key not in self._sources:
@@ -49,7 +52,7 @@ class SchemaLookup:
         return self._sources[key]
 
     def id_in(self, subject: str, own: SchemaSource | None) -> int:
-        """Register a schema in a subject, or find the subject's latest. Raises Unwritable."""
+        """Register the schema `own` in a subject and return its id, or with None the latest id. Raises Unwritable."""
         path = f"{subject_path(subject)}/versions"
         try:
             if own is None:

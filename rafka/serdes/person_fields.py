@@ -1,4 +1,7 @@
-"""The format whose chosen fields are encrypted by `person_keys.py`. A dot in a name leads into an object."""
+"""The serde that encrypts chosen fields of a value with the keys of `person_keys.py`.
+
+A field's name may be a path: `address.street` is the field `street` of the object `address`.
+"""
 
 from collections.abc import Callable
 from functools import partial
@@ -31,13 +34,13 @@ def _encrypted(keys: _Cipher, person: str, names: list[str], value: Any) -> Any:
     fields, name = JSON.decode(JSON.encode(value)), person
     try:
         holder, last = _holder(fields, person)
-        who = holder[last]
+        person_id = holder[last]
         for name in names:
             holder, last = _holder(fields, name)
             if holder[last] is not None:
-                if type(who) not in (str, int) or who == "":
+                if type(person_id) not in (str, int) or person_id == "":
                     raise Unwritable(f"its field {person} names no person: it must be text or a whole number")
-                holder[last] = keys.encrypt(str(who), JSON.encode(holder[last]))
+                holder[last] = keys.encrypt(str(person_id), JSON.encode(holder[last]))
     except KeyError:
         raise Unwritable(f"it has no field {name}") from None
     return fields
@@ -61,7 +64,7 @@ def _decrypted(keys: _Cipher, names: list[str], fields: Any) -> Any:
 
 
 def _blameless(function: Callable[[Any], Any]) -> Callable[[Any], Any]:
-    """A wrong master key is no record's fault, so none may be set aside for it."""
+    """Wrap a function to raise KeysUnavailable for PersonKeysError, so that no record is set aside for a wrong key."""
 
     def call(argument: Any) -> Any:
         try:

@@ -1,11 +1,13 @@
-"""A key for each person, so that forgetting one key makes every copy of that person's fields unreadable.
+"""Crypto-shredding: each person has an encryption key, and deleting it makes all copies of their fields unreadable.
+
+The keys are stored in a compacted topic, encrypted with a master key. The formats are:
 
     an encrypted field      "enc1:" and, in base64: the key's id (12 bytes), a nonce (12), AES-256-GCM of the content
     a record of the topic   key: the id, in hexadecimal; value: a nonce, and AES-256-GCM of the key and the person
 
-A record's key is random, so a tombstone names nobody, and writers that meet a new person at once overwrite nothing:
-that person then has several keys. A key is stored before its first use. So a reader that has read the topic to its
-end, and lacks a key, knows that it was forgotten.
+A key's id is random, so a tombstone names nobody. It also means that two writers that see a new person at the same
+time do not overwrite each other: that person then has several keys. A key is stored before its first use, so a
+reader that has read the topic to its end and lacks a key knows that the key was deleted ("forgotten").
 """
 
 import os
@@ -36,9 +38,9 @@ if TYPE_CHECKING:
 KEYS_TOPIC: Final = "rafka-person-keys"
 PREFIX: Final = "enc1:"
 FRESH_S: Final = 1.0
-"""No key is used unless the topic was read to its end so recently."""
+"""A key is used only if the topic was read to its end within this time."""
 STALE_S: Final = 600.0
-"""After so long a pause the topic is read anew, as tombstones may have gone meanwhile."""
+"""After a pause of this length the topic is read from the start, because tombstones may have been compacted away."""
 PATIENCE_S: Final = 60.0
 _ID_BYTES: Final = 12
 _NONCE_BYTES: Final = 12
@@ -46,7 +48,7 @@ _CONFIGS: Final = {"cleanup.policy": "compact", "segment.ms": "3600000", "max.co
 
 
 class _KeysTopic:
-    """Reads and writes the topic's first partition. Its methods raise ClientError."""
+    """The clients that read and write the first partition of the keys topic. Its methods raise ClientError."""
 
     def __init__(self, bootstrap: str | Sequence[str], name: str, options: Any) -> None:
         self._bootstrap, self._options = bootstrap, options
@@ -90,13 +92,13 @@ class _KeysTopic:
             consumer.seek_to_beginning()
         elif topic_id != self._topic_id:
             raise ClientError(f"the topic {self.place.topic} was made anew")
-        end, due = self._consumer.end_offsets([self.place])[self.place], time.monotonic() + PATIENCE_S
+        end, deadline = self._consumer.end_offsets([self.place])[self.place], time.monotonic() + PATIENCE_S
         while self._consumer.position(self.place) < end:
             if records := self._consumer.poll(FRESH_S):
-                due = time.monotonic() + PATIENCE_S
-            elif time.monotonic() > due:
+                deadline = time.monotonic() + PATIENCE_S
+            elif time.monotonic() > deadline:
                 raise TimedOut(f"the topic {self.place.topic} gives no records")
-            yield from ((one.key or b"", one.value) for one in records)
+            yield from ((record.key or b"", record.value) for record in records)
 
     def close(self) -> None:
         with suppress(ClientError):  # every write has been waited for
@@ -104,10 +106,13 @@ class _KeysTopic:
 
 
 class PersonKeys:
-    """The keys in a topic, wrapped by master keys. Threads may share it. It connects at its first use.
+    """Encrypts and decrypts with per-person keys that are stored in a topic. It is thread-safe and connects lazily.
 
-    master_keys: a file of `rafka key create`, or keys by name. The last wraps new keys. options: those of a client.
-    Its methods raise KeysUnavailable if the cluster does not answer or refuses, and PersonKeysError.
+    `master_keys` is a file written by `rafka key create`, or a mapping of names to keys. The last master key
+    encrypts new person keys. `options` are passed to the Kafka clients.
+
+    Its methods raise KeysUnavailable if the cluster does not answer or refuses, and PersonKeysError if the topic or
+    the master keys are wrong.
     """
 
     def __init__(
@@ -123,15 +128,15 @@ class PersonKeys:
         if not master_keys:
             raise PersonKeysError("there is no master key: make one with `rafka key create`")
         self.topic = topic
-        self._masters = [AESGCM(one) for one in reversed(list(master_keys.values()))]
+        self._masters = [AESGCM(master_key) for master_key in reversed(list(master_keys.values()))]
         self._connect: Callable[[], _KeysTopic] | None = lambda: _KeysTopic(bootstrap, topic, options)
         self._log: _KeysTopic | None = None
         self._random: Callable[[int], bytes] = os.urandom
         self._lock = threading.RLock()
         self._keys: dict[bytes, bytes] = {}
-        """By id: the key, and behind it the person."""
+        """For each key id, the key's bytes followed by the person's name."""
         self._ids: dict[str, bytes] = {}
-        """By person: the id of the key that encrypts."""
+        """For each person, the id of the key that encrypts new fields."""
         self._forgotten: set[bytes] = set()
         self._read_at = -STALE_S
 
@@ -184,27 +189,27 @@ class PersonKeys:
             if time.monotonic() > self._read_at + FRESH_S:
                 self._read(may_create=True)
             new = {
-                self._random(_ID_BYTES): self._random(KEY_BYTES) + one.encode(errors="surrogatepass")
-                for one in dict.fromkeys(map(str, persons))
-                if one not in self._ids
+                self._random(_ID_BYTES): self._random(KEY_BYTES) + person.encode(errors="surrogatepass")
+                for person in dict.fromkeys(map(str, persons))
+                if person not in self._ids
             }
-            self._write({key_id: self._wrapped(key_id, one) for key_id, one in new.items()})
-            for key_id, one in new.items():
-                self._keep(key_id, one)
+            self._write({key_id: self._wrapped(key_id, entry) for key_id, entry in new.items()})
+            for key_id, entry in new.items():
+                self._keep(key_id, entry)
 
     def forget(self, person: str | int) -> list[str]:
-        """Delete a person's keys, and return their keys in the topic: none for a person who is not known.
+        """Delete a person's keys, and return their record keys in the topic, which are none for an unknown person.
 
-        Running readers follow within a second.
+        Running readers stop decrypting within a second.
         """
         name = str(person).encode(errors="surrogatepass")
         with self._lock:
             self._read()
-            found = [key_id for key_id, one in self._keys.items() if one[KEY_BYTES:] == name]
-            self._write(dict.fromkeys(found))
-            for key_id in found:
+            key_ids = [key_id for key_id, entry in self._keys.items() if entry[KEY_BYTES:] == name]
+            self._write(dict.fromkeys(key_ids))
+            for key_id in key_ids:
                 self._drop(key_id)
-        return [one.hex() for one in found]
+        return [key_id.hex() for key_id in key_ids]
 
     def serde(
         self,
@@ -214,9 +219,10 @@ class PersonKeys:
         *,
         form: "Serde[Any] | str" = "json",
     ) -> "Serde[Any]":
-        """Return a format that stores some fields encrypted, by the key of whom the field `person` names.
+        """Return a serde that encrypts `fields` with the key of the person whose id is in the field `person`.
 
-        record: a class to read values as; by default plain values. form: the format that holds the result.
+        Values are read as the class `record`, or by default as plain values. `form` is the format in which the
+        value, with its encrypted fields, is stored.
         """
         from rafka.serdes.person_fields import encrypting_serde
 
@@ -229,9 +235,9 @@ class PersonKeys:
             is_new = key_id not in self._keys and key_id not in self._forgotten
             if is_new or time.monotonic() > self._read_at + FRESH_S:
                 self._read()
-            if (found := self._keys.get(key_id)) is None:
+            if (entry := self._keys.get(key_id)) is None:
                 self._forgotten.add(key_id)
-            return found and found[:KEY_BYTES]
+            return entry and entry[:KEY_BYTES]
 
     def _keep(self, key_id: bytes, entry: bytes) -> None:
         self._keys[key_id] = entry
@@ -276,12 +282,12 @@ class PersonKeys:
     def _write(self, records: Mapping[bytes, bytes | None]) -> None:
         if records and self._connect is not None:
             with self._connected() as log:
-                names = [one.hex() for one in records]
+                names = [key_id.hex() for key_id in records]
                 log.prepare().send_batch(self.topic, records.values(), keys=names, partition=0)
 
     @contextmanager
     def _connected(self) -> Iterator[_KeysTopic]:
-        """After any failure all is read anew: the keys in memory may no longer be those of the topic."""
+        """Yield the connected topic. A failure drops the cached keys, which may no longer match those in the topic."""
         assert self._connect is not None
         try:
             self._log = self._log or self._connect()

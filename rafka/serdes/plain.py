@@ -102,7 +102,7 @@ TEXT: Serde[str] = Serde("text", _write_text, bytes.decode)
 INT32 = _integers(4)
 INT64 = _integers(8)
 JSON = json_serde()
-NAMED_FORMATS: dict[str, Serde[Any]] = {one.name: one for one in (BYTES, TEXT, JSON, INT32, INT64)}
+NAMED_FORMATS: dict[str, Serde[Any]] = {serde.name: serde for serde in (BYTES, TEXT, JSON, INT32, INT64)}
 
 
 def _is_foreign(kind: type) -> bool:
@@ -113,15 +113,15 @@ def _installed(name: str) -> Serde[Any]:
     from rafka.plugins import PluginError, load_plugin, plugin_names
 
     try:
-        found: Serde[Any] | None = load_plugin("serde", name, Serde)
+        serde: Serde[Any] | None = load_plugin("serde", name, Serde)
     except PluginError as error:
         raise ValueError(str(error)) from error
-    if found is None:
+    if serde is None:
         raise ValueError(
             f"{name!r} is not a format: use {', '.join([*NAMED_FORMATS, *plugin_names('serde')])}, a class of records, "
             "or a format of a rafka.serdes.SchemaRegistry"
         )
-    return found
+    return serde
 
 
 def serde_of(form: Serde[Any] | type | str) -> Serde[Any]:

@@ -28,12 +28,14 @@ _Document = str | Mapping[str, Any]
 
 
 class SchemaRegistry:
-    """Makes serdes for any registry with Confluent's API. Each schema is fetched once, when a record needs it.
+    """A factory of serdes for any registry with Confluent's API. Each schema is fetched once, on first use.
 
-    url: may hold user:password@. token: a bearer token instead. patience_s: how long a registry that is away is
-    waited for. unknown_s: how long an id that it does not know is not asked for again.
-    record: a dataclass, an attrs class or a msgspec struct to read values as; by default plain values.
-    The subject of a topic is TOPIC-value or TOPIC-key.
+    `url` may contain `user:password@`; `token` is a bearer token to send instead. `patience_s` is how long an
+    unavailable registry is retried. `unknown_s` is how long an unknown id is remembered before it is asked for
+    again.
+
+    The methods take `record`, a dataclass, an attrs class or a msgspec struct to read values as. Without it they
+    read plain values. The subject of a topic is TOPIC-value or TOPIC-key.
     """
 
     def __init__(

@@ -1,4 +1,4 @@
-"""The data after a schema's id, as Python's own values: times are datetimes, and 64-bit integers are numbers."""
+"""Converts between the data after a schema id and Python's own values, such as datetimes and 64-bit integers."""
 
 from collections.abc import Callable
 from contextlib import suppress
@@ -21,7 +21,7 @@ NATIVE_TYPES = (bytes, datetime, date, time, timedelta, Decimal, UUID)
 
 
 def reader_of(source: SchemaSource, wanted: SchemaSource | None) -> Callable[[bytes], Any]:
-    """Return the reader of a schema's data. wanted: an Avro schema into which the data is resolved."""
+    """Return a function that decodes a schema's data. Avro data is resolved into `wanted`, if that is Avro too."""
     if source.kind == AVRO:
         resolved = AvroSchema(wanted) if wanted is not None and wanted.kind == AVRO else None
         return AvroSchema(source).reader("python", None if wanted == source else resolved)
@@ -58,7 +58,7 @@ def _of_field(message: Any, field: Any) -> Any:
     if (entry := map_value(field)) is not None:
         return {key: _of_item(entry, content[key]) for key in sorted(content)}  # a map's own order varies
     if field.is_repeated:
-        return [_of_item(field, one) for one in content]
+        return [_of_item(field, element) for element in content]
     return None if field.has_presence and not message.HasField(field.name) else _of_item(field, content)
 
 

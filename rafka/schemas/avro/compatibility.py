@@ -1,4 +1,4 @@
-"""Avro's schema resolution: what a reader makes of a writer's types, and whether it can read all their data."""
+"""Avro's schema resolution: which of a reader's types matches a writer's, and whether the reader can read all data."""
 
 from collections.abc import Iterator
 
@@ -22,18 +22,23 @@ def is_match(reader: AvroType, writer: AvroType) -> bool:
 
 def matching_branches(reader: AvroType, writer: AvroType) -> list[AvroType]:
     """Return the branches of a union that may read a type, the closest first."""
-    found = [one for one in reader.branches if is_match(one, writer)]
-    return sorted(found, key=lambda one: (one.name != writer.name, one.kind != writer.kind))
+    matches = [branch for branch in reader.branches if is_match(branch, writer)]
+    return sorted(matches, key=lambda branch: (branch.name != writer.name, branch.kind != writer.kind))
 
 
 def written_fields(field: AvroField, writer: AvroType) -> list[AvroField]:
     """Return the writer's fields that a reader's field names, the one of its own name first."""
-    found = [one for one in writer.fields if one.name == field.name or one.name in field.aliases]
-    return sorted(found, key=lambda one: one.name != field.name)
+    matches = [
+        written for written in writer.fields if written.name == field.name or written.name in field.aliases
+    ]
+    return sorted(matches, key=lambda written: written.name != field.name)
 
 
 class AvroComparison:
-    """One comparison of two schemas. The problems end with the codes of Java's library."""
+    """Checks a reader's schema against a writer's, and remembers the result for each pair of types.
+
+    Each problem ends with the code that Avro's Java library uses for it, such as TYPE_MISMATCH.
+    """
 
     def __init__(self) -> None:
         self._known: dict[tuple[AvroType, AvroType], list[str]] = {}
@@ -49,7 +54,7 @@ class AvroComparison:
             for branch in writer.branches:
                 yield from self.problems(reader, branch, path)
         elif reader.kind == "union":
-            attempts = [self.problems(one, writer, path) for one in matching_branches(reader, writer)]
+            attempts = [self.problems(branch, writer, path) for branch in matching_branches(reader, writer)]
             if not attempts:
                 yield f"{path}: the reader's union lacks {writer.name} (MISSING_UNION_BRANCH)"
             elif all(attempts):

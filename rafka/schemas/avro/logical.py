@@ -21,21 +21,21 @@ _EPOCH = datetime(1970, 1, 1)  # noqa: DTZ001 – a local time
 _EXACT = Context(prec=MAX_PREC, Emax=MAX_EMAX, Emin=MIN_EMIN)
 _DIGITS = {"millis": 3, "micros": 6, "nanos": 9}
 _DECIMAL_BYTES_MAX = 64 << 10
-"""It holds PostgreSQL's longest number. The time of a conversion grows with the square of the length."""
+"""Enough for PostgreSQL's longest number. It is limited because a conversion takes time quadratic in the length."""
 _DURATION = Struct("<III")
 _OFFSET = re.compile(r":\d\d(\.\d+)?(Z|[+-][\d:]+)$")
 _BELOW_MICROS = re.compile(r"[.,]\d{6}0*[1-9]")
 
 
 class LogicalType(NamedTuple):
-    """The conversions raise ValueError or ArithmeticError.
-
-    python, json: convert an underlying value. underlying: converts either of them back, and leaves other values alone.
-    """
+    """The conversions of one logical type. Each raises ValueError or ArithmeticError for an invalid value."""
 
     python: Callable[[Any], object]
+    """Converts an underlying value, such as a count of days, to a Python object, such as a date."""
     json: Callable[[Any], object]
+    """Converts an underlying value to JSON."""
     underlying: Callable[[Any], object]
+    """Converts the Python or the JSON form back to the underlying value, and returns other values unchanged."""
 
 
 def logical_type(one: AvroType) -> LogicalType | None:
@@ -98,7 +98,7 @@ def _unscaled(one: AvroType, precision: int, scale: int, value: object) -> objec
 def _uuid_text(value: object) -> object:
     if not isinstance(value, str):
         return value
-    return value if (usual := str(UUID(value))) == value.lower() else usual
+    return value if (canonical := str(UUID(value))) == value.lower() else canonical
 
 
 def _uuid_bytes(value: object) -> object:
@@ -152,7 +152,10 @@ def _time_ticks(digits: int, value: object) -> object:
 
 
 def _timestamp_ticks(epoch: datetime, digits: int, value: object) -> object:
-    """Text must fit the precision. A datetime has microseconds whatever its source, and is cut."""
+    """Convert a timestamp to units of 10**-digits seconds since the epoch.
+
+    Text must fit the precision. A datetime is truncated instead, because it has microseconds whatever its source.
+    """
     if isinstance(value, datetime):
         moment = value.replace(tzinfo=epoch.tzinfo and (value.tzinfo or UTC))
         return (moment - epoch) // timedelta(microseconds=1) * 10**digits // 10**6
@@ -163,7 +166,7 @@ def _timestamp_ticks(epoch: datetime, digits: int, value: object) -> object:
 
 
 def _usual(kind: type[date | time], text: str) -> str:
-    """Rewrite the other forms of ISO 8601 that Python reads, unless it would cut them."""
+    """Rewrite ISO 8601 text in its standard form, unless Python cannot parse it or would drop digits of the second."""
     with suppress(ValueError):
         if not _BELOW_MICROS.search(text):
             return kind.fromisoformat(text).isoformat()
@@ -171,6 +174,6 @@ def _usual(kind: type[date | time], text: str) -> str:
 
 
 def _without_offset(text: str) -> str:
-    if (found := _OFFSET.search(text)) and found[2].strip("Z+-0:"):
+    if (match := _OFFSET.search(text)) and match[2].strip("Z+-0:"):
         raise ValueError("the type cannot hold an offset from UTC")
     return text

@@ -1,4 +1,8 @@
-"""Reads Avro data. A pair of a writer's and a reader's type is compiled once, into a function for each part."""
+"""Decodes Avro's binary format.
+
+Each pair of a writer's and a reader's type is compiled once into a function, which calls the functions of the types
+nested in it. Decoding a value then involves no inspection of the schema.
+"""
 
 from collections.abc import Callable
 from contextlib import suppress
@@ -13,21 +17,29 @@ from rafka.schemas.avro.writing import FLOATS, INTEGER_ENDS, AvroMismatch, AvroW
 from rafka.schemas.floats import json_of_double, json_of_float
 
 AvroRead = Callable[[bytes, int], tuple[Any, int]]
-"""Takes the data and a position, and gives a value and the position after it. Raises ValueError, IndexError."""
+"""Takes the data and a position, and returns a value and the position after it. Raises ValueError or IndexError."""
 AvroStyle = Literal["json", "named", "python", "typed"]
-"""In `json`, a union names its branch if the plain value would be written as another. In `named`, also if it has
-several branches besides null. `typed` is `python` with the floats and the UnionValue of `formats/datatypes.py`."""
+"""The form of decoded values.
+
+    json    JSON values. A union's value is wrapped as {branch: value} only where the plain value is ambiguous.
+    named   Like json, but the value is always wrapped if the union has several branches besides null.
+    python  Python's own classes, such as bytes and datetime.
+    typed   Like python, with the floats and the UnionValue of `formats/datatypes.py`.
+"""
 EMPTY_ITEMS_MAX = 1 << 20
-"""Of items that take no bytes, such as nulls, in one datum. Ten bytes can announce 2^60 of them."""
+"""The most array items that take no bytes, such as nulls, in one datum. Ten bytes could announce 2^60 of them."""
 
 
 class AvroReaders:
-    """Compiles types for one style. empty_items: counts towards EMPTY_ITEMS_MAX; set it to 0 before each datum."""
+    """Compiles and caches the functions that decode Avro types in one style."""
 
     def __init__(self, style: AvroStyle, writers: AvroWriters) -> None:
         self._style = style
         self._writers = writers
         self.empty_items = 0
+        """The items without bytes read so far, which EMPTY_ITEMS_MAX limits. The caller resets it before each
+        datum.
+        """
         self._compiled: dict[tuple[AvroType, AvroType], AvroRead] = {}
 
     def of(self, writer: AvroType, reader: AvroType) -> AvroRead:
@@ -52,8 +64,10 @@ class AvroReaders:
             case "map":
                 return partial(_read_map, partial(_read_entry, self.of(writer.item, reader.item)))
             case "enum":
-                known, default = set(reader.symbols), reader.props.get("default")
-                return partial(_read_enum, [one if one in known else default for one in writer.symbols])
+                symbols, default = set(reader.symbols), reader.props.get("default")
+                return partial(
+                    _read_enum, [symbol if symbol in symbols else default for symbol in writer.symbols]
+                )
             case _:
                 return self._scalar(writer, reader)
 
@@ -95,11 +109,11 @@ class AvroReaders:
         if reader is not writer:
             return self._resolved_record(writer, reader)
         self._compiled[writer, reader] = read  # a field may refer to its record
-        steps += [(one.name, self.of(one.type, one.type)) for one in writer.fields]
+        steps += [(field.name, self.of(field.type, field.type)) for field in writer.fields]
         return read
 
     def _resolved_record(self, writer: AvroType, reader: AvroType) -> AvroRead:
-        names = [one.name for one in reader.fields]
+        names = [field.name for field in reader.fields]
         steps: list[tuple[str | None, AvroRead]] = []
 
         def read(data: bytes, at: int) -> tuple[Any, int]:
@@ -111,11 +125,22 @@ class AvroReaders:
             return record, at
 
         self._compiled[writer, reader] = read
-        taken = {found[0]: one for one in reader.fields if (found := written_fields(one, writer))}
-        for one in writer.fields:
-            wanted = taken.get(one)
-            steps.append((wanted.name if wanted else None, self.of(one.type, (wanted or one).type)))
-        steps += [(one.name, self._default(one)) for one in reader.fields if one not in taken.values()]
+        reader_field_of = {
+            written[0]: field for field in reader.fields if (written := written_fields(field, writer))
+        }
+        for field in writer.fields:
+            reader_field = reader_field_of.get(field)
+            steps.append(
+                (
+                    reader_field.name if reader_field else None,
+                    self.of(field.type, (reader_field or field).type),
+                )
+            )
+        steps += [
+            (field.name, self._default(field))
+            for field in reader.fields
+            if field not in reader_field_of.values()
+        ]
         return read
 
     def _default(self, field: AvroField) -> AvroRead:
@@ -126,24 +151,25 @@ class AvroReaders:
         except AvroMismatch as error:
             return partial(_fail, str(error))
         read = self.of(field.type, field.type)
-        return lambda _data, at: (read(default, 0)[0], at)
+        return lambda _data, position: (read(default, 0)[0], position)
 
     def _union(self, writer: AvroType, reader: AvroType) -> AvroRead:
         branches = writer.branches
-        reads = [self.of(one, one if reader is writer else reader) for one in branches]
-        is_choice = sum(one.kind != "null" for one in branches) > 1
+        reads = [self.of(branch, branch if reader is writer else reader) for branch in branches]
+        is_choice = sum(branch.kind != "null" for branch in branches) > 1
         if self._style == "typed" and is_choice:
-            for index, one in enumerate(branches):
-                if one.kind != "null":
-                    reads[index] = partial(_read_converted, reads[index], partial(UnionValue, one.name))
+            for index, branch in enumerate(branches):
+                if branch.kind != "null":
+                    reads[index] = partial(_read_converted, reads[index], partial(UnionValue, branch.name))
         elif self._style in ("json", "named"):
-            for index, one in enumerate(branches):
-                if one.kind in ("record", "map") or (is_choice and one.kind != "null"):
+            for index, branch in enumerate(branches):
+                if branch.kind in ("record", "map") or (is_choice and branch.kind != "null"):
                     name = partial(self._named, writer, index, is_choice)
                     reads[index] = partial(_read_converted, reads[index], name)
         return partial(_read_union, reads)
 
     def _named(self, union: AvroType, index: int, is_choice: bool, value: Any) -> Any:
+        """Wrap a union's value as {branch: value}, unless the style allows a plain value and it is unambiguous."""
         if not is_choice and len(value) != 1:  # only an object of one key can be mistaken for a wrapper
             return value
         if not (is_choice and self._style == "named"):
@@ -165,7 +191,7 @@ def _is_empty(one: AvroType, seen: set[AvroType]) -> bool:
 
 
 def read_long(data: bytes, at: int) -> tuple[int, int]:
-    """An `AvroRead`. Unlike the reader of record batches, it refuses more than 64 bits."""
+    """Read a zigzag varint, as an `AvroRead`. Unlike the reader of record batches, it refuses more than 64 bits."""
     number = byte = data[at]
     if byte > 0x7F:
         number, shift = byte & 0x7F, 7
@@ -180,10 +206,10 @@ def read_long(data: bytes, at: int) -> tuple[int, int]:
 
 
 def _read_int(data: bytes, at: int) -> tuple[int, int]:
-    found = read_long(data, at)
-    if not -0x8000_0000 <= found[0] <= 0x7FFF_FFFF:
+    result = read_long(data, at)
+    if not -0x8000_0000 <= result[0] <= 0x7FFF_FFFF:
         raise ValueError("an int has more than 32 bits")
-    return found
+    return result
 
 
 def _read_boolean(data: bytes, at: int) -> tuple[bool, int]:
@@ -217,7 +243,7 @@ def _read_float(size: int, unpack: Callable[[bytes, int], Any], data: bytes, at:
 
 
 _SCALARS: dict[str, AvroRead] = {
-    "null": lambda _data, at: (None, at),
+    "null": lambda _data, position: (None, position),
     "boolean": _read_boolean,
     "int": _read_int,
     "long": read_long,

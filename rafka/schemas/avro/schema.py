@@ -1,4 +1,4 @@
-"""Avro schemas and their data."""
+"""The Avro format: joins this package's parser, printer, readers and writers behind the `ParsedSchema` interface."""
 
 import json
 from collections.abc import Callable
@@ -15,7 +15,7 @@ from rafka.schemas.source import SchemaSource, compact_json
 
 
 class AvroSchema:
-    """See `ParsedSchema`."""
+    """A parsed Avro schema. `ParsedSchema` describes the methods that all formats share."""
 
     def __init__(self, source: SchemaSource) -> None:
         self._text = source.text
@@ -24,27 +24,27 @@ class AvroSchema:
             parser.parse(text)
         self._referenced = set(parser.named)
         self.root = parser.parse(source.text)
-        self._own = [one for name, one in parser.named.items() if name not in self._referenced]
+        self._own = [named_type for name, named_type in parser.named.items() if name not in self._referenced]
         self._unions = parser.unions
         self._writers = AvroWriters()
 
     def texts(self, *, normalize: bool) -> list[str]:
         printed = json_line(AvroPrinter(set(self._referenced)).json(self.root))
-        found = [compact_json(printed, normalize=normalize)]
+        texts = [compact_json(printed, normalize=normalize)]
         with suppress(ValueError):  # it has comments
             load_json(self._text)
-            found.append(compact_json(self._text, normalize=normalize))
-        return found
+            texts.append(compact_json(self._text, normalize=normalize))
+        return texts
 
     def identities(self, *, normalize: bool) -> list[str]:  # noqa: ARG002 – for Protobuf
         return [json.dumps(AvroPrinter(set(), is_canonical=True).json(self.root), sort_keys=True)]
 
     def field_names(self) -> list[str]:
-        return [one.name for one in self.root.fields]
+        return [field.name for field in self.root.fields]
 
     def check_as_new(self) -> None:
         """Raise ValueError for a name or union that Avro forbids, or a default that is not of its field's type."""
-        if any(len(set(one.branches)) < len(one.branches) for one in self._unions):
+        if any(len(set(union.branches)) < len(union.branches) for union in self._unions):
             raise ValueError("a union has one type twice")
         for named in self._own:
             for name in invalid_names(named):
@@ -59,6 +59,8 @@ class AvroSchema:
 
     def encode(self, value: Any, message: str | None) -> bytes:  # noqa: ARG002 – for Protobuf
         data = self._writers.data(self.root, value, "$")
+        # Under the schema "bytes", Confluent's serializers omit Avro's length prefix. It is kept only if the
+        # content itself starts with what looks like its length, which `reader` would strip.
         if (
             self.root.kind == "bytes"
             and (content := _counted(data)) is not None
@@ -78,9 +80,10 @@ class AvroSchema:
         """Only Protobuf has messages."""
 
     def reader(self, style: AvroStyle, wanted: Self | None = None) -> Callable[[bytes], Any]:
-        """Return what reads one datum, and raises ValueError. wanted: the schema into which it is resolved.
+        """Return a function that decodes one datum, and raises ValueError for invalid data.
 
-        Under the schema "bytes", Confluent's serializers leave out Avro's length. Data with it is read too.
+        If `wanted` is given, the data is resolved into that schema. Under the schema "bytes", Confluent's
+        serializers omit Avro's length prefix, so the function accepts data with or without it.
         """
         readers = AvroReaders(style, self._writers)
         read_datum = readers.of(self.root, (wanted or self).root)
@@ -110,9 +113,9 @@ class AvroSchema:
 
 
 def _counted(data: bytes) -> bytes | None:
-    """Return the bytes after a length, if that is exactly their number."""
+    """Return the bytes after a length prefix, or None if the data does not start with the length of the rest."""
     with suppress(ValueError, IndexError):
-        size, at = read_long(data, 0)
-        if size == len(data) - at:
-            return data[at:]
+        size, start = read_long(data, 0)
+        if size == len(data) - start:
+            return data[start:]
     return None

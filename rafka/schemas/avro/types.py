@@ -22,11 +22,12 @@ _STRING_OR_COMMENT = re.compile(r'("(?:[^"\\]++|\\.)*+")|//[^\r\n]*|/\*.*?\*/', 
 
 @attrs.define(eq=False, repr=False)
 class AvroField:
-    """default: as in the schema's JSON, or `...` if there is none."""
+    """A field of an Avro record."""
 
     name: str
     type: "AvroType"
     default: Any
+    """The default as the schema's JSON has it, or `...` if there is none."""
     doc: str | None
     order: str
     aliases: list[str]
@@ -39,11 +40,14 @@ class AvroField:
 
 @attrs.define(eq=False, repr=False)
 class AvroType:
-    """name: the full name, or the kind if the type has none. props: the attributes that Avro does not interpret."""
+    """A node of a parsed Avro schema. Which attributes are used depends on `kind`."""
 
     kind: str
+    """The name of a primitive type, or record, enum, fixed, array, map or union."""
     name: str
+    """The full name of a named type. For any other type it equals `kind`."""
     props: JsonObject = attrs.Factory(dict)
+    """The other attributes in the schema's JSON, such as `logicalType` or an enum's `default`."""
     doc: str | None = None
     aliases: list[str] = attrs.Factory(list)
     is_error: bool = False
@@ -52,7 +56,7 @@ class AvroType:
     size: int = 0
     branches: list["AvroType"] = attrs.Factory(list)
     item: "AvroType" = attrs.field(init=False)
-    """Only an array and a map have it."""
+    """The type of an array's items or a map's values. Other types do not have this attribute."""
 
 
 class AvroParser:
@@ -61,11 +65,11 @@ class AvroParser:
     def __init__(self) -> None:
         self.named: dict[str, AvroType] = {}
         self.unions: list[AvroType] = []
-        """Those of the last schema."""
+        """The unions of the schema that was parsed last."""
         self._definitions: dict[str, JsonObject] = {}
 
     def parse(self, text: str) -> AvroType:
-        document = load_json(_STRING_OR_COMMENT.sub(lambda found: found[1] or " ", text), is_exact=True)
+        document = load_json(_STRING_OR_COMMENT.sub(lambda match: match[1] or " ", text), is_exact=True)
         self.unions = []
         self._declare(document, "")
         return self._type(document, "")
@@ -73,8 +77,8 @@ class AvroParser:
     def _declare(self, given: Any, space: str) -> None:
         """Collect the names first, since one may be used before its definition."""
         if isinstance(given, list):
-            for one in given:
-                self._declare(one, space)
+            for branch in given:
+                self._declare(branch, space)
         elif isinstance(given, dict) and (kind := _attribute(given, "type", str)) in NAMED:
             name = _name_of(given, space)
             if name in PRIMITIVES:
@@ -92,50 +96,52 @@ class AvroParser:
 
     def _type(self, given: Any, space: str) -> AvroType:
         if isinstance(given, list):
-            self.unions.append(union := _union([self._type(one, space) for one in given]))
+            self.unions.append(union := _union([self._type(branch, space) for branch in given]))
             return union
         if not isinstance(given, str | dict):
             raise ValueError(f"{json_line(given)[:40]} is not a type")  # noqa: TRY004 – of the user's JSON
         given = {"type": given} if isinstance(given, str) else given
         kind = given["type"]
         if kind in NAMED and "name" in given:
-            found = self._named_type(given, _name_of(given, space))
+            avro_type = self._named_type(given, _name_of(given, space))
         elif kind in PRIMITIVES or CONTENTS.get(kind) in given:
-            found = AvroType(kind, kind)
+            avro_type = AvroType(kind, kind)
             if kind in CONTENTS:
-                found.item = self._type(given[CONTENTS[kind]], space)
-        elif used := self.named.get(_full_name(kind, space)) or self.named.get(kind):
-            return used
+                avro_type.item = self._type(given[CONTENTS[kind]], space)
+        elif referenced := self.named.get(_full_name(kind, space)) or self.named.get(kind):
+            return referenced
         else:
             raise ValueError(f"the type {kind} is neither defined nor among the references")
         used_keys = _TYPE_KEYS if kind in NAMED else ("type", CONTENTS.get(kind))
-        found.props = {key: one for key, one in given.items() if key not in used_keys}
-        return found
+        avro_type.props = {key: value for key, value in given.items() if key not in used_keys}
+        return avro_type
 
     def _named_type(self, given: JsonObject, name: str) -> AvroType:
-        found, space = self.named[name], namespace_of(name)
-        found.doc = _doc(given)
-        found.aliases = [_full_name(one, space) for one in _aliases(given)]
-        if found.kind == "fixed":
-            found.size = _attribute(given, "size", int)
-            if found.size < 0 or isinstance(found.size, bool):
+        avro_type, namespace = self.named[name], namespace_of(name)
+        avro_type.doc = _doc(given)
+        avro_type.aliases = [_full_name(alias, namespace) for alias in _aliases(given)]
+        if avro_type.kind == "fixed":
+            avro_type.size = _attribute(given, "size", int)
+            if avro_type.size < 0 or isinstance(avro_type.size, bool):
                 raise ValueError(f"the size of {name} is not a number of bytes")
-        elif found.kind == "enum":
-            found.symbols = _distinct(_attribute(given, "symbols", list), f"symbols of {name}")
-            if given.get("default") not in (None, *found.symbols):
+        elif avro_type.kind == "enum":
+            avro_type.symbols = _distinct(_attribute(given, "symbols", list), f"symbols of {name}")
+            if given.get("default") not in (None, *avro_type.symbols):
                 raise ValueError(f"the default of {name} is not among its symbols")
         else:
-            found.fields = [self._field(one, space) for one in given["fields"]]
-            _distinct([one.name for one in found.fields], f"fields of {name}")
-        return found
+            avro_type.fields = [self._field(field, namespace) for field in given["fields"]]
+            _distinct([field.name for field in avro_type.fields], f"fields of {name}")
+        return avro_type
 
     def _field(self, given: JsonObject, space: str) -> AvroField:
         name, order = _attribute(given, "name", str), str(given.get("order") or _ORDERS[0]).lower()
         if order not in _ORDERS:
             raise ValueError(f"the order of {name} is none of {', '.join(_ORDERS)}")
-        props = {key: one for key, one in given.items() if key not in _FIELD_KEYS}
-        kind = self._type(given["type"], space)
-        return AvroField(name, kind, given.get("default", ...), _doc(given), order, _aliases(given), props)
+        props = {key: value for key, value in given.items() if key not in _FIELD_KEYS}
+        field_type = self._type(given["type"], space)
+        return AvroField(
+            name, field_type, given.get("default", ...), _doc(given), order, _aliases(given), props
+        )
 
 
 def namespace_of(name: str) -> str:
@@ -152,20 +158,19 @@ def invalid_names(named: AvroType) -> Iterator[str]:
     """Yield the names in a definition that the specification forbids. Old schemas have them."""
     if not all(map(_NAME.fullmatch, named.name.split("."))):
         yield named.name
-    for name in (*named.symbols, *(one.name for one in named.fields)):
+    for name in (*named.symbols, *(field.name for field in named.fields)):
         if not _NAME.fullmatch(name):
             yield name
 
 
 @attrs.frozen
 class AvroPrinter:
-    """Turns a type into JSON. defined: the names that need no definition.
-
-    is_canonical: write equal JSON for all spellings, for comparing and not for parsing.
-    """
+    """Turns a parsed type back into a schema's JSON."""
 
     defined: set[str]
+    """The names of the types that are already defined, and so are printed by name. It grows during printing."""
     is_canonical: bool = False
+    """Whether all spellings of a schema give equal JSON. Such JSON is for comparing, not for parsing."""
 
     def json(self, one: AvroType, space: str = "") -> Any:
         if one.kind == "union":
@@ -177,18 +182,20 @@ class AvroPrinter:
                 key: prop for key, prop in one.props.items() if not (self.is_canonical and key in _TYPE_KEYS)
             }
             return {"type": one.kind, **rest} if rest else one.kind
-        own, name = namespace_of(one.name), short_name(one.name)
+        namespace, name = namespace_of(one.name), short_name(one.name)
         if one.name in self.defined:
-            is_plain = own == space and not self.is_canonical and name not in (*PRIMITIVES, *NAMED, *CONTENTS)
+            is_plain = (
+                namespace == space and not self.is_canonical and name not in (*PRIMITIVES, *NAMED, *CONTENTS)
+            )
             return name if is_plain else one.name
         self.defined.add(one.name)
-        aliases = [_relative(alias, own) for alias in one.aliases]
+        aliases = [_relative(alias, namespace) for alias in one.aliases]
         return {
             "type": "error" if one.is_error else one.kind,
             "name": name,
-            **({} if own == space else {"namespace": own}),
+            **({} if namespace == space else {"namespace": namespace}),
             **({} if one.doc is None else {"doc": one.doc}),
-            **self._content(one, own),
+            **self._content(one, namespace),
             **one.props,
             **self._aliases(aliases),
         }
@@ -216,7 +223,7 @@ class AvroPrinter:
 
     def _aliases(self, names: list[str]) -> JsonObject:
         if self.is_canonical:
-            names = sorted(one.lstrip(".") for one in names)
+            names = sorted(name.lstrip(".") for name in names)
         return {"aliases": list(dict.fromkeys(names))} if names else {}
 
 
@@ -235,8 +242,8 @@ def _attribute(given: Any, key: str, kind: type) -> Any:
 
 
 def _name_of(given: JsonObject, space: str) -> str:
-    own = given.get("namespace")
-    return _full_name(_attribute(given, "name", str), own if isinstance(own, str) else space)
+    declared = given.get("namespace")
+    return _full_name(_attribute(given, "name", str), declared if isinstance(declared, str) else space)
 
 
 def _full_name(name: str, space: str) -> str:
@@ -255,17 +262,17 @@ def _doc(given: JsonObject) -> str | None:
 
 def _aliases(given: JsonObject) -> list[str]:
     names = given.get("aliases")
-    return [one for one in names if isinstance(one, str)] if isinstance(names, list) else []
+    return [name for name in names if isinstance(name, str)] if isinstance(names, list) else []
 
 
 def _distinct(names: list[Any], about: str) -> list[str]:
-    if not all(isinstance(one, str) for one in names) or len(set(names)) < len(names):
+    if not all(isinstance(name, str) for name in names) or len(set(names)) < len(names):
         raise ValueError(f"the {about} must have different names")
     return names
 
 
 def _union(branches: list[AvroType]) -> AvroType:
-    if any(one.kind == "union" for one in branches):
+    if any(branch.kind == "union" for branch in branches):
         raise ValueError("a union cannot have a union as a branch")
-    _distinct([one.kind for one in branches if one.kind not in NAMED], "branches of a union")
+    _distinct([branch.kind for branch in branches if branch.kind not in NAMED], "branches of a union")
     return AvroType("union", "union", branches=branches)

@@ -24,7 +24,11 @@ INTEGER_ENDS = {"int": 1 << 31, "long": 1 << 63}
 
 
 class AvroMismatch(ValueError):
-    """reasons: each with its place in the value, which grows while the error passes outwards."""
+    """A value does not fit its Avro type.
+
+    Each reason is a pair of a path within the value and a message. The path grows as the error passes up through
+    the enclosing records, arrays and maps.
+    """
 
     def __init__(self, *reasons: tuple[str, str]) -> None:
         self.reasons = reasons
@@ -37,7 +41,11 @@ class AvroMismatch(ValueError):
 
 
 class AvroWriters:
-    """Compiles the types of one schema. are_defaults: for the JSON of defaults, which has only underlying values."""
+    """Compiles and caches the functions that encode the types of one schema.
+
+    With `are_defaults`, the functions take the default values in a schema's JSON, where a logical type has its
+    underlying value and a union's value is never wrapped.
+    """
 
     def __init__(self, *, are_defaults: bool = False) -> None:
         self._are_defaults = are_defaults
@@ -45,7 +53,7 @@ class AvroWriters:
         self._compiled: dict[AvroType, AvroWrite] = {}
 
     def data(self, one: AvroType, value: Any, path: str) -> bytes:
-        """Return a value's bytes. Raises AvroMismatch, which calls the value `path`."""
+        """Encode a value. Raises AvroMismatch, whose message refers to the value as `path`."""
         out = bytearray()
         try:
             self.of(one)(value, out)
@@ -65,7 +73,9 @@ class AvroWriters:
         return self._compiled[one]
 
     def write_branch(self, union: AvroType, value: Any, out: bytearray) -> int:
-        """AvroWrite a value as the branch that it names, or else the first that holds it. Return the branch's index."""
+        """Write a value as the branch that it names, or else as the first that can hold it. Return the branch's
+        index.
+        """
         start, reasons = len(out), list[tuple[str, str]]()
         for index, content in self._candidates(union.branches, value):
             try:
@@ -79,14 +89,23 @@ class AvroWriters:
         raise AvroMismatch(*reasons) if reasons else _mismatch(value, "branch of the union")
 
     def _candidates(self, branches: list[AvroType], value: Any) -> list[tuple[int, Any]]:
+        """Return the branches to try for a value, best first, each as its index and the content to write."""
         if isinstance(value, UnionValue):
-            return [(at, value.value) for at, one in enumerate(branches) if one.name == value.branch]
-        found = [(at, value) for at, one in enumerate(branches) if (one.kind == "null") == (value is None)]
+            return [
+                (index, value.value) for index, branch in enumerate(branches) if branch.name == value.branch
+            ]
+        candidates = [
+            (index, value)
+            for index, branch in enumerate(branches)
+            if (branch.kind == "null") == (value is None)
+        ]
         if isinstance(value, dict) and len(value) == 1 and not self._are_defaults:
-            found[:0] = [(at, value[one.name]) for at, one in enumerate(branches) if one.name in value]
-        elif len(found) > 1 and (type(value) is int or isinstance(value, float)):
-            found.sort(key=lambda pair: _loss(branches[pair[0]].kind, value))
-        return found
+            candidates[:0] = [
+                (index, value[branch.name]) for index, branch in enumerate(branches) if branch.name in value
+            ]
+        elif len(candidates) > 1 and (type(value) is int or isinstance(value, float)):
+            candidates.sort(key=lambda pair: _loss(branches[pair[0]].kind, value))
+        return candidates
 
     def _underlying(self, one: AvroType) -> AvroWrite:
         match one.kind:
@@ -97,7 +116,7 @@ class AvroWriters:
             case "array" | "map":
                 return partial(_write_array if one.kind == "array" else _write_map, self.of(one.item))
             case "enum":
-                return partial(_write_enum, one.name, {name: at for at, name in enumerate(one.symbols)})
+                return partial(_write_enum, one.name, {name: index for index, name in enumerate(one.symbols)})
             case "float" | "double":
                 return partial(_write_float, one.kind, self._are_defaults)
             case "int" | "long":
@@ -149,7 +168,7 @@ def held_as(kind: str, number: float) -> float:
 
 
 def _loss(kind: str, number: float) -> int:
-    """Rank a branch by how far it would round a number."""
+    """Rank a branch by how much it would round a number, from 0 (not at all) to 3 (it overflows)."""
     if kind not in FLOATS:
         return 0
     try:
@@ -232,11 +251,11 @@ def _write_array(write: AvroWrite, value: Any, out: bytearray) -> None:
         raise _mismatch(value, "array")
     if value:
         write_long(len(value), out)
-    for at, item in enumerate(value):
+    for index, item in enumerate(value):
         try:
             write(item, out)
         except AvroMismatch as error:
-            raise error.within(f"[{at}]") from None
+            raise error.within(f"[{index}]") from None
     out.append(0)
 
 

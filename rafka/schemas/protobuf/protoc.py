@@ -47,8 +47,8 @@ def built_in_files() -> dict[str, FileDescriptorProto]:
     for package in ("google.protobuf", "google.type"):
         for module in iter_modules(import_module(package).__path__):
             if module.name.endswith("_pb2"):
-                found = import_module(f"{package}.{module.name}").DESCRIPTOR
-                files[found.name] = FileDescriptorProto.FromString(found.serialized_pb)
+                descriptor = import_module(f"{package}.{module.name}").DESCRIPTOR
+                files[descriptor.name] = FileDescriptorProto.FromString(descriptor.serialized_pb)
     for name, text in _CONFLUENT.items():
         files[name] = compile_proto(
             name, f'syntax = "proto3"; {text}', [files["google/protobuf/descriptor.proto"]]
@@ -59,15 +59,15 @@ def built_in_files() -> dict[str, FileDescriptorProto]:
 def compile_proto(name: str, text: str, imports: Iterable[FileDescriptorProto]) -> FileDescriptorProto:
     """Compile one file. Raises ValueError with the compiler's messages."""
     with TemporaryDirectory(prefix="rafka-protoc-") as directory:
-        sources, given, result, log = (
-            Path(directory, one) for one in ("sources", "imports", "result", "log")
+        sources, imports_file, result, log = (
+            Path(directory, file_name) for file_name in ("sources", "imports", "result", "log")
         )
         sources.mkdir()
         (sources / ROOT_NAME).write_bytes(text.encode())
-        given.write_bytes(FileDescriptorSet(file=imports).SerializeToString())
-        if _run([f"-I{sources}", f"--descriptor_set_in={given}", f"-o{result}", ROOT_NAME], log):
+        imports_file.write_bytes(FileDescriptorSet(file=imports).SerializeToString())
+        if _run([f"-I{sources}", f"--descriptor_set_in={imports_file}", f"-o{result}", ROOT_NAME], log):
             lines = [
-                one.partition(f"{ROOT_NAME}:")[2] for one in log.read_text("utf-8", "replace").splitlines()
+                line.partition(f"{ROOT_NAME}:")[2] for line in log.read_text("utf-8", "replace").splitlines()
             ]
             message = " ".join(line for line in lines if line and "warning:" not in line)
             message = message or "its references define a name twice"
@@ -78,11 +78,16 @@ def compile_proto(name: str, text: str, imports: Iterable[FileDescriptorProto]) 
 
 
 def _run(arguments: list[str], log: Path) -> int:
+    """Run the compiler in this process and return its exit code. It reports to stderr, which is redirected to
+    `log`.
+    """
     standard_error = os.dup(2)
     try:
         with log.open("wb") as out:
             os.dup2(out.fileno(), 2)
-            return int(_protoc_compiler.run_main([os.fsencode(one) for one in ("protoc", *arguments)]))
+            return int(
+                _protoc_compiler.run_main([os.fsencode(argument) for argument in ("protoc", *arguments)])
+            )
     finally:
         os.dup2(standard_error, 2)
         os.close(standard_error)

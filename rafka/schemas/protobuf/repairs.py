@@ -1,6 +1,10 @@
-"""Compiles source that Confluent's parser takes or Java prints, and that `protoc` refuses.
+"""Compiles Protobuf source that Confluent's parser accepts or Java prints, but that `protoc` refuses.
 
-The text is mended for the compiler only. Lines stay where they are, so a remaining error names the user's line.
+The source is compiled, repaired according to the compiler's errors, and compiled again, until it compiles or no
+repair is left. Only the compiler sees the repaired text. Repairs keep the line numbers, so a remaining error names
+the user's line.
+
+An enum value that has to be renamed or added gets a "mark", the suffix `__rafkaN`, which is removed for display.
 """
 
 import re
@@ -26,17 +30,19 @@ _DEPTHS = {"[": 1, "{": 1, "]": -1, "}": -1}
 
 
 class CompiledSource(NamedTuple):
-    """text: the source with quotes around the defaults of bytes. Java cannot parse what it prints without them.
-
-    unknown_options: those left out for lack of a definition. has_entries: whether maps are written as messages.
-    has_marks: whether values of enums were renamed or added.
-    """
+    """A compiled file, and the repairs that it needed."""
 
     file: FileDescriptorProto
     text: str
+    """The source with quotes added around the defaults of bytes fields. Java prints them without, but cannot parse
+    that.
+    """
     unknown_options: tuple[str, ...] = ()
+    """The options that were left out because nothing defines them."""
     has_entries: bool = False
+    """Whether the source writes maps as entry messages instead of `map<>`."""
     has_marks: bool = False
+    """Whether enum values were renamed or added."""
 
 
 def compile_leniently(name: str, text: str, imports: Sequence[FileDescriptorProto]) -> CompiledSource:
@@ -69,43 +75,44 @@ def written_name(value: Any) -> str:
 def remove_marks(owner: Any) -> None:
     """Give the enums of a file or message their values as written."""
     for enum in owner.enum_type:
-        for at, value in reversed(list(enumerate(enum.value))):
+        for index, value in reversed(list(enumerate(enum.value))):
             value.name = written_name(value)
             if not value.name:
-                del enum.value[at]
+                del enum.value[index]
     for message in owner.message_type if isinstance(owner, FileDescriptorProto) else owner.nested_type:
         remove_marks(message)
 
 
 @attrs.frozen
 class _Statement:
-    """tokens: up to its semicolon, or to the brace that opens its body."""
+    """A statement of Protobuf source, with the statements nested in it."""
 
     tokens: list[re.Match[str]]
+    """The tokens up to and including its semicolon, or the brace that opens its body."""
     body: list["_Statement"] | None
 
     @property
     def words(self) -> list[str]:
-        return [one[0] for one in self.tokens]
+        return [token[0] for token in self.tokens]
 
 
 def _statements(tokens: Iterator[re.Match[str]]) -> list[_Statement]:
-    found, own, depth = [], list[re.Match[str]](), 0
+    statements, current, depth = [], list[re.Match[str]](), 0
     for token in tokens:
         if token[0] == "}" and not depth:
             break
-        own.append(token)
-        has_body = token[0] == "{" and not depth and own[0][0] != "option"
+        current.append(token)
+        has_body = token[0] == "{" and not depth and current[0][0] != "option"
         if has_body or (token[0] == ";" and not depth):
-            found.append(_Statement(own, _statements(tokens) if has_body else None))
-            own = []
+            statements.append(_Statement(current, _statements(tokens) if has_body else None))
+            current = []
         else:
             depth += _DEPTHS.get(token[0], 0)
-    return found
+    return statements
 
 
 class _Mender:
-    """Mends what the compiler has complained of. entries: the paths of the messages that stand for a map."""
+    """Collects the edits to a source that address `complaints`, the compiler's error messages so far."""
 
     def __init__(self, text: str, complaints: str) -> None:
         self._text = text
@@ -113,81 +120,84 @@ class _Mender:
         self._twice = set(_DEFINED_TWICE.findall(complaints))
         self._needs_zero = _NO_ZERO in complaints
         self._edits: list[tuple[int, int, str]] = []
+        """Each edit is a start, an end, and the text that replaces this range."""
         self.entries: list[tuple[str, ...]] = []
+        """The paths of the messages that stand for a map's entry."""
         self.unknown: list[str] = []
         self.has_marks = False
 
     def text(self) -> str:
-        parts, at = list[str](), 0
+        parts, position = list[str](), 0
         for start, end, new in sorted(self._edits):
-            parts += self._text[at:start], new
-            at = max(at, end)
-        return "".join(parts) + self._text[at:]
+            parts += self._text[position:start], new
+            position = max(position, end)
+        return "".join(parts) + self._text[position:]
 
     def mend_file(self) -> None:
-        self._mend(_statements(one for one in _TOKEN.finditer(self._text) if one[1]), ())
+        self._mend(_statements(token for token in _TOKEN.finditer(self._text) if token[1]), ())
 
     def _mend(self, statements: list[_Statement], path: tuple[str, ...]) -> None:
-        for one in statements:
-            words = one.words
+        for statement in statements:
+            words = statement.words
             if words == ["option", "map_entry", "=", "true", ";"]:
                 self.entries.append(path)
-                self._remove(one.tokens)
+                self._remove(statement.tokens)
             elif words[0] == "option":
-                if self._is_unknown(one.tokens[1:-1], path):
-                    self._remove(one.tokens)
+                if self._is_unknown(statement.tokens[1:-1], path):
+                    self._remove(statement.tokens)
             elif "[" in words:
                 self._mend_options(
-                    one.tokens[words.index("[") : -1], (*path, *words[: words.index("[")][-1:])
+                    statement.tokens[words.index("[") : -1], (*path, *words[: words.index("[")][-1:])
                 )
-            if one.body is not None:
+            if statement.body is not None:
                 if words[0] == "enum":
-                    self._mend_enum(one)
-                self._mend(one.body, (*path, *words[1:2]))
+                    self._mend_enum(statement)
+                self._mend(statement.body, (*path, *words[1:2]))
 
     def _mend_options(self, tokens: list[re.Match[str]], path: tuple[str, ...]) -> None:
-        """tokens: a list of options with its brackets."""
+        """Remove the unknown options from a list of options. `tokens` includes the list's brackets."""
         options, depth = list[list[re.Match[str]]](), 0
         for token in tokens[:-1]:
             depth += _DEPTHS.get(token[0], 0)
             if not options or (token[0] == "," and depth == 1):
                 options.append([])
             options[-1].append(token)
-        kept = [one for one in options if not self._is_unknown(one[1:], path)]
-        self._remove([token for one in options if one not in kept for token in one])
+        kept = [option for option in options if not self._is_unknown(option[1:], path)]
+        self._remove([token for option in options if option not in kept for token in option])
         if not kept:
             self._remove(tokens[-1:])
         elif kept[0] is not options[0]:
             self._edits.append((*kept[0][0].span(), "["))
 
     def _is_unknown(self, option: list[re.Match[str]], path: tuple[str, ...]) -> bool:
-        text = "".join(one[0] for one in option)
+        text = "".join(token[0] for token in option)
         if is_unknown := any(text.startswith((f"{name}=", f"{name}.")) for name in self._options):
             self.unknown.append(f"{'.'.join(path)}:{text}")
         return is_unknown
 
     def _mend_enum(self, enum: _Statement) -> None:
+        """Put a zero value first if the compiler asks for one, and rename the values whose names are defined twice."""
         mark, start = f"__rafka{enum.tokens[0].start()}", enum.tokens[-1].end()
-        values = [one for one in enum.body or () if one.words[1:2] == ["="]]
+        values = [value for value in enum.body or () if value.words[1:2] == ["="]]
         moved = None
         if self._needs_zero and values and values[0].words[2] != "0":
-            moved = next((one for one in values if one.words[2] == "0"), None)
+            moved = next((value for value in values if value.words[2] == "0"), None)
             name = "" if moved is None else moved.words[0]
             self._edits.append((start, start, f" {name}{mark} = 0;"))
             self._remove([] if moved is None else moved.tokens)
             self.has_marks = True
-        for one in values:
-            if one.words[0] in self._twice and one is not moved:
-                self._edits.append((*one.tokens[0].span(), one.words[0] + mark))
+        for value in values:
+            if value.words[0] in self._twice and value is not moved:
+                self._edits.append((*value.tokens[0].span(), value.words[0] + mark))
                 self.has_marks = True
 
     def _remove(self, tokens: list[re.Match[str]]) -> None:
-        self._edits += [(*one.span(), " " * len(one[0])) for one in tokens]
+        self._edits += [(*token.span(), " " * len(token[0])) for token in tokens]
 
 
 def _quoted_default(found: re.Match[str]) -> str:
     """Java prints the default of bytes without quotes: escaped from a descriptor, and else a character for a byte."""
-    content = re.sub(r'(\\.)|["\x80-\xff]', lambda one: one[1] or f"\\{ord(one[0]):03o}", found[2])
+    content = re.sub(r'(\\.)|["\x80-\xff]', lambda match: match[1] or f"\\{ord(match[0]):03o}", found[2])
     return f'{found[1]}"{content}"{found[3]}'
 
 
@@ -195,15 +205,15 @@ def _mark_entry(file: FileDescriptorProto, path: tuple[str, ...]) -> None:
     """Make a message a map's entry if `map<>` could have declared it. Any other has the same data as a list."""
     parent, entry, messages = None, None, file.message_type
     for name in path:
-        parent, entry = entry, next((one for one in messages if one.name == name), None)
+        parent, entry = entry, next((message for message in messages if message.name == name), None)
         if entry is None:
             return
         messages = entry.nested_type
     if parent is None or entry is None or entry.nested_type or entry.enum_type or entry.oneof_decl:
         return
     full_name = ".".join(("", *filter(None, [file.package]), *path))
-    users = [(_entry_name(one.name), one.label) for one in parent.field if one.type_name == full_name]
-    fields = [(one.name, one.number, one.label) for one in entry.field]
+    users = [(_entry_name(field.name), field.label) for field in parent.field if field.type_name == full_name]
+    fields = [(field.name, field.number, field.label) for field in entry.field]
     repeated, optional = FieldDescriptorProto.LABEL_REPEATED, FieldDescriptorProto.LABEL_OPTIONAL
     if users == [(entry.name, repeated)] and fields == [("key", 1, optional), ("value", 2, optional)]:
         entry.options.map_entry = True

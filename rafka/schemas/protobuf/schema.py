@@ -1,7 +1,11 @@
 """Protobuf schemas, given as source or as a FileDescriptorProto in base64.
 
-Serialized data starts with the position of its message in the file: a count and that many indexes, as zigzag varints.
-A count of 0 stands for the first message.
+Serialized data starts with the position of its message in the file: a count and that many indexes, as zigzag
+varints. A count of 0 stands for the first message.
+
+There are two ways to count nested messages. A descriptor includes the implicit message of each map and group,
+whereas Java, given source with `map<>`, counts only the declared messages. They differ when a message is declared
+after a map or group, and much of this module handles that case.
 """
 
 import re
@@ -31,7 +35,7 @@ _BEFORE_MAPS = "Declare nested messages before any map or group"
 
 
 class ProtobufSchema:
-    """See `ParsedSchema`."""
+    """A parsed Protobuf schema. `ParsedSchema` describes the methods that all formats share."""
 
     def __init__(self, source: SchemaSource) -> None:
         self._files = dict(built_in_files())
@@ -41,24 +45,35 @@ class ProtobufSchema:
                 self._files[name] = FileDescriptorProto.FromString(b64decode(text))
                 self._files[name].name = name
                 self._text = ProtoPrinter(self._files[name], self._pool_of(name)).text()
-            imports = [one for one in _IMPORT.findall(self._text) if one in self._files and one != name]
+            imports = [
+                imported
+                for imported in _IMPORT.findall(self._text)
+                if imported in self._files and imported != name
+            ]
             self._compiled = compile_leniently(name, self._text, list(self._with_imports(imports, set())))
             self._files[name] = self._compiled.file
         self._pool = self._pool_of(ROOT_NAME)
         self.file = self._pool.FindFileByName(ROOT_NAME)
         owner = self._owner_of_messages()
         self.top_messages = top = [
-            self._pool.FindFileByName(owner.name).message_types_by_name[one.name]
-            for one in owner.message_type
+            self._pool.FindFileByName(owner.name).message_types_by_name[message.name]
+            for message in owner.message_type
         ]
         self._messages = dict(_indexed((), top, counts_implicit=True))
+        """The messages by their indexes, as a descriptor counts them."""
         self._declared = dict(_indexed((), top, counts_implicit=False))
-        """By Java's indexes for source with `map<>`. A descriptor also counts the message of each map."""
-        self._is_shifted = any(self._messages.get(at) is not one for at, one in self._declared.items())
+        """The messages by their indexes, as Java counts them in source with `map<>`."""
+        self._is_shifted = any(
+            self._messages.get(indexes) is not message for indexes, message in self._declared.items()
+        )
+        """Whether the two ways of counting give some message different indexes."""
         self._has_two_counts = self._is_shifted and not self._compiled.has_entries
+        """Whether data may use either way of counting, depending on the client that wrote it."""
 
     def texts(self, *, normalize: bool) -> list[str]:
-        """A text keeps the indexes that its sender writes, as Java counts them in it."""
+        """See `ParsedSchema.texts`. The text is chosen so that Java counts in it the indexes that its sender
+        writes.
+        """
         if (
             self._compiled.unknown_options
             or self._compiled.has_marks
@@ -77,16 +92,18 @@ class ProtobufSchema:
                 self._compiled.unknown_options,
             )
         )
-        counted = plain + repr([(at, one.full_name) for at, one in self._messages.items()])
+        counted = plain + repr([(indexes, message.full_name) for indexes, message in self._messages.items()])
         if self._is_shifted and self._is_descriptor:
             return [plain, counted]
         return [counted if self._is_shifted and self._compiled.has_entries and not normalize else plain]
 
     def field_names(self) -> list[str]:
-        return [field.name for one in self.file.message_types_by_name.values() for field in one.fields]
+        return [
+            field.name for message in self.file.message_types_by_name.values() for field in message.fields
+        ]
 
     def check_as_new(self) -> None:
-        """What compiles is valid."""
+        """Do nothing: the constructor has already compiled the schema."""
 
     def serialized(self) -> str:
         """Return the file's descriptor in base64, under the name that Confluent's registry gives it."""
@@ -99,10 +116,12 @@ class ProtobufSchema:
 
     def encode(self, value: Any, message: str | None) -> bytes:
         indexes = self.indexes_of(message)
-        kind = self._messages[indexes]
-        if self._has_two_counts and (other := self._declared.get(indexes, kind)) is not kind:
-            raise ValueError(f"Java would read a {kind.full_name} as a {other.full_name}. {_BEFORE_MAPS}")
-        parsed = message_of_json(value, kind, self._pool)
+        descriptor = self._messages[indexes]
+        if self._has_two_counts and (other := self._declared.get(indexes, descriptor)) is not descriptor:
+            raise ValueError(
+                f"Java would read a {descriptor.full_name} as a {other.full_name}. {_BEFORE_MAPS}"
+            )
+        parsed = message_of_json(value, descriptor, self._pool)
         out = bytearray()
         for number in indexes if indexes == (0,) else (len(indexes), *indexes):
             write_varint(out, number)
@@ -116,36 +135,50 @@ class ProtobufSchema:
 
     def message_of(self, data: bytes) -> Any:
         """Return serialized data as a message of the library."""
-        kind, content = self._kind_of(data)
-        return GetMessageClass(kind).FromString(content)
+        descriptor, content = self._kind_of(data)
+        return GetMessageClass(descriptor).FromString(content)
 
     def _kind_of(self, data: bytes) -> tuple[Any, bytes]:
-        """Where the two ways of counting name different messages, take the one that knows all of the data."""
+        """Return the descriptor of the data's message, and the data after the indexes.
+
+        If the two ways of counting name different messages, choose the one that parses the data without unknown
+        fields.
+        """
         indexes, end = message_indexes(data)
-        kinds: list[Any] = [self._messages.get(indexes)]
+        candidates: list[Any] = [self._messages.get(indexes)]
         if self._has_two_counts:
-            kinds.append(self._declared.get(indexes))
-        kinds = [one for one in dict.fromkeys(kinds) if one is not None and not one.GetOptions().map_entry]
-        if not kinds:
+            candidates.append(self._declared.get(indexes))
+        candidates = [
+            descriptor
+            for descriptor in dict.fromkeys(candidates)
+            if descriptor is not None and not descriptor.GetOptions().map_entry
+        ]
+        if not candidates:
             raise ValueError(f"the schema has no message at {list(indexes)}")
         content = data[end:]
-        fitting = kinds if len(kinds) == 1 else [one for one in kinds if _knows(one, content)]
+        fitting = (
+            candidates
+            if len(candidates) == 1
+            else [descriptor for descriptor in candidates if _knows(descriptor, content)]
+        )
         if len(fitting) != 1:
-            first, second = (one.full_name for one in kinds)
+            first, second = (descriptor.full_name for descriptor in candidates)
             raise ValueError(f"it is a {second} if Java wrote it, and otherwise a {first}. {_BEFORE_MAPS}")
         return fitting[0], content
 
     def indexes_of(self, name: str | None) -> tuple[int, ...]:
         """Find a message by its full name, with or without the package, or else by a short name that only it has."""
-        for indexes, one in self._messages.items():
-            if name is None or one.full_name in (name, f"{one.file.package}.{name}"):
+        for indexes, message in self._messages.items():
+            if name is None or message.full_name in (name, f"{message.file.package}.{name}"):
                 return indexes
-        found = {one.full_name: indexes for indexes, one in self._messages.items() if one.name == name}
-        if not found:
+        matches = {
+            message.full_name: indexes for indexes, message in self._messages.items() if message.name == name
+        }
+        if not matches:
             raise ValueError(f"the schema has no message {name or ''}")
-        if len(found) > 1:
-            raise ValueError(f"the message {name} is ambiguous: write {' or '.join(found)}")
-        return found.popitem()[1]
+        if len(matches) > 1:
+            raise ValueError(f"the message {name} is ambiguous: write {' or '.join(matches)}")
+        return matches.popitem()[1]
 
     def _owner_of_messages(self) -> FileDescriptorProto:
         """A file that is only one `import public` stands for the imported file, as in Confluent's serializers."""
@@ -183,16 +216,17 @@ def _indexed(
 ) -> Iterator[tuple[tuple[int, ...], Any]]:
     for index, message in enumerate(messages):
         yield (*path, index), message
-        groups = [one.message_type for one in message.fields if one.type == FieldDescriptor.TYPE_GROUP]
+        groups = [field.message_type for field in message.fields if field.type == FieldDescriptor.TYPE_GROUP]
         nested = [
-            one
-            for one in message.nested_types
-            if counts_implicit or not (one.GetOptions().map_entry or one in groups)
+            child
+            for child in message.nested_types
+            if counts_implicit or not (child.GetOptions().map_entry or child in groups)
         ]
         yield from _indexed((*path, index), nested, counts_implicit=counts_implicit)
 
 
 def _knows(kind: Any, content: bytes) -> bool:
+    """Return whether the content parses as this message without unknown fields."""
     with suppress(DecodeError):
         message = GetMessageClass(kind).FromString(content)
         size = message.ByteSize()

@@ -16,10 +16,11 @@ def type_keyword(number: Any) -> str:
 
 
 class ProtoPrinter:
-    """Prints one file. pool: has the file and its imports, which define its custom options.
+    """Prints one file as Protobuf source.
 
-    has_entries: write a map as Java does, as a repeated message. is_sorted: order all whose order has no meaning,
-    and put the declared messages before those of maps and groups.
+    `pool` holds the file and its imports, which define its custom options. With `has_entries`, a map is printed as
+    Java prints it, as a repeated message. With `is_sorted`, everything whose order has no meaning is sorted, and
+    the declared messages come before those of maps and groups.
     """
 
     def __init__(
@@ -53,12 +54,12 @@ class ProtoPrinter:
         Serialized data names a message by its index. Map and group fields declare messages too, so the other messages
         must keep their places among those fields.
         """
-        named = {f"{scope}.{one.name}": one for one in messages}
-        groups = {one.type_name for one in (*fields, *owner.extension) if one.type == Field.TYPE_GROUP}
+        named = {f"{scope}.{message.name}": message for message in messages}
+        groups = {field.type_name for field in (*fields, *owner.extension) if field.type == Field.TYPE_GROUP}
         implicit = {
-            name: one
-            for name, one in named.items()
-            if (one.options.map_entry and not self._has_entries) or name in groups
+            name: message
+            for name, message in named.items()
+            if (message.options.map_entry and not self._has_entries) or name in groups
         }
         remaining = iter(named)
 
@@ -72,10 +73,10 @@ class ProtoPrinter:
         if self._is_sorted:
             yield from messages_before(None)
         blocks: dict[str | int, list[Any]] = {}
-        for field in self._ordered(fields, lambda one: one.number):
+        for field in self._ordered(fields, lambda field: field.number):
             key = f"oneof {owner.oneof_decl[field.oneof_index].name}" if _is_in_oneof(field) else field.number
             blocks.setdefault(key, []).append(field)
-        for field in self._ordered(owner.extension, lambda one: (one.extendee, one.number)):
+        for field in self._ordered(owner.extension, lambda field: (field.extendee, field.number)):
             blocks.setdefault(f"extend {field.extendee}", []).append(field)
         for head, members in blocks.items():
             lines = (
@@ -94,8 +95,8 @@ class ProtoPrinter:
         yield from self._statements(enum)
         yield from self._reserved(enum, 0)
         default, *others = enum.value
-        for one in (default, *self._ordered(others, lambda one: one.number)):
-            yield f"{one.name} = {one.number}{_bracketed(self._options(one))};"
+        for value in (default, *self._ordered(others, lambda value: value.number)):
+            yield f"{value.name} = {value.number}{_bracketed(self._options(value))};"
 
     def _ordered(self, items: Iterable[Any], key: Callable[[Any], Any]) -> Iterable[Any]:
         return sorted(items, key=key) if self._is_sorted else items
@@ -103,13 +104,13 @@ class ProtoPrinter:
     def _message(self, message: Any, name: str) -> Iterator[str]:
         yield from self._statements(message)
         yield from self._reserved(message, 1)
-        for span in self._ordered(message.extension_range, lambda one: one.start):
+        for span in self._ordered(message.extension_range, lambda span: span.start):
             yield f"extensions {span.start} to {span.end - 1}{_bracketed(self._options(span))};"
         yield from self._members(message, name, message.nested_type, message.field)
 
     def _field(self, field: Any, declared: Any) -> Iterator[str]:
         options = self._options(field)
-        if field.json_name not in ("", re.sub(r"_+(.?)", lambda found: found[1].upper(), field.name)):
+        if field.json_name not in ("", re.sub(r"_+(.?)", lambda match: match[1].upper(), field.name)):
             options.append(f"json_name = {_quoted(field.json_name)}")
         if field.HasField("default_value"):
             text = field.default_value  # that of bytes is already escaped
@@ -131,7 +132,10 @@ class ProtoPrinter:
             yield from _block(f"{label}group {declared.name} {end}", self._message(declared, field.type_name))
 
     def _reserved(self, owner: Any, past_end: int) -> Iterator[str]:
-        for span in self._ordered(owner.reserved_range, lambda one: one.start):
+        """Print the reserved numbers and names. `past_end` is 1 for a message, whose ranges exclude their end, else
+        0.
+        """
+        for span in self._ordered(owner.reserved_range, lambda span: span.start):
             last = span.end - past_end
             yield f"reserved {span.start};" if last == span.start else f"reserved {span.start} to {last};"
         for name in self._ordered(owner.reserved_name, str):
@@ -152,13 +156,17 @@ class ProtoPrinter:
         if not (data := owner.options.SerializeToString()):
             return []
         try:
-            kind = GetMessageClass(self._pool.FindMessageTypeByName(owner.options.DESCRIPTOR.full_name))
+            options_class = GetMessageClass(
+                self._pool.FindMessageTypeByName(owner.options.DESCRIPTOR.full_name)
+            )
         except KeyError:  # no import defines custom options
-            kind = type(owner.options)
+            options_class = type(owner.options)
         return [
-            f"{f'({field.full_name})' if field.is_extension else field.name} = {_constant(field, one)}"
-            for field, value in sorted(kind.FromString(data).ListFields(), key=lambda one: one[0].number)
-            for one in (value if field.is_repeated else [value])
+            f"{f'({field.full_name})' if field.is_extension else field.name} = {_constant(field, element)}"
+            for field, value in sorted(
+                options_class.FromString(data).ListFields(), key=lambda entry: entry[0].number
+            )
+            for element in (value if field.is_repeated else [value])
         ]
 
 

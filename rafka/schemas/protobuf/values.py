@@ -1,6 +1,7 @@
-"""Protobuf messages as JSON, in Protobuf's own mapping with the fields' names as declared.
+"""Converts Protobuf messages to and from JSON, by Protobuf's own mapping, with the fields' names as declared.
 
-The library gives up a whole message for one value that the mapping lacks. Here such a value shows its fields.
+The library's converter fails on a whole message if the mapping cannot express one of its values. This module shows
+the fields of such a value instead.
 """
 
 import re
@@ -31,9 +32,9 @@ _TIMES = ("google.protobuf.Timestamp", "google.protobuf.Duration")
 
 
 def json_of_message(message: Any, pool: Any) -> Any:
-    """pool: has the types that an Any may name."""
-    kind = message.DESCRIPTOR
-    if kind.full_name.startswith(_WELL_KNOWN):
+    """Return a message as JSON. `pool` holds the types that an Any may name."""
+    descriptor = message.DESCRIPTOR
+    if descriptor.full_name.startswith(_WELL_KNOWN):
         with suppress(json_format.Error, DecodeError, ValueError, TypeError, OverflowError):
             return json_format.MessageToDict(
                 message,
@@ -41,16 +42,16 @@ def json_of_message(message: Any, pool: Any) -> Any:
                 preserving_proto_field_name=True,
                 descriptor_pool=pool,
             )
-    if kind.full_name == "google.protobuf.Any":
+    if descriptor.full_name == "google.protobuf.Any":
         return {"@type": message.type_url, "value": b64encode(message.value).decode()}
-    found = {
+    fields = {
         f"[{field.full_name}]" if field.is_extension else field.name: _json_of_field(field, content, pool)
         for field, content in message.ListFields()
     }
-    for field in kind.fields:
-        if not field.has_presence and field.name not in found:
-            found[field.name] = _json_of_field(field, getattr(message, field.name), pool)
-    return found
+    for field in descriptor.fields:
+        if not field.has_presence and field.name not in fields:
+            fields[field.name] = _json_of_field(field, getattr(message, field.name), pool)
+    return fields
 
 
 def message_of_json(value: Any, kind: Any, pool: Any) -> Any:
@@ -76,7 +77,7 @@ def _json_of_field(field: Any, content: Any, pool: Any) -> Any:
     if not field.is_repeated:
         return _json_of_item(field, content, pool)
     if (values := map_value(field)) is None:
-        return [_json_of_item(field, one, pool) for one in content]
+        return [_json_of_item(field, element, pool) for element in content]
     return {
         str(key).lower() if isinstance(key, bool) else str(key): _json_of_item(values, content[key], pool)
         for key in sorted(content)
@@ -103,20 +104,23 @@ def _json_of_item(field: Any, item: Any, pool: Any) -> Any:
 
 
 def _checked(value: Any, kind: Any) -> Any:
-    """Return a message's JSON for the library, which would round or skip what is refused here."""
+    """Prepare a message's JSON for the library's parser, and refuse values that the parser would round or skip."""
     if kind.file.name == "google/protobuf/wrappers.proto":
         return _checked_item(value, kind.fields[0])
     if kind.full_name in _TIMES and isinstance(value, str) and _BELOW_NANOS.search(value):
         raise ValueError(f"{value[:60]} has more than 9 digits after the second")
     if kind.full_name.startswith(_WELL_KNOWN) or not isinstance(value, dict):
         return value
-    fields, checked = {name: one for one in kind.fields for name in (one.name, one.json_name)}, dict(value)
+    fields, checked = (
+        {name: field for field in kind.fields for name in (field.name, field.json_name)},
+        dict(value),
+    )
     for name in value.keys() & fields.keys():
         field, content = fields[name], value[name]
         if (values := map_value(field)) is not None and isinstance(content, dict):
-            checked[name] = {key: _checked_item(one, values) for key, one in content.items()}
+            checked[name] = {key: _checked_item(element, values) for key, element in content.items()}
         elif field.is_repeated and isinstance(content, list):
-            checked[name] = [_checked_item(one, field) for one in content]
+            checked[name] = [_checked_item(element, field) for element in content]
         else:
             checked[name] = _checked_item(content, field)
     return checked
@@ -127,7 +131,7 @@ def _checked_item(item: Any, field: Any) -> Any:
         return _checked(item, field.message_type)
     if field.enum_type is not None and isinstance(item, str) and item not in field.enum_type.values_by_name:
         return next(
-            (one.number for one in field.enum_type.values if item and written_name(one) == item), item
+            (value.number for value in field.enum_type.values if item and written_name(value) == item), item
         )
     if field.cpp_type in _INTEGERS and isinstance(item, float | str):
         with suppress(ArithmeticError):
