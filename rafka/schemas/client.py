@@ -209,7 +209,8 @@ class RegistryClient:
 
     async def _sources(self, items: list[SchemaData] | list[SchemaValue]) -> dict[int, SchemaSource]:
         """Return the items' schemas by index. It stops at the first failure, since each failure can take TIMEOUT_S."""
-        names, sources = [(one.schema_id, one.subject) for one in items], {}
+        names = [(item.schema_id, item.subject) for item in items]
+        sources = {}
         with suppress(RegistryError):
             for name in dict.fromkeys(names):
                 sources[name] = await self.source(*name)

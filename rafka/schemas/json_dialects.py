@@ -92,17 +92,17 @@ def _translated(pattern: str) -> str:
     """
     is_in_class = False
 
-    def respell(found: re.Match[str]) -> str:
+    def respell(match: re.Match[str]) -> str:
         nonlocal is_in_class
-        if found[0][0] in "[]":
-            is_in_class = found[0] != "]"
-        elif found[1] and (spans := _spans(found[2] or found[3] or "", is_negated=found[1] == "P")):
+        if match[0][0] in "[]":
+            is_in_class = match[0] != "]"
+        elif match[1] and (spans := _spans(match[2] or match[3] or "", is_negated=match[1] == "P")):
             return spans if is_in_class else f"[{spans}]"
-        elif found[4]:
-            return f"(?P={found[4]})"
-        elif found[5]:
-            return f"\\U{found[5]:0>8}"
-        return found[0] if is_in_class else _RESPELLED.get(found[0], found[0])
+        elif match[4]:
+            return f"(?P={match[4]})"
+        elif match[5]:
+            return f"\\U{match[5]:0>8}"
+        return match[0] if is_in_class else _RESPELLED.get(match[0], match[0])
 
     return _PART.sub(respell, pattern)
 
@@ -121,10 +121,8 @@ def _spans(name: str, *, is_negated: bool) -> str:
             for span in category_spans
         )
     if spans and is_negated:
-        starts, ends = (
-            [0, *(last + 1 for _, last in spans)],
-            [*(first - 1 for first, _ in spans), sys.maxunicode],
-        )
+        starts = [0, *(last + 1 for _, last in spans)]
+        ends = [*(first - 1 for first, _ in spans), sys.maxunicode]
         spans = [(first, last) for first, last in zip(starts, ends, strict=True) if first <= last]
     return "".join(f"\\U{first:08x}-\\U{last:08x}" for first, last in spans)
 

@@ -62,9 +62,8 @@ class JsonNode:
             return
         seen.add(id(self.schema))
         parts = self.targets()
-        if (
-            not parts or "unevaluatedItems" in self.validator.VALIDATORS
-        ):  # before 2019, `$ref` hides its siblings
+        # Before draft 2019-09, which introduced `unevaluatedItems`, a `$ref` hides its sibling keywords.
+        if not parts or "unevaluatedItems" in self.validator.VALIDATORS:
             yield self
             parts += map(self.at, self.get("allOf", ()))
         for part in parts:

@@ -44,10 +44,8 @@ def prepare(source: SchemaSource, normalize: bool) -> PreparedSchema:
 
 def check_as_new(source: SchemaSource) -> None:
     """Apply the stricter checks for a new schema, which a stored or imported schema need not pass."""
-    schema, summary = (
-        parse(source),
-        f"Invalid {source.kind} schema (unless validateNewSchemas is set to false)",
-    )
+    schema = parse(source)
+    summary = f"Invalid {source.kind} schema (unless validateNewSchemas is set to false)"
     with _refusing(RegistryCode.INVALID_SCHEMA, summary):
         schema.check_as_new()
 

@@ -27,16 +27,15 @@ def schema_data(
     """Split a record's key or value (`side`), or return None if it names no schema. A header overrides a prefix."""
     if data is None:
         return None
-    header, subject = dict(headers).get(ID_HEADERS[side]) or b"", topic and f"{topic}-{side}"
+    header = dict(headers).get(ID_HEADERS[side]) or b""
+    subject = topic and f"{topic}-{side}"
     if (named := guid_data(header)) is not None:
         return named._replace(body=named.body + data)
     if (schema_id := schema_id_of(header)) is not None:
         return SchemaData(schema_id, header[PREFIX_BYTES:] + data, subject)
-    return (
-        None
-        if (schema_id := schema_id_of(data)) is None
-        else SchemaData(schema_id, data[PREFIX_BYTES:], subject)
-    )
+    if (schema_id := schema_id_of(data)) is not None:
+        return SchemaData(schema_id, data[PREFIX_BYTES:], subject)
+    return None
 
 
 def guid_data(data: bytes) -> SchemaData | None:

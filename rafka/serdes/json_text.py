@@ -47,8 +47,8 @@ def json_text_writer(
     return write
 
 
-def _refusal(kind: type[ValueError], error: BaseException) -> Exception:
+def _refusal(data_error: type[ValueError], error: BaseException) -> Exception:
     """Blame the data, unless the schema or a missing library is the cause."""
     if isinstance(error, RegistryError) and error.code != RegistryCode.INVALID_DATA:
         return RegistryUnavailable(str(error))
-    return kind(str(error) or type(error).__name__)
+    return data_error(str(error) or type(error).__name__)

@@ -65,9 +65,9 @@ class SchemaRegistry:
         """Return the serde that registers a JSON Schema, and checks what it writes against it."""
         return self._serde(SchemaSource(JSON, _text(schema)), None, record)
 
-    def _serde(self, own: SchemaSource | None, message: str | None, record: type | None) -> Serde[Any]:
+    def _serde(self, declared: SchemaSource | None, message: str | None, record: type | None) -> Serde[Any]:
         try:
-            write = own and writer_of(own, message)
+            write = declared and writer_of(declared, message)
         except Exception as error:  # on malformed input the libraries raise errors of every kind
             raise ValueError(f"The schema is not valid: {error}") from error
 
@@ -76,7 +76,7 @@ class SchemaRegistry:
             source = self._lookup.source(schema_id)
             if record and source.kind == JSON:  # straight from the digits, which a float would round
                 return json_serde(record).decode
-            read = reader_of(source, own)
+            read = reader_of(source, declared)
             return (lambda data: msgspec.convert(read(data), record)) if record else read
 
         def decode(data: bytes) -> Any:
@@ -96,7 +96,7 @@ class SchemaRegistry:
 
         @cache
         def bound(subject: str) -> tuple[bytes, Callable[[Any], bytes]]:
-            schema_id = self._lookup.id_in(subject, own)
+            schema_id = self._lookup.id_in(subject, declared)
             return schema_prefix(schema_id), write or writer_of(
                 self._lookup.source(schema_id, subject), message
             )

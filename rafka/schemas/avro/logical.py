@@ -81,7 +81,7 @@ def _decimal(scale: int, raw: bytes) -> Decimal:
     return Decimal(int.from_bytes(raw, signed=True)).scaleb(-scale, _EXACT)
 
 
-def _unscaled(one: AvroType, precision: int, scale: int, value: object) -> object:
+def _unscaled(avro_type: AvroType, precision: int, scale: int, value: object) -> object:
     if isinstance(value, bool) or not isinstance(value, str | int | float | Decimal):
         return value
     if not (number := Decimal(str(value))).is_finite():
@@ -91,7 +91,11 @@ def _unscaled(one: AvroType, precision: int, scale: int, value: object) -> objec
     shifted = number.scaleb(scale, _EXACT)
     if (whole := int(shifted)) != shifted:
         raise ValueError(f"it has more digits than the scale {scale} allows")
-    size = one.size if one.kind == "fixed" else (~whole if whole < 0 else whole).bit_length() // 8 + 1
+    size = (
+        avro_type.size
+        if avro_type.kind == "fixed"
+        else (~whole if whole < 0 else whole).bit_length() // 8 + 1
+    )
     return whole.to_bytes(size, signed=True)
 
 

@@ -71,17 +71,15 @@ class AvroReaders:
             case _:
                 return self._scalar(writer, reader)
 
-    def _read_empty(self, read: AvroRead, data: bytes, at: int) -> tuple[Any, int]:
+    def _read_empty(self, read: AvroRead, data: bytes, position: int) -> tuple[Any, int]:
         self.empty_items += 1
         if self.empty_items > EMPTY_ITEMS_MAX:
             raise ValueError(f"its arrays have more than {EMPTY_ITEMS_MAX:,} items that take no bytes")
-        return read(data, at)
+        return read(data, position)
 
     def _scalar(self, writer: AvroType, reader: AvroType) -> AvroRead:
-        is_json, read = (
-            self._style in ("json", "named"),
-            _SCALARS.get(writer.kind) or partial(_read_fixed, writer.size),
-        )
+        is_json = self._style in ("json", "named")
+        read = _SCALARS.get(writer.kind) or partial(_read_fixed, writer.size)
         plain: Callable[[Any], object] | None = None
         if reader.kind in ("bytes", "string"):
             read = _SCALARS[reader.kind]
@@ -100,11 +98,11 @@ class AvroReaders:
     def _record(self, writer: AvroType, reader: AvroType) -> AvroRead:
         steps: list[tuple[str, AvroRead]] = []
 
-        def read(data: bytes, at: int) -> tuple[Any, int]:
+        def read(data: bytes, position: int) -> tuple[Any, int]:
             record = {}
             for name, read_field in steps:
-                record[name], at = read_field(data, at)
-            return record, at
+                record[name], position = read_field(data, position)
+            return record, position
 
         if reader is not writer:
             return self._resolved_record(writer, reader)
@@ -116,13 +114,13 @@ class AvroReaders:
         names = [field.name for field in reader.fields]
         steps: list[tuple[str | None, AvroRead]] = []
 
-        def read(data: bytes, at: int) -> tuple[Any, int]:
+        def read(data: bytes, position: int) -> tuple[Any, int]:
             record = dict.fromkeys(names)
             for name, read_field in steps:
-                value, at = read_field(data, at)
+                value, position = read_field(data, position)
                 if name is not None:
                     record[name] = value
-            return record, at
+            return record, position
 
         self._compiled[writer, reader] = read
         reader_field_of = {
@@ -181,65 +179,67 @@ class AvroReaders:
         return {union.branches[index].name: value}
 
 
-def _is_empty(one: AvroType, seen: set[AvroType]) -> bool:
+def _is_empty(avro_type: AvroType, seen: set[AvroType]) -> bool:
     """Return whether the values of a type take no bytes."""
-    if one.kind != "record":
-        return one.kind in ("null", "fixed") and not one.size
-    is_new = one not in seen
-    seen.add(one)
-    return not is_new or all(_is_empty(field.type, seen) for field in one.fields)
+    if avro_type.kind != "record":
+        return avro_type.kind in ("null", "fixed") and not avro_type.size
+    is_new = avro_type not in seen
+    seen.add(avro_type)
+    return not is_new or all(_is_empty(field.type, seen) for field in avro_type.fields)
 
 
-def read_long(data: bytes, at: int) -> tuple[int, int]:
+def read_long(data: bytes, position: int) -> tuple[int, int]:
     """Read a zigzag varint, as an `AvroRead`. Unlike the reader of record batches, it refuses more than 64 bits."""
-    number = byte = data[at]
+    number = byte = data[position]
     if byte > 0x7F:
         number, shift = byte & 0x7F, 7
         while byte > 0x7F:
-            at += 1
-            byte = data[at]
+            position += 1
+            byte = data[position]
             number |= (byte & 0x7F) << shift
             shift += 7
             if shift > 70 or number >> 64:
                 raise ValueError("a number has more than 64 bits")
-    return (number >> 1) ^ -(number & 1), at + 1
+    return (number >> 1) ^ -(number & 1), position + 1
 
 
-def _read_int(data: bytes, at: int) -> tuple[int, int]:
-    result = read_long(data, at)
+def _read_int(data: bytes, position: int) -> tuple[int, int]:
+    result = read_long(data, position)
     if not -0x8000_0000 <= result[0] <= 0x7FFF_FFFF:
         raise ValueError("an int has more than 32 bits")
     return result
 
 
-def _read_boolean(data: bytes, at: int) -> tuple[bool, int]:
-    if data[at] > 1:
+def _read_boolean(data: bytes, position: int) -> tuple[bool, int]:
+    if data[position] > 1:
         raise ValueError("a boolean is neither 0 nor 1")
-    return data[at] == 1, at + 1
+    return data[position] == 1, position + 1
 
 
-def _read_fixed(size: int, data: bytes, at: int) -> tuple[bytes, int]:
-    if not at <= (end := at + size) <= len(data):
+def _read_fixed(size: int, data: bytes, position: int) -> tuple[bytes, int]:
+    if not position <= (end := position + size) <= len(data):
         raise IndexError
-    return data[at:end], end
+    return data[position:end], end
 
 
-def _read_bytes(data: bytes, at: int) -> tuple[bytes, int]:
-    size, at = read_long(data, at)
-    return _read_fixed(size, data, at)
+def _read_bytes(data: bytes, position: int) -> tuple[bytes, int]:
+    size, position = read_long(data, position)
+    return _read_fixed(size, data, position)
 
 
-def _read_string(data: bytes, at: int) -> tuple[str, int]:
-    size, at = read_long(data, at)
-    if not at <= (end := at + size) <= len(data):
+def _read_string(data: bytes, position: int) -> tuple[str, int]:
+    size, position = read_long(data, position)
+    if not position <= (end := position + size) <= len(data):
         raise IndexError
-    return data[at:end].decode("utf-8", "replace"), end
+    return data[position:end].decode("utf-8", "replace"), end
 
 
-def _read_float(size: int, unpack: Callable[[bytes, int], Any], data: bytes, at: int) -> tuple[float, int]:
-    if at + size > len(data):
+def _read_float(
+    size: int, unpack: Callable[[bytes, int], Any], data: bytes, position: int
+) -> tuple[float, int]:
+    if position + size > len(data):
         raise IndexError
-    return unpack(data, at)[0], at + size
+    return unpack(data, position)[0], position + size
 
 
 _SCALARS: dict[str, AvroRead] = {
@@ -254,10 +254,10 @@ _SCALARS: dict[str, AvroRead] = {
 
 
 def _read_converted(
-    read: AvroRead, convert: Callable[[Any], object], data: bytes, at: int
+    read: AvroRead, convert: Callable[[Any], object], data: bytes, position: int
 ) -> tuple[Any, int]:
-    value, at = read(data, at)
-    return convert(value), at
+    value, position = read(data, position)
+    return convert(value), position
 
 
 def _read_logical(
@@ -265,51 +265,51 @@ def _read_logical(
     convert: Callable[[Any], object],
     plain: Callable[[Any], object] | None,
     data: bytes,
-    at: int,
+    position: int,
 ) -> tuple[Any, int]:
-    value, at = read(data, at)
+    value, position = read(data, position)
     try:
-        return convert(value), at
+        return convert(value), position
     except (ValueError, ArithmeticError):
-        return value if plain is None else plain(value), at
+        return value if plain is None else plain(value), position
 
 
-def _read_enum(symbols: list[str | None], data: bytes, at: int) -> tuple[str, int]:
-    index, at = read_long(data, at)
+def _read_enum(symbols: list[str | None], data: bytes, position: int) -> tuple[str, int]:
+    index, position = read_long(data, position)
     if not 0 <= index < len(symbols) or (symbol := symbols[index]) is None:
         raise ValueError(f"an enum has no symbol for the number {index}")
-    return symbol, at
+    return symbol, position
 
 
-def _read_union(reads: list[AvroRead], data: bytes, at: int) -> tuple[Any, int]:
-    index, at = read_long(data, at)
+def _read_union(reads: list[AvroRead], data: bytes, position: int) -> tuple[Any, int]:
+    index, position = read_long(data, position)
     if not 0 <= index < len(reads):
         raise ValueError(f"a union has no branch {index}")
-    return reads[index](data, at)
+    return reads[index](data, position)
 
 
-def _read_blocks(read: AvroRead, data: bytes, at: int) -> tuple[list[Any], int]:
+def _read_blocks(read: AvroRead, data: bytes, position: int) -> tuple[list[Any], int]:
     items: list[Any] = []
     while True:
-        count, at = read_long(data, at)
+        count, position = read_long(data, position)
         if not count:
-            return items, at
+            return items, position
         if count < 0:  # the block's size in bytes follows
-            at = read_long(data, at)[1]
+            position = read_long(data, position)[1]
         for _ in range(abs(count)):
-            item, at = read(data, at)
+            item, position = read(data, position)
             items.append(item)
 
 
-def _read_entry(read: AvroRead, data: bytes, at: int) -> tuple[tuple[str, Any], int]:
-    key, at = _read_string(data, at)
-    value, at = read(data, at)
-    return (key, value), at
+def _read_entry(read: AvroRead, data: bytes, position: int) -> tuple[tuple[str, Any], int]:
+    key, position = _read_string(data, position)
+    value, position = read(data, position)
+    return (key, value), position
 
 
-def _read_map(read_entry: AvroRead, data: bytes, at: int) -> tuple[dict[str, Any], int]:
-    entries, at = _read_blocks(read_entry, data, at)
-    return dict(entries), at
+def _read_map(read_entry: AvroRead, data: bytes, position: int) -> tuple[dict[str, Any], int]:
+    entries, position = _read_blocks(read_entry, data, position)
+    return dict(entries), position
 
 
 def _fail(reason: str, _data: bytes, _at: int) -> NoReturn:

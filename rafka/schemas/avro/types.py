@@ -74,73 +74,79 @@ class AvroParser:
         self._declare(document, "")
         return self._type(document, "")
 
-    def _declare(self, given: Any, space: str) -> None:
+    def _declare(self, definition: Any, namespace: str) -> None:
         """Collect the names first, since one may be used before its definition."""
-        if isinstance(given, list):
-            for branch in given:
-                self._declare(branch, space)
-        elif isinstance(given, dict) and (kind := _attribute(given, "type", str)) in NAMED:
-            name = _name_of(given, space)
+        if isinstance(definition, list):
+            for branch in definition:
+                self._declare(branch, namespace)
+        elif isinstance(definition, dict) and (kind := _attribute(definition, "type", str)) in NAMED:
+            name = _name_of(definition, namespace)
             if name in PRIMITIVES:
                 raise ValueError(f"{name} is the name of a primitive type")
             if name in self.named:
-                if kind in RECORDS or self._definitions[name] != given:
+                if kind in RECORDS or self._definitions[name] != definition:
                     raise ValueError(f"the name {name} is defined twice")
                 return
             self.named[name] = AvroType("record" if kind in RECORDS else kind, name, is_error=kind == "error")
-            self._definitions[name] = given
-            for field in _attribute(given, "fields", list) if kind in RECORDS else ():
+            self._definitions[name] = definition
+            for field in _attribute(definition, "fields", list) if kind in RECORDS else ():
                 self._declare(_attribute(field, "type", object), namespace_of(name))
-        elif isinstance(given, dict) and given["type"] in CONTENTS:
-            self._declare(_attribute(given, CONTENTS[given["type"]], object), space)
+        elif isinstance(definition, dict) and definition["type"] in CONTENTS:
+            self._declare(_attribute(definition, CONTENTS[definition["type"]], object), namespace)
 
-    def _type(self, given: Any, space: str) -> AvroType:
-        if isinstance(given, list):
-            self.unions.append(union := _union([self._type(branch, space) for branch in given]))
+    def _type(self, definition: Any, namespace: str) -> AvroType:
+        if isinstance(definition, list):
+            self.unions.append(union := _union([self._type(branch, namespace) for branch in definition]))
             return union
-        if not isinstance(given, str | dict):
-            raise ValueError(f"{json_line(given)[:40]} is not a type")  # noqa: TRY004 – of the user's JSON
-        given = {"type": given} if isinstance(given, str) else given
-        kind = given["type"]
-        if kind in NAMED and "name" in given:
-            avro_type = self._named_type(given, _name_of(given, space))
-        elif kind in PRIMITIVES or CONTENTS.get(kind) in given:
+        if not isinstance(definition, str | dict):
+            raise ValueError(f"{json_line(definition)[:40]} is not a type")  # noqa: TRY004 – of the user's JSON
+        definition = {"type": definition} if isinstance(definition, str) else definition
+        kind = definition["type"]
+        if kind in NAMED and "name" in definition:
+            avro_type = self._named_type(definition, _name_of(definition, namespace))
+        elif kind in PRIMITIVES or CONTENTS.get(kind) in definition:
             avro_type = AvroType(kind, kind)
             if kind in CONTENTS:
-                avro_type.item = self._type(given[CONTENTS[kind]], space)
-        elif referenced := self.named.get(_full_name(kind, space)) or self.named.get(kind):
+                avro_type.item = self._type(definition[CONTENTS[kind]], namespace)
+        elif referenced := self.named.get(_full_name(kind, namespace)) or self.named.get(kind):
             return referenced
         else:
             raise ValueError(f"the type {kind} is neither defined nor among the references")
         used_keys = _TYPE_KEYS if kind in NAMED else ("type", CONTENTS.get(kind))
-        avro_type.props = {key: value for key, value in given.items() if key not in used_keys}
+        avro_type.props = {key: value for key, value in definition.items() if key not in used_keys}
         return avro_type
 
-    def _named_type(self, given: JsonObject, name: str) -> AvroType:
+    def _named_type(self, definition: JsonObject, name: str) -> AvroType:
         avro_type, namespace = self.named[name], namespace_of(name)
-        avro_type.doc = _doc(given)
-        avro_type.aliases = [_full_name(alias, namespace) for alias in _aliases(given)]
+        avro_type.doc = _doc(definition)
+        avro_type.aliases = [_full_name(alias, namespace) for alias in _aliases(definition)]
         if avro_type.kind == "fixed":
-            avro_type.size = _attribute(given, "size", int)
+            avro_type.size = _attribute(definition, "size", int)
             if avro_type.size < 0 or isinstance(avro_type.size, bool):
                 raise ValueError(f"the size of {name} is not a number of bytes")
         elif avro_type.kind == "enum":
-            avro_type.symbols = _distinct(_attribute(given, "symbols", list), f"symbols of {name}")
-            if given.get("default") not in (None, *avro_type.symbols):
+            avro_type.symbols = _distinct(_attribute(definition, "symbols", list), f"symbols of {name}")
+            if definition.get("default") not in (None, *avro_type.symbols):
                 raise ValueError(f"the default of {name} is not among its symbols")
         else:
-            avro_type.fields = [self._field(field, namespace) for field in given["fields"]]
+            avro_type.fields = [self._field(field, namespace) for field in definition["fields"]]
             _distinct([field.name for field in avro_type.fields], f"fields of {name}")
         return avro_type
 
-    def _field(self, given: JsonObject, space: str) -> AvroField:
-        name, order = _attribute(given, "name", str), str(given.get("order") or _ORDERS[0]).lower()
+    def _field(self, definition: JsonObject, namespace: str) -> AvroField:
+        name, order = _attribute(definition, "name", str), str(definition.get("order") or _ORDERS[0]).lower()
         if order not in _ORDERS:
             raise ValueError(f"the order of {name} is none of {', '.join(_ORDERS)}")
-        props = {key: value for key, value in given.items() if key not in _FIELD_KEYS}
-        field_type = self._type(given["type"], space)
+        props = {key: value for key, value in definition.items() if key not in _FIELD_KEYS}
+        field_type = self._type(definition["type"], namespace)
         return AvroField(
-            name, field_type, given.get("default", ...), _doc(given), order, _aliases(given), props
+            name,
+            field_type,
+            definition.get("default", ...),
+            _doc(definition),
+            order,
+            _aliases(definition),
+            props,
         )
 
 
@@ -200,12 +206,15 @@ class AvroPrinter:
             **self._aliases(aliases),
         }
 
-    def _content(self, one: AvroType, space: str) -> JsonObject:
-        if one.kind == "record":
-            return {"fields": [self._field(field, space) for field in one.fields]}
-        if one.kind == "fixed":
-            return {"size": one.size}
-        return {"symbols": one.symbols, **{key: one.props[key] for key in one.props.keys() & {"default"}}}
+    def _content(self, avro_type: AvroType, space: str) -> JsonObject:
+        if avro_type.kind == "record":
+            return {"fields": [self._field(field, space) for field in avro_type.fields]}
+        if avro_type.kind == "fixed":
+            return {"size": avro_type.size}
+        return {
+            "symbols": avro_type.symbols,
+            **{key: avro_type.props[key] for key in avro_type.props.keys() & {"default"}},
+        }
 
     def _field(self, field: AvroField, space: str) -> JsonObject:
         default = field.default
@@ -235,15 +244,19 @@ def _number(text: str) -> object:
         return text
 
 
-def _attribute(given: Any, key: str, kind: type) -> Any:
-    if not isinstance(given, dict) or given.get(key) is None or not isinstance(given[key], kind):
-        raise ValueError(f'{json_line(given)[:80]} lacks a valid "{key}"')
-    return given[key]
+def _attribute(definition: Any, key: str, kind: type) -> Any:
+    if (
+        not isinstance(definition, dict)
+        or definition.get(key) is None
+        or not isinstance(definition[key], kind)
+    ):
+        raise ValueError(f'{json_line(definition)[:80]} lacks a valid "{key}"')
+    return definition[key]
 
 
-def _name_of(given: JsonObject, space: str) -> str:
-    declared = given.get("namespace")
-    return _full_name(_attribute(given, "name", str), declared if isinstance(declared, str) else space)
+def _name_of(definition: JsonObject, space: str) -> str:
+    declared = definition.get("namespace")
+    return _full_name(_attribute(definition, "name", str), declared if isinstance(declared, str) else space)
 
 
 def _full_name(name: str, space: str) -> str:
@@ -256,12 +269,12 @@ def _relative(alias: str, space: str) -> str:
     return alias if "." in alias else f".{alias}"
 
 
-def _doc(given: JsonObject) -> str | None:
-    return doc if isinstance(doc := given.get("doc"), str) else None
+def _doc(definition: JsonObject) -> str | None:
+    return doc if isinstance(doc := definition.get("doc"), str) else None
 
 
-def _aliases(given: JsonObject) -> list[str]:
-    names = given.get("aliases")
+def _aliases(definition: JsonObject) -> list[str]:
+    names = definition.get("aliases")
     return [name for name in names if isinstance(name, str)] if isinstance(names, list) else []
 
 

@@ -76,7 +76,8 @@ class AvroWriters:
         """Write a value as the branch that it names, or else as the first that can hold it. Return the branch's
         index.
         """
-        start, reasons = len(out), list[tuple[str, str]]()
+        start = len(out)
+        reasons: list[tuple[str, str]] = []
         for index, content in self._candidates(union.branches, value):
             try:
                 write_long(index, out)
@@ -107,36 +108,45 @@ class AvroWriters:
             candidates.sort(key=lambda pair: _loss(branches[pair[0]].kind, value))
         return candidates
 
-    def _underlying(self, one: AvroType) -> AvroWrite:
-        match one.kind:
+    def _underlying(self, avro_type: AvroType) -> AvroWrite:
+        match avro_type.kind:
             case "record":
-                return self._record(one)
+                return self._record(avro_type)
             case "union":
-                return partial(self._write_union, one)
+                return partial(self._write_union, avro_type)
             case "array" | "map":
-                return partial(_write_array if one.kind == "array" else _write_map, self.of(one.item))
+                return partial(
+                    _write_array if avro_type.kind == "array" else _write_map, self.of(avro_type.item)
+                )
             case "enum":
-                return partial(_write_enum, one.name, {name: index for index, name in enumerate(one.symbols)})
+                return partial(
+                    _write_enum, avro_type.name, {name: index for index, name in enumerate(avro_type.symbols)}
+                )
             case "float" | "double":
-                return partial(_write_float, one.kind, self._are_defaults)
+                return partial(_write_float, avro_type.kind, self._are_defaults)
             case "int" | "long":
-                return partial(_write_integer, one.kind, INTEGER_ENDS[one.kind])
+                return partial(_write_integer, avro_type.kind, INTEGER_ENDS[avro_type.kind])
             case "bytes" | "fixed":
-                return partial(_write_bytes, one)
+                return partial(_write_bytes, avro_type)
             case _:
-                return {"null": _write_null, "boolean": _write_boolean, "string": _write_string}[one.kind]
+                return {"null": _write_null, "boolean": _write_boolean, "string": _write_string}[
+                    avro_type.kind
+                ]
 
     def _write_union(self, union: AvroType, value: Any, out: bytearray) -> None:
         self.write_branch(union, value, out)
 
-    def _record(self, one: AvroType) -> AvroWrite:
-        names, fields = {field.name for field in one.fields}, list[tuple[AvroField, AvroWrite]]()
+    def _record(self, avro_type: AvroType) -> AvroWrite:
+        names = {field.name for field in avro_type.fields}
+        fields: list[tuple[AvroField, AvroWrite]] = []
 
         def write(value: Any, out: bytearray) -> None:
             if not isinstance(value, dict):
-                raise _mismatch(value, one.name)
+                raise _mismatch(value, avro_type.name)
             if not (self._are_defaults or names.issuperset(value)):
-                raise AvroMismatch(("", f": {one.name} has no field {min(map(str, value.keys() - names))}"))
+                raise AvroMismatch(
+                    ("", f": {avro_type.name} has no field {min(map(str, value.keys() - names))}")
+                )
             for field, write_field in fields:
                 try:
                     if field.name in value:
@@ -148,8 +158,8 @@ class AvroWriters:
                 except AvroMismatch as error:
                     raise error.within(f".{field.name}") from None
 
-        self._compiled[one] = write  # a field may refer to its record
-        fields += [(field, self.of(field.type)) for field in one.fields]
+        self._compiled[avro_type] = write  # a field may refer to its record
+        fields += [(field, self.of(field.type)) for field in avro_type.fields]
         return write
 
 
@@ -231,11 +241,11 @@ def _write_string(value: Any, out: bytearray) -> None:
     out += data
 
 
-def _write_bytes(one: AvroType, value: Any, out: bytearray) -> None:
+def _write_bytes(avro_type: AvroType, value: Any, out: bytearray) -> None:
     data = value.encode("latin-1") if isinstance(value, str) and max(value, default="") <= "\xff" else value
-    if not isinstance(data, bytes) or (one.kind == "fixed" and len(data) != one.size):
-        raise _mismatch(value, one.name)
-    if one.kind == "bytes":
+    if not isinstance(data, bytes) or (avro_type.kind == "fixed" and len(data) != avro_type.size):
+        raise _mismatch(value, avro_type.name)
+    if avro_type.kind == "bytes":
         write_long(len(data), out)
     out += data
 

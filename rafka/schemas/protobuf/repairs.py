@@ -195,10 +195,10 @@ class _Mender:
         self._edits += [(*token.span(), " " * len(token[0])) for token in tokens]
 
 
-def _quoted_default(found: re.Match[str]) -> str:
+def _quoted_default(default: re.Match[str]) -> str:
     """Java prints the default of bytes without quotes: escaped from a descriptor, and else a character for a byte."""
-    content = re.sub(r'(\\.)|["\x80-\xff]', lambda match: match[1] or f"\\{ord(match[0]):03o}", found[2])
-    return f'{found[1]}"{content}"{found[3]}'
+    content = re.sub(r'(\\.)|["\x80-\xff]', lambda match: match[1] or f"\\{ord(match[0]):03o}", default[2])
+    return f'{default[1]}"{content}"{default[3]}'
 
 
 def _mark_entry(file: FileDescriptorProto, path: tuple[str, ...]) -> None:

@@ -225,10 +225,10 @@ def _indexed(
         yield from _indexed((*path, index), nested, counts_implicit=counts_implicit)
 
 
-def _knows(kind: Any, content: bytes) -> bool:
+def _knows(descriptor: Any, content: bytes) -> bool:
     """Return whether the content parses as this message without unknown fields."""
     with suppress(DecodeError):
-        message = GetMessageClass(kind).FromString(content)
+        message = GetMessageClass(descriptor).FromString(content)
         size = message.ByteSize()
         message.DiscardUnknownFields()
         return bool(message.ByteSize() == size)

@@ -144,8 +144,8 @@ class ProtoPrinter:
     def _service(self, service: Any) -> Iterator[str]:
         yield from self._statements(service)
         for method in service.method:
-            takes = "stream " * method.client_streaming + method.input_type
-            gives = "stream " * method.server_streaming + method.output_type
+            takes = ("stream " if method.client_streaming else "") + method.input_type
+            gives = ("stream " if method.server_streaming else "") + method.output_type
             head, options = f"rpc {method.name}({takes}) returns ({gives})", self._statements(method)
             yield from _block(head, options) if options else [f"{head};"]
 

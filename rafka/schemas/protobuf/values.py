@@ -103,16 +103,16 @@ def _json_of_item(field: Any, item: Any, pool: Any) -> Any:
             return str(item) if field.cpp_type in _LONGS else item
 
 
-def _checked(value: Any, kind: Any) -> Any:
+def _checked(value: Any, descriptor: Any) -> Any:
     """Prepare a message's JSON for the library's parser, and refuse values that the parser would round or skip."""
-    if kind.file.name == "google/protobuf/wrappers.proto":
-        return _checked_item(value, kind.fields[0])
-    if kind.full_name in _TIMES and isinstance(value, str) and _BELOW_NANOS.search(value):
+    if descriptor.file.name == "google/protobuf/wrappers.proto":
+        return _checked_item(value, descriptor.fields[0])
+    if descriptor.full_name in _TIMES and isinstance(value, str) and _BELOW_NANOS.search(value):
         raise ValueError(f"{value[:60]} has more than 9 digits after the second")
-    if kind.full_name.startswith(_WELL_KNOWN) or not isinstance(value, dict):
+    if descriptor.full_name.startswith(_WELL_KNOWN) or not isinstance(value, dict):
         return value
     fields, checked = (
-        {name: field for field in kind.fields for name in (field.name, field.json_name)},
+        {name: field for field in descriptor.fields for name in (field.name, field.json_name)},
         dict(value),
     )
     for name in value.keys() & fields.keys():
