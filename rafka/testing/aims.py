@@ -1,4 +1,8 @@
-"""The topics and groups that a request names, found by its schema, and the refusal of one topic's part of it."""
+"""Lets a fault target one topic or group.
+
+The topics and groups that a request names are found through the request's schema, so every API is covered. A
+request can also be split, so that one of its topics fails while the others succeed.
+"""
 
 from collections.abc import Callable, Iterator
 from functools import partial
@@ -23,22 +27,22 @@ FIELDS = {
     GROUP: ("group_id", "group_ids", "groups", "groups_names", "coordinator_keys"),
 }
 TOPIC_LISTS = ("topics", "topic_data", "v3_and_below_topics")
-"""The `name` of their items is a topic's."""
+"""The request fields that hold lists in which each item's `name` is a topic name."""
 
 
 def paths_to(kind: str, struct: type[Message], parent: str = "") -> tuple[FieldPath, ...]:
-    """Return the fields of a request that name a TOPIC or a GROUP."""
-    found: list[FieldPath] = []
+    """Return the paths to the fields of a request that name a TOPIC or a GROUP."""
+    paths: list[FieldPath] = []
     for name, _, inner, *_ in struct.SCHEMA:
         if inner is not None and name != "forgotten_topics_data":
-            found += [(name, *path) for path in paths_to(kind, inner, name)]
+            paths += [(name, *path) for path in paths_to(kind, inner, name)]
         elif (
             name in FIELDS[kind]
             or (kind == TOPIC and name == "name" and parent in TOPIC_LISTS)
             or (kind == GROUP and name == "key" and not parent)  # of FindCoordinator
         ):
-            found.append((name,))
-    return tuple(found)
+            paths.append((name,))
+    return tuple(paths)
 
 
 def names_group(event: Requested, group: str) -> bool:
@@ -48,24 +52,30 @@ def names_group(event: Requested, group: str) -> bool:
 
 def names_topic(message: object, topic: str, image: Image, parent: str = "") -> bool:
     """Return whether a request, or an item of its list `parent`, has a topic's name or id."""
-    known = image.topic(topic)
-    return any(one == topic or (known and one == known.topic_id) for one in _named(TOPIC, message, parent))
+    topic_image = image.topic(topic)
+    return any(
+        identifier == topic or (topic_image and identifier == topic_image.topic_id)
+        for identifier in _named(TOPIC, message, parent)
+    )
 
 
 def without_topic(
     event: Requested, topic: str, code: ErrorCode, image: Image
 ) -> tuple[Requested, ResponseEdit] | None:
-    """Return a request for its other topics, and what adds this topic's error to the response. None if it has none."""
+    """Split a topic off a request, or return None if the request cannot be split or would be left empty.
+
+    The result is the request for the other topics, and a function that adds this topic's error to its response.
+    """
     body = event.body
     assert isinstance(body, Message)
     field = next((name for name in TOPIC_LISTS if getattr(body, name, None)), None)
     if field is None:
         return None
     items = getattr(body, field)
-    rest = [one for one in items if not names_topic(one, topic, image, field)]
+    rest = [entry for entry in items if not names_topic(entry, topic, image, field)]
     if not rest and not isinstance(body, MetadataRequest):  # that one also asks for the brokers
         return None
-    aimed = [one for one in items if names_topic(one, topic, image, field)]
+    aimed = [entry for entry in items if names_topic(entry, topic, image, field)]
     refused = refusal(evolve(event, body=replaced(body, **{field: aimed})), code)
     return evolve(event, body=replaced(body, **{field: rest})), partial(_joined, refused)
 
@@ -77,12 +87,16 @@ def failed_fetch(
     if response.error_code:
         return response
     failed = [
-        PartitionData(partition_index=one, error_code=code, high_watermark=-1, records=b"")
-        for one in partitions
+        PartitionData(partition_index=index, error_code=code, high_watermark=-1, records=b"")
+        for index in partitions
     ]
-    others = [one for one in response.responses if one.topic != topic.name and one.topic_id != topic.topic_id]
-    own = FetchableTopicResponse(topic=topic.name, topic_id=topic.topic_id, partitions=failed)
-    return replaced(response, responses=[*others, own])
+    others = [
+        entry
+        for entry in response.responses
+        if entry.topic != topic.name and entry.topic_id != topic.topic_id
+    ]
+    failed_topic = FetchableTopicResponse(topic=topic.name, topic_id=topic.topic_id, partitions=failed)
+    return replaced(response, responses=[*others, failed_topic])
 
 
 def _joined(refused: Message, response: Message) -> Message:
@@ -97,6 +111,7 @@ def _named(kind: str, message: object, parent: str = "") -> Iterator[object]:
 
 
 def _at(found: object, path: FieldPath) -> Iterator[object]:
+    """Yield the values at a path of fields, through any lists on the way."""
     if isinstance(found, list):
         for item in found:
             yield from _at(item, path)

@@ -1,4 +1,8 @@
-"""Single requests to one node, each over a blocking connection of its own. An error code raises BrokerError."""
+"""The requests behind the test helpers, such as `produce` and `records`.
+
+Each request goes to one node over a blocking connection of its own. An error code in the response raises
+BrokerError. `routes.py` chooses the node and retries.
+"""
 
 from collections.abc import Mapping, Sequence
 from contextlib import closing
@@ -46,7 +50,7 @@ TOPIC_RESOURCE = 2
 
 
 class SecurePort(NamedTuple):
-    """The port of a secure node, with the helpers' login."""
+    """The port of a secure node, and the login with which the test helpers connect to it."""
 
     number: int
     security: "ClientSecurity"
@@ -102,7 +106,7 @@ def topic_configs(port: HelperPort, name: str) -> dict[str, str | None]:
     )
     (result,) = _call(port, DescribeConfigsRequest(resources=[resource]), DescribeConfigsResponse).results
     check(result.error_code, f"topic {name}", result.error_message)
-    return {one.name: one.value for one in result.configs}
+    return {config.name: config.value for config in result.configs}
 
 
 def set_password(port: HelperPort, user: str, password: str) -> None:
@@ -147,7 +151,7 @@ def list_offset(leader: LeaderEndpoint, timestamp: int, isolation: int = 0) -> i
 def read(
     leader: LeaderEndpoint, offset: int, end: int, isolation: int = 0, *, first_only: bool = False
 ) -> list[Record]:
-    """Return the records from `offset` on, at least up to `end`. first_only: stop at the first fetch with any."""
+    """Return the records from `offset` to at least `end`. With `first_only`, stop at the first fetch with records."""
     codecs = Compression()
     records: list[Record] = []
     while offset < end and not (first_only and records):
@@ -173,10 +177,10 @@ def read(
         batches = bytes(data.records or b"")  # type: ignore[arg-type]  # received records are one buffer
         if not batches:
             break
-        found, offset = records_from(
+        fetched, offset = records_from(
             memoryview(batches), offset, codecs, data.aborted_transactions, data.high_watermark
         )
-        records += found
+        records += fetched
     return records
 
 
@@ -197,10 +201,10 @@ def produce(
     topic_partition: int = 0,
 ) -> int:
     """Write (key, value) pairs as one batch to the node at a port; return the offset of the first."""
-    (found,) = _call(
+    (described,) = _call(
         port, MetadataRequest(topics=[MetadataRequestTopic(name=topic)]), MetadataResponse
     ).topics
-    leader = LeaderEndpoint(-1, port, topic, found.topic_id, topic_partition)
+    leader = LeaderEndpoint(-1, port, topic, described.topic_id, topic_partition)
     return append(leader, [Record(key, value) for key, value in records], wall_ns() // 1_000_000)
 
 
@@ -220,11 +224,11 @@ def committed(port: HelperPort, group: str) -> dict[tuple[str, int], int]:
     check(result.error_code, f"group {group}")
     names = {bytes(topic.topic_id): topic.name for topic in topics(port)}  # newer versions give only the id
     offsets = {
-        (name, one.partition_index): one.committed_offset
+        (name, partition.partition_index): partition.committed_offset
         for topic in result.topics
         if (name := topic.name or names.get(bytes(topic.topic_id)))
-        for one in topic.partitions
-        if one.committed_offset >= 0
+        for partition in topic.partitions
+        if partition.committed_offset >= 0
     }
     return dict(sorted(offsets.items()))
 

@@ -35,7 +35,11 @@ class Clock:
 
 def has_closed_segments(node: Node, _now: Now) -> bool:
     """Whether the rolled segments of compacted topics are synced. The cleaner skips those that are not."""
-    logs = (one.log for one in node.partitions if one.log.config.cleanup_compact and not one.log.is_offline)
+    logs = (
+        partition.log
+        for partition in node.partitions
+        if partition.log.config.cleanup_compact and not partition.log.is_offline
+    )
     return all(len(log.closed_segments()) >= log.segment_count - 1 for log in logs)
 
 
@@ -69,7 +73,7 @@ def has_caught_up(node: Node, now: Now) -> bool:
 
 
 def is_members_heartbeat(request: object) -> bool:
-    """Whether a request is a heartbeat of one who has joined a consumer group or a streams group."""
+    """Whether a request is a heartbeat of a member that has joined a consumer group or a streams group."""
     return (
         isinstance(request, ConsumerGroupHeartbeatRequest | StreamsGroupHeartbeatRequest)
         and request.member_epoch > 0
@@ -77,9 +81,10 @@ def is_members_heartbeat(request: object) -> bool:
 
 
 def with_rejoin(response: Any) -> Message:
-    """Amend the response to such a heartbeat, if steps of the clock have emptied the group and deleted it.
+    """Make a member join again if moving the clock has both expired it and deleted its empty group.
 
-    In real time the member would have heard of its removal first. GROUP_ID_NOT_FOUND ends a client for good.
+    In real time the member would have learned of its removal before the group was deleted. GROUP_ID_NOT_FOUND is
+    fatal to a client, so the heartbeat's response gets UNKNOWN_MEMBER_ID instead.
     """
     is_gone = response.error_code == ErrorCode.GROUP_ID_NOT_FOUND
     amended: Message = replaced(response, error_code=ErrorCode.UNKNOWN_MEMBER_ID) if is_gone else response
@@ -87,21 +92,24 @@ def with_rejoin(response: Any) -> Message:
 
 
 def _renew_offsets(shard: GroupShard, now: Now) -> None:
-    """Date the offsets that members use at the end of a step, which may remove these members.
+    """Set the commit time of the offsets that members use to now, because moving the clock may expire the members.
 
-    A classic group notes when it became empty. The others go by each commit, so the step would expire it at once.
+    A classic group counts offset retention from when it became empty. Other groups count it from each commit, so
+    moving the clock would expire their offsets together with their members.
     """
     for group in shard.modern or ():
         offsets, used = shard.offsets.of.get(group.group_id, {}), group.subscribed_topics()
         offsets |= {
-            key: replaced(one, commit_timestamp=now.wall) for key, one in offsets.items() if key[0] in used
+            key: replaced(commit, commit_timestamp=now.wall)
+            for key, commit in offsets.items()
+            if key[0] in used
         }
 
 
 def _bring_forward(alarms: Alarms[Hashable], by_ns: int, now: Now) -> None:
     """Move alarms earlier, but not into the past: the coordinator takes an overdue alarm for a pause of the node."""
     pending = []
-    while (at := alarms.next()) is not None:
-        pending += [(key, at) for key in alarms.pop_due(at)]
-    for key, at in pending:
-        alarms.set(key, MonoNs(max(at - by_ns, now.mono)))
+    while (due := alarms.next()) is not None:
+        pending += [(key, due) for key in alarms.pop_due(due)]
+    for key, due in pending:
+        alarms.set(key, MonoNs(max(due - by_ns, now.mono)))

@@ -61,7 +61,7 @@ DEFAULTS = {
 
 
 class Deployment(FaultTarget, ABC):
-    """A test broker or cluster. bootstrap: for `bootstrap.servers`; data_dir: where its files are."""
+    """The base class of a test broker and a test cluster: lifecycle, faults, helpers for records, and the clock."""
 
     def __init__(
         self,
@@ -73,7 +73,9 @@ class Deployment(FaultTarget, ABC):
     ) -> None:
         super().__init__()
         self.bootstrap = ""
+        """The value for a client's `bootstrap.servers`."""
         self.data_dir = "" if data_dir is None else os.fspath(data_dir)
+        """The directory that holds the data. A temporary one is only created by the first start."""
         self._topics = partition_counts(topics)
         self._settings = DEFAULTS | with_references_resolved(
             {name: setting_text(value) for name, value in settings.items()}
@@ -86,6 +88,7 @@ class Deployment(FaultTarget, ABC):
         self._registry: RegistryProcess | None = None
         self._watches: dict[int, ConsumerWatch] = {}
         self._has_topics = False
+        """Whether the initial topics were created, so that a restart does not bring back one that a test deleted."""
         self._pid = os.getpid()
 
     def __repr__(self) -> str:
@@ -153,7 +156,7 @@ class Deployment(FaultTarget, ABC):
         self.start()
 
     def reset(self) -> None:
-        """Start anew at the same address: with the first `topics`, and no other data, faults or moved clock."""
+        """Start again at the same address with only the initial `topics`: no other data, faults or moved clock."""
         if self._scratch is None and self.data_dir:
             raise RafkaError(
                 f"reset would erase {self.data_dir}: it works only with a temporary data directory"
@@ -183,7 +186,7 @@ class Deployment(FaultTarget, ABC):
         return runners
 
     def _wrap(self, node: Node, *own: list[Fault], internal_ports: Sequence[int] = ()) -> FaultyNode:
-        """Put the faults around a node that starts. own: those of that node alone."""
+        """Wrap a starting node so that faults apply to it. `node_faults` are those that target this node alone."""
         watch = self._watches[node.identity.node_id] = ConsumerWatch()
         return FaultyNode(node, [*own, self._faults], self._clock, watch, internal_ports)
 
@@ -215,11 +218,11 @@ class Deployment(FaultTarget, ABC):
         self._serving()
         if style not in get_args(ClientStyle):
             raise ConfigError("style", style, "no such style", " or ".join(get_args(ClientStyle)))
-        found = {"bootstrap_servers" if style == "kafka-python" else "bootstrap.servers": self.bootstrap}
-        return found if self._security is None else found | self._security.client_settings(user, style)
+        address = {"bootstrap_servers" if style == "kafka-python" else "bootstrap.servers": self.bootstrap}
+        return address if self._security is None else address | self._security.client_settings(user, style)
 
     def create_user(self, name: str, password: str | None = None) -> None:
-        """Create a user without rights, or change its password. password: by default a random one."""
+        """Create a user without rights, or change its password. The default password is random."""
         routes = self._routes()
         if self._security is None:
             raise RafkaError("users need a broker or cluster with secure=True")
@@ -243,14 +246,14 @@ class Deployment(FaultTarget, ABC):
     def create_topic(
         self, name: str, partitions: int = 1, *, replication_factor: int | None = None, **configs: object
     ) -> None:
-        """Create a topic. configs: its settings, with underscores for dots. An existing one must be the same."""
+        """Create a topic, or check that an existing one matches. `configs` are its settings, with `_` for each dot."""
         pairs = {key.replace("_", "."): setting_text(value) for key, value in configs.items()}
         replicas = self._replication_factor() if replication_factor is None else replication_factor
         routes = self._routes()
         is_new = routes.create_topic(name, partitions, replicas, pairs)
-        if not is_new and (found := routes.differences(name, partitions, replication_factor, pairs)):
+        if not is_new and (differences := routes.differences(name, partitions, replication_factor, pairs)):
             advice = "create it before a client uses it, or call delete_topic first"
-            raise RafkaError(f"topic {name} exists already with {'; '.join(found)}: {advice}")
+            raise RafkaError(f"topic {name} exists already with {'; '.join(differences)}: {advice}")
 
     def delete_topic(self, name: str) -> None:
         """Delete a topic with its records. Raises RafkaError if there is none."""
@@ -269,10 +272,11 @@ class Deployment(FaultTarget, ABC):
         partition: int | None = None,
         timestamp: int | None = None,
     ) -> list[tuple[int, int]]:
-        """Write a record for each value or (key, value) pair, with acks=all; return each one's partition and offset.
+        """Write a record for each value or (key, value) pair, with acks=all; return each one's partition and
+        offset.
 
-        A missing topic is created. Keys are partitioned as by the Java client, and records without a key round-robin.
-        timestamp: milliseconds since the epoch; by default `now_ms()`.
+        A missing topic is created. Keys are partitioned as by the Java client, and records without a key
+        round-robin. `timestamp` is in milliseconds since the epoch, and defaults to `now_ms()`.
         """
         from rafka.client.errors import BrokerError
 
@@ -280,7 +284,7 @@ class Deployment(FaultTarget, ABC):
             timestamp = self.now_ms()
         need_count("timestamp", timestamp, 0)
         shared = header_pairs(headers)
-        pairs = [one if isinstance(one, tuple) and len(one) == 2 else (key, one) for one in values]
+        pairs = [entry if isinstance(entry, tuple) and len(entry) == 2 else (key, entry) for entry in values]
         records = [Record(encoded("key", k), encoded("value", v), shared) for k, v in pairs]
         try:
             return self._routes().produce(topic, records, partition, timestamp, self._replication_factor())
@@ -362,13 +366,13 @@ class Deployment(FaultTarget, ABC):
         """
         __tracebackhide__ = True
         need_count("count", count, 1)
-        found, problem = self._routes().wait_for_records(
+        by_partition, problem = self._routes().wait_for_records(
             topic, partition, _isolation(isolation_level), count, timeout_s
         )
         if problem:
             where = topic if partition is None else f"{topic}-{partition}"
             raise WaitTimeout(f"waited {timeout_s:g} s for records in {where}: {problem}")
-        return _shaped(topic, found, details)
+        return _shaped(topic, by_partition, details)
 
     def assert_no_records(
         self, topic: str, *, for_s: float = 0, isolation_level: str = "read_committed"
@@ -376,8 +380,8 @@ class Deployment(FaultTarget, ABC):
         """Raise AssertionError if a topic has a record now, or gets one within `for_s`. A missing topic has none."""
         __tracebackhide__ = True
         for _ in attempts(for_s):
-            found = self._routes().read_if_present(topic, _isolation(isolation_level))
-            if pairs := _shaped(topic, found, details=False):
+            by_partition = self._routes().read_if_present(topic, _isolation(isolation_level))
+            if pairs := _shaped(topic, by_partition, details=False):
                 raise AssertionError(
                     f"expected no records in {topic}, found {len(pairs)}: {pairs[:5]!r:.500}"
                 )
@@ -401,9 +405,10 @@ class Deployment(FaultTarget, ABC):
         poll: Callable[[], object] | None = None,
         timeout_s: float = GROUP_WAIT_S,
     ) -> dict[str, list[tuple[str, int]]]:
-        """Wait until a group is stable with at least `members`, and fetches its partitions; return them by member id.
+        """Wait until a group is stable with at least `members`, and fetches its partitions; return them by member
+        id.
 
-        poll: is called meanwhile, for a consumer that no other thread polls. Raises: WaitTimeout.
+        `poll` is called while waiting. Pass it for a consumer that no other thread polls. Raises: WaitTimeout.
         """
         __tracebackhide__ = True
         from rafka.testing.groups.assignment import assignment_of
@@ -422,13 +427,13 @@ class Deployment(FaultTarget, ABC):
     def rebalance(
         self, group: str, *, poll: Callable[[], object] | None = None, timeout_s: float = GROUP_WAIT_S
     ) -> dict[str, list[tuple[str, int]]]:
-        """Make a consumer group rebalance, between two waits as by `wait_for_assignment`. Raises: WaitTimeout."""
+        """Wait for a consumer group's assignment, force a rebalance, and return the next one. Raises: WaitTimeout."""
         __tracebackhide__ = True
         from rafka.testing.groups.rebalance import assign_again, begin_rebalance, is_revoking
 
         deadline = monotonic_s() + timeout_s
         self.wait_for_assignment(group, poll=poll, timeout_s=timeout_s)
-        if any(one.groups[group].is_share for one in self._sightings() if group in one.groups):
+        if any(sighting.groups[group].is_share for sighting in self._sightings() if group in sighting.groups):
             raise RafkaError(
                 f"{group} is a share group: its members own no partitions that they could give up"
             )
@@ -508,6 +513,7 @@ def _isolation(level: str) -> int:
 def _shaped(
     topic: str, found: Mapping[int, list[Record]], details: bool
 ) -> list[Pair] | list[ConsumerRecord]:
+    """Flatten the records in partition order, as (key, value) pairs or, with `details`, as ConsumerRecords."""
     ordered = [(index, record) for index in sorted(found) for record in found[index]]
     if not details:
         return [(record.key, record.value) for _, record in ordered]
@@ -517,11 +523,11 @@ def _shaped(
         ConsumerRecord(
             topic,
             index,
-            one.offset,
-            -1 if one.timestamp is None else one.timestamp,
-            one.key,
-            one.value,
-            one.headers,
+            record.offset,
+            -1 if record.timestamp is None else record.timestamp,
+            record.key,
+            record.value,
+            record.headers,
         )
-        for index, one in ordered
+        for index, record in ordered
     ]

@@ -1,8 +1,8 @@
 """Faults on demand, injected between the sessions and the node: late, lost or failed responses, closed connections.
 
-`FaultTarget` is the test's side, `FaultyNode` the machine around the node. Of several faults that match a request the
-oldest fires, and a node's own come before those of its cluster. Requests of other nodes and of the helpers
-(`records`, `produce`, ...) are exempt.
+A test adds faults through `FaultTarget`. `FaultyNode` wraps the node's state machine and applies them. If several
+faults match a request, the oldest fires, and a node's own faults come before those of its cluster. Requests from
+other nodes and from the test helpers (`records`, `produce`, ...) are exempt.
 """
 
 import threading
@@ -45,14 +45,20 @@ class FaultAim(TypedDict, total=False):
 
 @attrs.define(eq=False)
 class Fault:
-    """An injected fault. api_key: None for any API; times: how often it will still fire; fired: how often it has."""
+    """An injected fault. A test can read `fired` to check that the fault took effect."""
 
     kind: str
+    """SLOW, DROP, CLOSE or FAIL."""
     api_key: int | None
+    """The API whose requests it applies to, or None for every API."""
     times: int
+    """How many more times it will fire. A fault without a limit starts at ALWAYS."""
     ms: int = 0
+    """The delay of a SLOW fault."""
     code: ErrorCode = ErrorCode.NONE
+    """The error of a FAIL fault."""
     fired: int = 0
+    """How many times it has fired."""
     topic: str | None = None
     group: str | None = None
     client: str | None = None
@@ -69,7 +75,11 @@ class Fault:
 
 
 class FaultTarget:
-    """A broker, a cluster or a node that takes faults. api: "Produce", "Fetch", ...; None means every API."""
+    """A broker, cluster or node into which a test can inject faults.
+
+    In each method, `api` is a name such as "Produce" or "Fetch", or None for every API. `times` limits how often
+    the fault fires. `topic`, `group` and `client` narrow it to certain requests.
+    """
 
     def __init__(self) -> None:
         self._faults: list[Fault] = []
@@ -114,7 +124,7 @@ class FaultTarget:
     ) -> Fault:
         if times is not None:
             need_count("times", times, 1)
-        key = next((key for key, known in APIS.items() if known.name == api), None)
+        key = next((key for key, spec in APIS.items() if spec.name == api), None)
         if api is not None and key is None:
             raise ConfigError("api", api, "no such API", "a name such as Produce, Fetch or OffsetCommit")
         for name, text in aim.items():
@@ -140,18 +150,22 @@ class FaultTarget:
 
 @attrs.define(eq=False)
 class FaultyNode:
-    """A node with faults. targets: lists that the test's thread changes; internal_ports: listeners for other nodes."""
+    """Wraps a node's state machine, and applies the test's faults to its requests and responses."""
 
     node: Node
     targets: Sequence[list[Fault]]
+    """The lists of faults that apply, in order of precedence. The test's thread changes them."""
     clock: Clock
     watch: ConsumerWatch
     internal_ports: Sequence[int] = ()
+    """The ports on which other nodes connect. Those connections get no faults."""
     _internal: set[ConnId] = attrs.field(factory=set)
     _of_request: dict[tuple[ConnId, int], Fault] = attrs.field(factory=dict)
-    """The faults that wait for a response."""
+    """The SLOW and DROP faults that wait for a response, by connection and correlation id."""
     _amendments: dict[tuple[ConnId, int], ResponseEdit] = attrs.field(factory=dict)
+    """The changes to make to pending responses, by connection and correlation id."""
     _late: list[tuple[MonoNs, int, Reply]] = attrs.field(factory=list)
+    """A heap of delayed responses, by due time and then by `_count`, which keeps their order."""
     _count: int = 0
     _now: MonoNs = MonoNs(0)
     _effects: list[Effect] = attrs.field(factory=list)
@@ -194,10 +208,10 @@ class FaultyNode:
 
     def deadline(self) -> MonoNs | None:
         """Return the time of the next turn."""
-        at = self.node.deadline()
+        node_deadline = self.node.deadline()
         if not self._late:
-            return at
-        return self._late[0][0] if at is None else min(at, self._late[0][0])
+            return node_deadline
+        return self._late[0][0] if node_deadline is None else min(node_deadline, self._late[0][0])
 
     def _outcome(self, reply: Reply) -> list[Effect]:
         """Return what happens now instead of a response."""
@@ -216,13 +230,20 @@ class FaultyNode:
         return []
 
     def _passed(self, event: Requested) -> Requested | None:
-        """Apply a matching fault to a client's request; return what of it still reaches the node."""
+        """Apply a matching fault to a client's request, and return the part that still reaches the node, if any."""
         key = event.conn, event.correlation
         self.watch.requested(event, self.node.image, self._now)
         if self.clock.offset_ms and is_members_heartbeat(event.body):
             self._amendments[key] = with_rejoin
-        faults = [one for faults in self.targets for one in faults]
-        fault = next((one for one in faults if self._is_aimed_at(one, event) and one.fire(event)), None)
+        faults = [candidate for faults in self.targets for candidate in faults]
+        fault = next(
+            (
+                candidate
+                for candidate in faults
+                if self._is_aimed_at(candidate, event) and candidate.fire(event)
+            ),
+            None,
+        )
         if fault is None:
             return event
         if fault.fired == 1:

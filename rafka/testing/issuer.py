@@ -19,15 +19,16 @@ FORM_BYTES_MAX = 64 << 10
 
 
 class Issuer:
-    """Serves until `close`. clients: secrets by client id, which becomes the subject of a token.
+    """An OAuth issuer that serves from its creation until `close`.
 
-    is_available: set it to False to answer every request with status 503.
+    `clients` maps client ids to their secrets. A client's id becomes the subject of its tokens.
     """
 
     def __init__(self, clients: Mapping[str, str] | None = None, *, lifetime_s: int = 3600) -> None:
         self.clients = dict(clients or {})
         self.lifetime_s = lifetime_s
         self.is_available = True
+        """Set it to False to answer every request with status 503."""
         self._keys: list[jwk.ECKey] = []
         self.rotate()
         self._server = HttpServer(("127.0.0.1", 0))
@@ -54,7 +55,7 @@ class Issuer:
         }
 
     def token(self, subject: str, **claims: object) -> str:
-        """Sign a token. claims: add to the usual ones or replace them; None leaves one out."""
+        """Sign a token. `claims` add to the default claims or replace them, and a value of None omits a claim."""
         now, key = int(wall_s()), self._keys[-1]
         usual = {
             "iss": self.url,
@@ -68,7 +69,7 @@ class Issuer:
         return jwt.encode({"alg": "ES256", "kid": key.kid}, kept, key)
 
     def rotate(self, *, keep: bool = True) -> None:
-        """Sign with a new key from now on. keep: whether the earlier keys stay published."""
+        """Sign with a new key from now on. With `keep`, the earlier keys stay published."""
         key = jwk.ECKey.generate_key("P-256", {"use": "sig", "alg": "ES256"}, auto_kid=True)
         self._keys = [*self._keys, key] if keep else [key]
 

@@ -10,7 +10,7 @@ if TYPE_CHECKING:
     from rafka.core.effects import Note
 
 RECENT: "deque[tuple[int, str, Note]]" = deque(maxlen=100)
-"""The time in nanoseconds, the broker's address, and the note."""
+"""Each entry is the wall time in nanoseconds, the broker's address, and the log entry."""
 
 
 def recent_text() -> str:

@@ -1,4 +1,4 @@
-"""The native listeners of a test node."""
+"""The listeners on which a test node serves Rafka's native protocol, its alternative to Kafka's."""
 
 from rafka.core.config.settings import Settings
 from rafka.core.errors import RafkaError

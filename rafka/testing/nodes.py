@@ -31,7 +31,7 @@ from rafka.testing.waits import TIMEOUT_S, WaitTimeout, attempts
 
 NODES_MIN, NODES_MAX = 2, 9
 LISTENERS = ("PLAINTEXT", "INTERNAL", "CONTROLLER")
-"""Replication has a listener of its own, so that faults strike clients only."""
+"""The listeners of each node. Replication has its own, so that faults affect only clients."""
 QUICK = {
     "broker.heartbeat.interval.ms": 100,
     "controller.quorum.election.timeout.ms": 200,
@@ -43,14 +43,16 @@ QUICK = {
 
 
 class Node(FaultTarget):
-    """One node of a test cluster. bootstrap: its own address; notes: its log output, newest last."""
+    """One node of a test cluster, which a test can stop, kill, start and inject faults into."""
 
     def __init__(self, owner: "Cluster", node_id: int, ports: list[int], native: NativePorts | None) -> None:
         super().__init__()
         self.id = node_id
         self.port = ports[0]
         self.bootstrap = f"{HOST}:{self.port}"
+        """The address of this node alone."""
         self.notes: list[Note] = []
+        """The node's log output, newest last."""
         self._cluster = owner
         self._ports = ports
         self._native = native
@@ -118,10 +120,10 @@ class Node(FaultTarget):
             runner.stop(hands_over=hands_over)
 
     def _settings(self) -> Settings:
-        given = self._cluster._settings
+        cluster_settings = self._cluster._settings
         protocol = self._cluster._protocol
         names = (protocol, *LISTENERS[1:])
-        own = {
+        node_settings = {
             "node.id": str(self.id),
             "process.roles": "broker,controller",
             "listeners": ",".join(
@@ -134,10 +136,12 @@ class Node(FaultTarget):
                 f"{HOST}:{node._ports[-1]}" for node in self._cluster.nodes
             ),
         }
-        for name in (*own, "advertised.listeners"):
-            if name in given:
-                raise ConfigError(name, given[name], "a test cluster sets this for each node", "leave it out")
-        settings = self._cluster._node_settings(given | own)
+        for name in (*node_settings, "advertised.listeners"):
+            if name in cluster_settings:
+                raise ConfigError(
+                    name, cluster_settings[name], "a test cluster sets this for each node", "leave it out"
+                )
+        settings = self._cluster._node_settings(cluster_settings | node_settings)
         return settings if self._native is None else self._native.added_to(settings)
 
     def _wrap(self, core: Core) -> FaultyNode:
@@ -147,7 +151,7 @@ class Node(FaultTarget):
 
 
 class _SharedTime(ClusterClock):
-    """For nodes that share one clock: a heartbeat from before `advance` is no sign of a wrong clock."""
+    """Turns off the detection of clock skew, which would mistake a heartbeat from before `advance` for skew."""
 
     def compared(self, ahead_ms: int, *, agree: bool) -> None:
         """Ignore the controller's comparison."""
@@ -157,7 +161,7 @@ class _SharedTime(ClusterClock):
 
 
 class Cluster(Deployment):
-    """A cluster in this process. nodes: all of them, running or not; their ids begin at 1."""
+    """A test cluster whose nodes run in threads of this process."""
 
     def __init__(
         self,
@@ -184,6 +188,7 @@ class Cluster(Deployment):
             Node(self, node_id, some[:count], NativePorts(some[count:]) if native else None)
             for node_id, some in enumerate(own, 1)
         )
+        """All nodes, running or not. Their ids begin at 1."""
         self.bootstrap = ",".join(node.bootstrap for node in self.nodes)
 
     @property

@@ -1,7 +1,8 @@
-"""An error response for any request, built from the two schemas alone.
+"""Builds an error response to any request, from the schemas of the request and the response alone.
 
-Every `error_code` in the response gets the code. A response list whose items have one mirrors the first unused list of
-the request, and each item keeps its name, index or id. A null or missing list in the request gives an empty list.
+Every `error_code` in the response gets the code. Where the response has a list whose items have error codes, it
+gets one item for each item of the request's next unused list, with the same name, index or id. A null or missing
+list in the request gives an empty list.
 """
 
 from collections.abc import Sequence
@@ -33,21 +34,21 @@ def refusal(event: Requested, code: ErrorCode) -> Message:
 
 
 def _mirrored(cls: type[Message], source: object, code: ErrorCode, version: int) -> Message:
-    made = cls()
+    response = cls()
     lists = _lists_of(source)
     for field in fields_of(cls, version):
         if not field.present:
             continue
         if field.name == "error_code":
-            setattr(made, field.name, int(code))
+            setattr(response, field.name, int(code))
         elif field.kind == "[]struct" and field.struct is not None and _can_fail(field.struct):
             items = lists.pop(0) if lists else []
-            setattr(made, field.name, [_mirrored(field.struct, item, code, version) for item in items])
+            setattr(response, field.name, [_mirrored(field.struct, item, code, version) for item in items])
         elif field.kind in ("string", "int32", "uuid", "int8"):
-            found = _same(field.name, source)
-            if found is not None:
-                setattr(made, field.name, found)
-    return made
+            value = _same(field.name, source)
+            if value is not None:
+                setattr(response, field.name, value)
+    return response
 
 
 def _can_fail(struct: type[Message]) -> bool:
@@ -61,12 +62,13 @@ def _lists_of(source: object) -> list[Sequence[object]]:
     if not isinstance(source, Message):
         return []
     rows = [(name, getattr(source, name)) for name, kind, *_ in source.SCHEMA if kind.startswith("[]")]
-    return [found for _, found in rows if found]
+    return [items for _, items in rows if items]
 
 
 def _same(name: str, source: object) -> object:
     """Return the field of `source` with this name or an alias; None if there is none."""
     aliases = next((names for names in ALIASES if name in names), ())
+    # The items of a list of plain values are themselves the partition index, topic id or name.
     if isinstance(source, int):
         return source if name in ALIASES[0] else None
     if isinstance(source, bytes):
@@ -74,7 +76,7 @@ def _same(name: str, source: object) -> object:
     if isinstance(source, str):
         return source if name in (*ALIASES[1], *ALIASES[3], *ALIASES[4]) else None
     for alias in (name, *aliases) if aliases else ():
-        found = getattr(source, alias, None)
-        if found not in (None, ZERO_UUID):
-            return found
+        value = getattr(source, alias, None)
+        if value not in (None, ZERO_UUID):
+            return value
     return None

@@ -1,4 +1,4 @@
-"""Sends the helpers' requests to the leader or the coordinator, and retries them during elections.
+"""Sends the requests of the test helpers to the right leader or coordinator, and retries them during elections.
 
 Nodes are reached at the ports they listen on. A real client would follow `advertised.listeners`, which a test may
 point at a proxy or at a name that only a container resolves.
@@ -30,7 +30,7 @@ UNKNOWN = ErrorCode.UNKNOWN_TOPIC_OR_PARTITION
 
 
 class Routes:
-    """The running nodes of a test. ports: their client ports by node id."""
+    """Routes requests to the running nodes of a test. `ports` maps their node ids to their client ports."""
 
     def __init__(self, ports: Mapping[int, client.HelperPort]) -> None:
         self._ports = ports
@@ -52,9 +52,9 @@ class Routes:
     def differences(
         self, name: str, partitions: int, replicas: int | None, configs: Mapping[str, str]
     ) -> list[str]:
-        """Describe how a topic differs from what is given. -1 stands for any number."""
+        """Describe how an existing topic differs from these arguments. A count of -1 or None matches any number."""
         layout = self._describe(name).partitions
-        found = {
+        actual = {
             "partitions": str(len(layout)),
             "replication_factor": str(len(layout[0].replica_nodes)),
             **_retried(lambda: client.topic_configs(self._any_port, name)),
@@ -62,9 +62,9 @@ class Routes:
         counts = {"partitions": partitions, "replication_factor": replicas}
         wanted = {**{key: str(count) for key, count in counts.items() if count not in (None, -1)}, **configs}
         return [
-            f"{key}={found.get(key)}, not {text}"
+            f"{key}={actual.get(key)}, not {text}"
             for key, text in wanted.items()
-            if _meaning(found.get(key) or "") != _meaning(text)
+            if _meaning(actual.get(key) or "") != _meaning(text)
         ]
 
     def delete_topic(self, name: str) -> None:
@@ -73,7 +73,9 @@ class Routes:
         _retried(lambda: client.delete_topic(self._any_port, topic))
         for _ in attempts():
             if all(
-                one.topic_id != topic.topic_id for port in self._ports.values() for one in client.topics(port)
+                metadata.topic_id != topic.topic_id
+                for port in self._ports.values()
+                for metadata in client.topics(port)
             ):
                 return
         raise WaitTimeout(f"topic {name} was deleted, but a node still has it")
@@ -91,24 +93,28 @@ class Routes:
             except BrokerError as error:
                 if error.code is not UNKNOWN:
                     raise
-        names = sorted(one.name or "" for one in client.topics(self._any_port) if not one.is_internal)
+        names = sorted(
+            metadata.name or "" for metadata in client.topics(self._any_port) if not metadata.is_internal
+        )
         others = f"topics: {', '.join(names):.300}" if names else "there are no topics"
         raise NotThere(UNKNOWN, f"topic {topic}", f"{UNKNOWN.name} ({others})")
 
     def _leaders(self, topic: str, partition: int | None) -> list[LeaderEndpoint]:
         """Return the leaders of a topic's partitions, or of one of them."""
         described = self._describe(topic)
-        led = {one.partition_index: one.leader_id for one in described.partitions}
-        if partition is not None and partition not in led:
+        leader_ids = {state.partition_index: state.leader_id for state in described.partitions}
+        if partition is not None and partition not in leader_ids:
             raise NotThere(
-                UNKNOWN, f"{topic}-{partition}", f"{UNKNOWN.name} (partitions: 0 to {len(led) - 1})"
+                UNKNOWN, f"{topic}-{partition}", f"{UNKNOWN.name} (partitions: 0 to {len(leader_ids) - 1})"
             )
-        wanted = sorted(led) if partition is None else [partition]
+        wanted = sorted(leader_ids) if partition is None else [partition]
         for index in wanted:
-            if led[index] not in self._ports:
+            if leader_ids[index] not in self._ports:
                 raise ClientError(f"{topic}-{index} has no running leader: start the stopped nodes")
         return [
-            LeaderEndpoint(led[index], self._ports[led[index]], topic, described.topic_id, index)
+            LeaderEndpoint(
+                leader_ids[index], self._ports[leader_ids[index]], topic, described.topic_id, index
+            )
             for index in wanted
         ]
 
@@ -125,17 +131,23 @@ class Routes:
             count = len(self._describe(topic).partitions)
         rotation = cycle(range(count) if partition is None else [partition])
         chosen = [
-            partition_of(one.key, count) if partition is None and one.key is not None else next(rotation)
-            for one in records
+            partition_of(record.key, count)
+            if partition is None and record.key is not None
+            else next(rotation)
+            for record in records
         ]
-        shares: dict[int, list[Record]] = {}
+        by_partition: dict[int, list[Record]] = {}
         for index, record in zip(chosen, records, strict=True):
-            shares.setdefault(index, []).append(record)
+            by_partition.setdefault(index, []).append(record)
         offsets = {
             index: iter(
-                [at for batch in _batches(share) for at in self._append(topic, index, batch, timestamp)]
+                [
+                    offset
+                    for batch in _batches(share)
+                    for offset in self._append(topic, index, batch, timestamp)
+                ]
             )
-            for index, share in shares.items()
+            for index, share in by_partition.items()
         }
         return [(index, next(offsets[index])) for index in chosen]
 
@@ -153,16 +165,16 @@ class Routes:
             if error.code is not ErrorCode.MESSAGE_TOO_LARGE or len(batch) == 1:
                 raise
             halves = batch[: len(batch) // 2], batch[len(batch) // 2 :]
-            return [at for half in halves for at in self._append(topic, index, half, timestamp)]
+            return [offset for half in halves for offset in self._append(topic, index, half, timestamp)]
         return list(range(first, first + len(batch)))
 
     # ---- reading -----------------------------------------------------------------------------------
 
     def read(self, topic: str, partition: int | None, isolation: int) -> dict[int, list[Record]]:
         """Return the records of a topic by partition."""
-        found: dict[int, list[Record]] = {}
-        _retried(lambda: self._read_once(topic, partition, isolation, found))
-        return found
+        by_partition: dict[int, list[Record]] = {}
+        _retried(lambda: self._read_once(topic, partition, isolation, by_partition))
+        return by_partition
 
     def read_if_present(self, topic: str, isolation: int) -> dict[int, list[Record]]:
         """Return the records of a topic by partition; none if there is no such topic."""
@@ -176,17 +188,17 @@ class Routes:
         self, topic: str, partition: int | None, isolation: int, count: int, timeout_s: float
     ) -> tuple[dict[int, list[Record]], str]:
         """Read until there are `count` records. Return them and, after a timeout, a description of the shortfall."""
-        found: dict[int, list[Record]] = {}
+        by_partition: dict[int, list[Record]] = {}
         problem = ""
         for _ in attempts(timeout_s):
             try:
-                self._read_once(topic, partition, isolation, found)
+                self._read_once(topic, partition, isolation, by_partition)
             except ClientError as error:
                 problem = str(error)
                 continue
-            total = sum(map(len, found.values()))
+            total = sum(map(len, by_partition.values()))
             if total >= count:
-                return found, ""
+                return by_partition, ""
             problem = f"found {total} of {count}"
         with suppress(ClientError):
             for leader in self._leaders(topic, partition) if isolation else ():
@@ -194,11 +206,12 @@ class Routes:
                     stable := client.list_offset(leader, LATEST, isolation)
                 ):
                     problem += f"; an open transaction hides {leader} from offset {stable} on"
-        return found, problem
+        return by_partition, problem
 
     def _read_once(
         self, topic: str, partition: int | None, isolation: int, found: dict[int, list[Record]]
     ) -> None:
+        """Append to `by_partition` the records that follow those already in it."""
         for leader in self._leaders(topic, partition):
             records = found.setdefault(leader.partition, [])
             # A new leader refuses ListOffsets until its high watermark has caught up; a fetch would just end early.
@@ -222,8 +235,8 @@ class Routes:
         """Wait until a group has no lag behind the present end of a topic. After a timeout, describe the lag."""
         bounds = _retried(
             lambda: [
-                (one.partition, client.list_offset(one, EARLIEST), client.list_offset(one, LATEST))
-                for one in self._leaders(topic, None)
+                (leader.partition, client.list_offset(leader, EARLIEST), client.list_offset(leader, LATEST))
+                for leader in self._leaders(topic, None)
             ]
         )
         behind: list[str] = []
@@ -248,7 +261,7 @@ class Routes:
         if client.list_offset(leader, LATEST, READ_COMMITTED) < end:
             return True
         return any(
-            one.offset < end for one in client.read(leader, start, end, READ_COMMITTED, first_only=True)
+            record.offset < end for record in client.read(leader, start, end, READ_COMMITTED, first_only=True)
         )
 
 

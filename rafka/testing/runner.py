@@ -86,7 +86,10 @@ class Harness:
 
 
 class Runner:
-    """Starts a node in a thread. wrap: puts the faults around the node; notes: receives its log output."""
+    """Runs one node in a thread, which the constructor starts.
+
+    `wrap` puts the fault injection around the node, and `notes` receives the node's log output.
+    """
 
     def __init__(
         self,
@@ -98,6 +101,7 @@ class Runner:
         wrap: Callable[[Node], Machine],
     ) -> None:
         self.port = 0
+        """The client port, or 0 until the node serves."""
         self._pid = os.getpid()
         self._notes = notes
         self._changed = threading.Condition()
@@ -108,15 +112,15 @@ class Runner:
         settings = with_keys(settings, data_dir)
         self._tls = tls_of(settings)
         check_object_store(settings, notes)
-        self._directory = found = open_data_dir(
+        self._directory = directory = open_data_dir(
             data_dir, settings.node_id if "node.id" in settings.given else None
         )
         try:
-            ids = (found.node_id, found.cluster_id, found.directory_id)
+            ids = (directory.node_id, directory.cluster_id, directory.directory_id)
             identity = NodeIdentity(
-                *ids, found.path, is_upgrading=found.is_upgrading(), created_by=found.created_by()
+                *ids, directory.path, is_upgrading=directory.is_upgrading(), created_by=directory.created_by()
             )
-            self.node_id = found.node_id
+            self.node_id = directory.node_id
             self._node = Node(settings, identity, SystemEntropy(), Compression())
             server = serving(self._node, settings)
             server.protocol.has_plain = False  # faults look into every request
@@ -125,7 +129,7 @@ class Runner:
             self._driver = choice.driver(self._note)
             self._machine = with_store(with_oauth(self._harness, self._node), self._node, self._driver)
         except BaseException:
-            found.close()
+            directory.close()
             raise
         self._thread = threading.Thread(target=self._run, name=f"rafka-{self.node_id}", daemon=True)
         self._thread.start()
@@ -159,7 +163,7 @@ class Runner:
         return results[0]
 
     def wait_until(self, holds: Callable[[Node, Now], bool], task: str) -> None:
-        """Poll a condition in the node's thread. task: the awaited work, for the WaitTimeout."""
+        """Poll a condition in the node's thread. `task` describes the awaited work in the WaitTimeout's message."""
         if not any(self.call(holds) for _ in attempts()):
             raise WaitTimeout(f"test broker {self.node_id} did not {task} within {TIMEOUT_S:.0f} s")
 

@@ -8,7 +8,7 @@ from contextlib import suppress
 
 MEMORY = "/dev/shm"  # noqa: S108 – the parent of a private directory
 MEMORY_BYTES_MIN = 1 << 30
-"""The room that makes it worth using. A container's has 64 MB by default."""
+"""The free space that MEMORY needs in order to be used. A container has only 64 MB there by default."""
 
 
 class ScratchDirectory:

@@ -24,12 +24,16 @@ STYLES = {
 
 
 class DeploymentSecurity:
-    """data_dir: one that outlasts the test, and then its keys do too; otherwise "". logins: by user."""
+    """The certificates and logins of one secure test broker or cluster.
+
+    If `data_dir` is given, the keys are stored with it and outlast the test. If it is "", they are temporary.
+    """
 
     def __init__(self, data_dir: str) -> None:
         self._temporary = None if data_dir else ScratchDirectory("rafka-test-keys-")
         self._directory = secure_dir_of(data_dir) if self._temporary is None else self._temporary.path
         self.logins: dict[str, ClientSecurity] = {}
+        """The client settings of each user, by name."""
 
     def close(self) -> None:
         """Remove a temporary directory."""

@@ -12,7 +12,7 @@ from rafka.testing.runner import Runner, need_process
 
 
 class Broker(Deployment):
-    """A broker in a thread of this process. notes: its log output, newest last."""
+    """A test broker that runs in a thread of this process."""
 
     def __init__(
         self,
@@ -28,6 +28,7 @@ class Broker(Deployment):
         self.port = port
         self._native = NativePorts(steady_ports(2)) if native else None
         self.notes: list[Note] = []
+        """The broker's log output, newest last."""
         self._runner: Runner | None = None
 
     @property
@@ -85,9 +86,12 @@ def broker(
 ) -> Broker:
     """Return a broker, which `with` or `start()` starts.
 
-    topics: names with numbers of partitions. settings: broker settings by Kafka's names. port: 0 picks a free one.
-    data_dir: a directory that is kept afterwards; by default a temporary one. driver: as `rafka run --driver`.
-    secure: with TLS, SCRAM and ACLs, as `rafka run --secure`; clients need `client_settings()`.
-    native: with listeners for the native protocol, at `native` and `websocket`.
+    topics    The topics to create, with their numbers of partitions.
+    settings  Broker settings, by Kafka's names.
+    port      The client port. 0 picks a free one.
+    data_dir  A directory that is kept afterwards. The default is a temporary one.
+    driver    The I/O driver, as for `rafka run --driver`.
+    secure    Use TLS, SCRAM and ACLs, as `rafka run --secure` does. Clients then need `client_settings()`.
+    native    Also listen for Rafka's native protocol, at the broker's `native` and `websocket` addresses.
     """
     return Broker(topics or {}, settings or {}, port, data_dir, driver, secure, native)

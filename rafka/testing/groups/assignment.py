@@ -1,7 +1,9 @@
-"""Whether the members of a group have their partitions and read them, from what all nodes know.
+"""Decides whether a group's members have their partitions and fetch them, for `wait_for_assignment`.
 
-A fetch carries a client id, but no group. Members of different groups may share a client id, so a partition counts as
-read once as many connections fetch it as there are such members.
+A "sighting" is a snapshot of what one node knows, copied in the node's thread for the test's thread to read.
+
+A fetch carries a client id, but no group. Members of different groups may share a client id, so a partition counts
+as read once as many connections fetch it as there are such members.
 """
 
 from collections.abc import Iterator, Sequence
@@ -21,13 +23,16 @@ from rafka.testing.groups.watch import COOPERATIVE, ConnectionFetches, ConsumerW
 
 @attrs.frozen
 class GroupSighting:
-    """A group at one moment. members: client id and partitions by member id; None if it has no consumers."""
+    """A snapshot of one group at its coordinator."""
 
     state: str
     members: dict[str, tuple[str, list[TopicAndIndex]]] | None
+    """Each member's client id and partitions, by member id. None if the group's members are not consumers."""
     is_share: bool
     is_attended: bool
+    """Whether a connection that sent a heartbeat or SyncGroup for this group is still open."""
     assigned_at: MonoNs
+    """When a member last got an assignment. Earlier fetches do not count."""
 
 
 @attrs.frozen
@@ -39,32 +44,35 @@ class NodeSighting:
 
 
 def sight(watch: ConsumerWatch, node: Node, _now: Now) -> NodeSighting:
-    """Copy what a node knows, in its thread."""
+    """Take a snapshot of a node's groups and fetches. It must run in the node's thread."""
     attended = set().union(*watch.attending.values())
     groups = {
-        one.group_id: GroupSighting(
-            _classic_state(one) if isinstance(one, Group) else _modern_state(one, one.state, watch),
-            _members(one, node),
-            isinstance(one, ShareGroup),
-            one.group_id in attended,
-            watch.assigned_at.get(one.group_id, MonoNs(0)),
+        group.group_id: GroupSighting(
+            _classic_state(group) if isinstance(group, Group) else _modern_state(group, group.state, watch),
+            _members(group, node),
+            isinstance(group, ShareGroup),
+            group.group_id in attended,
+            watch.assigned_at.get(group.group_id, MonoNs(0)),
         )
         for shard in node.groups.shards.values()
-        for one in (*shard.groups.values(), *(shard.modern or ()))
+        for group in (*shard.groups.values(), *(shard.modern or ()))
     }
-    fetches = [attrs.evolve(one, fetched_at=dict(one.fetched_at)) for one in watch.fetches.values()]
+    fetches = [
+        attrs.evolve(connection, fetched_at=dict(connection.fetched_at))
+        for connection in watch.fetches.values()
+    ]
     return NodeSighting(groups, fetches)
 
 
 def assignment_of(
     name: str, count: int, nodes: Sequence[NodeSighting]
 ) -> tuple[dict[str, list[TopicAndIndex]], str]:
-    """Return the partitions of a group's members, and what is still missing. Raises RafkaError."""
-    groups = {key: one for node in nodes for key, one in node.groups.items()}
+    """Return the partitions by member id, and what the group still lacks ("" if it is ready). Raises RafkaError."""
+    groups = {key: sighting for node in nodes for key, sighting in node.groups.items()}
     group = groups.get(name)
     if group is None:
-        known = f"{', '.join(sorted(groups)) or 'none':.300}"
-        return {}, f"there is no such group (groups: {known}); a consumer may join only once its topics exist"
+        names = f"{', '.join(sorted(groups)) or 'none':.300}"
+        return {}, f"there is no such group (groups: {names}); a consumer may join only once its topics exist"
     if group.members is None:
         raise RafkaError(f"group {name} is neither a consumer group nor a share group")
     assignment = {member: partitions for member, (_, partitions) in group.members.items()}
@@ -74,7 +82,7 @@ def assignment_of(
         return assignment, f"its state is {group.state}"
     if not any(assignment.values()):
         return assignment, "no member has a partition; do its topics exist?"
-    fetches = [one for node in nodes for one in node.fetches]
+    fetches = [connection for node in nodes for connection in node.fetches]
     unread = [f"{topic}-{index}" for topic, index in _unread(name, groups, fetches)]
     return assignment, f"it does not fetch {', '.join(unread):.300}" if unread else ""
 
@@ -82,14 +90,26 @@ def assignment_of(
 def _unread(
     name: str, groups: dict[str, GroupSighting], fetches: list[ConnectionFetches]
 ) -> Iterator[TopicAndIndex]:
+    """Yield the assigned partitions of a group that their member has not fetched since the assignment."""
     group = groups[name]
-    others = [one for key, one in groups.items() if key != name and one.is_attended and not one.is_share]
-    rivals = [member for one in others for member in (one.members or {}).values() if not group.is_share]
-    own = [one for one in fetches if one.share_group == (name if group.is_share else None)]
+    others = [
+        other_group
+        for key, other_group in groups.items()
+        if key != name and other_group.is_attended and not other_group.is_share
+    ]
+    rivals = [
+        member
+        for other_group in others
+        for member in (other_group.members or {}).values()
+        if not group.is_share
+    ]
+    connections = [
+        connection for connection in fetches if connection.share_group == (name if group.is_share else None)
+    ]
     for client_id, partitions in (group.members or {}).values():
-        times = [one.fetched_at for one in own if one.client_id == client_id]
+        times = [connection.fetched_at for connection in connections if connection.client_id == client_id]
         for partition in partitions:
-            readers = sum(one.get(partition, -1) >= group.assigned_at for one in times)
+            readers = sum(fetched_at.get(partition, -1) >= group.assigned_at for fetched_at in times)
             if readers <= sum(other == client_id and partition in theirs for other, theirs in rivals):
                 yield partition
 
@@ -103,16 +123,26 @@ def owned_by(member: Member) -> set[TopicAndIndex]:
 
 
 def _classic_state(group: Group) -> str:
-    """A cooperative group is also stable between the two rebalances that move a partition, which nobody has then."""
+    """Return a classic group's state, or "Reconciling" while a cooperative group moves a partition.
+
+    Such a move takes two rebalances. Between them the group is stable, but no member has the partition.
+    """
     if group.protocol == COOPERATIVE and group.state is GroupState.STABLE:
         with suppress(RemoteProtocolError):
-            if any(owned_by(one).difference(_decoded(one.assignment)) for one in group.members.values()):
+            if any(
+                owned_by(member).difference(_decoded(member.assignment)) for member in group.members.values()
+            ):
                 return "Reconciling"
     return group.state.value
 
 
 def _modern_state(group: object, state: str, watch: ConsumerWatch) -> str:
-    """A consumer group is stable before its members know, and a former owner's last fetch could pass for theirs."""
+    """Return a group's state, or "Reconciling" until each member of a consumer group has acknowledged its
+    partitions.
+
+    The group is stable before its members know their partitions, and a former owner's last fetch could be mistaken
+    for theirs.
+    """
     if isinstance(group, ConsumerGroup) and state == "Stable":
         for member_id in group.members:
             owned = watch.owned.get((group.group_id, member_id))
@@ -124,15 +154,21 @@ def _modern_state(group: object, state: str, watch: ConsumerWatch) -> str:
 def _members(group: object, node: Node) -> dict[str, tuple[str, list[TopicAndIndex]]] | None:
     if isinstance(group, ConsumerGroup):
         return {
-            key: (one.client_id, _named(list(group.assignment(key).assigned), node))
-            for key, one in group.members.items()
+            key: (member.client_id, _named(list(group.assignment(key).assigned), node))
+            for key, member in group.members.items()
         }
     if isinstance(group, ShareGroup):
-        pairs = {key: partition_pairs(one.assigned_partitions) for key, one in group.assignments.items()}
-        return {key: (one.client_id, _named(pairs.get(key, []), node)) for key, one in group.members.items()}
+        pairs = {
+            key: partition_pairs(target.assigned_partitions) for key, target in group.assignments.items()
+        }
+        return {
+            key: (member.client_id, _named(pairs.get(key, []), node)) for key, member in group.members.items()
+        }
     if isinstance(group, Group) and (group.protocol_type == CONSUMER_PROTOCOL or not group.members):
         with suppress(RemoteProtocolError):
-            return {key: (one.client_id, _decoded(one.assignment)) for key, one in group.members.items()}
+            return {
+                key: (member.client_id, _decoded(member.assignment)) for key, member in group.members.items()
+            }
     return None
 
 

@@ -42,9 +42,9 @@ def begin_rebalance(name: str, watch: ConsumerWatch, node: Node, now: Now) -> in
 
 
 def with_revocation(event: Requested, watch: ConsumerWatch, node: Node) -> Requested:
-    """Return a request; if it brings the assignment of a group in `to_revoke`, without the partitions.
+    """Remove the partitions from a SyncGroup request of a group in `to_revoke`, while any member still owns some.
 
-    One generation may not do: a slow member misses it if another has already joined again.
+    One empty generation may not be enough: a slow member misses it if another has already joined again.
     """
     body = event.body
     if not (isinstance(body, SyncGroupRequest) and body.assignments and body.group_id in watch.to_revoke):
@@ -53,14 +53,14 @@ def with_revocation(event: Requested, watch: ConsumerWatch, node: Node) -> Reque
     if not any(owned_by(member) for group in groups for member in group.members.values()):
         watch.to_revoke.remove(body.group_id)
         return event
-    empty = [replaced(one, assignment=assignment_of({})) for one in body.assignments]
+    empty = [replaced(entry, assignment=assignment_of({})) for entry in body.assignments]
     return evolve(event, body=replaced(body, assignments=empty))
 
 
 def is_revoking(name: str, epoch: int, node: Node, _now: Now) -> bool:
-    """Whether a member of a consumer group has yet to be told, and no join or leave has ended that epoch."""
+    """Whether a member of a consumer group still has partitions, and no join or leave has ended the epoch."""
     return any(
-        group.epoch <= epoch and any(one.assigned for one in group.assignments.values())
+        group.epoch <= epoch and any(assignment.assigned for assignment in group.assignments.values())
         for _, _, group in _consumer_group(name, node)
     )
 

@@ -1,7 +1,8 @@
-"""Follows the requests of consumers at one node, to know what its coordinator does not: who reads what.
+"""Observes consumers' requests at one node, to learn what the coordinator does not know: who fetches what.
 
-A member learns its partitions, then looks up where to start, and only then fetches. A record that is written between
-its assignment and that lookup is skipped by a consumer that starts at the latest offset.
+A member learns its partitions, then looks up where to start, and only then fetches. A consumer that starts at the
+latest offset skips a record that is written before that lookup. So a test has to wait for the fetch, not just for
+the assignment.
 """
 
 from collections.abc import Iterable
@@ -28,46 +29,56 @@ COOPERATIVE = "cooperative-sticky"
 
 @attrs.define
 class ConnectionFetches:
-    """The fetches of one connection. session: what it asks for now; fetched_at: when it last asked for each."""
+    """The partitions that one connection fetches."""
 
     client_id: str
     share_group: str | None
+    """The share group that it fetches for, or None for ordinary fetches."""
     session: set[TopicAndIndex] = attrs.Factory(set)
+    """The partitions in its fetch session."""
     fetched_at: dict[TopicAndIndex, MonoNs] = attrs.Factory(dict)
+    """When it last fetched each partition."""
 
 
 @attrs.define
 class ConsumerWatch:
-    """Only its node's thread uses it.
-
-    attending: the groups whose members a connection serves. assigned_at: when a member last got an assignment.
-    to_revoke: the cooperative groups that get no partitions until every member has given its own up.
-    owned: what each member of the consumer protocol has last acknowledged, by group and member id.
-    """
+    """What one node has observed of consumers. Only that node's thread uses it."""
 
     fetches: dict[ConnId, ConnectionFetches] = attrs.Factory(dict)
     attending: dict[ConnId, set[str]] = attrs.Factory(dict)
+    """For each connection, the groups for which it has sent a heartbeat or SyncGroup."""
     assigned_at: dict[str, MonoNs] = attrs.Factory(dict)
+    """For each group, when a member last got an assignment."""
     to_revoke: set[str] = attrs.Factory(set)
+    """The cooperative groups that get no partitions until every member has given up its own."""
     owned: dict[tuple[str, str], set[TopicIdPartition]] = attrs.Factory(dict)
+    """The partitions that each member of a KIP-848 group last acknowledged, by group and member id."""
 
     def requested(self, event: Requested, image: Image, now: MonoNs) -> None:
         """Take note of a client's request."""
         match body := event.body:
             case FetchRequest():
-                own = self._fetches_of(event, None)
-                added = [(one, each.partition) for one in body.topics for each in one.partitions]
+                connection = self._fetches_of(event, None)
+                added = [(topic, entry.partition) for topic in body.topics for entry in topic.partitions]
                 _update(
-                    own.session, added, body.forgotten_topics_data, image, is_full=body.session_epoch <= 0
+                    connection.session,
+                    added,
+                    body.forgotten_topics_data,
+                    image,
+                    is_full=body.session_epoch <= 0,
                 )
-                own.fetched_at |= dict.fromkeys(own.session, now)
+                connection.fetched_at |= dict.fromkeys(connection.session, now)
             case ShareFetchRequest():
-                own = self._fetches_of(event, body.group_id)
+                connection = self._fetches_of(event, body.group_id)
                 # The broker chooses where a share group starts, while it serves the fetch before this one.
-                own.fetched_at |= dict.fromkeys(own.session if body.share_session_epoch > 0 else (), now)
-                shared = [(one, each.partition_index) for one in body.topics for each in one.partitions]
+                connection.fetched_at |= dict.fromkeys(
+                    connection.session if body.share_session_epoch > 0 else (), now
+                )
+                shared = [
+                    (topic, entry.partition_index) for topic in body.topics for entry in topic.partitions
+                ]
                 is_full = body.share_session_epoch == 0
-                _update(own.session, shared, body.forgotten_topics_data, image, is_full=is_full)
+                _update(connection.session, shared, body.forgotten_topics_data, image, is_full=is_full)
             case SyncGroupRequest() | HeartbeatRequest() | ConsumerGroupHeartbeatRequest():
                 self.attending.setdefault(event.conn, set()).add(body.group_id)
                 if isinstance(body, SyncGroupRequest):
@@ -88,7 +99,7 @@ class ConsumerWatch:
         self.attending.pop(conn, None)
 
     def partitions_fetched(self, conn: ConnId, topic: str) -> list[int]:
-        """Return the partitions of a topic that a connection's last fetch was for, also by its session."""
+        """Return the partitions of a topic that a connection fetches, including those only implied by its session."""
         return sorted(index for name, index in self.fetches[conn].session if name == topic)
 
     def _fetches_of(self, event: Requested, share_group: str | None) -> ConnectionFetches:
@@ -106,8 +117,8 @@ def _update(
     is_full: bool,
 ) -> None:
     def name_of(entry: Any) -> str:
-        known = image.topic_by_id(entry.topic_id)
-        return getattr(entry, "topic", "") if known is None else known.name
+        topic = image.topic_by_id(entry.topic_id)
+        return getattr(entry, "topic", "") if topic is None else topic.name
 
     if is_full:
         session.clear()

@@ -24,24 +24,30 @@ from rafka.testing.standalone import Broker
 
 LOCAL = (HOST, "localhost")
 LOOK_S = 0.5
+"""The interval at which `serve` checks whether the broker's thread has ended."""
 
 
 class ServedBroker(Broker):
-    """data_dir: None for a temporary one; output: takes the notes, which are not kept. Raises RafkaError."""
+    """A test broker that runs until a signal and is controlled over HTTP. The constructor raises RafkaError.
+
+    A `data_dir` of None means a temporary directory. Log output goes to `output`, and is not kept in `notes`.
+    """
 
     def __init__(self, settings: Settings, data_dir: str | None, driver: str, output: LogOutput) -> None:
         _check(settings)
-        given = {name: text for name, text in settings.given.items() if name not in ("log.dirs", "log.dir")}
+        pairs = {name: text for name, text in settings.given.items() if name not in ("log.dirs", "log.dir")}
         # A port of the system's choice would change with each restart.
-        given["listeners"] = re.sub(r":0(?=\s*(,|$))", lambda _: f":{steady_port()}", given["listeners"])
-        super().__init__({}, given, 0, data_dir, driver)
+        pairs["listeners"] = re.sub(r":0(?=\s*(,|$))", lambda _: f":{steady_port()}", pairs["listeners"])
+        super().__init__({}, pairs, 0, data_dir, driver)
         self._output = output
-        for one in settings.listeners:
-            if one.host not in LOCAL:
-                output(Note("warning", "no authentication", {"listener": one.name, "why": UNAUTHENTICATED}))
+        for listener in settings.listeners:
+            if listener.host not in LOCAL:
+                output(
+                    Note("warning", "no authentication", {"listener": listener.name, "why": UNAUTHENTICATED})
+                )
 
     def serve(self, address: tuple[str, int], announce: Callable[[str], None]) -> None:
-        """Run until a signal, or raise what has ended the broker. announce: is called with the bootstrap address."""
+        """Run until a signal, or raise the error that ended the broker. `announce` gets the bootstrap address."""
         ending, controls = threading.Event(), HttpControls(self)
         for number in handled_signals():
             signal.signal(number, lambda *_: ending.set())
@@ -74,9 +80,9 @@ class ServedBroker(Broker):
 
 def _check(settings: Settings) -> None:
     """Raise RafkaError for a broker that the controls would open to anyone on this machine, or could not reach."""
-    is_secure = any(one.protocol != "PLAINTEXT" for one in settings.listeners) or settings.given.get(
-        AUTHORIZER
-    )
+    is_secure = any(
+        listener.protocol != "PLAINTEXT" for listener in settings.listeners
+    ) or settings.given.get(AUTHORIZER)
     if is_secure or uses_encryption(settings.given):
         raise RafkaError(
             "--testing asks for no login, so it refuses a broker with TLS, SASL, ACLs or encryption"

@@ -1,6 +1,7 @@
 """A test broker's methods over HTTP: `POST /NAME` calls one, with a JSON object of its arguments.
 
-`GET /` describes the broker, and changes nothing: the guard lets a link from another site through.
+`GET /` describes the broker. It must change nothing, because the check of origins allows a GET that follows a link
+from another site.
 """
 
 import threading
@@ -41,7 +42,7 @@ CONTROLS = {
 }
 """The fields of each control. Those with `?` may be missing or null."""
 EXCLUSIVE = ("advance", "schema_registry", "reset", "start", "stop", "kill", "restart")
-"""These run one at a time. The others, which may wait for long, run beside them."""
+"""The controls that run one at a time. The others, which may wait for long, run concurrently."""
 KINDS: dict[str, type] = {
     **dict.fromkeys(("times", "partitions", "partition", "count", "members"), int),
     "configs": dict,
@@ -54,10 +55,11 @@ NUMBER_MAX = 1 << 53
 
 
 class HttpControls:
-    """Answers the requests of an `HttpServer`. changing: is held while the broker starts, stops or moves its clock."""
+    """Answers the control requests that an `HttpServer` receives."""
 
     def __init__(self, broker: Broker) -> None:
         self.changing = threading.Lock()
+        """Held while one of the EXCLUSIVE controls runs."""
         self._broker = broker
         self._faults: list[Fault] = []
 
@@ -88,7 +90,8 @@ class HttpControls:
 
     def _description(self) -> JsonObject:
         faults = [
-            {"id": number, "kind": one.kind, "fired": one.fired} for number, one in enumerate(self._faults)
+            {"id": number, "kind": fault.kind, "fired": fault.fired}
+            for number, fault in enumerate(self._faults)
         ]
         return {"bootstrap": self._broker.bootstrap, "now_ms": self._broker.now_ms(), "faults": faults}
 
@@ -106,12 +109,18 @@ class HttpControls:
             case "produce":
                 return {"records": _produce(self._broker, encoding, **arguments)}
             case "records" | "wait_for":
-                return {"records": [_shown(one, encoding) for one in method(**arguments, details=True)]}
+                return {"records": [_shown(record, encoding) for record in method(**arguments, details=True)]}
             case "committed":
-                return {"offsets": [{**_place(key), "offset": at} for key, at in method(**arguments).items()]}
+                return {
+                    "offsets": [
+                        {**_place(key), "offset": offset} for key, offset in method(**arguments).items()
+                    ]
+                }
             case "wait_for_assignment" | "rebalance":
                 return {
-                    "members": {key: list(map(_place, some)) for key, some in method(**arguments).items()}
+                    "members": {
+                        key: list(map(_place, partitions)) for key, partitions in method(**arguments).items()
+                    }
                 }
             case "schema_registry":
                 return {"url": method()}
@@ -123,7 +132,7 @@ class HttpControls:
 
 
 def refusal_reply(status: int, message: str) -> HttpReply:
-    """Word an error as Rafka's other HTTP APIs do."""
+    """Format an error as Rafka's other HTTP APIs do."""
     return _reply({"error_code": int(status), "message": message}, status)
 
 
@@ -134,17 +143,17 @@ def _arguments(name: str, body: bytes) -> JsonObject:
     except ValueError as error:
         raise HttpError(HTTPStatus.BAD_REQUEST, f"The body is not JSON: {error}.") from error
     is_optional = {field.removesuffix("?"): field.endswith("?") for field in CONTROLS[name].split()}
-    given = json_object(content, f"The body of {name}", is_optional)
+    fields = json_object(content, f"The body of {name}", is_optional)
     for field, may_lack in is_optional.items():
-        if (found := given.get(field)) is None and not may_lack:
+        if (value := fields.get(field)) is None and not may_lack:
             raise HttpError(HTTPStatus.UNPROCESSABLE_ENTITY, f"The field {field} is missing.")
         if field not in NUMBERS:
-            optional(given, field, KINDS.get(field, str))
-        elif found is not None and not (type(found) in (int, float) and 0 <= found < NUMBER_MAX):
+            optional(fields, field, KINDS.get(field, str))
+        elif value is not None and not (type(value) in (int, float) and 0 <= value < NUMBER_MAX):
             raise HttpError(
                 HTTPStatus.UNPROCESSABLE_ENTITY, f"The field {field} must be a number, 0 or more."
             )
-    return {field: found for field, found in given.items() if found is not None}
+    return {field: value for field, value in fields.items() if value is not None}
 
 
 def _create_topic(broker: Broker, name: str, partitions: int = 1, configs: JsonObject | None = None) -> None:
@@ -160,9 +169,9 @@ def _produce(
         text = optional(holder, field, str)
         return text if text is None or encoding == "utf-8" else b64decode(text, validate=True)
 
-    given = [json_object(one, "A record", ("key", "value")) for one in records]
+    objects = [json_object(record, "A record", ("key", "value")) for record in records]
     headers = options.pop("headers", {})
-    pairs = [(data(one, "key"), data(one, "value")) for one in given]
+    pairs = [(data(record, "key"), data(record, "value")) for record in objects]
     written = broker.produce(
         topic, *pairs, headers={name: data(headers, name) for name in headers}, **options
     )

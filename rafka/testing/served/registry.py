@@ -21,7 +21,10 @@ from rafka.testing.faults import HELPER_CLIENT_ID
 
 
 class RegistryProcess:
-    """Serves at `url` from now on. security: the properties of its clients. Raises RafkaError."""
+    """A schema registry in a child process, which serves at `url` once the constructor returns.
+
+    `security` holds the properties with which the registry connects to the broker. Raises RafkaError.
+    """
 
     def __init__(self, bootstrap: str, security: Mapping[str, object]) -> None:
         command = ["-c", f"import {__name__} as own; own.{serve_registry.__name__}()"]
@@ -45,11 +48,11 @@ class RegistryProcess:
 
 
 def serve_registry() -> None:
-    """Read the orders from standard input, print the URL or the obstacle, and serve until that input ends."""
+    """Run the child process: read its arguments from stdin, print the URL or an error, and serve until stdin ends."""
     from rafka.client.security.settings import ClientSecurity
 
-    orders = os.fdopen(os.dup(0), "rb")  # at exit, Python waits for the lock of sys.stdin
-    bootstrap, security = json.loads(orders.readline())
+    parent_pipe = os.fdopen(os.dup(0), "rb")  # at exit, Python waits for the lock of sys.stdin
+    bootstrap, security = json.loads(parent_pipe.readline())
     try:
         from rafka.web.clients import ClusterAccess
         from rafka.web.registry.app import registry_app
@@ -59,7 +62,7 @@ def serve_registry() -> None:
         return
 
     def end_with_parent() -> None:
-        orders.read()
+        parent_pipe.read()
         os.kill(os.getpid(), signal.SIGTERM)
 
     threading.Thread(target=end_with_parent, daemon=True).start()

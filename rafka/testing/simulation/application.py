@@ -1,4 +1,7 @@
-"""An application under test: a function that runs as a process of its own, takes faults, and is started again."""
+"""An application under test: an async function that runs as a simulated process, suffers faults, and is restarted.
+
+A "life" is one call of the function, from a start until it returns, fails, or is stopped or killed.
+"""
 
 import asyncio
 import signal
@@ -14,6 +17,7 @@ from rafka.testing.simulation.loop import SimulatedLoop, UserProcess
 from rafka.testing.simulation.plan import OF_APPLICATIONS
 
 DOWN_NS = 3_000 * MS
+"""The longest time for which an application stays down after a fault."""
 PAUSE_NS = 15_000 * MS
 """Longer than aiokafka's session timeout, so that a paused member can lose its partitions."""
 GRACE_NS = 30_000 * MS
@@ -21,7 +25,7 @@ GRACE_NS = 30_000 * MS
 RESTART_NS = 500 * MS
 """The delay of a start after an exception."""
 HALVING = 50
-"""A fault at acknowledgements has half its rate after so many, so that a busy client still makes progress."""
+"""After this many decisions, a fault at acknowledgements has half its rate, so a busy client still makes progress."""
 Restartable = type[BaseException] | tuple[type[BaseException], ...]
 
 
@@ -49,13 +53,13 @@ class ApplicationOwner(Protocol):
 
 
 class ProcessFaults:
-    """The decisions on the faults of the test or of one application. They continue over its restarts."""
+    """Decides which faults hit the test or one application. The sequence of decisions continues across restarts."""
 
     def __init__(self, world: World, name: str) -> None:
         self._sources = {kind: world.book.source(kind, name) for kind in OF_APPLICATIONS}
 
     def strikes(self, kind: str) -> float:
-        """Decide on a fault, and return its strength."""
+        """Decide whether a fault happens now. Return its strength, or 0 if it does not happen."""
         source = self._sources[kind]
         return 0.0 if source is None else source.strikes()
 
@@ -66,7 +70,7 @@ class ProcessFaults:
 
 
 class ApplicationUnderTest:
-    """What `SimulatedCluster.start` returns. starts: how often its function has been called."""
+    """An application that runs in the simulation, as returned by `SimulatedCluster.start`."""
 
     def __init__(
         self,
@@ -77,15 +81,17 @@ class ApplicationUnderTest:
     ) -> None:
         self.name = name
         self.starts = 0
+        """How many times its function has been called."""
         self._run = run
         self._main = main
         self._restart_on = restart_on if isinstance(restart_on, tuple) else (restart_on,)
-        if not all(BaseException in getattr(one, "__mro__", ()) for one in self._restart_on):
+        if not all(BaseException in getattr(error_class, "__mro__", ()) for error_class in self._restart_on):
             raise ConfigError("restart_on", repr(restart_on), "not an exception's class or a tuple of them")
         self._exit: SystemExit | None = None
-        """What has called `sys.exit` in this life."""
+        """The exception of a call to `sys.exit` in this life, if there was one."""
         self._faults = ProcessFaults(run.world, name)
         self._life: tuple[UserProcess, asyncio.Task[object]] | None = None
+        """The current process and its main task, or None while the application is down."""
         self._is_wanted = False
         """Whether it is started again when it is down."""
         self._is_stopping = False
@@ -168,11 +174,13 @@ class ApplicationUnderTest:
             self._run.raised(self.name, error)
 
     def _restarts_after(self, error: BaseException) -> bool:
-        """Whether an error is named, or all errors of a group are. A wide class must not hide a failed assertion."""
+        """Whether `restart_on` covers an error, or all errors of a group. A broad class never covers a failed
+        assertion.
+        """
         wide = (
             (Exception, BaseException, ExceptionGroup, BaseExceptionGroup) if is_failed_check(error) else ()
         )
-        if any(isinstance(error, one) for one in self._restart_on if one not in wide):
+        if any(isinstance(error, error_class) for error_class in self._restart_on if error_class not in wide):
             return True
         return isinstance(error, BaseExceptionGroup) and all(map(self._restarts_after, error.exceptions))
 
@@ -210,6 +218,7 @@ class ApplicationUnderTest:
     # ---- faults --------------------------------------------------------------------------------------
 
     def _tick(self, _: None = None) -> None:
+        """Decide periodically whether to kill, stop or pause the application, until the faults end."""
         world = self._run.world
         if world.book.quiet:
             return

@@ -1,4 +1,4 @@
-"""What a simulated test is given: the cluster's address, its applications, and helpers that outlast the faults."""
+"""The object that a simulated test receives: the cluster's address, its applications, and its helpers."""
 
 import asyncio
 import inspect
@@ -24,7 +24,7 @@ TEST, HELPERS = "test", "helpers"
 WAIT_S = 180.0
 """Long enough for a few sessions of Kafka's default length to expire."""
 POLL_S, ASK_S = 0.02, 0.25
-"""The pauses between two looks at a condition, and between two requests."""
+"""The pause between two checks of a local condition, and between two requests."""
 
 
 class ClusterRun(ApplicationOwner, Protocol):
@@ -38,7 +38,7 @@ class ClusterRun(ApplicationOwner, Protocol):
 
 
 class SimulatedCluster:
-    """The cluster of one seed. bootstrap: the value for `bootstrap.servers`. All times are virtual."""
+    """The simulated cluster of one seed. `bootstrap` is the value for `bootstrap.servers`. All times are virtual."""
 
     bootstrap = f"kafka:{PORT}"
 
@@ -70,14 +70,17 @@ class SimulatedCluster:
     ) -> ApplicationUnderTest:
         """Run `main(*args)` as an application, which faults kill, stop, pause and start again.
 
-        restart_on: the exceptions after which it is started again, as by a supervisor. Any other fails the test.
+        After an exception in `restart_on` it is started again, as by a supervisor. Any other exception fails the
+        test.
         """
         if not callable(main):
             raise ConfigError("main", repr(main), "not a function", "write start(main, argument)")
         if name is None:
             stem = getattr(main, "__name__", "app").strip("<>")
             name = next(
-                one for at in range(len(self._names)) if (one := f"{stem}-{at + 1}") not in self._names
+                candidate
+                for index in range(len(self._names))
+                if (candidate := f"{stem}-{index + 1}") not in self._names
             )
         if name in self._names or not name.replace("-", "_").isidentifier():
             raise ConfigError("name", name, "impossible", "a new name of letters, digits, - and _")
@@ -111,18 +114,18 @@ class SimulatedCluster:
     ) -> list[tuple[int, int]]:
         """Write a record for each value or (key, value) pair, exactly once; return their partitions and offsets."""
         shared = header_pairs(headers)
-        pairs = [one if isinstance(one, tuple) and len(one) == 2 else (key, one) for one in values]
+        pairs = [entry if isinstance(entry, tuple) and len(entry) == 2 else (key, entry) for entry in values]
         records = [(encoded("key", k), encoded("value", v)) for k, v in pairs]
 
         async def write() -> list[tuple[int, int]]:
             producer: Producer = await self._client(Producer)
             count = len(self._leaders(topic)) or 1
             deliveries = []
-            for at, (k, v) in enumerate(records):
-                place = at % count if partition is None and k is None else partition
+            for index, (k, v) in enumerate(records):
+                place = index % count if partition is None and k is None else partition
                 deliveries.append(await producer.enqueue(topic, v, key=k, headers=shared, partition=place))
-            done = [await producer.confirmed(one) for one in deliveries]
-            return [(one.partition, one.offset) for one in done]
+            done = [await producer.confirmed(delivery) for delivery in deliveries]
+            return [(written.partition, written.offset) for written in done]
 
         return await self._helped(write())
 
@@ -135,21 +138,21 @@ class SimulatedCluster:
 
         With `details` a record also has topic, partition, offset, timestamp and headers.
         """
-        found = await self._helped(self._read(topic))
-        return found if details else [(one.key, one.value) for one in found]
+        records = await self._helped(self._read(topic))
+        return records if details else [(record.key, record.value) for record in records]
 
     async def wait_for(self, topic: str, count: int = 1, *, timeout_s: float = WAIT_S) -> list[KeyAndValue]:
         """Wait until a topic has at least `count` records, and return all of them. Raises: WaitTimeout."""
         need_count("count", count, 1)
-        found: list[KeyAndValue] = []
+        records: list[KeyAndValue] = []
         read_to: dict[TopicPartition, int] = {}
-        async with _limited(timeout_s, lambda: f"{count} records in {topic}: it has {len(found)}"):
-            while len(found) < count:
+        async with _limited(timeout_s, lambda: f"{count} records in {topic}: it has {len(records)}"):
+            while len(records) < count:
                 await asyncio.sleep(ASK_S)
                 ends = await self._ends(topic)
                 if ends != read_to:
-                    read_to, found = ends, await self.records(topic)
-        return found
+                    read_to, records = ends, await self.records(topic)
+        return records
 
     async def committed(self, group: str) -> dict[tuple[str, int], int]:
         """Return a group's committed offsets by (topic, partition)."""
@@ -158,16 +161,21 @@ class SimulatedCluster:
             admin: Admin = await self._client(Admin)
             return await admin.group_offsets(group)
 
-        return {(one.topic, one.partition): at for one, at in sorted((await self._helped(ask())).items())}
+        return {
+            (partition.topic, partition.partition): offset
+            for partition, offset in sorted((await self._helped(ask())).items())
+        }
 
     async def wait_for_commit(self, group: str, topic: str, *, timeout_s: float = WAIT_S) -> None:
         """Wait until a group has committed all the records that a topic has now. Raises: WaitTimeout."""
         records = await self.records(topic, details=True)
-        behind = {(topic, one.partition): one.offset + 1 for one in records}
+        behind = {(topic, record.partition): record.offset + 1 for record in records}
         async with _limited(timeout_s, lambda: f"group {group} to commit the offsets {behind}"):
             while True:
                 offsets = await self.committed(group)
-                behind = {place: end for place, end in behind.items() if offsets.get(place, 0) < end}
+                behind = {
+                    partition: end for partition, end in behind.items() if offsets.get(partition, 0) < end
+                }
                 if not behind:
                     return
                 await asyncio.sleep(ASK_S)
@@ -176,7 +184,7 @@ class SimulatedCluster:
         left = await self._ends(topic)
         if not left:
             raise RafkaError(f"there is no topic {topic}")
-        found: list[ConsumerRecord] = []
+        records: list[ConsumerRecord] = []
         async with Consumer(
             self.bootstrap,
             auto_offset_reset="earliest",
@@ -184,9 +192,11 @@ class SimulatedCluster:
             request_timeout_ms=5000,
         ) as consumer:
             consumer.assign(left)
-            while left := {place: end for place, end in left.items() if await consumer.position(place) < end}:
-                found += await consumer.poll(ASK_S)
-        return sorted(found, key=lambda one: (one.partition, one.offset))
+            while left := {
+                partition: end for partition, end in left.items() if await consumer.position(partition) < end
+            }:
+                records += await consumer.poll(ASK_S)
+        return sorted(records, key=lambda record: (record.partition, record.offset))
 
     async def _ends(self, topic: str) -> dict[TopicPartition, int]:
         """Return each partition's stable offset, past every acknowledged record outside an open transaction.
@@ -198,18 +208,18 @@ class SimulatedCluster:
             nodes = {node.identity.node_id: node for node in self._run.nodes()}
             leaders = self._leaders(topic) if 2 * len(nodes) > len(self._run.world.hosts) else None
             for index, leader in enumerate(leaders or ()):
-                found = nodes[leader].partitions.find(topic, index) if leader in nodes else None
-                if found is not None and found.high_watermark == found.log.log_end_offset:
-                    ends[TopicPartition(topic, index)] = found.last_stable_offset
+                partition = nodes[leader].partitions.find(topic, index) if leader in nodes else None
+                if partition is not None and partition.high_watermark == partition.log.log_end_offset:
+                    ends[TopicPartition(topic, index)] = partition.last_stable_offset
             if leaders is not None and len(ends) == len(leaders):
                 return ends
             await asyncio.sleep(POLL_S)
 
     def _leaders(self, topic: str) -> list[int]:
         """Return the leader of each partition, by the newest metadata."""
-        image = max((node.image for node in self._run.nodes()), key=lambda one: one.offset, default=None)
-        found = None if image is None else image.topic(topic)
-        return [] if found is None else [one.leader for one in found.partitions]
+        image = max((node.image for node in self._run.nodes()), key=lambda image: image.offset, default=None)
+        topic_image = None if image is None else image.topic(topic)
+        return [] if topic_image is None else [state.leader for state in topic_image.partitions]
 
     async def _client(self, kind: type[Any]) -> Any:
         if kind not in self._clients:
@@ -220,7 +230,7 @@ class SimulatedCluster:
     async def _helped(self, work: Coroutine[object, object, T]) -> T:
         """Do work in the helpers' process, which is never killed and gets all its acknowledgements."""
         loop = self._run.loop
-        (helpers,) = (one for one in loop.processes[:2] if one.name == HELPERS)
+        (helpers,) = (process for process in loop.processes[:2] if process.name == HELPERS)
         result: T = await loop.create_task(work, context=helpers.context.copy())
         return result
 

@@ -11,12 +11,12 @@ from itertools import count
 from typing import Any
 
 HEAP_TYPE, TRACKED = 1 << 9, 1 << 14
-"""Flags of a type: it can be changed, and the collector knows its instances."""
+"""Type flags of CPython: the type can be changed, and the garbage collector tracks its instances."""
 UNCHANGED = sys.stdlib_module_names - {"asyncio"} | {"rafka"}
 """Packages whose behaviour does not depend on the order of such sets."""
 _numbers = count(1)
 _hashes: dict[int, tuple[int, object]] = {}
-"""By an object's id: its hash, and what keeps that id from being used again unnoticed."""
+"""By an object's id: its hash, and a weak or strong reference that keeps a reused id from getting the old hash."""
 
 
 def numbered(thing: object) -> int:
@@ -36,7 +36,8 @@ def number_objects() -> None:
     gc.unfreeze()
     everything = gc.get_objects()
     kinds = sorted(
-        (one for one in everything if issubclass(type(one), type)), key=lambda one: len(one.__mro__)
+        (candidate for candidate in everything if issubclass(type(candidate), type)),
+        key=lambda candidate: len(candidate.__mro__),
     )
     plain = {id(kind) for kind in kinds if _hashes_by_address(kind)}
     for kind in kinds:  # bases come first, and their subclasses inherit
@@ -46,7 +47,13 @@ def number_objects() -> None:
             with suppress(TypeError):  # an immutable type of an extension
                 _number(kind)
     changed = {id(kind) for kind in kinds if id(kind) in plain and not _hashes_by_address(kind)}
-    _hashes.update({id(one): (object.__hash__(one), one) for one in everything if id(type(one)) in changed})
+    _hashes.update(
+        {
+            id(instance): (object.__hash__(instance), instance)
+            for instance in everything
+            if id(type(instance)) in changed
+        }
+    )
 
 
 def _hashes_by_address(kind: Any) -> bool:

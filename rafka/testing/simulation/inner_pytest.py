@@ -29,7 +29,7 @@ LEFT_TO_THE_OUTER = {
     "runxfail": True,
     "reruns": 0,
 }
-"""Options of pytest and its usual plugins that distribute, repeat, debug or report tests."""
+"""Overrides that turn off distributing, repeating, debugging and reporting tests, which the outer pytest does."""
 
 
 class _OneTest:
@@ -48,13 +48,17 @@ class _OneTest:
 
     @pytest.hookimpl(trylast=True)
     def pytest_collection_modifyitems(self, items: list[pytest.Function]) -> None:
-        items[:] = [one for one in items if self._job.node_id in (one.nodeid, one.nodeid.rpartition("@")[0])]
+        items[:] = [
+            test for test in items if self._job.node_id in (test.nodeid, test.nodeid.rpartition("@")[0])
+        ]
         for item in items:
             vars(item)["runtest"] = partial(self._simulate, item)
 
     def _simulate(self, item: pytest.Function) -> None:
         wanted = inspect.signature(item.obj).parameters
-        call = partial(item.obj, **{name: given for name, given in item.funcargs.items() if name in wanted})
+        call = partial(
+            item.obj, **{name: argument for name, argument in item.funcargs.items() if name in wanted}
+        )
         cluster = item.funcargs.get(FIXTURE, SimulatedCluster())
         assert isinstance(cluster, SimulatedCluster)
         test = SimulatedTest(call, cluster, self._job.plan)

@@ -1,4 +1,6 @@
-"""Keeps a user's code inside the simulation: it gets the world's clocks and randomness, and no way out.
+"""Keeps a user's code inside the simulation: clocks and randomness are simulated, and real I/O fails the test.
+
+An "escape" is the use of a real socket, a thread or a subprocess, none of which the simulator could repeat.
 
 `forward` runs before the user's imports, because a module may keep `time.time` under a name of its own. The other
 functions run in the worker or its forks, which exist only for this, so nothing is ever undone.
@@ -33,7 +35,7 @@ ESCAPES = {
         "starts a subprocess",
     ),
 }
-"""What the code does, by audit event."""
+"""For each audit event that is an escape, its description in the test's failure."""
 
 
 class _Forwarder:
@@ -51,7 +53,7 @@ _forwarders: dict[str, _Forwarder] = {}
 
 
 def forward() -> None:
-    """Put forwarders in the place of the system's clocks and randomness. They lead there until `enter`."""
+    """Replace the system's clocks and randomness by forwarders, which call the originals until `enter`."""
     of_time = (*CLOCKS, *(f"{name}_ns" for name in CLOCKS), *CALENDAR, "sleep")
     for module, names in ((time, of_time), (os, ("urandom",))):
         for name in names:
@@ -76,7 +78,7 @@ def adapt_libraries() -> None:
 def enter(
     now_ns: Callable[[], int], wall_ns: int, sleep: Callable[[float], None], chance: random.Random
 ) -> None:
-    """Switch to virtual clocks and seeded randomness. wall_ns: the wall clock when `now_ns` is 0."""
+    """Switch to virtual clocks and seeded randomness. `wall_ns` is the wall clock at which `now_ns` is 0."""
 
     def clock(name: str, origin_ns: int) -> None:
         _forwarders[name].target = lambda: (origin_ns + now_ns()) / 1e9
@@ -139,11 +141,11 @@ def guard(escaped: Callable[[str], NoReturn]) -> None:
     _replace(threading.Thread, start=lambda _: escaped("starts a thread"))  # not every Python audits it
     if native := sys.modules.get("confluent_kafka.cimpl"):  # C code raises no audit events
         clients = [native.Producer, native.Consumer, native._AdminClientImpl]  # noqa: SLF001
-        for derived in [one for client in clients for one in client.__subclasses__()]:
+        for derived in [subclass for client in clients for subclass in client.__subclasses__()]:
             derived.__init__ = refuse_confluent
         for module in list(sys.modules.values()):
             names = getattr(module, "__dict__", {})
-            for name in [name for name, one in names.items() if any(one is client for client in clients)]:
+            for name in [name for name, value in names.items() if any(value is client for client in clients)]:
                 names[name] = refuse_confluent
     # `multiprocessing` starts its processes without an audit event.
     vars(import_module("_posixsubprocess"))["fork_exec"] = lambda *_: escaped("starts a subprocess")

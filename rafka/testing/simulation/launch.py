@@ -1,4 +1,6 @@
-"""Starts the worker of a simulated test and takes its verdict. `simulate` is the entrance without pytest."""
+"""Starts the worker process of a simulated test and reads its verdict. `simulate` is the entry point without
+pytest.
+"""
 
 import inspect
 import os
@@ -17,7 +19,7 @@ from rafka.sim.outcome import Outcome
 from rafka.testing.simulation.plan import SimulationOptions, SimulationPlan, plan_of
 
 WORKER = "RAFKA_SIMULATE_WORKER"
-"""The variable that a worker has: the folder of its job and its verdict."""
+"""The environment variable that gives a worker the folder with its job and its verdict."""
 ENVIRONMENT = {
     "PYTHONHASHSEED": "0",  # decides the order of sets of strings
     "AIOKAFKA_NO_EXTENSIONS": "1",  # its compiled record builder reads the system's clock
@@ -38,22 +40,26 @@ class SeedFailed(RafkaError, AssertionError):
 
 @value
 class FunctionJob:
-    """A function of a module. arguments: pickled, because they may need that module."""
+    """A worker's job: to simulate a function that it imports from a module."""
 
     module: str
     file: str
     name: str
     arguments: bytes
+    """The pickled arguments. They are loaded only after the module, which may define their classes."""
     plan: SimulationPlan
     command: str
+    """The shell command that runs this test, for the report."""
 
 
 @value
 class PytestJob:
-    """A test of pytest. arguments: those of the pytest that has collected it, which was started in `directory`."""
+    """A worker's job: to simulate one test of pytest."""
 
     arguments: list[str]
+    """The command line arguments of the pytest that collected the test."""
     directory: str
+    """The directory in which that pytest was started."""
     file: str
     node_id: str
     plan: SimulationPlan
@@ -62,11 +68,13 @@ class PytestJob:
 
 @value
 class WorkerVerdict:
-    """What a worker has found. failure: a report; skipped: the reason why a fixture has skipped the test."""
+    """The result of a worker's job."""
 
     outcomes: list[Outcome]
     failure: str = ""
+    """The report of a failure, or "" if there was none."""
     skipped: str = ""
+    """The reason why a fixture skipped the test, or "" if none did."""
 
 
 def simulate(

@@ -1,7 +1,8 @@
-"""An asyncio event loop whose callbacks and timers are events of a world, and the processes that share it.
+"""An asyncio event loop that runs on the simulator's `World`, and the simulated processes that share the loop.
 
-Ready callbacks keep asyncio's order. A callback belongs to the process named in its context, which tasks inherit. So
-a process is paused by holding its callbacks back, and killed by dropping them.
+Callbacks and timers become events of the world, and ready callbacks keep asyncio's order. A callback belongs to the
+process named in its context, which tasks inherit. So a process is paused by holding its callbacks back, and killed
+by never running them.
 """
 
 import asyncio
@@ -23,7 +24,9 @@ from rafka.testing.simulation.transport import SimulatedTransport
 TURN_NS = 20_000
 """The mean duration of a turn of the loop."""
 BUSY_TURNS = 1000
-"""After so many turns without a rest, each takes a millisecond: a loop that polls must not hold time up."""
+"""After this many turns without idling, each takes a millisecond, so that busy polling does not hold up virtual
+time.
+"""
 DIAL_NS = 200_000
 CURRENT: ContextVar["UserProcess"] = ContextVar("process")
 
@@ -44,7 +47,9 @@ class LoopOwner(Protocol):
 
 
 class UserProcess:
-    """The test, or one life of an application. name: the entity in its fault keys."""
+    """A simulated process: the test, the helpers, or one life of an application. `name` is part of its faults'
+    keys.
+    """
 
     def __init__(self, name: str) -> None:
         self.name = name
@@ -59,7 +64,7 @@ class UserProcess:
         self.takes_ack: Callable[[], bool] = lambda: True
         """Decides whether an acknowledgement arrives."""
         self.exits: Callable[[SystemExit], None] | None = None
-        """Takes a call of `sys.exit`, which otherwise ends the run."""
+        """Handles a call of `sys.exit`, which otherwise ends the run."""
         self.context = Context()
         self.context.run(CURRENT.set, self)
 
@@ -96,7 +101,9 @@ class SimulatedLoop:
         self._addresses: dict[socket.socket, tuple[str, int]] = {}
         """Where each socket of `sock_connect` was meant to lead."""
         self._failed: list[tuple[UserProcess, weakref.ref[asyncio.Task[Any]]]] = []
-        """Tasks whose exception nobody had taken when they ended. asyncio reports one only when it is destroyed."""
+        """Tasks whose exception was not retrieved when they ended. asyncio reports such a task only when it is
+        destroyed.
+        """
         self._task_factory: Callable[..., asyncio.Task[Any]] | None = None
         self._exception_handler: Callable[[Any, dict[str, Any]], object] | None = None
 
@@ -202,7 +209,7 @@ class SimulatedLoop:
         context = copy_context() if context is None else context
         if CURRENT not in context:
             context.run(CURRENT.set, process)
-        options = {name: given for name, given in options.items() if given is not None}
+        options = {name: value for name, value in options.items() if value is not None}
         if self._task_factory is None:
             task: asyncio.Task[Any] = _Task(coro, loop=self._self, context=context, **options)
         else:
@@ -286,7 +293,7 @@ class SimulatedLoop:
         await asyncio.sleep(self._chance.around(DIAL_NS) / 1e9)
         world, process = self._world, self.current
         if world.host_at((host, PORT)) is None:
-            host = self._chance.one_of(*[one for one in world.hosts if one.is_up] or world.hosts).address
+            host = self._chance.one_of(*[node for node in world.hosts if node.is_up] or world.hosts).address
         transport = SimulatedTransport(self._self, world, process)
         if not transport.dial((host, PORT)):
             raise ConnectionRefusedError(errno.ECONNREFUSED, f"Connect call failed {(host, PORT)}")

@@ -21,26 +21,32 @@ LIBRARIES = (
 def place_in(frames: Iterable[FrameSummary]) -> str:
     """Name the innermost line of the user's own code, or else the innermost line."""
     frames = list(frames)
-    own = [one for one in frames if not one.filename.startswith(LIBRARIES)] or frames
-    return f"{Path(own[-1].filename).name} line {own[-1].lineno}" if own else "an unknown line"
+    user_frames = [frame for frame in frames if not frame.filename.startswith(LIBRARIES)] or frames
+    return (
+        f"{Path(user_frames[-1].filename).name} line {user_frames[-1].lineno}"
+        if user_frames
+        else "an unknown line"
+    )
 
 
 def of_exception(error: BaseException) -> tuple[str, str]:
-    """Return the place and the traceback of an exception."""
-    found = TracebackException.from_exception(error)
-    found.stack = _shown(found.stack)
-    return place_in(found.stack), "".join(found.format())
+    """Return the file and line of an exception, and its traceback."""
+    summary = TracebackException.from_exception(error)
+    summary.stack = _shown(summary.stack)
+    return place_in(summary.stack), "".join(summary.format())
 
 
 def of_caller() -> tuple[str, str]:
-    """Return the place and the stack of the callback that is running."""
+    """Return the file and line of the callback that is running, and its stack."""
     frames = traceback.extract_stack()
-    start = max((at for at, one in enumerate(frames) if one.filename == asyncio.events.__file__), default=0)
+    start = max(
+        (index for index, frame in enumerate(frames) if frame.filename == asyncio.events.__file__), default=0
+    )
     return _described(frames[start + 1 :])
 
 
 def of_waiting(task: asyncio.Task[Any]) -> tuple[str, str]:
-    """Return the place and the stack at which a task waits."""
+    """Return the file and line at which a task waits, and its stack."""
     frames = []
     awaited: Any = task.get_coro()
     while frame := getattr(awaited, "cr_frame", None):
@@ -55,4 +61,4 @@ def _described(frames: Iterable[FrameSummary]) -> tuple[str, str]:
 
 
 def _shown(frames: Iterable[FrameSummary]) -> StackSummary:
-    return StackSummary.from_list([one for one in frames if not one.filename.startswith(HIDDEN)])
+    return StackSummary.from_list([frame for frame in frames if not frame.filename.startswith(HIDDEN)])

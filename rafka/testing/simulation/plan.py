@@ -14,7 +14,7 @@ from rafka.sim.profile import levels_named
 from rafka.testing.arguments import need_count, partition_counts, setting_text
 
 SEEDS, REPLAY = "RAFKA_SIMULATE_SEEDS", "RAFKA_SIMULATE_REPLAY"
-"""The variables that override a test's seeds."""
+"""The environment variables that override a test's seeds."""
 OF_APPLICATIONS = {
     # Decided at each acknowledgement.
     **kinds_of("ack", [("lost", 0.03, 0.15, "a request is carried out, and its acknowledgement is lost")]),
@@ -41,7 +41,7 @@ ON_REQUEST = (
     "node.all",
 )
 RARER = 4
-"""The factor by which faults are rarer than in the broker's own runs: here the application is under test."""
+"""How many times rarer faults are than in the broker's own simulations, since here the application is under test."""
 
 
 def _rarer(kind: Kind) -> Kind:
@@ -81,24 +81,30 @@ class SimulationOptions(TypedDict, total=False):
 
 @value
 class SimulationPlan:
-    """Checked options. faults: the level of each kind; only: in a replay, the keys of the faults that strike."""
+    """The options of a simulated test, checked and with their defaults."""
 
     seeds: list[int]
     nodes: int
     topics: dict[str, int]
     settings: dict[str, str]
     faults: dict[str, int]
+    """The level of each kind of fault, by the kind's name."""
     faults_s: float
+    """The virtual time after which the faults end."""
     limit_s: float
+    """The virtual time after which a test that has not ended fails."""
     only: list[str] | None
+    """In a replay, the keys of the only faults that happen. None if any fault may happen."""
 
 
 def plan_of(**options: Unpack[SimulationOptions]) -> SimulationPlan:
     """Check the options, and apply the defaults and the environment. Raises: ConfigError, ProfileError."""
-    known = list(SimulationOptions.__annotations__)
-    for name, given in options.items():
-        if name not in known:
-            raise ConfigError(name, repr(given), "no such option", nearest(name, known) or ", ".join(known))
+    option_names = list(SimulationOptions.__annotations__)
+    for name, option in options.items():
+        if name not in option_names:
+            raise ConfigError(
+                name, repr(option), "no such option", nearest(name, option_names) or ", ".join(option_names)
+            )
     nodes = options.get("nodes", 3)
     if type(nodes) is not int or nodes not in (1, 3, 5):
         raise ConfigError("nodes", repr(nodes), "impossible", "1, 3 or 5")
@@ -110,7 +116,7 @@ def plan_of(**options: Unpack[SimulationOptions]) -> SimulationPlan:
         "min.insync.replicas": max(replicas - 1, 1),
         **options.get("settings", {}),
     }
-    pairs = {name: setting_text(given) for name, given in settings.items()}
+    pairs = {name: setting_text(setting) for name, setting in settings.items()}
     Settings.from_pairs(pairs)
     faults: object = options.get("faults", {})
     if not isinstance(faults, Mapping):

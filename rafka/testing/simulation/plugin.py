@@ -23,7 +23,7 @@ def pytest_configure(config: pytest.Config) -> None:
 
 
 def pytest_collection_finish(session: pytest.Session) -> None:
-    """Replace the set-up and the call of each marked test, unless this is the worker, which has replaced the call."""
+    """Make each marked test run in a worker. Inside the worker `runtest` is already replaced, and is left alone."""
     for item in session.items:
         if (
             isinstance(item, pytest.Function)
@@ -46,7 +46,7 @@ def rafka_simulation(request: pytest.FixtureRequest) -> SimulatedCluster:
 def _options_of(item: pytest.Item) -> dict[str, Any]:
     """Return the options of a test's markers. Its own win over those of its class and its module."""
     markers = reversed(list(item.iter_markers(MARKER)))
-    return {name: given for marker in markers for name, given in marker.kwargs.items()}
+    return {name: value for marker in markers for name, value in marker.kwargs.items()}
 
 
 def _delegate(item: pytest.Function) -> None:
@@ -58,7 +58,7 @@ def _delegate(item: pytest.Function) -> None:
     if any(marker.args for marker in item.iter_markers(MARKER)):
         pytest.fail(f"{MARKER} takes options by name, such as seeds=100", pytrace=False)
     started = item.config.invocation_params
-    arguments = [str(one) for one in started.args]
+    arguments = [str(argument) for argument in started.args]
     if item.config.pluginmanager.hasplugin("_cov"):
         arguments.append("--no-cov")
     command = pytest_command(f"{os.path.relpath(item.path, started.dir)}::{item.nodeid.partition('::')[2]}")
@@ -68,7 +68,7 @@ def _delegate(item: pytest.Function) -> None:
         pytest.skip(verdict.skipped)
     if verdict.failure:
         pytest.fail(verdict.failure, pytrace=False)
-    faults = sum(len(one.decisions) for one in verdict.outcomes)
-    virtual_s = sum(one.virtual_ns for one in verdict.outcomes) / 1e9
+    faults = sum(len(outcome.decisions) for outcome in verdict.outcomes)
+    virtual_s = sum(outcome.virtual_ns for outcome in verdict.outcomes) / 1e9
     summary = f"{len(verdict.outcomes)} seeds, {faults} faults, {virtual_s:.0f} virtual seconds"
     item.add_report_section("call", "simulation", summary)

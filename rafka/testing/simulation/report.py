@@ -18,7 +18,7 @@ FOLDER = Path(".rafka-sim")
 REQUESTS = (*WRITES, "JoinGroup", "LeaveGroup")
 """The requests that the printed timeline shows."""
 BEFORE, AFTER = 4, 8
-"""The lines that it shows around each fault. It also shows the last ones."""
+"""How many lines the timeline shows before and after each fault. It also shows the last lines of the run."""
 FAULTS_SHOWN = 6
 FOLD_FROM = 4
 WIDTH = 150
@@ -29,18 +29,22 @@ whose class is defined or imported while the test runs."""
 
 
 def add_story(logger: RunLogger, ended: RunEnd) -> RunLog:
-    """Return the log of a run, with what its processes did and printed in their lanes."""
+    """Return the log of a run, with what each process did and printed added to its lane of the timeline."""
     lanes = {who: logger.lane(who) for _, who, _ in ended.story}
     log = logger.recording(ended.outcome)
-    log.marks += [(lanes[who], at, "info", text) for at, who, text in ended.story]
+    log.marks += [(lanes[who], time_ns, "info", text) for time_ns, who, text in ended.story]
     log.marks.sort(key=lambda mark: mark[1])
     return log
 
 
 def report(found: Outcome, small: Outcome, again: RunEnd, log: RunLog, name: str, command: str) -> str:
-    """Describe a failure, and write its timeline's page. small: its shrunk run; again: the repetition of that."""
-    replay = replay_text(small.seed, (one.key for one in small.decisions))
-    faults = [in_words(one, FAULTS) for one in small.decisions]
+    """Describe a failure, and write the HTML page of its timeline.
+
+    `found` is the run that failed, `small` is that run shrunk to the faults it needs, and `again` is a repetition
+    of `small` that recorded `log`.
+    """
+    replay = replay_text(small.seed, (decision.key for decision in small.decisions))
+    faults = [in_words(decision, FAULTS) for decision in small.decisions]
     needs = f"It needs {len(faults)} of the {len(found.decisions)} faults that struck:"
     parts = [
         f"Seed {small.seed}: {small.violation}",
@@ -56,15 +60,15 @@ def report(found: Outcome, small: Outcome, again: RunEnd, log: RunLog, name: str
 
 def _excerpt(ended: RunEnd, log: RunLog) -> list[str]:
     """Return the lines around the faults and at the end."""
-    struck = [(one.time_ns, "FAULT", one.key) for one in ended.outcome.decisions]
+    struck = [(decision.time_ns, "FAULT", decision.key) for decision in ended.outcome.decisions]
     lines = sorted([*struck, *_requests(log), *ended.story, *_crashes(log)], key=lambda line: line[0])
     lines = _folded(lines)
-    centres = [*(lines.index(one) for one in struck[-FAULTS_SHOWN:]), len(lines) - AFTER]
+    centres = [*(lines.index(line) for line in struck[-FAULTS_SHOWN:]), len(lines) - AFTER]
     width = max(len(who) for _, who, _ in lines)
     shown: list[str] = []
-    for number, (at, who, text) in enumerate(lines):
+    for number, (time_ns, who, text) in enumerate(lines):
         if any(-BEFORE <= number - centre <= AFTER for centre in centres):
-            shown.append(f"{at / 1e9:9.3f} s  {who:{width}}  {text}"[:WIDTH])
+            shown.append(f"{time_ns / 1e9:9.3f} s  {who:{width}}  {text}"[:WIDTH])
         elif shown[-1:] != ["      ..."]:
             shown.append("      ...")
     return shown
@@ -83,17 +87,17 @@ def _folded(lines: list[StoryLine]) -> list[StoryLine]:
 def _requests(log: RunLog) -> list[StoryLine]:
     """Return the requests of the test and its applications that change something, without their routine fields."""
     lines = []
-    for sender, at, receiver, _, kind, words in log.arrows:
-        who, api = log.lanes[sender], words.partition(" ")[0]
+    for sender, time_ns, receiver, _, kind, text in log.arrows:
+        who, api = log.lanes[sender], text.partition(" ")[0]
         if kind == "request" and sender >= log.fixed and who != HELPERS and api in REQUESTS:
-            topics = "".join(f" {name}" for name in re.findall(r"topic\w* \[\(name ([\w.-]+)", words))
-            lines.append((at, who, f"-> {log.lanes[receiver]}: {api}{topics}"))
+            topics = "".join(f" {name}" for name in re.findall(r"topic\w* \[\(name ([\w.-]+)", text))
+            lines.append((time_ns, who, f"-> {log.lanes[receiver]}: {api}{topics}"))
     return lines
 
 
 def _crashes(log: RunLog) -> list[StoryLine]:
     ends = {"crash": "crashes", "stop": "has stopped"}
-    return [(at, log.lanes[lane], ends[kind]) for lane, at, kind, _ in log.marks if kind in ends]
+    return [(time_ns, log.lanes[lane], ends[kind]) for lane, time_ns, kind, _ in log.marks if kind in ends]
 
 
 def _written(log: RunLog, name: str) -> str:

@@ -1,7 +1,9 @@
-"""One run of a user's test. It takes over its process, and ends it from wherever the test ends or fails.
+"""One run of a user's test with one seed.
 
-1  the cluster starts and the topics are created, without faults
-2  the test runs. Faults strike for `faults_s`, and are then healed
+A run takes over its forked process, and ends that process from wherever the test ends or fails. It has two phases:
+
+    1  The cluster starts and the topics are created, without faults.
+    2  The test runs. Faults happen for `faults_s`, and are then healed.
 """
 
 import asyncio
@@ -36,7 +38,7 @@ from rafka.testing.simulation.plan import FAULTS, SimulationPlan
 RESPITE_MS = 500
 """The least time between two faults of nodes: a cluster that only elects leaders does not test an application."""
 COLLECT_EVENTS = 200_000
-"""The collector runs after so many events, and so at the same points of every repetition."""
+"""The garbage collector runs after this many events, so that it runs at the same points in every repetition."""
 THREADS_EVENTS = 100
 """Threads are counted after so many events."""
 BLOCKED_S = 60
@@ -49,7 +51,7 @@ StoryLine = tuple[int, str, str]
 
 @value
 class SimulatedTest:
-    """A test with its arguments bound, the handle among them, and its plan."""
+    """A test ready to run: its function with the arguments bound, the cluster that it was given, and its plan."""
 
     call: Callable[[], Awaitable[object]]
     cluster: SimulatedCluster
@@ -58,15 +60,21 @@ class SimulatedTest:
 
 @value
 class RunEnd:
-    """How a run has ended. details: the traceback of its violation."""
+    """The result of a run."""
 
     outcome: Outcome
     details: str
+    """The traceback of the failure, if there was one."""
     story: list[StoryLine]
+    """What the processes did and printed. Empty if the run passed."""
 
 
 class SeedRun:
-    """The world, the loop and the nemesis of one run. wrap: wraps each node's boot function."""
+    """One run: the simulated world, the event loop of the user's code, and the nemesis that injects faults into
+    nodes.
+
+    `only` lists the keys of the faults that may happen, or is None for all. `wrap` wraps each node's boot function.
+    """
 
     def __init__(
         self,
@@ -80,15 +88,19 @@ class SeedRun:
         self._test = test
         plan = test.plan
         chance = self._chance = RandomStream(seed, "test")
-        addresses = [f"10.0.0.{at + 1}" for at in range(plan.nodes)] if plan.nodes > 1 else ["127.0.0.1"]
-        weather = chance.fork("latencies")
+        addresses = (
+            [f"10.0.0.{index + 1}" for index in range(plan.nodes)] if plan.nodes > 1 else ["127.0.0.1"]
+        )
+        latency_chance = chance.fork("latencies")
         self.world = World(
             seed,
             [wrap(boot) for boot in cluster(addresses, plan.settings)],
             levels=levels_of(Profile(TEST, plan.faults), chance.fork("levels"), plan.nodes, FAULTS),
             only=only,
             latencies=HostLatencies(
-                disk_ns=weather.one_of(100_000, MS), net_ns=weather.one_of(100_000, MS), turn_ns=20_000
+                disk_ns=latency_chance.one_of(100_000, MS),
+                net_ns=latency_chance.one_of(100_000, MS),
+                turn_ns=20_000,
             ),
         )
         self.world.book.add_kinds(FAULTS)
@@ -122,8 +134,10 @@ class SeedRun:
             world.run(task.done, limit_ms=int(plan.limit_s * 1000))
             task.result()
         except Stuck:
-            place, stack = places.of_waiting(task)
-            self._finish(f"Waiting at {place}: the test has not ended after {self.loop.time():.0f} s", stack)
+            location, stack = places.of_waiting(task)
+            self._finish(
+                f"Waiting at {location}: the test has not ended after {self.loop.time():.0f} s", stack
+            )
         except BaseException as error:  # noqa: BLE001 – pytest's failures are no Exceptions
             self.raised(TEST, error)
         self._count_threads()
@@ -151,7 +165,7 @@ class SeedRun:
         isolation.guard(self.escaped)
         isolation.divert_sigterm(self._handle_sigterm)
         asyncio._set_running_loop(loop)  # noqa: SLF001 – the way for other event loops
-        vars(asyncio)["all_tasks"] = lambda *_, **__: {one for one in loop.current.tasks if not one.done()}
+        vars(asyncio)["all_tasks"] = lambda *_, **__: {task for task in loop.current.tasks if not task.done()}
         sys.set_asyncgen_hooks(None, lambda generator: loop.create_task(generator.aclose()))
         output: Any = _Output(lambda line: self.tell(loop.current.name, line))
         sys.stdout = sys.stderr = io.TextIOWrapper(output, "utf-8", "backslashreplace", write_through=True)
@@ -170,7 +184,7 @@ class SeedRun:
         machines: list[Any] = [
             host.process.machine for host in self.world.hosts if host.process and host.is_up
         ]
-        return [one.core for one in machines if one.core.startup.stage is Stage.SERVING]
+        return [machine.core for machine in machines if machine.core.startup.stage is Stage.SERVING]
 
     def heal(self) -> None:
         """End the faults."""
@@ -205,23 +219,28 @@ class SeedRun:
 
     def raised(self, who: str, error: BaseException) -> NoReturn:
         """Fail the test with an exception."""
-        place, details = places.of_exception(error)
+        location, details = places.of_exception(error)
         if who != TEST and not is_failed_check(error):
             details += f"It has ended {who}. If a supervisor would start it again, name it in `restart_on`.\n"
         summary = str(error).partition("\n")[0]
-        self._finish(f"{type(error).__name__} at {place}: {summary}".removesuffix(": "), details)
+        self._finish(f"{type(error).__name__} at {location}: {summary}".removesuffix(": "), details)
 
     def escaped(self, what: str) -> NoReturn:
         """Fail the test, because the running code leaves the simulation."""
-        place, stack = places.of_caller()
-        self._finish(f"Escape at {place}: {self.loop.current.name} {what}", stack + WAY_OUT)
+        location, stack = places.of_caller()
+        self._finish(f"Escape at {location}: {self.loop.current.name} {what}", stack + WAY_OUT)
 
     def _alarm(self, *_: object) -> None:
+        """Fail the test if the world has handled no event since the last alarm, unless a debugger or tracer is
+        active.
+        """
         is_blocked = self._popped == self.world.popped
         self._popped = self.world.popped
         if is_blocked and sys.gettrace() is None:
-            place, stack = places.of_caller()
-            self._finish(f"Blocked at {place}: {self.loop.current.name} does not return to the loop", stack)
+            location, stack = places.of_caller()
+            self._finish(
+                f"Blocked at {location}: {self.loop.current.name} does not return to the loop", stack
+            )
 
     def _finish(self, violation: str, details: str) -> NoReturn:
         signal.setitimer(signal.ITIMER_REAL, 0)
@@ -255,7 +274,7 @@ class SeedRun:
 
 
 class _Output(io.RawIOBase):
-    """Standard output, as lines for a function."""
+    """A stream that replaces standard output and passes each complete line to a function."""
 
     def __init__(self, take: Callable[[str], None]) -> None:
         self._take = take

@@ -29,7 +29,7 @@ SHRINK_EVENTS = 2_000_000
 def search(test: SimulatedTest, name: str, command: str) -> tuple[list[Outcome], str]:
     """Run seeds until one fails. Return their outcomes, and the report of the failure or "".
 
-    name: the test's, for the timeline's file; command: the one that runs this test.
+    `name` is the test's name, for the timeline's file. `command` is the shell command that runs this test.
     """
     isolation.adapt_libraries()
     gc.disable()
@@ -48,7 +48,7 @@ def search(test: SimulatedTest, name: str, command: str) -> tuple[list[Outcome],
 
 
 def run_seed(test: SimulatedTest, seed: int, only: Sequence[str] | None) -> RunEnd:
-    """Run one seed in a fork. only: the keys of the faults that may strike, None for all."""
+    """Run one seed in a fork. `only` lists the keys of the faults that may happen, or is None for all."""
     ended: RunEnd = _in_fork(lambda end: SeedRun(test, seed, only).run(end), seed)
     return ended
 
@@ -62,7 +62,7 @@ def _reported(test: SimulatedTest, found: Outcome, name: str, command: str) -> s
 
     def logged(end: Callable[[object], NoReturn]) -> NoReturn:
         logger = RunLogger(nodes=test.plan.nodes)
-        run = SeedRun(test, found.seed, [one.key for one in small.decisions], logger.wrap)
+        run = SeedRun(test, found.seed, [decision.key for decision in small.decisions], logger.wrap)
         logger.prepare(run)  # type: ignore[arg-type]  # it needs only the world
         run.run(lambda ended: end((ended, add_story(logger, ended))))
 
@@ -73,15 +73,15 @@ def _reported(test: SimulatedTest, found: Outcome, name: str, command: str) -> s
 def _shrunk(test: SimulatedTest, found: Outcome) -> Outcome:
     from rafka.sim.shrink import Case, shrink
 
-    keys = [one.key for one in found.decisions]
-    known = {tuple(keys): found}
+    keys = [decision.key for decision in found.decisions]
+    outcomes = {tuple(keys): found}
 
     def run(case: Case) -> Outcome:
         """Run a case. Only its faults matter: the test decides its own length, and has no knobs."""
         only = tuple(case.only or ())
-        if only not in known:
-            known[only] = run_seed(test, found.seed, only).outcome
-        return known[only]
+        if only not in outcomes:
+            outcomes[only] = run_seed(test, found.seed, only).outcome
+        return outcomes[only]
 
     case = Case(found.seed, 0, only=keys)
     return shrink(case, found, runs=run, runs_max=SHRINK_RUNS, events_max=SHRINK_EVENTS).outcome
@@ -120,10 +120,10 @@ def _work(work: Callable[[Callable[[object], NoReturn]], NoReturn], pipe: int) -
         os._exit(code)
 
     def end(result: object) -> NoReturn:
-        modules = [name for name in list(sys.modules)[known:] if name.startswith("rafka.")]
+        modules = [name for name in list(sys.modules)[modules_before:] if name.startswith("rafka.")]
         leave(pickle.dumps((result, modules, compiled_codecs())), 0)
 
-    known = len(sys.modules)
+    modules_before = len(sys.modules)
     try:
         quiet = os.open(os.devnull, os.O_WRONLY)
         os.dup2(quiet, 1)

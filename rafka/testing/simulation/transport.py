@@ -60,7 +60,7 @@ class SimulatedTransport(asyncio.Transport):
     # ---- the world's side ----------------------------------------------------------------------------
 
     def received(self, wire: SimConnection, data: bytes) -> None:
-        """Pass the broker's bytes on, unless a fault takes an acknowledgement among them."""
+        """Pass the broker's bytes on, or reset the connection if a fault drops an acknowledgement among them."""
         if self._wire is None:
             return
         for frame in self._responses.receive(memoryview(data)):
