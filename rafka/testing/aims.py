@@ -110,12 +110,12 @@ def _named(kind: str, message: object, parent: str = "") -> Iterator[object]:
         yield from _at(message, path)
 
 
-def _at(found: object, path: FieldPath) -> Iterator[object]:
+def _at(value: object, path: FieldPath) -> Iterator[object]:
     """Yield the values at a path of fields, through any lists on the way."""
-    if isinstance(found, list):
-        for item in found:
+    if isinstance(value, list):
+        for item in value:
             yield from _at(item, path)
     elif not path:
-        yield found
-    elif found is not None:
-        yield from _at(getattr(found, path[0]), path[1:])
+        yield value
+    elif value is not None:
+        yield from _at(getattr(value, path[0]), path[1:])

@@ -244,10 +244,10 @@ def ask(port: HelperPort, *requests: Message) -> list[Message]:
             raise Unanswered(str(error)) from error
 
 
-def _call(port: HelperPort, request: Message, kind: type[R]) -> R:
+def _call(port: HelperPort, request: Message, response_type: type[R]) -> R:
     try:
         (response,) = ask(port, request)
     except OSError as error:
         raise Unanswered(f"{HOST}:{port}: {error.strerror or error}") from error
-    assert isinstance(response, kind)
+    assert isinstance(response, response_type)
     return response

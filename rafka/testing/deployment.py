@@ -117,7 +117,9 @@ class Deployment(FaultTarget, ABC):
                 self._security = None
             if self._scratch is not None:
                 self._scratch.remove()
-                self._scratch, self.data_dir, self._has_topics = None, "", False
+                self._scratch = None
+                self.data_dir = ""
+                self._has_topics = False
 
     # ---- start and stop ----------------------------------------------------------------------------
 
@@ -135,8 +137,9 @@ class Deployment(FaultTarget, ABC):
             self.data_dir = self._scratch.path
         try:
             self._launch()
-            for name, partitions in () if self._has_topics else self._topics.items():
-                self.create_topic(name, partitions)
+            if not self._has_topics:
+                for name, partitions in self._topics.items():
+                    self.create_topic(name, partitions)
             self._has_topics = True
         except BaseException:
             self.kill()
@@ -163,7 +166,8 @@ class Deployment(FaultTarget, ABC):
             )
         self.kill()
         self.heal()
-        self._clock.offset_ms, self._has_topics = 0, False
+        self._clock.offset_ms = 0
+        self._has_topics = False
         if self._scratch is not None:
             shutil.rmtree(self.data_dir)
             Path(self.data_dir).mkdir(mode=0o700)
@@ -185,10 +189,10 @@ class Deployment(FaultTarget, ABC):
             raise RafkaError("the test broker is not running: start it, or use it within its `with`")
         return runners
 
-    def _wrap(self, node: Node, *own: list[Fault], internal_ports: Sequence[int] = ()) -> FaultyNode:
+    def _wrap(self, node: Node, *node_faults: list[Fault], internal_ports: Sequence[int] = ()) -> FaultyNode:
         """Wrap a starting node so that faults apply to it. `node_faults` are those that target this node alone."""
         watch = self._watches[node.identity.node_id] = ConsumerWatch()
-        return FaultyNode(node, [*own, self._faults], self._clock, watch, internal_ports)
+        return FaultyNode(node, [*node_faults, self._faults], self._clock, watch, internal_ports)
 
     def _note(self, notes: list[Note], port: int, note: Note) -> None:
         notes.append(note)
@@ -208,8 +212,8 @@ class Deployment(FaultTarget, ABC):
     def _protocol(self) -> str:
         return "SASL_SSL" if self._is_secure else "PLAINTEXT"
 
-    def _node_settings(self, given: Mapping[str, str]) -> Settings:
-        return Settings.from_pairs(given if self._security is None else self._security.complete(given))
+    def _node_settings(self, pairs: Mapping[str, str]) -> Settings:
+        return Settings.from_pairs(pairs if self._security is None else self._security.complete(pairs))
 
     # ---- users -------------------------------------------------------------------------------------
 
@@ -511,10 +515,10 @@ def _isolation(level: str) -> int:
 
 
 def _shaped(
-    topic: str, found: Mapping[int, list[Record]], details: bool
+    topic: str, by_partition: Mapping[int, list[Record]], details: bool
 ) -> list[Pair] | list[ConsumerRecord]:
     """Flatten the records in partition order, as (key, value) pairs or, with `details`, as ConsumerRecords."""
-    ordered = [(index, record) for index in sorted(found) for record in found[index]]
+    ordered = [(index, record) for index in sorted(by_partition) for record in by_partition[index]]
     if not details:
         return [(record.key, record.value) for _, record in ordered]
     from rafka.client.consumer.partition import ConsumerRecord

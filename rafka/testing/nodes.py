@@ -182,11 +182,13 @@ class Cluster(Deployment):
             "min.insync.replicas": replicas - 1,
         }
         super().__init__(topics, {**QUICK, **replication, **settings}, None, driver, secure)
-        ports = steady_ports(nodes * (len(LISTENERS) + 2 * native))
-        own, count = [ports[index::nodes] for index in range(nodes)], len(LISTENERS)
+        count = len(LISTENERS)
+        native_count = 2 if native else 0  # one for TCP and one for WebSockets
+        ports = steady_ports(nodes * (count + native_count))
+        ports_by_node = [ports[index::nodes] for index in range(nodes)]
         self.nodes = tuple(
-            Node(self, node_id, some[:count], NativePorts(some[count:]) if native else None)
-            for node_id, some in enumerate(own, 1)
+            Node(self, node_id, node_ports[:count], NativePorts(node_ports[count:]) if native else None)
+            for node_id, node_ports in enumerate(ports_by_node, 1)
         )
         """All nodes, running or not. Their ids begin at 1."""
         self.bootstrap = ",".join(node.bootstrap for node in self.nodes)
@@ -253,7 +255,8 @@ class Cluster(Deployment):
             Voter(ReplicaKey(node.id, directory_id), controller_endpoints(node._settings()))
             for node, directory_id in directory_ids.items()
         )
-        cluster_id, files = uuid_text(random_uuid()), formatted(voters, self.now_ms())
+        cluster_id = uuid_text(random_uuid())
+        files = formatted(voters, self.now_ms())
         for node, directory_id in directory_ids.items():
             format_data_dir(node.data_dir, cluster_id, node.id, directory_id, files)
 

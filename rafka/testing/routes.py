@@ -209,11 +209,11 @@ class Routes:
         return by_partition, problem
 
     def _read_once(
-        self, topic: str, partition: int | None, isolation: int, found: dict[int, list[Record]]
+        self, topic: str, partition: int | None, isolation: int, by_partition: dict[int, list[Record]]
     ) -> None:
         """Append to `by_partition` the records that follow those already in it."""
         for leader in self._leaders(topic, partition):
-            records = found.setdefault(leader.partition, [])
+            records = by_partition.setdefault(leader.partition, [])
             # A new leader refuses ListOffsets until its high watermark has caught up; a fetch would just end early.
             end = client.list_offset(leader, LATEST)
             records += client.read(leader, records[-1].offset + 1 if records else 0, end, isolation)

@@ -141,10 +141,13 @@ class ApplicationUnderTest:
             return await self._main()
 
         self.starts += 1
-        self._is_stopping, self._down_ns, self._exit = False, RESTART_NS, None
+        self._is_stopping = False
+        self._down_ns = RESTART_NS
+        self._exit = None
         self._run.tell(self.name, "starts")
         process = self._run.loop.new_process(self.name)
-        process.takes_ack, process.exits = self._takes_ack, self._exits
+        process.takes_ack = self._takes_ack
+        process.exits = self._exits
         task = self._run.loop.create_task(live(), context=process.context.copy(), name=self.name)
         task.add_done_callback(self._finished, context=process.context)
         self._life = process, task
@@ -166,7 +169,8 @@ class ApplicationUnderTest:
         if self._is_stopping and isinstance(error, asyncio.CancelledError | SystemExit | None):
             self._end("has stopped")
         elif error is None:
-            self._result, self._is_wanted = result, False
+            self._result = result
+            self._is_wanted = False
             self._end("returns")
         elif self._restarts_after(error):
             self._end(f"ends with {error!r}")

@@ -122,8 +122,8 @@ class SimulatedCluster:
             count = len(self._leaders(topic)) or 1
             deliveries = []
             for index, (k, v) in enumerate(records):
-                place = index % count if partition is None and k is None else partition
-                deliveries.append(await producer.enqueue(topic, v, key=k, headers=shared, partition=place))
+                target = index % count if partition is None and k is None else partition
+                deliveries.append(await producer.enqueue(topic, v, key=k, headers=shared, partition=target))
             done = [await producer.confirmed(delivery) for delivery in deliveries]
             return [(written.partition, written.offset) for written in done]
 
@@ -221,11 +221,11 @@ class SimulatedCluster:
         topic_image = None if image is None else image.topic(topic)
         return [] if topic_image is None else [state.leader for state in topic_image.partitions]
 
-    async def _client(self, kind: type[Any]) -> Any:
-        if kind not in self._clients:
-            self._clients[kind] = kind(self.bootstrap, request_timeout_ms=5000)
-            await self._clients[kind].__aenter__()
-        return self._clients[kind]
+    async def _client(self, client_class: type[Any]) -> Any:
+        if client_class not in self._clients:
+            self._clients[client_class] = client_class(self.bootstrap, request_timeout_ms=5000)
+            await self._clients[client_class].__aenter__()
+        return self._clients[client_class]
 
     async def _helped(self, work: Coroutine[object, object, T]) -> T:
         """Do work in the helpers' process, which is never killed and gets all its acknowledgements."""

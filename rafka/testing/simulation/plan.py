@@ -150,23 +150,23 @@ def _replay() -> tuple[list[int], list[str] | None] | None:
     return [int(seed)], keys if colon else None
 
 
-def _seeds(given: int | Iterable[int]) -> list[int]:
+def _seeds(requested: int | Iterable[int]) -> list[int]:
     if text := os.environ.get(SEEDS):
         first, _, last = text.rpartition("..")
         if not (first or "1").isdecimal() or not last.isdecimal() or int(last) < int(first or 1):
             raise ConfigError(SEEDS, text, "no seeds", "a number of seeds, or a range such as 51..100")
         return list(range(int(first or 1), int(last) + 1))
-    if not isinstance(given, Iterable):
-        need_count("seeds", given, 1)
-        return list(range(1, given + 1))
-    seeds = list(given)
+    if not isinstance(requested, Iterable):
+        need_count("seeds", requested, 1)
+        return list(range(1, requested + 1))
+    seeds = list(requested)
     need_count("len(seeds)", len(seeds), 1)
     for seed in seeds:
         need_count("seed", seed, 0)
     return seeds
 
 
-def _seconds(name: str, given: object) -> float:
-    if not isinstance(given, int | float) or not 0 <= given < 1e9:
-        raise ConfigError(name, repr(given), "impossible", "a number of seconds")
-    return given
+def _seconds(name: str, seconds: object) -> float:
+    if not isinstance(seconds, int | float) or not 0 <= seconds < 1e9:
+        raise ConfigError(name, repr(seconds), "impossible", "a number of seconds")
+    return seconds

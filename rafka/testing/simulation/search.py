@@ -53,38 +53,38 @@ def run_seed(test: SimulatedTest, seed: int, only: Sequence[str] | None) -> RunE
     return ended
 
 
-def _reported(test: SimulatedTest, found: Outcome, name: str, command: str) -> str:
+def _reported(test: SimulatedTest, failure: Outcome, name: str, command: str) -> str:
     """Shrink a failure, repeat it with a log of its messages, and describe it."""
     from rafka.sim.report.run_log import RunLogger
     from rafka.testing.simulation.report import add_story, report
 
-    small = found if test.plan.only is not None else _shrunk(test, found)
+    small = failure if test.plan.only is not None else _shrunk(test, failure)
 
     def logged(end: Callable[[object], NoReturn]) -> NoReturn:
         logger = RunLogger(nodes=test.plan.nodes)
-        run = SeedRun(test, found.seed, [decision.key for decision in small.decisions], logger.wrap)
+        run = SeedRun(test, failure.seed, [decision.key for decision in small.decisions], logger.wrap)
         logger.prepare(run)  # type: ignore[arg-type]  # it needs only the world
         run.run(lambda ended: end((ended, add_story(logger, ended))))
 
-    again, log = _in_fork(logged, found.seed)
-    return report(found, small, again, log, name, command)
+    again, log = _in_fork(logged, failure.seed)
+    return report(failure, small, again, log, name, command)
 
 
-def _shrunk(test: SimulatedTest, found: Outcome) -> Outcome:
+def _shrunk(test: SimulatedTest, failure: Outcome) -> Outcome:
     from rafka.sim.shrink import Case, shrink
 
-    keys = [decision.key for decision in found.decisions]
-    outcomes = {tuple(keys): found}
+    keys = [decision.key for decision in failure.decisions]
+    outcomes = {tuple(keys): failure}
 
     def run(case: Case) -> Outcome:
         """Run a case. Only its faults matter: the test decides its own length, and has no knobs."""
         only = tuple(case.only or ())
         if only not in outcomes:
-            outcomes[only] = run_seed(test, found.seed, only).outcome
+            outcomes[only] = run_seed(test, failure.seed, only).outcome
         return outcomes[only]
 
-    case = Case(found.seed, 0, only=keys)
-    return shrink(case, found, runs=run, runs_max=SHRINK_RUNS, events_max=SHRINK_EVENTS).outcome
+    case = Case(failure.seed, 0, only=keys)
+    return shrink(case, failure, runs=run, runs_max=SHRINK_RUNS, events_max=SHRINK_EVENTS).outcome
 
 
 def _in_fork(work: Callable[[Callable[[object], NoReturn]], NoReturn], seed: int) -> Any:
