@@ -31,7 +31,7 @@ LOGIN_S = 300.0
 """The time after which new requests log in again, so that a revoked password stops working."""
 CALLERS_MAX = 256
 TRIALS_MAX = 64
-"""The new logins that are tried at once. The others wait."""
+"""The number of new logins that are verified with the brokers at once. Further ones wait."""
 READERS_MAX = 128
 """The number of requests with which one caller may read topics at once."""
 WRITERS_MAX = 128
@@ -75,28 +75,34 @@ class ClusterAccess:
         return ClientOptions(security=self.security)
 
     def as_user(self, login: Login) -> "ClusterAccess":
-        """Return the same TLS settings with another login, which a revocation ends. Raises ConfigError without SASL."""
-        own = self.security
-        given: dict[str, object] = {
-            name: one for name, one in own.properties.items() if not name.startswith("sasl.")
+        """Return the same address and TLS settings with a user's login, which stops working once it is revoked.
+
+        Raises ConfigError if the server does not use SASL.
+        """
+        server_security = self.security
+        settings: dict[str, object] = {
+            name: value for name, value in server_security.properties.items() if not name.startswith("sasl.")
         }
-        if own.ssl_context is not None:
-            given[properties.CONTEXT] = own.ssl_context
+        if server_security.ssl_context is not None:
+            settings[properties.CONTEXT] = server_security.ssl_context
         if login.token:
-            given |= {properties.MECHANISM: OAUTHBEARER, properties.BEARER: login.token}
+            settings |= {properties.MECHANISM: OAUTHBEARER, properties.BEARER: login.token}
         else:
-            given[properties.MECHANISM] = "SCRAM-SHA-512" if own.needs_token else own.mechanism
-            given |= {properties.USERNAME: login.user, properties.PASSWORD: login.password}
-        security = ClientSecurity(given)
+            settings[properties.MECHANISM] = (
+                "SCRAM-SHA-512" if server_security.needs_token else server_security.mechanism
+            )
+            settings |= {properties.USERNAME: login.user, properties.PASSWORD: login.password}
+        security = ClientSecurity(settings)
         security.guard = RevocationGuard()
         return ClusterAccess(self.bootstrap, security)
 
 
 class Caller:
-    """The clients of one login. They connect when they are first used. login: None for the server's own."""
+    """The Kafka clients that act for one login. They connect when they are first used."""
 
     def __init__(self, access: ClusterAccess, client_id: str, login: Login | None = None) -> None:
         self.login = login
+        """The caller's credentials, or None for the server's own."""
         self._bootstrap = access.bootstrap
         self._options = access.options | ClientOptions(client_id=client_id, operation_timeout_ms=TIMEOUT_MS)
         self._clients = AsyncExitStack()
@@ -106,7 +112,9 @@ class Caller:
         self.admin = ScriptAdmin(self._bootstrap, **self._options)
         self.rights = CallerRights(self.admin)
         self.since = time.monotonic()
+        """When this caller was created, by `time.monotonic`."""
         self.requests = 0
+        """The number of HTTP requests that are using these clients. They are closed only at zero."""
 
     async def open(self) -> None:
         await self._clients.enter_async_context(self.admin)
@@ -118,7 +126,7 @@ class Caller:
 
     @asynccontextmanager
     async def producer(self) -> AsyncIterator[Producer]:
-        """Lend a producer to one request. In a shared one, a refused record would fail the others in its batch."""
+        """Lend a producer to one request. If requests shared one, a refused record would fail others in its batch."""
         if self._writers >= WRITERS_MAX:
             raise HttpError(
                 429, f"A user may produce with {WRITERS_MAX} requests at once: send more records in each."
@@ -169,7 +177,10 @@ class Caller:
 
 
 class CallerPool:
-    """The recent callers. allows_anonymous: with SASL, a request without a login gets the server's own."""
+    """Keeps a `Caller` for each recent login, so that its requests share connections.
+
+    With `allows_anonymous`, a request without credentials uses the server's own login even if the cluster has SASL.
+    """
 
     def __init__(self, access: ClusterAccess, client_id: str, *, allows_anonymous: bool) -> None:
         self._access = access
@@ -177,6 +188,7 @@ class CallerPool:
         self._allows_anonymous = allows_anonymous
         self._callers: dict[Login | None, Caller] = {}
         self._trials: WeakValueDictionary[Login | None, asyncio.Lock] = WeakValueDictionary()
+        """A lock for each login that is being verified, so that concurrent requests verify it only once."""
         self._trial_places = asyncio.Semaphore(TRIALS_MAX)
         self._closing: set[asyncio.Task[None]] = set()
 
@@ -214,7 +226,7 @@ class CallerPool:
         return None if caller is None or _has_expired(login, caller) else caller
 
     async def _admit(self, login: Login | None) -> Caller:
-        """Give a login one of the places, once a broker has accepted it."""
+        """Add a login to the pool, once a broker has accepted it."""
         try:
             access = self._access if login is None else self._access.as_user(login)
         except ConfigError:

@@ -17,7 +17,7 @@ DEFAULT_HEADERS = {
 
 
 class OriginGuard:
-    """An application behind the checks. hosts: see `origin_problem`."""
+    """ASGI middleware that refuses requests from foreign origins. `origin_problem` describes `hosts`."""
 
     def __init__(self, app: ASGIApp, hosts: Collection[str] = ()) -> None:
         self._app = app

@@ -1,4 +1,4 @@
-"""The TLS of a web server: stores that are read again as a broker's are, and clients' certificates."""
+"""The TLS of a web server: key and trust stores that are reloaded like a broker's, and client certificate checks."""
 
 import asyncio
 import ssl
@@ -27,7 +27,10 @@ LISTENER: Final = "https"
 
 
 class HttpsContext(DelegatingContext):
-    """The context of a process's sites. properties: ssl.* settings; hosts: its names. Raises ConfigError."""
+    """The TLS context that all web sites of a process share. The constructor raises ConfigError.
+
+    `properties` are the ssl.* settings, and `hosts` are the server's host names.
+    """
 
     def __new__(cls, *_: object) -> Self:
         """Make a server's context."""
@@ -43,6 +46,7 @@ class HttpsContext(DelegatingContext):
         self._own_client: tuple[str, bytes] | None = None
         """The key store and the certificate with which this process calls its own sites."""
         self._admits_own: ssl.SSLContext | None = None
+        """The server context that already trusts `_own_client`. After a reload, the new context must be told again."""
 
     def own_client(self) -> ssl.SSLContext:
         """Return a client's context that trusts only the certificate being served, whatever names that has."""

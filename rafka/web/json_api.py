@@ -42,7 +42,7 @@ _CODES = {
 
 
 class CallerRoute:
-    """An endpoint that has its caller's clients until its response is sent."""
+    """An ASGI endpoint that authenticates a request, and holds the caller's clients until the response is sent."""
 
     def __init__(self, pool: CallerPool, endpoint: CallerEndpoint) -> None:
         self._pool = pool
@@ -138,7 +138,10 @@ def _parsed(data: bytes) -> object:
 
 
 def short(text: str) -> str:
-    """Return a text that fits a string of Kafka's protocol. A broker closes the connection on a longer one."""
+    """Return the text, or raise HttpError if it is too long for a string of Kafka's protocol.
+
+    A broker would close the connection on a longer one.
+    """
     if len(text.encode()) > STRING_BYTES_MAX:
         raise HttpError(422, f"'{text[:40]}…' has more than {STRING_BYTES_MAX} bytes.")
     return text

@@ -1,4 +1,4 @@
-"""Keeps the work on large JSON off the server's one loop."""
+"""Moves the work on large JSON to worker processes, so that it does not block the server's event loop."""
 
 from collections.abc import Callable
 from typing import TypeVar, TypeVarTuple
@@ -12,7 +12,7 @@ ARGUMENTS = TypeVarTuple("ARGUMENTS")
 SMALL_BYTES = 1 << 20
 SMALL_VALUES = 5000
 VALUES_MAX = 100_000
-"""In a request, apart from the data of keys and values."""
+"""The most JSON values in a request, not counting the data of records' keys and values."""
 
 
 def is_large(data: bytes) -> bool:
@@ -40,9 +40,9 @@ def check_values(content: object) -> None:
     """Raise HttpError if parsed JSON has too many values for the loop."""
     pending, count = [content], 0
     while pending:
-        if isinstance(one := pending.pop(), dict | list):
-            if (count := count + len(one)) > VALUES_MAX:
+        if isinstance(value := pending.pop(), dict | list):
+            if (count := count + len(value)) > VALUES_MAX:
                 raise HttpError(
                     413, f"A request may have {VALUES_MAX} JSON values, apart from the data of records."
                 )
-            pending += one.values() if isinstance(one, dict) else one
+            pending += value.values() if isinstance(value, dict) else value

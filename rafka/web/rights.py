@@ -30,18 +30,25 @@ STALE_AFTER_MS = 2000
 
 
 class Grant(NamedTuple):
-    """The rights on one resource. topic_id: zero unless it is a topic that exists; asked_at: monotonic seconds."""
+    """A caller's rights on one resource."""
 
     operations: int = 0
+    """The allowed operations, as a bit for each AclOperation."""
     topic_id: Uuid = ZERO_UUID
+    """The topic's id, or zero unless the resource is a topic that exists."""
     asked_at: float = -inf
+    """When the brokers were asked, by `time.monotonic`. Minus infinity if they never were."""
 
     def allows(self, *operations: AclOperation) -> bool:
         return all(self.operations & 1 << one for one in operations)
 
 
 class CallerRights:
-    """The rights of the login of `admin`. The methods raise ClientError; keep_s: the age that an answer may have."""
+    """Looks up and caches the rights of the login that `admin` uses.
+
+    The methods raise ClientError. Their argument `keep_s` is the greatest age of a cached answer that may be
+    reused.
+    """
 
     def __init__(self, admin: ScriptAdmin) -> None:
         self._admin = admin
@@ -51,19 +58,21 @@ class CallerRights:
 
     async def on_topics(self, names: Iterable[str], keep_s: float = 0) -> dict[str, Grant]:
         """Return the rights on names of topics, which need not exist."""
-        found = {name: self._topics.get(name) or Grant() for name in names}
-        old = [name for name, one in found.items() if one.asked_at + keep_s <= time.monotonic()]
-        is_known = all(one.asked_at > -inf for one in found.values())
+        grants = {name: self._topics.get(name) or Grant() for name in names}
+        old = [name for name, grant in grants.items() if grant.asked_at + keep_s <= time.monotonic()]
+        is_known = all(grant.asked_at > -inf for grant in grants.values())
         try:
             for at in range(0, len(old), NAMES_PER_REQUEST):
-                found |= await self._ask_topics(
+                grants |= await self._ask_topics(
                     old[at : at + NAMES_PER_REQUEST], STALE_AFTER_MS if is_known else None
                 )
         except TimedOut:
             if not is_known:
                 raise
-            self._remember({name: one._replace(asked_at=time.monotonic()) for name, one in found.items()})
-        return found
+            self._remember(
+                {name: grant._replace(asked_at=time.monotonic()) for name, grant in grants.items()}
+            )
+        return grants
 
     async def on_topic(self, name: str, keep_s: float = 0) -> Grant:
         return (await self.on_topics([name], keep_s))[name]

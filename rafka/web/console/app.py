@@ -1,4 +1,4 @@
-"""The console's routes, and the checks before each: the login, the form's token, read-only mode.
+"""The web console: its routes, and the checks before each handler (the login, the CSRF token, read-only mode).
 
 A GET never changes the cluster. A page's module is imported at its first request.
 """
@@ -106,21 +106,21 @@ MEDIA_TYPES = {"console.css": "text/css", "console.js": "text/javascript", "icon
 def console_app(settings: ConsoleSettings, *others: ConsoleSettings) -> Starlette:
     """Return the application. It connects to a cluster at the first request.
 
-    others: further clusters, each under /clusters/NAME. No two share a session, a token or a registry.
+    `others` are further clusters, each under /clusters/NAME. No two share a session, a token or a registry.
     """
-    clusters = {"": settings} | {f"/clusters/{one.name}": one for one in others}
-    names = {root: one.name or one.access.bootstrap for root, one in clusters.items()}
+    clusters = {"": settings} | {f"/clusters/{cluster.name}": cluster for cluster in others}
+    names = {root: cluster.name or cluster.access.bootstrap for root, cluster in clusters.items()}
 
     @asynccontextmanager
     async def lifespan(app: Starlette) -> AsyncIterator[None]:
         app.state.consoles = {}
         async with AsyncExitStack() as stack:
-            for root, one in clusters.items():
-                sessions = SessionStore(one.timeout_ms)
+            for root, cluster in clusters.items():
+                sessions = SessionStore(cluster.timeout_ms)
                 stack.push_async_callback(sessions.close_all)
-                shared = None if one.needs_login else await sessions.open(SessionGrant(one.access))
-                app.state.consoles[root] = ConsoleState(one, sessions, shared, root, names)
-                await stack.enter_async_context(one.registry or nullcontext())
+                shared = None if cluster.needs_login else await sessions.open(SessionGrant(cluster.access))
+                app.state.consoles[root] = ConsoleState(cluster, sessions, shared, root, names)
+                await stack.enter_async_context(cluster.registry or nullcontext())
             yield
 
     routes = [

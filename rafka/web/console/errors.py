@@ -1,4 +1,4 @@
-"""Errors as pages."""
+"""Turns exceptions into the console's error pages, with an HTTP status and a message for the user."""
 
 from starlette.responses import Response
 
@@ -47,7 +47,7 @@ def explained(error: Exception) -> PageError:
 
 def error_page(page: PageRequest, error: Exception) -> Response:
     """Return the page for an error, or only the message if a script asks."""
-    found = explained(error)
-    title = TITLES.get(found.status, "That did not work")
+    problem = explained(error)
+    title = TITLES.get(problem.status, "That did not work")
     template = "problem.html" if page.is_fragment else "error.html"
-    return page.render(template, found.status, title=title, problem=str(found))
+    return page.render(template, problem.status, title=title, problem=str(problem))

@@ -27,7 +27,7 @@ if TYPE_CHECKING:
 
 T = TypeVar("T")
 SortKeys = Mapping[str, Callable[[T], Any]]
-"""By the heading of a column, what a row is sorted by; None if it is unknown."""
+"""For each column heading, a function that returns a row's sort key, or None if the row's value is unknown."""
 INT32_MAX, INT64_MAX = (1 << 31) - 1, (1 << 63) - 1
 NAME_CHARS_MAX = 8000
 """In UTF-8, such a text still fits a string of Kafka's protocol."""
@@ -48,38 +48,47 @@ class PageError(HttpError):
 
 
 class Pagination(NamedTuple, Generic[T]):
-    """A part of a list. start: the index of its first row; number: of the page, from 1; orders: sortable columns."""
+    """One page of a list of rows."""
 
     rows: Sequence[T]
     start: int
+    """The index of its first row in the whole list."""
     total: int
+    """The number of rows in the whole list."""
     number: int
+    """The page's number, from 1."""
     orders: Collection[str] = ()
+    """The headings of the columns by which the list can be sorted."""
 
 
 @attrs.define(repr=False)
 class ConsoleState:
-    """A console's objects for one cluster. shared: the one session without login; token: that of the login form."""
+    """What the console keeps for one cluster."""
 
     settings: ConsoleSettings
     sessions: SessionStore
     shared: ConsoleSession | None
+    """The session that all browsers share if the console needs no login, and otherwise None."""
     root: str
+    """The prefix of this cluster's paths: "" or /clusters/NAME."""
     clusters: Mapping[str, str]
     """The names of all clusters of the console, by root."""
     token: str = attrs.Factory(secrets.token_urlsafe)
+    """The CSRF token of the login form, which has no session yet."""
     redrives: asyncio.Lock = attrs.Factory(asyncio.Lock)
+    """Held while dead letters are sent back to their topics, so that two requests do not send the same ones."""
     providers: ExpiringCache[dict[str, Any]] = attrs.Factory(ExpiringCache)
-    """What the OpenID provider says of itself."""
+    """The OpenID provider's discovery document, by issuer."""
 
 
 @attrs.define(repr=False)
 class PageRequest:
-    """login: None until a person has logged in."""
+    """A request to the console, with helpers to read its parameters and to build the response."""
 
     request: Request
     state: ConsoleState
     login: ConsoleSession | None = None
+    """The user's session, or None until they have logged in."""
     form: FormData = attrs.Factory(FormData)
 
     @property
@@ -93,7 +102,9 @@ class PageRequest:
 
     @cached_property
     def admin(self) -> ConsoleAdmin:
-        """The same for the whole request, since scripts use the metadata that it has fetched."""
+        """The session's admin client. It is fixed for the request, since scripts use the metadata that it has
+        fetched.
+        """
         return self.session.admin
 
     @property
@@ -102,7 +113,9 @@ class PageRequest:
 
     @property
     def cookie_name(self) -> str:
-        """Browsers share cookies among the ports of a host."""
+        """The session cookie's name. It includes the port, because browsers share cookies among the ports of a
+        host.
+        """
         return f"rafka-console-{self.request.scope['server'][1]}{self.state.root.replace('/', '-')}"
 
     @property
@@ -120,14 +133,14 @@ class PageRequest:
     def content(self, name: str) -> str:
         """Return a parameter of any length; "" if it is missing."""
         for source in (self.request.path_params, self.form, self.request.query_params):
-            if isinstance(found := source.get(name), str):
-                return found
+            if isinstance(value := source.get(name), str):
+                return value
         return ""
 
     def text(self, name: str) -> str:
-        if len(found := self.content(name)) > NAME_CHARS_MAX:
+        if len(value := self.content(name)) > NAME_CHARS_MAX:
             raise PageError(f"The {name} is longer than {NAME_CHARS_MAX:,} characters.")
-        return found
+        return value
 
     def number(self, name: str, default: int | None = None, low: int = 0, high: int = INT64_MAX) -> int:
         """Return a whole number, which may have commas as the pages print them."""
@@ -148,10 +161,10 @@ class PageRequest:
 
     def choice(self, name: str, choices: Collection[str]) -> str:
         """Return one of the choices, by default the first."""
-        found = self.text(name) or next(iter(choices))
-        if found not in choices:
+        chosen = self.text(name) or next(iter(choices))
+        if chosen not in choices:
             raise PageError(f"The parameter {name} must be one of: {', '.join(choices)}.")
-        return found
+        return chosen
 
     def pairs(self, name: str) -> list[tuple[str, str]]:
         """Return the lines of a text area, each NAME=VALUE."""
@@ -169,10 +182,10 @@ class PageRequest:
         orders: SortKeys[T] | None = None,
     ) -> Pagination[T]:
         """Return the requested page of the rows whose names contain the search text. All are sorted first."""
-        found = self.ordered(self.matching(rows, name_of), orders or {})
-        number = min(self.number("page", 1, low=1), max(1, -(-found.total // size)))
+        whole = self.ordered(self.matching(rows, name_of), orders or {})
+        number = min(self.number("page", 1, low=1), max(1, -(-whole.total // size)))
         start = (number - 1) * size
-        return found._replace(rows=found.rows[start : start + size], start=start, number=number)
+        return whole._replace(rows=whole.rows[start : start + size], start=start, number=number)
 
     def matching(self, rows: Iterable[T], name_of: Callable[[T], str]) -> list[T]:
         wanted = self.text("q").strip().casefold()
@@ -180,12 +193,12 @@ class PageRequest:
 
     def ordered(self, rows: Iterable[T], orders: SortKeys[T]) -> Pagination[T]:
         """Return all rows by the column that `sort` names, descending after a minus. Unknown figures come last."""
-        found = list(rows)
+        result = list(rows)
         for key in (key for column, key in orders.items() if self.is_sorted_by(column)):
-            known = [row for row in found if key(row) is not None]
-            known.sort(key=key, reverse=self.text("sort").startswith("-"))
-            found = known + [row for row in found if key(row) is None]
-        return Pagination(found, 0, len(found), 1, tuple(orders))
+            sortable = [row for row in result if key(row) is not None]
+            sortable.sort(key=key, reverse=self.text("sort").startswith("-"))
+            result = sortable + [row for row in result if key(row) is None]
+        return Pagination(result, 0, len(result), 1, tuple(orders))
 
     def is_sorted_by(self, *columns: str) -> bool:
         return self.text("sort").removeprefix("-") in map(sort_name, columns)
@@ -195,10 +208,10 @@ class PageRequest:
     async def topic(self, name: str | None = None) -> MetadataResponseTopic:
         """Fetch the metadata of a topic, by default the page's. Raises BrokerError."""
         name = self.text("topic") if name is None else name
-        (found,) = (await self.admin.metadata([name])).topics
-        check_exists(found.error_code, name)
-        found.partitions.sort(key=lambda one: one.partition_index)
-        return found
+        (metadata,) = (await self.admin.metadata([name])).topics
+        check_exists(metadata.error_code, name)
+        metadata.partitions.sort(key=lambda partition: partition.partition_index)
+        return metadata
 
     @property
     def registry(self) -> "RegistryClient":
@@ -207,7 +220,7 @@ class PageRequest:
 
     @property
     def guarded_registry(self) -> "RegistryClient":
-        """The registry as far as the person's rights go, even if it is open to all: for showing its schemas."""
+        """The registry, limited by the user's rights even if it is open to all. Pages that show schemas use this."""
         return self._registry(is_guarded=True)
 
     def _registry(self, *, is_guarded: bool) -> "RegistryClient":
@@ -244,7 +257,9 @@ class PageRequest:
         return HTMLResponse(text.encode(errors="backslashreplace"), status, HEADERS)
 
     def done(self, notice: str, target: str) -> Response:
-        """Go to a page that reports a change. The link holds only an id, so no other site can word a notice."""
+        """Redirect to a page that reports a change. The link holds only an id, so no other site can supply the
+        text.
+        """
         key = secrets.token_hex(4)
         remember(self.session.notices, key, notice, NOTICES_MAX)
         return RedirectResponse(f"{target}{'&' if '?' in target else '?'}done={key}", 303)
@@ -262,11 +277,12 @@ class PageRequest:
         table: Sequence[Sequence[object]] = (),
         plan: Mapping[str, object] | None = None,
     ) -> Response:
-        """Ask before a change, and have the same form sent again.
+        """Ask the user to confirm a change. The answer posts the same form again, with the field `confirmed`.
 
-        table: a header and rows; plan: further fields, so that the change is exactly the one that was shown.
+        `table` is a header row followed by data rows. `plan` holds further fields to post, so that the change is
+        exactly the one that was shown.
         """
-        fields = [(name, one) for name, one in self.form.multi_items() if name != "token"]
+        fields = [(name, value) for name, value in self.form.multi_items() if name != "token"]
         shown = {"action": action, "effect": effect, "back": back, "table": table}
         return self.render("confirm.html", fields=[*fields, *(plan or {}).items()], **shown)
 

@@ -1,4 +1,4 @@
-"""Write rates, from the growth of end offsets between two looks. This works on any Kafka-compatible cluster."""
+"""Computes write rates from the growth of end offsets between measurements, which works on any Kafka cluster."""
 
 import heapq
 from collections import Counter, deque
@@ -13,6 +13,8 @@ BUSIEST = 5
 
 
 class RateSample(NamedTuple):
+    """The write rates at the time `at_s`, in records and in bytes per second."""
+
     at_s: float
     records: float
     size_bytes: float
@@ -26,21 +28,23 @@ class TopicTotals(NamedTuple):
 
     @classmethod
     def of(cls, usage: TopicUsage) -> "TopicTotals":
-        end = sum(one.end or 0 for one in usage.partitions.values())
+        end = sum(partition.end or 0 for partition in usage.partitions.values())
         return cls(None if usage.records is None else end, usage.size_bytes)
 
 
 class RateHistory:
-    """The recent rates of some topics. due_s: the time of the next look."""
+    """The recent write rates of some topics."""
 
     def __init__(self) -> None:
         self.samples: deque[RateSample] = deque(maxlen=SAMPLES_MAX)
         self.busiest: list[tuple[float, str]] = []
+        """The highest rates, each as records per second and the topic's name."""
         self.due_s = 0.0
+        """When the next measurement is due, by `time.monotonic`."""
         self._last: tuple[float, Mapping[str, TopicTotals]] | None = None
 
     def add(self, totals: Mapping[str, TopicTotals], began_s: float, ended_s: float) -> None:
-        """Take a look's result. Looks at a large cluster are spaced to take a tenth of the time."""
+        """Add a measurement. On a large cluster the next is delayed, so that measuring takes a tenth of the time."""
         if self._last is None or began_s > self.due_s + SAMPLES_MAX * INTERVAL_S:  # no page was open
             self.samples.clear()
             self.busiest = []
@@ -50,13 +54,13 @@ class RateHistory:
             records = [(_growth(before[name].end, totals[name].end) / seconds, name) for name in names]
             grown = sum(_growth(before[name].size_bytes, totals[name].size_bytes) for name in names)
             self.samples.append(RateSample(ended_s, sum(rate for rate, _ in records), grown / seconds))
-            self.busiest = [one for one in heapq.nlargest(BUSIEST, records) if one[0]]
+            self.busiest = [entry for entry in heapq.nlargest(BUSIEST, records) if entry[0]]
         self._last = ended_s, totals
         self.due_s = began_s + max(INTERVAL_S / 2, 10 * (ended_s - began_s))
 
     def recall(self, steps: Sequence[Counter[str]], step_s: float, usages: Mapping[str, TopicUsage]) -> None:
-        """Take the past from the records of each step, by topic. A record counts with its topic's average size."""
-        sizes = {name: (one.size_bytes or 0) / (one.records or 1) for name, one in usages.items()}
+        """Replace the samples by past ones, from each step's records by topic. Bytes use each topic's average size."""
+        sizes = {name: (usage.size_bytes or 0) / (usage.records or 1) for name, usage in usages.items()}
         self.samples.clear()
         for number, step in enumerate(steps, 1):
             size_bytes = sum(count * sizes[name] for name, count in step.items())

@@ -30,20 +30,22 @@ def known_rates(page: PageRequest) -> dict[str, object]:
 
 
 async def measure_rates(page: PageRequest) -> None:
-    """Look at the page's topic, or at all, if that is due."""
+    """Measure the rates of the page's topic, or of all topics, if a measurement is due."""
     name, span = key = page.text("topic"), page.choice("span", SPANS)
     history = page.session.rates.pop(key, RateHistory())
     remember(page.session.rates, key, history, HISTORIES_MAX)
     if (began_s := time.monotonic()) < history.due_s:
         return
     metadata = await page.admin.metadata([name] if name else None)
-    usages = await usages_of(page, [one for one in metadata.topics if name or not is_internal(one)])
+    usages = await usages_of(page, [topic for topic in metadata.topics if name or not is_internal(topic)])
     if span != LIVE:
         span_s = SPANS[span][1]
         history.recall(await past_growth(page, usages, span_s, STEPS), span_s / STEPS, usages)
         history.due_s = began_s + max(RECALL_S, 10 * (time.monotonic() - began_s))
     elif began_s >= history.due_s:  # or another tab has looked meanwhile
-        history.add({topic: TopicTotals.of(one) for topic, one in usages.items()}, began_s, time.monotonic())
+        history.add(
+            {topic: TopicTotals.of(usage) for topic, usage in usages.items()}, began_s, time.monotonic()
+        )
 
 
 async def past_growth(
@@ -51,15 +53,15 @@ async def past_growth(
 ) -> list[Counter[str]]:
     """Count the retained offsets of each topic in each step of a span up to now, by their timestamps."""
     later = {
-        TopicPartition(name, index): one.end or 0
+        TopicPartition(name, index): partition_usage.end or 0
         for name, usage in usages.items()
-        for index, one in usage.partitions.items()
-        if one.records
+        for index, partition_usage in usage.partitions.items()
+        if partition_usage.records
     }
     now_ms, steps = time.time_ns() // 1_000_000, [Counter[str]() for _ in range(count)]
     for age, step in enumerate(reversed(steps), 1):
-        places, at_ms = iter(list(later)), now_ms - age * span_s * 1000 // count
-        while wanted := dict.fromkeys(islice(places, PARTITIONS_PER_REQUEST), at_ms):
+        partitions, at_ms = iter(list(later)), now_ms - age * span_s * 1000 // count
+        while wanted := dict.fromkeys(islice(partitions, PARTITIONS_PER_REQUEST), at_ms):
             found, _ = await page.admin.perform(ask_leaders, wanted)
             for place, one in found.items():
                 if 0 <= one.offset < later[place]:

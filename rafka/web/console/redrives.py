@@ -1,6 +1,7 @@
-"""The letters of a queue that were sent back, kept as the offsets of a group so that every console knows them.
+"""Records which dead letters were redriven, that is, sent back to the partitions that they came from.
 
-A partition's offset is the position of "Redrive all". Its metadata lists the later letters that were redriven singly.
+The progress is stored as the committed offsets of a group, so that every console sees it. A partition's offset is
+the position that "Redrive all" has reached. Its metadata lists the later letters that were redriven one by one.
 """
 
 import re
@@ -21,10 +22,12 @@ METADATA_CHARS_MAX = 4096
 
 
 class RedriveProgress(NamedTuple):
-    """Of one partition. singles: the offsets from `position` on that were redriven singly."""
+    """Which letters of one partition of a queue were redriven."""
 
     position: int = 0
+    """"Redrive all" has passed every offset before this one."""
     singles: frozenset[int] = frozenset()
+    """The offsets from `position` on that were redriven one by one."""
 
     def has_passed(self, offset: int) -> bool:
         return offset < self.position or offset in self.singles
@@ -32,7 +35,7 @@ class RedriveProgress(NamedTuple):
     def waiting(self, log: range) -> int:
         """Return the number of offsets that "Redrive all" would take."""
         rest = self.rest(log)
-        return len(rest) - sum(one in rest for one in self.singles)
+        return len(rest) - sum(offset in rest for offset in self.singles)
 
     def rest(self, log: range) -> range:
         return range(max(log.start, self.position), log.stop)
@@ -41,13 +44,13 @@ class RedriveProgress(NamedTuple):
         """Return the progress at a later position, and with further single letters."""
         position = max(position, self.position)
         return RedriveProgress(
-            position, frozenset(one for one in (*self.singles, *singles) if one >= position)
+            position, frozenset(offset for offset in (*self.singles, *singles) if offset >= position)
         )
 
     @property
     def metadata(self) -> str:
         """The singles, as distances from the position."""
-        return ",".join(str(one - self.position) for one in sorted(self.singles))
+        return ",".join(str(offset - self.position) for offset in sorted(self.singles))
 
 
 def read_progress(topology: Topology, topic: str, indexes: list[int]) -> Steps[dict[int, RedriveProgress]]:
@@ -57,15 +60,17 @@ def read_progress(topology: Topology, topic: str, indexes: list[int]) -> Steps[d
     request = offset_fetch_request(topology, group, [(topic, index) for index in indexes])
     response = yield from call(request, OffsetFetchResponse, node=node)
     texts = {
-        one.partition_index: one.metadata or ""
+        partition.partition_index: partition.metadata or ""
         for part in response.groups[0].topics
-        for one in part.partitions
+        for partition in part.partitions
     }
-    found = dict.fromkeys(indexes, RedriveProgress())
+    progress = dict.fromkeys(indexes, RedriveProgress())
     for (_, index), (position, _) in read_offsets(topology, response, group).items():
         distances = re.findall("[0-9]{1,18}", texts[index])
-        found[index] = RedriveProgress(position, frozenset(position + int(one) for one in distances))
-    return found
+        progress[index] = RedriveProgress(
+            position, frozenset(position + int(distance) for distance in distances)
+        )
+    return progress
 
 
 def store_progress(topology: Topology, place: TopicPartition, progress: RedriveProgress) -> Steps[None]:

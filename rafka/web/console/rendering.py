@@ -25,8 +25,8 @@ CLUSTER_ROOT: ContextVar[str] = ContextVar("cluster root", default="")
 
 
 def url(path: str, /, *names: object, **query: object) -> str:
-    """Return a link within the cluster. names: further segments of the path; query: parameters, unless None."""
-    pairs = urlencode({key: one for key, one in query.items() if one is not None}, errors="replace")
+    """Return a link within the cluster. `names` are further path segments, and `query` has parameters unless None."""
+    pairs = urlencode({key: value for key, value in query.items() if value is not None}, errors="replace")
     segments = [CLUSTER_ROOT.get() + path, *(quote(str(name), safe="") for name in names)]
     return "/".join(segments) + (pairs and f"?{pairs}")
 
@@ -44,7 +44,7 @@ def sort_name(column: str) -> str:
 
 def visible(text: str) -> str:
     """Write as escapes the characters that a browser would drop, or that reorder the text around them."""
-    return INVISIBLE.sub(lambda found: f"\\u{ord(found[0]):04x}", text)
+    return INVISIBLE.sub(lambda match: f"\\u{ord(match[0]):04x}", text)
 
 
 def json_tokens(text: str, *, is_indented: bool) -> Iterator[tuple[str, str]]:
@@ -53,12 +53,12 @@ def json_tokens(text: str, *, is_indented: bool) -> Iterator[tuple[str, str]]:
     In indented text, the brackets that can be folded have the styles "open" and "close".
     """
     depth = 0
-    for found in JSON_TOKEN.finditer(text):
-        word = found[0]
+    for match in JSON_TOKEN.finditer(text):
+        word = match[0]
         depth += (word in ("{", "[")) - (word in ("}", "]"))
         line = "\n" + "  " * min(depth, INDENT_MAX) if is_indented else ""
-        if found[1]:
-            yield "name" if found[2] else "string", _unescaped(word)
+        if match[1]:
+            yield "name" if match[2] else "string", _unescaped(word)
         elif is_indented and word in ("{", "[") and depth <= INDENT_MAX:
             yield from (("open", word), ("", line))
         elif is_indented and word in ("}", "]") and depth < INDENT_MAX:

@@ -19,9 +19,10 @@ async def request_json(
     ca_option: str,
     **options: Any,
 ) -> Any:
-    """Return the JSON of a response; None if it is empty. Raises PageError, without the address and its password.
+    """Return the JSON of a response, or None if it is empty.
 
-    tls: by default the system's authorities are trusted; ca_option: the option that names another.
+    Raises PageError, whose message omits the address because it may hold a password. Without `tls`, the system's
+    certificate authorities are trusted. `ca_option` is the command line option that names another, for the error.
     """
     import httpx2
 

@@ -1,4 +1,4 @@
-"""The people who use a console. Each has connections under their own login, so the brokers enforce ACLs and quotas.
+"""The sessions of a console's users. Each connects with its user's login, so the brokers enforce ACLs and quotas.
 
 Sessions live in memory only. A console without login has one session, which all browsers share. Connections outlive
 the credentials that opened them, so a session that is in use logs in again every few minutes.
@@ -37,12 +37,15 @@ SESSIONS_MAX = 200
 USER_SESSIONS_MAX = 10
 SESSION_S = 8 * 3600
 RETRY_S = 10.0
-"""The time until a login is tried again if nobody has answered it."""
+"""The time until a session's login is checked again, if the last check got no answer."""
 PRODUCER_BUFFER_BYTES = 16 << 20
 
 
 class ConsoleAdmin(ScriptAdmin):
-    """An admin that retries scripts only as long as a person will wait."""
+    """An admin client that retries only as long as a person will wait.
+
+    It runs "scripts": generators that yield Kafka requests and receive the responses.
+    """
 
     @cached_property
     def rights(self) -> CallerRights:
@@ -66,12 +69,15 @@ class ConsoleAdmin(ScriptAdmin):
 
 @attrs.frozen(repr=False)
 class SessionGrant:
-    """A person's credentials. login: None in the shared session; renew: returns the grant that follows a token."""
+    """The credentials with which a session connects to the cluster."""
 
     access: ClusterAccess
     login: Login | None = None
+    """None in the shared session of a console without login."""
     expires_at: float = inf
+    """When the token expires, by `time.monotonic`."""
     renew: "Callable[[], Awaitable[SessionGrant]] | None" = None
+    """Gets a grant with a new token. None if there is no refresh token."""
 
     @property
     def next_check_at(self) -> float:
@@ -81,21 +87,26 @@ class SessionGrant:
 
 @attrs.define(eq=False, repr=False)
 class ConsoleSession:
-    """token: the secret in each form; notices: the results of changes, by id."""
+    """One user's connections to the cluster, and what the console remembers between their requests."""
 
     grant: SessionGrant
     admin: ConsoleAdmin
     resources: list[AsyncExitStack]
-    """Those of `admin`, after those of the admin before it, which running requests may still use."""
+    """What closes `admin`, preceded by that of the previous admin, which running requests may still use."""
     ends_at: float
+    """When the session ends, by `time.monotonic`."""
     check_at: float
+    """When the credentials are next verified, by `time.monotonic`."""
     checking: asyncio.Lock = attrs.Factory(asyncio.Lock)
     cookie: str = attrs.Factory(secrets.token_urlsafe)
     token: str = attrs.Factory(secrets.token_urlsafe)
+    """The CSRF token that each form must send back."""
     notices: dict[str, str] = attrs.Factory(dict)
+    """The messages that report completed changes, by the id in the redirect's link."""
     view: LatestRecords | None = None
+    """The rows of the SQL view that the user last looked at."""
     rates: dict[tuple[str, str], RateHistory] = attrs.Factory(dict)
-    """By topic ("": all) and span."""
+    """The measured write rates, by topic ("" for all) and time span."""
 
     @property
     def user(self) -> str | None:
@@ -189,13 +200,17 @@ class SessionStore:
             session.check_at = min(time.monotonic() + RETRY_S, session.grant.expires_at)
 
     async def _expire(self) -> None:
-        for session in [one for one in self._sessions.values() if one.ends_at <= time.monotonic()]:
+        for session in [
+            candidate for candidate in self._sessions.values() if candidate.ends_at <= time.monotonic()
+        ]:
             await self.close(session)
 
     async def _make_room(self, user: str) -> None:
         """End the user's oldest sessions. One user never ends those of another."""
         await self._expire()
-        for session in [one for one in self._sessions.values() if one.user == user][: 1 - USER_SESSIONS_MAX]:
+        for session in [candidate for candidate in self._sessions.values() if candidate.user == user][
+            : 1 - USER_SESSIONS_MAX
+        ]:
             await self.close(session)
         if len(self._sessions) >= SESSIONS_MAX:
             raise RafkaError(

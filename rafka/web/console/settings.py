@@ -28,20 +28,24 @@ class OidcSettings:
 
 @attrs.frozen(kw_only=True)
 class ConsoleSettings:
-    """needs_login: each person connects to the brokers as one of their users; masks: FIELD or TOPIC-PATTERN:FIELD."""
+    """How a console reaches one cluster, and what it lets its users do there."""
 
     access: ClusterAccess
     name: str = ""
-    """Of the cluster, in a console that has several."""
+    """The cluster's name, in a console that has several."""
     needs_login: bool = False
+    """Whether each person must log in, and then connects to the brokers as that user."""
     oidc: OidcSettings | None = None
     is_read_only: bool = False
     masks: Sequence[str] = ()
+    """The fields to hide in records, each as FIELD or TOPIC-PATTERN:FIELD."""
     registry: "RegistryClient | None" = None
     forwards_login: bool = False
     """Whether the registry gets each person's login, and so checks permissions itself."""
     has_subject_acls: bool = False
-    """Whether, otherwise, the console uses the registry by each person's rights on subjects."""
+    """Whether the console limits its use of the registry by each person's ACLs on subjects, unless it forwards
+    logins.
+    """
     connect_url: str | None = attrs.field(default=None, repr=False)
     connect_tls: ssl.SSLContext | None = None
     log_lines: Callable[[], Sequence[str]] | None = None

@@ -26,25 +26,26 @@ RETENTION_KEYS = ("cleanup.policy", "retention.ms", "retention.bytes")
 
 
 class TopicRetention(NamedTuple):
-    """ms, size_bytes: the limits of each partition; None where there is none, or the policy deletes nothing."""
+    """How long a topic keeps records. A limit is None if there is none, or if the policy deletes nothing."""
 
     is_compacted: bool
     ms: int | None
     size_bytes: int | None
+    """The size limit of each partition."""
 
     @classmethod
     def of(cls, settings: dict[str, str]) -> "TopicRetention":
         policy, *limits = (settings.get(name, "") for name in RETENTION_KEYS)
         ms, size_bytes = (
-            int(one) if "delete" in policy and one.isdecimal() and int(one) < INT64_MAX else None
-            for one in limits
+            int(limit) if "delete" in policy and limit.isdecimal() and int(limit) < INT64_MAX else None
+            for limit in limits
         )
         return cls("compact" in policy, ms, size_bytes)
 
     @property
     def rank(self) -> tuple[float, float, bool]:
         """Larger for a topic that keeps more."""
-        ms, size_bytes = (inf if one is None else one for one in self[1:])
+        ms, size_bytes = (inf if limit is None else limit for limit in self[1:])
         return ms, size_bytes, not self.is_compacted
 
     @property
@@ -61,10 +62,10 @@ def is_internal(topic: MetadataResponseTopic) -> bool:
 
 async def usages_of(page: PageRequest, topics: Sequence[MetadataResponseTopic]) -> dict[str, TopicUsage]:
     """Return the offsets and sizes of any number of topics."""
-    found: dict[str, TopicUsage] = {}
+    usages: dict[str, TopicUsage] = {}
     for start in range(0, len(topics), TOPICS_PER_REQUEST):
-        found |= (await page.admin.perform(topic_usage, topics[start : start + TOPICS_PER_REQUEST]))[0]
-    return found
+        usages |= (await page.admin.perform(topic_usage, topics[start : start + TOPICS_PER_REQUEST]))[0]
+    return usages
 
 
 async def settings_of(
@@ -75,18 +76,18 @@ async def settings_of(
         DescribeConfigsResource(resource_type=TOPIC, resource_name=name, configuration_keys=list(keys))
         for name in names
     )
-    found = {}
+    settings = {}
     while some := list(islice(resources, TOPICS_PER_REQUEST)):
         response = await page.admin.call(DescribeConfigsRequest(resources=some), DescribeConfigsResponse)
         for one in (one for one in response.results if not one.error_code):
-            found[one.resource_name] = {entry.name: entry.value or "" for entry in one.configs}
-    return found
+            settings[one.resource_name] = {entry.name: entry.value or "" for entry in one.configs}
+    return settings
 
 
 async def retentions_of(page: PageRequest, names: Collection[str]) -> dict[str, TopicRetention]:
     """Return the retention of the topics whose settings the person may see."""
-    found = await settings_of(page, names, RETENTION_KEYS)
-    return {name: TopicRetention.of(settings) for name, settings in found.items()}
+    by_topic = await settings_of(page, names, RETENTION_KEYS)
+    return {name: TopicRetention.of(settings) for name, settings in by_topic.items()}
 
 
 async def topic_page(page: PageRequest, template: str, status: int = 200, /, **values: Any) -> Response:

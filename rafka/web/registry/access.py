@@ -27,18 +27,20 @@ def operation_of(method: str, path: str) -> AclOperation | None:
 
 
 def _is_stored_form(subject: str) -> bool:
-    """Another spelling would get past an ACL that denies the subject. A context or a wildcard is no subject."""
+    """Whether a name is a subject in its stored spelling. Another spelling would get past an ACL that denies it."""
     return subject == qualified(subject) and split_subject(subject)[1][:1] not in ("", ":")
 
 
 @attrs.frozen
 class SubjectAccess:
-    """One caller at the registry in `topic`. by_subject: whether the ACLs of subjects count."""
+    """Checks one caller's rights on the subjects of the registry that is stored in `topic`."""
 
     rights: CallerRights
     topic: str
     by_subject: bool = True
+    """Whether the ACLs of single subjects count, or only those of the whole topic."""
     keep_s: float = 0
+    """The greatest age of a cached answer from the brokers that may be reused."""
 
     async def covers_all(self, operation: AclOperation | None) -> bool:
         """Return whether the rights on the topic allow an operation."""
@@ -53,7 +55,11 @@ class SubjectAccess:
             return set(subjects)
         if not (self.by_subject and (await self._on_topic()).allows(AclOperation.DESCRIBE)):
             return set()
-        names = {short(subject_resource(self.topic, one)): one for one in subjects if _is_stored_form(one)}
+        names = {
+            short(subject_resource(self.topic, subject)): subject
+            for subject in subjects
+            if _is_stored_form(subject)
+        }
         grants = await self.rights.on_topics(names, self.keep_s)
         return {subject for name, subject in names.items() if grants[name].allows(operation)}
 

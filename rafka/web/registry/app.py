@@ -34,9 +34,10 @@ def registry_app(
     has_subject_acls: bool = False,
     client_id: str = "rafka-registry",
 ) -> Starlette:
-    """Return a registry. loads_first: read or create the topic at start-up, not at the first request.
+    """Return a schema registry that stores its state in `topic`.
 
-    has_subject_acls: also serve callers by their rights on subjects, with the login of `access`.
+    With `loads_first`, the topic is read or created at start-up instead of at the first request. With
+    `has_subject_acls`, callers who have rights only on subjects are served too, using the login of `access`.
     """
     pool = CallerPool(access, client_id, allows_anonymous=allows_anonymous)
     store = RegistryStore(topic)
@@ -52,22 +53,24 @@ def registry_app(
         finally:
             await pool.close()
 
-    endpoints: dict[str, ASGIApp] = {f"GET {path}": json_response(one) for path, one in _CONSTANTS.items()}
+    endpoints: dict[str, ASGIApp] = {
+        f"GET {path}": json_response(content) for path, content in _CONSTANTS.items()
+    }
     endpoints["GET /v1/metadata/version"] = CallerRoute(pool, _version)
     endpoints["GET /v1/metadata/id"] = CallerRoute(pool, _cluster_ids)
     for name in (*QUERIES, *DECISIONS):
         endpoints[name] = CallerRoute(pool, partial(_answer, store, delegate, name))
     routes = [
-        Route(one, endpoint, methods=name.split()[:1], max_body_size=REQUEST_BYTES_MAX)
+        Route(full_path, endpoint, methods=name.split()[:1], max_body_size=REQUEST_BYTES_MAX)
         for name, endpoint in endpoints.items()
         for path in name.split()[1:]
-        for one in ([path] if path.startswith(_IN_CONTEXT) else [path, _IN_CONTEXT + path.rstrip("/")])
+        for full_path in ([path] if path.startswith(_IN_CONTEXT) else [path, _IN_CONTEXT + path.rstrip("/")])
     ]
     return json_app(routes, lifespan)
 
 
 async def _version(_request: Request, _caller: Caller) -> Response:
-    installed = next((one.version for one in distributions(name="rafka")), "unknown")
+    installed = next((distribution.version for distribution in distributions(name="rafka")), "unknown")
     return json_response({"version": installed, "commitId": "unknown"}, media_type=MEDIA_TYPE)
 
 

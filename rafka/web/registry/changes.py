@@ -1,4 +1,6 @@
-"""Decides deletions, and changes of settings and modes. Each decision gives records and a response."""
+"""Decides deletions, and changes of settings and modes. Each function returns the records to append and the
+response.
+"""
 
 from collections.abc import Callable, Iterable
 
@@ -46,51 +48,63 @@ def check_writable(image: RegistryImage, subject: str | None) -> None:
 def delete_version(
     image: RegistryImage, subject: str, number: int, shows: Callable[[str], bool], *, permanent: bool
 ) -> RegistryChange:
-    """Hide a version, or remove one that is hidden. shows: whether a refusal may name another subject."""
-    one = image.version(subject, number, deleted=permanent or number != LATEST)
+    """Soft-delete a version, or with `permanent` remove a soft-deleted one.
+
+    `shows` tells whether an error message may name a given other subject.
+    """
+    target = image.version(subject, number, deleted=permanent or number != LATEST)
     check_writable(image, subject)
-    if one.is_deleted != permanent:
+    if target.is_deleted != permanent:
         code = RegistryCode.VERSION_NOT_SOFT_DELETED if permanent else RegistryCode.VERSION_SOFT_DELETED
-        raise _wrong_step(code, f"Version {one.version} of '{subject}'", permanent=permanent)
-    _refuse_referrers(image.referrers(subject, one.version, deleted=permanent), shows)
-    records = _removal(image, subject, [one]) if permanent else [attrs.evolve(one, is_deleted=True).record()]
-    return records, one.version
+        raise _wrong_step(code, f"Version {target.version} of '{subject}'", permanent=permanent)
+    _refuse_referrers(image.referrers(subject, target.version, deleted=permanent), shows)
+    records = (
+        _removal(image, subject, [target]) if permanent else [attrs.evolve(target, is_deleted=True).record()]
+    )
+    return records, target.version
 
 
 def delete_subject(
     image: RegistryImage, subject: str, shows: Callable[[str], bool], *, permanent: bool
 ) -> RegistryChange:
-    """Hide all versions, or remove a subject whose versions are all hidden."""
+    """Soft-delete all versions, or with `permanent` remove a subject whose versions are all soft-deleted."""
     every, live = image.existing_versions(subject, deleted=True), image.versions(subject)
     check_writable(image, subject)
     if bool(live) == permanent:
         code = RegistryCode.SUBJECT_NOT_SOFT_DELETED if permanent else RegistryCode.SUBJECT_SOFT_DELETED
         raise _wrong_step(code, f"Subject '{subject}'", permanent=permanent)
     _refuse_referrers(
-        (one for one in image.referrers(subject, None, deleted=permanent) if one.subject != subject), shows
+        (
+            referrer
+            for referrer in image.referrers(subject, None, deleted=permanent)
+            if referrer.subject != subject
+        ),
+        shows,
     )
     if permanent:
-        return _removal(image, subject, every), [one.version for one in every]
+        return _removal(image, subject, every), [version.version for version in every]
     return [subject_record("DELETE_SUBJECT", subject, {"version": every[-1].version})], [
-        one.version for one in live
+        version.version for version in live
     ]
 
 
 def set_config(image: RegistryImage, subject: str | None, body: JsonObject) -> RegistryChange:
     """Change the given settings, and keep the others."""
-    given: JsonObject = {}
+    changed: JsonObject = {}
     for name, value in body.items():
         if name in _CHOICES and value is not None:
-            given[name.removesuffix("Level")] = _choice(
+            changed[name.removesuffix("Level")] = _choice(
                 name, value, _CHOICES[name], RegistryCode.INVALID_CONFIG
             )
         elif name in _SETTINGS and value is not None:
-            given[name] = optional(body, name, _SETTINGS[name])
+            changed[name] = optional(body, name, _SETTINGS[name])
         elif value:
             raise RegistryError(RegistryCode.INVALID_CONFIG, f"The setting {name} is not supported.")
     check_writable(image, subject)
-    stored = {"compatibilityLevel" if name == "compatibility" else name: one for name, one in given.items()}
-    return [subject_record("CONFIG", subject, image.configs.get(subject, {}) | stored)], given
+    stored = {
+        "compatibilityLevel" if name == "compatibility" else name: value for name, value in changed.items()
+    }
+    return [subject_record("CONFIG", subject, image.configs.get(subject, {}) | stored)], changed
 
 
 def delete_config(image: RegistryImage, subject: str | None) -> RegistryChange:
@@ -104,7 +118,7 @@ def delete_config(image: RegistryImage, subject: str | None) -> RegistryChange:
 
 
 def set_mode(image: RegistryImage, subject: str | None, body: JsonObject, *, force: bool) -> RegistryChange:
-    """Change the mode, or with null clear it. force: allow IMPORT although there are schemas."""
+    """Change the mode, or clear it if the body has null. `force` allows IMPORT even though there are schemas."""
     if body.get("mode", ...) is None:
         return [subject_record("MODE", subject, None)], {}
     mode = _choice("mode", body.get("mode"), MODES, RegistryCode.INVALID_MODE)
@@ -134,7 +148,7 @@ def delete_context(image: RegistryImage, context: str) -> RegistryChange:
 
 
 def _removal(image: RegistryImage, subject: str, versions: list[SubjectVersion]) -> list[Record]:
-    records = [one.tombstone() for one in versions]
+    records = [version.tombstone() for version in versions]
     if len(versions) == len(image.subjects[subject]):
         owned = (("CONFIG", image.configs), ("MODE", image.modes))
         records += [subject_record(keytype, subject, None) for keytype, table in owned if subject in table]
@@ -143,9 +157,11 @@ def _removal(image: RegistryImage, subject: str, versions: list[SubjectVersion])
 
 def _refuse_referrers(referrers: Iterable[SubjectVersion], shows: Callable[[str], bool]) -> None:
     why = None
-    for one in referrers:
-        if shows(one.subject):
-            why = f"Version {one.version} of '{one.subject}' references this schema: delete it first."
+    for referrer in referrers:
+        if shows(referrer.subject):
+            why = (
+                f"Version {referrer.version} of '{referrer.subject}' references this schema: delete it first."
+            )
             break
         why = "A subject that you may not read references this schema: its owner must delete that first."
     if why is not None:

@@ -26,13 +26,16 @@ from rafka.web.registry.image import RegistryImage
 from rafka.web.registry.store import RegistryStore
 
 TENANTS_MAX = 64
-"""The tenants whose schemas stay in memory."""
+"""The number of tenants whose schemas stay in memory."""
 CHANGE_S = 60
 """How long a change that waits for its turn keeps the rights that admitted it."""
 
 
 class SubjectDelegate:
-    """store: that of `topic`, as the registry's own login sees it."""
+    """Checks a caller's rights on subjects, and then answers the request with the registry's own login.
+
+    `store` is the store of `topic`, as the registry's own login sees it.
+    """
 
     def __init__(self, pool: CallerPool, store: RegistryStore, topic: str) -> None:
         self._pool = pool
@@ -81,9 +84,11 @@ class SubjectDelegate:
                 return await store.change(server, decide)
 
     async def _store_of(self, server: Caller, topic_id: Uuid) -> RegistryStore:
-        """Find the caller's topic by its id: that of a tenant has another name outside it."""
-        own = server.admin.topology.topics.get(self._topic)
-        if own is not None and owner_of_topic_id(own.topic_id) == owner_of_topic_id(topic_id):
+        """Return the store of the caller's topic. It is found by id, since a tenant's topic has another name
+        outside it.
+        """
+        own_topic = server.admin.topology.topics.get(self._topic)
+        if own_topic is not None and owner_of_topic_id(own_topic.topic_id) == owner_of_topic_id(topic_id):
             return self._store
         wanted = MetadataRequestTopic(name=None, topic_id=topic_id)
         request = MetadataRequest(topics=[wanted], allow_auto_topic_creation=False)
@@ -124,7 +129,7 @@ async def _checked_query(name: str, asked: RegistryCall, access: SubjectAccess) 
         if name.endswith("/referencedby"):
             asked = await _with_readable_referrers(asked, access)
     elif path.keys() & {"id", "guid"}:
-        visible = await access.allowed(AclOperation.READ, {one.subject for one in asked.uses()})
+        visible = await access.allowed(AclOperation.READ, {version.subject for version in asked.uses()})
         if not visible:
             raise access.refusal(AclOperation.READ, "a subject of this schema")
         asked = attrs.evolve(asked, visible=visible)
@@ -136,12 +141,16 @@ async def _checked_query(name: str, asked: RegistryCall, access: SubjectAccess) 
 
 async def _with_readable_referrers(asked: RegistryCall, access: SubjectAccess) -> RegistryCall:
     """Return a call that shows, of the subjects that reference its own, those that its caller may read."""
-    referrers = {one.subject for one in asked.image.referrers(asked.subject, None, deleted=True)}
+    referrers = {version.subject for version in asked.image.referrers(asked.subject, None, deleted=True)}
     return attrs.evolve(asked, visible=await access.allowed(AclOperation.READ, referrers))
 
 
 async def _check_change(name: str, asked: RegistryCall, access: SubjectAccess) -> RegistryError | None:
-    """Raise RegistryError, or return it if the caller may only register a known schema, as a starting producer does."""
+    """Check the rights for a change, and raise RegistryError if they are missing.
+
+    A caller who may read the subject may still register a schema that it already has, as a starting producer does.
+    For such a caller the error is returned, to be raised only if the request would write something.
+    """
     method, *_, path = name.split()
     operation, subjects = operation_of(method, path), _named(name, asked)
     # A mode lets its user choose ids, and an alias turns a subject's requests to another.
@@ -166,4 +175,6 @@ def _named(name: str, asked: RegistryCall) -> list[str]:
 def _referenced(asked: RegistryCall, subject: str) -> list[str]:
     if "references" not in asked.body:
         return []
-    return [one.subject for one in SchemaContent.from_json(asked.body).qualified(subject).references]
+    return [
+        reference.subject for reference in SchemaContent.from_json(asked.body).qualified(subject).references
+    ]

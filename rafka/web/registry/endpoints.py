@@ -1,4 +1,8 @@
-"""Confluent's Schema Registry API: the parameters and the response of each path."""
+"""Confluent's Schema Registry API: the parameters and the response of each path.
+
+QUERIES only read the registry's state, its "image". DECISIONS also return records for `store.py` to append. A
+subject's "namesakes" are the subjects of the same name in other contexts.
+"""
 
 from collections.abc import Awaitable, Callable, Container, Iterable
 from typing import TypeVar
@@ -37,12 +41,13 @@ _ROOTS = (None, in_context(GLOBAL_CONTEXT))
 
 @attrs.frozen
 class RegistryCall:
-    """A request, and the image that answers it. visible: the only subjects that it may show, unless None."""
+    """A request to the registry, together with the state from which it is answered."""
 
     request: Request
     body: JsonObject
     image: RegistryImage = attrs.Factory(RegistryImage)
     visible: Container[str] | None = None
+    """The only subjects that the response may reveal, or None for all."""
 
     def shows(self, subject: str) -> bool:
         return self.visible is None or subject in self.visible
@@ -52,7 +57,7 @@ class RegistryCall:
 
     @property
     def context(self) -> str:
-        """That of the prefix /contexts/NAME."""
+        """The context that the path's prefix /contexts/NAME selects."""
         if ":" in (context := context_named(self.request.path_params.get("context", ""))):
             raise RegistryError(RegistryCode.INVALID_DATA, "The name of a context cannot have a colon.")
         return context
@@ -85,10 +90,10 @@ class RegistryCall:
     def namesakes(self) -> list[str]:
         """Return the subject and then, unless the path names a context, those of its name in other contexts."""
         path, subject = self.request.path_params, self.subject
-        if "context" in path or any(one.startswith(CONTEXT_START) for one in (path["subject"], subject)):
+        if "context" in path or any(name.startswith(CONTEXT_START) for name in (path["subject"], subject)):
             return [subject]
         others = (in_context(context, subject) for context in sorted(self.image.contexts))
-        return [subject, *(one for one in others if one in self.image.subjects)]
+        return [subject, *(name for name in others if name in self.image.subjects)]
 
     async def in_any_context(self, search: Callable[[str], Awaitable[SubjectVersion]]) -> SubjectVersion:
         """Return the first result among the namesakes, or raise the first refusal."""
@@ -116,32 +121,40 @@ class RegistryCall:
         path, code = self.request.path_params, RegistryCode.SCHEMA_NOT_FOUND
         if "guid" in path:
             identity = path["guid"].lower()
-            found = sorted(
-                self.image.uses(identity), key=lambda one: (one.context != self.context, one.context)
+            versions = sorted(
+                self.image.uses(identity),
+                key=lambda version: (version.context != self.context, version.context),
             )
         else:
-            found = self._uses_of(identity := integer(path["id"], "id", code=code))
-        if shown := [one for one in found if self.shows(one.subject)]:
+            versions = self._uses_of(identity := integer(path["id"], "id", code=code))
+        if shown := [version for version in versions if self.shows(version.subject)]:
             return shown
         raise RegistryError(code, f"Schema {identity} not found.")
 
     def _uses_of(self, schema_id: int) -> list[SubjectVersion]:
-        """A subject that names no context is looked for in all. Failing that, the id is the default context's."""
-        given = self.request.query_params.get("subject", "")
-        own, name = split_subject(self._qualified(given))
-        is_open = "context" not in self.request.path_params and not given.startswith(CONTEXT_START)
-        for context in (own, *(sorted(self.image.contexts) if is_open else ())):
+        """Return the versions with an id.
+
+        If the query's subject names no context, it is looked for in all. If that fails, the id is looked up in the
+        request's own context.
+        """
+        requested = self.request.query_params.get("subject", "")
+        own_context, name = split_subject(self._qualified(requested))
+        is_open = "context" not in self.request.path_params and not requested.startswith(CONTEXT_START)
+        for context in (own_context, *(sorted(self.image.contexts) if is_open else ())):
             uses, subject = self.image.uses((context, schema_id)), in_context(context, name)
-            if any(one.subject == subject for one in uses):
-                return sorted(uses, key=lambda one: (one.subject != subject, one.is_deleted, -one.version))
-        return self.image.uses((own, schema_id))
+            if any(version.subject == subject for version in uses):
+                return sorted(
+                    uses,
+                    key=lambda version: (version.subject != subject, version.is_deleted, -version.version),
+                )
+        return self.image.uses((own_context, schema_id))
 
     def _qualified(self, subject: str) -> str:
         return qualified(subject, in_context(self.context))
 
     def listed(self, versions: Iterable[SubjectVersion]) -> list[SubjectVersion]:
         wanted = (True,) if self.flag("deletedOnly") else (False, self.flag("deleted"))
-        return [one for one in versions if one.is_deleted in wanted]
+        return [version for version in versions if version.is_deleted in wanted]
 
     def subjects(self) -> list[str]:
         """Return those with the query's prefix, which by default is that of every context."""
@@ -150,8 +163,12 @@ class RegistryCall:
         context, start = None, prefix.removeprefix(ANY_CONTEXT)
         if start == prefix:
             context, start = split_subject(self._qualified(prefix))
-        named = ((one, *split_subject(one)) for one in self.image.subjects if self.shows(one))
-        return sorted(one for one, own, name in named if context in (None, own) and name.startswith(start))
+        named = ((subject, *split_subject(subject)) for subject in self.image.subjects if self.shows(subject))
+        return sorted(
+            subject
+            for subject, subject_context, name in named
+            if context in (None, subject_context) and name.startswith(start)
+        )
 
     def page(self, items: Iterable[T]) -> list[T]:
         query = self.request.query_params
@@ -180,22 +197,26 @@ class RegistryCall:
 async def _contexts(call: RegistryCall) -> object:
     contexts = call.image.contexts
     if call.visible is not None:
-        contexts = {context_of(one) for one in call.image.subjects if call.shows(one)}
+        contexts = {context_of(subject) for subject in call.image.subjects if call.shows(subject)}
     prefix = call.request.query_params.get("contextPrefix", "")
-    return call.page(one for one in sorted({DEFAULT_CONTEXT, *contexts}) if one.startswith(prefix))
+    return call.page(
+        context for context in sorted({DEFAULT_CONTEXT, *contexts}) if context.startswith(prefix)
+    )
 
 
 async def _subjects(call: RegistryCall) -> object:
     subjects = call.image.subjects
-    most_alive = (min(subjects[name].values(), key=lambda one: one.is_deleted) for name in call.subjects())
-    return call.page(one.subject for one in call.listed(most_alive))
+    most_alive = (
+        min(subjects[name].values(), key=lambda entry: entry.is_deleted) for name in call.subjects()
+    )
+    return call.page(entry.subject for entry in call.listed(most_alive))
 
 
 async def _versions(call: RegistryCall) -> object:
     versions = call.image.existing_versions(
         call.subject, deleted=call.flag("deleted") or call.flag("deletedOnly")
     )
-    return call.page(one.version for one in call.listed(versions))
+    return call.page(entry.version for entry in call.listed(versions))
 
 
 async def _version(call: RegistryCall) -> object:
@@ -208,24 +229,24 @@ async def _version_text(call: RegistryCall) -> object:
 
 async def _referrers(call: RegistryCall) -> object:
     target = call.image.version(call.subject, call.number, deleted=call.number != LATEST)
-    found = call.image.referrers(target.subject, target.version, deleted=call.flag("deleted"))
-    return call.page(sorted({one.schema_id for one in found if call.shows(one.subject)}))
+    referrers = call.image.referrers(target.subject, target.version, deleted=call.flag("deleted"))
+    return call.page(sorted({entry.schema_id for entry in referrers if call.shows(entry.subject)}))
 
 
 async def _latest_with_metadata(call: RegistryCall) -> object:
     query = call.request.query_params
     wanted = list(zip(query.getlist("key"), query.getlist("value"), strict=False))
-    for one in reversed(call.image.existing_versions(call.subject, deleted=call.flag("deleted"))):
-        if all(one.content.metadata_property(key) == value for key, value in wanted):
-            return await call.shown(one)
+    for entry in reversed(call.image.existing_versions(call.subject, deleted=call.flag("deleted"))):
+        if all(entry.content.metadata_property(key) == value for key, value in wanted):
+            return await call.shown(entry)
     raise RegistryError(RegistryCode.SCHEMA_NOT_FOUND, "No version has this metadata.")
 
 
 async def _look_up(call: RegistryCall) -> object:
     async def search(subject: str) -> SubjectVersion:
         call.image.existing_versions(subject, deleted=call.flag("deleted"))
-        if found := await (await call.candidate(subject)).find(deleted=call.flag("deleted")):
-            return found
+        if version := await (await call.candidate(subject)).find(deleted=call.flag("deleted")):
+            return version
         raise RegistryError(RegistryCode.SCHEMA_NOT_FOUND, f"Schema not found in subject '{subject}'.")
 
     return await call.shown(await call.in_any_context(search))
@@ -233,16 +254,18 @@ async def _look_up(call: RegistryCall) -> object:
 
 async def _schemas(call: RegistryCall) -> object:
     first, deleted = -1 if call.flag("latestOnly") else 0, call.flag("deleted")
-    found = (one for name in call.subjects() for one in call.image.versions(name, deleted=deleted)[first:])
-    return [await call.shown(one) for one in call.page(found)]
+    versions = (
+        entry for name in call.subjects() for entry in call.image.versions(name, deleted=deleted)[first:]
+    )
+    return [await call.shown(entry) for entry in call.page(versions)]
 
 
 async def _schema(call: RegistryCall) -> object:
-    one, path = call.uses()[0], call.request.path_params
-    answer = {**one.content.to_json(), "schema": await call.text(one), "guid": one.content.guid}
+    entry, path = call.uses()[0], call.request.path_params
+    answer = {**entry.content.to_json(), "schema": await call.text(entry), "guid": entry.content.guid}
     if "id" in path and ("subject" in call.request.query_params or "context" in path):
-        answer |= {"subject": one.subject, "version": one.version}
-    return answer | ({"maxId": call.image.max_id(one.context)} if call.flag("fetchMaxId") else {})
+        answer |= {"subject": entry.subject, "version": entry.version}
+    return answer | ({"maxId": call.image.max_id(entry.context)} if call.flag("fetchMaxId") else {})
 
 
 async def _schema_text(call: RegistryCall) -> object:
@@ -250,17 +273,17 @@ async def _schema_text(call: RegistryCall) -> object:
 
 
 async def _schema_ids(call: RegistryCall) -> object:
-    places = dict.fromkeys((one.context, one.schema_id) for one in call.uses())
-    return [{"context": context, "id": schema_id} for context, schema_id in places]
+    pairs = dict.fromkeys((entry.context, entry.schema_id) for entry in call.uses())
+    return [{"context": context, "id": schema_id} for context, schema_id in pairs]
 
 
 async def _schema_subjects(call: RegistryCall) -> object:
-    return call.page(sorted({one.subject for one in call.listed(call.uses())}))
+    return call.page(sorted({entry.subject for entry in call.listed(call.uses())}))
 
 
 async def _schema_versions(call: RegistryCall) -> object:
-    places = sorted((one.subject, one.version) for one in call.listed(call.uses()))
-    return call.page({"subject": subject, "version": version} for subject, version in places)
+    pairs = sorted((entry.subject, entry.version) for entry in call.listed(call.uses()))
+    return call.page({"subject": subject, "version": version} for subject, version in pairs)
 
 
 async def _compatibility(call: RegistryCall) -> object:
@@ -297,8 +320,8 @@ async def _register(call: RegistryCall) -> RegistryChange:
     content, versions = SchemaContent.from_json(call.body), call.image.versions(call.subject)
     if content.contract and not content.text.strip() and versions:  # a new contract for the latest schema
         content = attrs.evolve(versions[-1].content, contract=content.contract, stored_md5=None)
-    records, one = await (await call.candidate(call.subject, content)).register(schema_id, version)
-    return records, await call.shown(one)
+    records, registered = await (await call.candidate(call.subject, content)).register(schema_id, version)
+    return records, await call.shown(registered)
 
 
 def _at_once(
@@ -330,7 +353,7 @@ QUERIES: dict[str, Callable[[RegistryCall], Awaitable[object]]] = {
     "GET /config /config/{subject}": _config,
     "GET /mode /mode/{subject}": _mode,
 }
-"""By a method and its paths. A response that is a string is sent as it is, and None is no content."""
+"""The handlers, by a method followed by its paths. A string result is sent as it is, and None gives status 204."""
 SEARCHES = tuple(name for name, query in QUERIES.items() if query in (_look_up, _version, _version_text))
 """The queries that go on to a subject's namesakes."""
 DECISIONS: dict[str, Callable[[RegistryCall], Awaitable[RegistryChange]]] = {

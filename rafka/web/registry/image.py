@@ -27,19 +27,23 @@ _GLOBAL = in_context(GLOBAL_CONTEXT)
 
 @attrs.define
 class RegistryImage:
-    """end: the offset of the next record. last_epoch: the leader epoch of the one before. max_ids: by context.
+    """The state of a schema registry, as of an offset in its topic.
 
-    `configs` and `modes` are by scope: a subject, a context as in `:.name:`, or None for the default context.
+    `configs` and `modes` are keyed by "scope": a subject, a context as in `:.name:`, or None for the default
+    context.
     """
 
     end: int = 0
+    """The offset of the next record to apply."""
     last_epoch: int = -1
+    """The leader epoch of the record before `end`, or -1."""
     max_ids: dict[str, int] = attrs.Factory(dict)
+    """The highest schema id ever used, by context."""
     subjects: dict[str, dict[int, SubjectVersion]] = attrs.Factory(dict)
     configs: dict[str | None, JsonObject] = attrs.Factory(dict)
     modes: dict[str | None, str] = attrs.Factory(dict)
     contexts: set[str] = attrs.Factory(set)
-    """Those besides the default. One stays after its last subject, until it is deleted."""
+    """The contexts other than the default. A context outlasts its last subject, until it is deleted."""
     _by_identity: dict[tuple[str, int] | str, dict[tuple[str, int], SubjectVersion]] = attrs.Factory(dict)
     """The versions of each id in a context, and of each guid."""
     _keys: dict[str, set[bytes]] = attrs.Factory(dict)
@@ -61,31 +65,33 @@ class RegistryImage:
 
     def with_all_tombstones(self, records: list[Record]) -> list[Record]:
         """Repeat each tombstone for the other spellings of its key, which compaction would keep."""
-        found = []
+        expanded = []
         for record in records:
-            found.append(record)
+            expanded.append(record)
             if record.value is None:
                 keys = self._keys.get(_entry_of(json_object(load_json(record.key or b""), "The key")), ())
-                found += [Record(key, None) for key in sorted(keys) if key != record.key]
-        return found
+                expanded += [Record(key, None) for key in sorted(keys) if key != record.key]
+        return expanded
 
     def versions(self, subject: str, *, deleted: bool = False) -> list[SubjectVersion]:
-        """Return a subject's versions, oldest first. deleted: include the soft-deleted."""
+        """Return a subject's versions, oldest first. With `deleted`, include the soft-deleted ones."""
         return [
-            one for _, one in sorted(self.subjects.get(subject, {}).items()) if deleted or not one.is_deleted
+            entry
+            for _, entry in sorted(self.subjects.get(subject, {}).items())
+            if deleted or not entry.is_deleted
         ]
 
     def existing_versions(self, subject: str, *, deleted: bool = False) -> list[SubjectVersion]:
         """Return `versions`, or raise RegistryError if there are none."""
-        if found := self.versions(subject, deleted=deleted):
-            return found
+        if versions := self.versions(subject, deleted=deleted):
+            return versions
         raise RegistryError(RegistryCode.SUBJECT_NOT_FOUND, f"Subject '{subject}' not found.")
 
     def version(self, subject: str, number: int, *, deleted: bool = False) -> SubjectVersion:
         """Return a version, or the LATEST. Raises RegistryError."""
-        for one in reversed(self.existing_versions(subject, deleted=deleted)):
-            if number in (LATEST, one.version):
-                return one
+        for entry in reversed(self.existing_versions(subject, deleted=deleted)):
+            if number in (LATEST, entry.version):
+                return entry
         raise RegistryError(RegistryCode.VERSION_NOT_FOUND, f"Version {number} not found.")
 
     def subjects_in(self, scope: str | None) -> list[str]:
@@ -101,7 +107,12 @@ class RegistryImage:
     def alike(self, context: str, content: SchemaContent) -> SubjectVersion | None:
         """Return a version in a context that has exactly this content."""
         return next(
-            (one for one in self.uses(content.guid) if (one.context, one.content) == (context, content)), None
+            (
+                entry
+                for entry in self.uses(content.guid)
+                if (entry.context, entry.content) == (context, content)
+            ),
+            None,
         )
 
     def max_id(self, context: str) -> int:
@@ -110,23 +121,23 @@ class RegistryImage:
     def referrers(self, subject: str, version: int | None, *, deleted: bool) -> Iterator[SubjectVersion]:
         """Yield the versions that reference one version of a subject, or (None) any."""
         for versions in self.subjects.values():
-            for one in versions.values():
+            for entry in versions.values():
                 targets = (
                     to.version
-                    for to in one.content.references
-                    if qualified(to.subject, one.subject) == subject
+                    for to in entry.content.references
+                    if qualified(to.subject, entry.subject) == subject
                 )
-                if (deleted or not one.is_deleted) and any(version in (None, to) for to in targets):
-                    yield one
+                if (deleted or not entry.is_deleted) and any(version in (None, to) for to in targets):
+                    yield entry
 
     def config(self, scope: str | None) -> JsonObject:
         """Return the settings in force."""
-        inherited = (item for one in _scopes(scope) for item in self.configs.get(one, {}).items())
+        inherited = (item for outer in _scopes(scope) for item in self.configs.get(outer, {}).items())
         return {"compatibilityLevel": "BACKWARD", **dict(inherited)}
 
     def mode(self, scope: str | None) -> str:
         """Return the mode in force."""
-        modes = ["READWRITE", *(self.modes[one] for one in _scopes(scope) if one in self.modes)]
+        modes = ["READWRITE", *(self.modes[outer] for outer in _scopes(scope) if outer in self.modes)]
         return "READONLY_OVERRIDE" if "READONLY_OVERRIDE" in (*modes, self.modes.get(None)) else modes[-1]
 
     def _apply(self, key: JsonObject, subject: str | None, value: Any) -> None:
@@ -139,21 +150,23 @@ class RegistryImage:
                 self.configs.pop(subject, None)
             case "CONFIG", _:
                 self.configs[subject] = {
-                    name: one for name, one in value.items() if name != "subject" and one is not None
+                    name: setting
+                    for name, setting in value.items()
+                    if name != "subject" and setting is not None
                 }
             case "MODE", None:
                 self.modes.pop(subject, None)
             case "MODE", _:
                 self.modes[subject] = required(value, "mode", str)
             case "DELETE_SUBJECT", dict():
-                for one in self.versions(subject or ""):
-                    if one.version <= required(value, "version", int):
-                        self._put(attrs.evolve(one, is_deleted=True))
+                for entry in self.versions(subject or ""):
+                    if entry.version <= required(value, "version", int):
+                        self._put(attrs.evolve(entry, is_deleted=True))
             case "CLEAR_SUBJECT", dict():
                 for name in self.subjects_in(subject):
-                    for one in self.versions(name, deleted=True):
-                        if one.is_deleted:
-                            self._remove(name, one.version)
+                    for entry in self.versions(name, deleted=True):
+                        if entry.is_deleted:
+                            self._remove(name, entry.version)
             case "NOOP", dict():
                 self._note_id(context_of(subject or ""), optional(value, "maxId", int) or 0)
             case "CONTEXT", None:
@@ -191,5 +204,5 @@ def _entry_of(key: JsonObject) -> str:
 
 
 def _scopes(scope: str | None) -> tuple[str | None, ...]:
-    """Return the scopes that one inherits from, the widest first, and then itself."""
+    """Return the scopes that a scope inherits from, the widest first, and then the scope itself."""
     return _GLOBAL, in_context(context_of(scope or "")) or None, scope

@@ -16,7 +16,11 @@ from rafka.web.rights import CallerRights
 
 
 class LentRegistry(RegistryClient):
-    """The client `own` for one caller. topic: the one that it reads or writes, whose two subjects it may then read."""
+    """A registry client that uses the server's login, but only for requests that one caller's ACLs allow.
+
+    `own` is the server's client. `topic` is the topic that the caller is reading or writing, if any. A caller who
+    may read or write it may also read its key and value subjects.
+    """
 
     def __init__(self, own: RegistryClient, rights: CallerRights, topic: str, *, by_subject: bool) -> None:
         vars(self).update(vars(own))
@@ -35,7 +39,7 @@ class LentRegistry(RegistryClient):
             await self._allowed(AclOperation.READ, ())
             uses = await self._own.request(method, path, keep_s=keep_s)
             allowed = await self._allowed(AclOperation.READ, _subjects_in(uses))
-            return [one for one in uses if one["subject"] in allowed]
+            return [use for use in uses if use["subject"] in allowed]
         if parts[:2] == ["compatibility", "subjects"]:
             del parts[0]
         if (
@@ -60,8 +64,10 @@ class LentRegistry(RegistryClient):
         """Return a schema of a subject that the caller may read."""
         if await self._may_use_all(AclOperation.READ):
             return await self._own.source(schema_id, subject)
-        places = await self._own.ids_of(schema_id) if isinstance(schema_id, UUID) else [(subject, schema_id)]
-        for scope, number in places:
+        locations = (
+            await self._own.ids_of(schema_id) if isinstance(schema_id, UUID) else [(subject, schema_id)]
+        )
+        for scope, number in locations:
             if await self.request(
                 "GET", schema_path(number, scope, "/versions", deleted="true"), keep_s=RECENT_S
             ):
@@ -69,15 +75,21 @@ class LentRegistry(RegistryClient):
         raise self._access.refusal(AclOperation.READ, f"a subject of schema {schema_id}")
 
     async def _about(self, subject: str, method: str, path: str, body: object, keep_s: float) -> Any:
-        """Make a request that its subject allows. The answer may be about a namesake in another context."""
+        """Make a request about an allowed subject, after checking its references.
+
+        The registry may answer about a subject of the same name in another context, which the caller must be
+        allowed to read too.
+        """
         references = _subjects_in(body.get("references") if isinstance(body, dict) else None)
-        needed = {qualified(one, subject) for one in references}
+        needed = {qualified(reference, subject) for reference in references}
         if missing := needed - await self._allowed(AclOperation.READ, needed):
             raise self._access.refusal(AclOperation.READ, f"the subject '{min(missing)[:300]}'")
         answer = await self._own.request(method, path, body, keep_s=keep_s)
-        found = answer.get("subject") if isinstance(answer, dict) else None
-        is_elsewhere = isinstance(found, str) and context_of(self._qualified(found)) != context_of(subject)
-        if is_elsewhere and not await self._allowed(AclOperation.READ, [str(found)]):
+        answered = answer.get("subject") if isinstance(answer, dict) else None
+        is_elsewhere = isinstance(answered, str) and context_of(self._qualified(answered)) != context_of(
+            subject
+        )
+        if is_elsewhere and not await self._allowed(AclOperation.READ, [str(answered)]):
             raise RegistryError(RegistryCode.SUBJECT_NOT_FOUND, f"Subject '{subject[:300]}' not found.")
         return answer
 
@@ -87,14 +99,14 @@ class LentRegistry(RegistryClient):
     async def _allowed(self, operation: AclOperation, subjects: Collection[str]) -> set[str]:
         if await self._may_use_all(operation):
             return set(subjects)
-        found = set()
+        of_topic = set()
         if operation is AclOperation.READ and self._topic:
             grant = await self._rights.on_topic(self._topic, RECENT_S)
             if grant.allows(AclOperation.READ) or grant.allows(AclOperation.WRITE):
-                found = {self._qualified(f"{self._topic}-{side}") for side in ("key", "value")}.intersection(
-                    subjects
-                )
-        return found | await self._access.allowed(operation, set(subjects) - found)
+                of_topic = {
+                    self._qualified(f"{self._topic}-{side}") for side in ("key", "value")
+                }.intersection(subjects)
+        return of_topic | await self._access.allowed(operation, set(subjects) - of_topic)
 
     async def _may_use_all(self, operation: AclOperation) -> bool:
         if await self._rights.is_in_tenant():
@@ -111,4 +123,4 @@ class LentRegistry(RegistryClient):
 def _subjects_in(entries: object) -> set[str]:
     """Return the subjects in a list of references or versions."""
     listed = entries if isinstance(entries, list) else []
-    return {str(one.get("subject")) for one in listed if isinstance(one, dict)}
+    return {str(entry.get("subject")) for entry in listed if isinstance(entry, dict)}

@@ -14,6 +14,8 @@ from rafka.schemas.subjects import DEFAULT_CONTEXT, context_of, in_context
 
 @attrs.frozen
 class SubjectVersion:
+    """One version of a subject: the value of a SCHEMA record."""
+
     subject: str
     version: int
     schema_id: int
@@ -51,7 +53,7 @@ class SubjectVersion:
 
 
 def subject_record(keytype: str, subject: str | None, value: JsonObject | None) -> Record:
-    """Return a CONFIG, MODE or DELETE_SUBJECT record. subject: None for the default context."""
+    """Return a CONFIG, MODE or DELETE_SUBJECT record. A `subject` of None stands for the default context."""
     key = dump_json({"keytype": keytype, "subject": subject, "magic": 0})
     return Record(key, None if value is None else dump_json({"subject": subject, **value}))
 

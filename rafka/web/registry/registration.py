@@ -39,43 +39,51 @@ class SchemaCandidate:
     async def of(
         cls, image: RegistryImage, subject: str, content: SchemaContent, *, normalize: bool
     ) -> "SchemaCandidate":
-        """Give references to the latest version its number. Raises RegistryError."""
-        if not (given := content.text.removeprefix("\ufeff")).strip():
+        """Create a candidate, replacing each reference to a latest version by that version's number. Raises
+        RegistryError.
+        """
+        if not (text := content.text.removeprefix("\ufeff")).strip():
             raise RegistryError(RegistryCode.INVALID_SCHEMA, "The field schema is missing or empty.")
         pinned = [
-            one._replace(version=_target(image, one, subject, deleted=one.version > 0).version)
-            for one in content.references
+            reference._replace(
+                version=_target(image, reference, subject, deleted=reference.version > 0).version
+            )
+            for reference in content.references
         ]
-        content = attrs.evolve(content, text=given, references=tuple(pinned))
+        content = attrs.evolve(content, text=text, references=tuple(pinned))
         normalize = normalize or bool(image.config(subject).get("normalize"))
         return cls(image, subject, content, await source_of(image, subject, content), normalize)
 
     async def find(self, *, deleted: bool = False) -> SubjectVersion | None:
         """Return the subject's version with this schema, however it is spelled. An omitted contract matches any."""
         versions = [
-            one
-            for one in reversed(self.image.versions(self.subject, deleted=deleted))
-            if one.content.kind == self.content.kind
-            and self.content.contract.items() <= one.content.contract.items()
+            version
+            for version in reversed(self.image.versions(self.subject, deleted=deleted))
+            if version.content.kind == self.content.kind
+            and self.content.contract.items() <= version.content.contract.items()
         ]
         references = set(self.content.qualified(self.subject).references)
-        alike = [one for one in versions if set(one.content.qualified(self.subject).references) == references]
-        for one in alike:
-            if one.content.text == self.content.text:  # even if only another registry can parse it
-                return one
-        own = await self._prepared()
-        for one in alike:
-            if one.content.text in own.texts:
-                return one
+        alike = [
+            version
+            for version in versions
+            if set(version.content.qualified(self.subject).references) == references
+        ]
+        for version in alike:
+            if version.content.text == self.content.text:  # even if only another registry can parse it
+                return version
+        prepared = await self._prepared()
+        for version in alike:
+            if version.content.text in prepared.texts:
+                return version
         # A class that was generated from Avro has the referenced types written out.
-        for one in versions if self.content.kind == AVRO and not references else alike:
+        for version in versions if self.content.kind == AVRO and not references else alike:
             try:
-                source = await source_of(self.image, self.subject, one.content)
+                source = await source_of(self.image, self.subject, version.content)
                 if (
-                    own.fingerprints
+                    prepared.fingerprints
                     & (await cached_in_worker(operations.prepare, source, False)).fingerprints
                 ):
-                    return one
+                    return version
             except RegistryError as error:
                 if error.code != RegistryCode.INVALID_SCHEMA:  # another registry may have accepted it
                     raise
@@ -89,23 +97,23 @@ class SchemaCandidate:
     async def problems(self, versions: list[SubjectVersion]) -> list[str]:
         """Return the reasons that the subject's settings refuse this schema after these versions."""
         config = self.image.config(self.subject)
-        if config.get("validateFields") and (found := await self._reserved_problems(versions)):
-            return found
+        if config.get("validateFields") and (problems := await self._reserved_problems(versions)):
+            return problems
         level, is_lenient = str(config["compatibilityLevel"]), config.get("compatibilityPolicy") == "LENIENT"
         if group := config.get("compatibilityGroup"):
             own = self._with_inherited_contract().metadata_property(group)
-            versions = [one for one in versions if one.content.metadata_property(group) == own]
-        for one in reversed(versions if level.endswith("_TRANSITIVE") else versions[-1:]):
-            old, found = await source_of(self.image, self.subject, one.content), []
+            versions = [version for version in versions if version.content.metadata_property(group) == own]
+        for version in reversed(versions if level.endswith("_TRANSITIVE") else versions[-1:]):
+            old, problems = await source_of(self.image, self.subject, version.content), []
             for direction, reader, writer, about in (
-                ("BACKWARD", self.source, old, f"The new schema cannot read version {one.version}"),
-                ("FORWARD", old, self.source, f"Version {one.version} cannot read the new schema"),
+                ("BACKWARD", self.source, old, f"The new schema cannot read version {version.version}"),
+                ("FORWARD", old, self.source, f"Version {version.version} cannot read the new schema"),
             ):
                 if level.startswith((direction, "FULL")):
                     reasons = await cached_in_worker(operations.problems, reader, writer, is_lenient)
-                    found += [f"{about}: {reason}." for reason in reasons]
-            if found:
-                return found
+                    problems += [f"{about}: {reason}." for reason in reasons]
+            if problems:
+                return problems
         return []
 
     async def register(
@@ -113,9 +121,9 @@ class SchemaCandidate:
     ) -> tuple[list[Record], SubjectVersion]:
         """Decide a registration. Only an import names an id. Raises RegistryError."""
         image, subject = self.image, self.subject
-        known = await self.find()
-        if known and schema_id in (None, known.schema_id) and version in (None, known.version):
-            return [], known
+        existing = await self.find()
+        if existing and schema_id in (None, existing.schema_id) and version in (None, existing.version):
+            return [], existing
         check_writable(image, subject)
         if (image.mode(subject) == "IMPORT") == (schema_id is None):
             why = f"Subject '{subject}' is in {image.mode(subject)} mode. A schema brings its id only in IMPORT mode."
@@ -148,20 +156,22 @@ class SchemaCandidate:
         context, texts = context_of(subject), (await self._prepared()).texts
         spellings = [attrs.evolve(self._with_inherited_contract(), text=text) for text in texts]
         for content in spellings:
-            if known := image.alike(context, content):
-                return SubjectVersion(subject, following, known.schema_id, content)
+            if existing := image.alike(context, content):
+                return SubjectVersion(subject, following, existing.schema_id, content)
         return SubjectVersion(subject, following, image.max_id(context) + 1, spellings[0])
 
     async def _imported(self, schema_id: int, version: int) -> SubjectVersion:
-        """The text stays as it is, and so does its guid. Only a Protobuf descriptor becomes source."""
+        """Return an imported version. Its text and guid stay as they are, except that a Protobuf descriptor is
+        printed.
+        """
         texts = (await cached_in_worker(operations.prepare, self.source, False)).texts
         content = attrs.evolve(self.content, text=texts[0]) if self.content.kind == PROTOBUF else self.content
-        for one in self.image.uses((context_of(self.subject), schema_id)):
-            if all(one.content != attrs.evolve(content, text=text) for text in (content.text, *texts)):
+        for existing in self.image.uses((context_of(self.subject), schema_id)):
+            if all(existing.content != attrs.evolve(content, text=text) for text in (content.text, *texts)):
                 raise RegistryError(
                     RegistryCode.NOT_PERMITTED, f"The id {schema_id} belongs to another schema."
                 )
-            content = one.content
+            content = existing.content
         taken = self.image.subjects.get(self.subject, {}).get(version)
         if taken is not None and taken.schema_id != schema_id:
             raise RegistryError(

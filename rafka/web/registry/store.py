@@ -30,18 +30,27 @@ ATTEMPTS_MAX = 1000
 
 @attrs.define
 class _CallerState:
+    """What the store remembers of one caller."""
+
     image: RegistryImage | None = None
+    """The image that this caller last read, for use while no broker answers."""
     writing: asyncio.Lock = attrs.Factory(asyncio.Lock)
-    """Spares a caller's own changes from competing with each other. A throttled caller delays no other."""
+    """Keeps one caller's changes from competing with each other. It is per caller, so a throttled one delays no
+    other.
+    """
 
 
 class RegistryStore:
+    """The state of the registry in one topic, which is read and written with each caller's own clients."""
+
     def __init__(self, topic: str) -> None:
         self._topic = SchemasTopic(topic, logging.getLogger(__name__).warning)
         self._callers: WeakKeyDictionary[Caller, _CallerState] = WeakKeyDictionary()
 
     async def read(self, caller: Caller, query: Callable[[RegistryImage], Awaitable[T]]) -> T:
-        """Answer a query. An old image never refuses one: a client takes "not found" as final."""
+        """Answer a query. A stale image is used only if it gives no error, since a client takes "not found" as
+        final.
+        """
         if (last := self._state(caller).image) is not None:
             if (image := await self._load_soon(caller)) is not None:
                 return await query(image)

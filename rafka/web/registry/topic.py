@@ -1,8 +1,10 @@
-"""The schemas topic as a log with a conditional append. The methods are pure client scripts.
+"""The schemas topic as a log with a conditional append.
 
 A change that was decided with the log ending at offset N is written as the first batch of the idempotent producer
 PRODUCER_BASE + N. A broker stores one first batch for each producer, so of all changes decided at N only one is
 stored, and the others are decided again. docs/decisions/0058-schema-registry.md has the reasons.
+
+The methods do no I/O themselves. They return generators of requests (`Steps`), which an admin client runs.
 """
 
 from collections.abc import Callable
@@ -43,7 +45,11 @@ _TAKEN = (ErrorCode.OUT_OF_ORDER_SEQUENCE_NUMBER, ErrorCode.DUPLICATE_SEQUENCE_N
 
 @attrs.define
 class SchemasTopic:
-    """The images of the topics with one name: each tenant has its own, and a topic can be created again."""
+    """Reads and appends to the schemas topic.
+
+    It keeps an image for each topic id, because one name can mean several topics: each tenant has its own, and a
+    topic can be created again.
+    """
 
     name: str
     warn: Callable[[str], object]
@@ -56,7 +62,7 @@ class SchemasTopic:
         def once() -> Steps[tuple[Uuid, RegistryImage]]:
             topic_id = topology.topic_id(self.name)
             self._images = {
-                key: one for key, one in self._images.items() if wall_ms - one[1] < RELOAD_AFTER_MS
+                key: entry for key, entry in self._images.items() if wall_ms - entry[1] < RELOAD_AFTER_MS
             }
             if topic_id not in self._images:
                 yield from self._check_topic(topology)
@@ -64,8 +70,8 @@ class SchemasTopic:
                 self._images.setdefault(topic_id, (RegistryImage(start), wall_ms))
             image = self._images[topic_id][0]
             while True:
-                at = Position(image.end, image.last_epoch)
-                records, after, end = yield from self._fetch(topology, topic_id, at)
+                position = Position(image.end, image.last_epoch)
+                records, after, end = yield from self._fetch(topology, topic_id, position)
                 for record in records:
                     if record.offset >= image.end and (reason := image.apply(record)):
                         self.warn(f"{self.name}: the record at offset {record.offset} is skipped: {reason}")
@@ -81,14 +87,14 @@ class SchemasTopic:
         self, topology: Topology, topic_id: Uuid, end: int, records: list[Record], wall_ms: int
     ) -> Steps[bool]:
         """Append records atomically if the log still ends at `end`; return whether they are there."""
-        place, writer = TopicPartition(self.name, 0), BatchWriter((PRODUCER_BASE + end, 0))
-        batches = {place: writer.build(place, records, wall_ms)}
+        partition, writer = TopicPartition(self.name, 0), BatchWriter((PRODUCER_BASE + end, 0))
+        batches = {partition: writer.build(partition, records, wall_ms)}
 
         def once() -> Steps[bool]:
             if topology.topic_id(self.name) != topic_id:
                 return False
             yield from self._check_topic(topology)
-            outcome = (yield from writer.send(topology, batches, REQUEST_MS, lane="append"))[place]
+            outcome = (yield from writer.send(topology, batches, REQUEST_MS, lane="append"))[partition]
             if isinstance(outcome, BrokerError):
                 if outcome.code not in _TAKEN:
                     raise BrokerError(outcome.raw_code, self.name, outcome.message)
@@ -98,8 +104,8 @@ class SchemasTopic:
             stored, after, _ = yield from self._fetch(topology, topic_id, Position(end))
             if after.offset <= end:
                 raise Unanswered(f"{self.name}: offset {end} is not committed yet")
-            return [(one.key, one.value) for one in stored[: len(records)]] == [
-                (one.key, one.value) for one in records
+            return [(record.key, record.value) for record in stored[: len(records)]] == [
+                (record.key, record.value) for record in records
             ]
 
         return self._at_leader(topology, once)
@@ -117,11 +123,11 @@ class SchemasTopic:
         return persist(once)
 
     def _find_or_create(self, topology: Topology) -> Steps[None]:
-        known = set(topology.topics)
+        seen_before = set(topology.topics)
         metadata = yield from fetch_metadata([self.name], topology)
         code = metadata.topics[0].error_code
         if code == ErrorCode.UNKNOWN_TOPIC_OR_PARTITION and metadata.brokers:
-            if self.name in known:
+            if self.name in seen_before:
                 self.warn(f"{self.name} was deleted, and is created again: {_IDS_REUSED}")
             replicas = min(3, len(metadata.brokers))
             settings = {
@@ -150,18 +156,18 @@ class SchemasTopic:
         )
         response = yield from call(DescribeConfigsRequest(resources=[resource]), DescribeConfigsResponse)
         policies = response.results[0].configs  # none without the permission
-        if any("delete" in (one.value or "") for one in policies):
+        if any("delete" in (policy.value or "") for policy in policies):
             raise ClientError(
                 f"retention would delete the schemas in {self.name}: set its cleanup.policy to compact"
             )
 
     def _start(self, topology: Topology) -> Steps[int]:
         """Return the topic's first offset, and warn if records are deleted."""
-        place = TopicPartition(self.name, 0)
-        found, errors = yield from ask_leaders(topology, {place: EARLIEST})
+        partition = TopicPartition(self.name, 0)
+        offsets, errors = yield from ask_leaders(topology, {partition: EARLIEST})
         if errors:
             raise errors[0]
-        if start := found[place].offset:
+        if start := offsets[partition].offset:
             self.warn(f"the records of {self.name} before offset {start} are deleted: {_IDS_REUSED}")
         return start
 
@@ -171,16 +177,16 @@ class SchemasTopic:
         """Return records, the position after them, and the high watermark."""
         offset = at.offset
         wanted = FetchPosition(TopicPartition(self.name, 0), topic_id, offset, last_epoch=at.leader_epoch)
-        found = yield from fetch_partition(topology, wanted, FETCH_BYTES)
-        if found is None:
+        fetched = yield from fetch_partition(topology, wanted, FETCH_BYTES)
+        if fetched is None:
             if self._images.pop(topic_id, None):
                 self.warn(f"{self.name} no longer has the record before offset {offset}: reading it anew")
             raise Unanswered(f"{self.name} was truncated")
         try:
-            batches = batches_in(found.records, offset, None, found.high_watermark)
+            batches = batches_in(fetched.records, offset, None, fetched.high_watermark)
             records, after = records_in(batches, at, Compression())
         except CorruptRecord as error:
             raise ClientError(f"{self.name} is damaged at offset {offset}: {error}") from error
-        if after.offset <= offset < found.high_watermark:
+        if after.offset <= offset < fetched.high_watermark:
             raise Unanswered(f"{self.name}: the broker sends no records from offset {offset}")
-        return records, after, found.high_watermark
+        return records, after, fetched.high_watermark

@@ -30,14 +30,14 @@ E = TypeVar("E", bound=IntEnum)
 async def list_acls(call: RestCall) -> JsonObject:
     """List the ACLs that match the parameters."""
     acls = await call.caller.admin.describe_acls(_filter(call.request.query_params))
-    return call.collection("Acl", (_shown(call, one) for one in sorted(acls)))
+    return call.collection("Acl", (_shown(call, acl) for acl in sorted(acls)))
 
 
 async def create_acl(call: RestCall) -> Response:
     """Add an ACL."""
     body = await json_body(call.request, ACL_FIELDS)
-    given = _filter({name: required(body, name, str) for name in ACL_FIELDS})
-    principal, operation, resource_type, name, pattern_type, host, permission = given
+    fields = _filter({name: required(body, name, str) for name in ACL_FIELDS})
+    principal, operation, resource_type, name, pattern_type, host, permission = fields
     if not (principal and name and host):
         raise HttpError(
             422, "The principal, the resource_name and the host must not be empty; * matches any."
@@ -58,7 +58,7 @@ async def delete_acls(call: RestCall) -> JsonObject:
         if "enum" in schema and not query.get(name):
             raise HttpError(400, f"The parameter {name} is missing: give ANY to match all.")
     deleted = await call.caller.admin.delete_acls([_filter(query)])
-    return {"data": [_shown(call, one) for one in sorted(deleted)]}
+    return {"data": [_shown(call, acl) for acl in sorted(deleted)]}
 
 
 def _filter(given: Mapping[str, str]) -> AclFilter:
@@ -82,7 +82,7 @@ def _filter(given: Mapping[str, str]) -> AclFilter:
 
 
 def _shown(call: RestCall, acl: Acl) -> JsonObject:
-    texts = (one.name if isinstance(one, IntEnum) else one for one in acl)
+    texts = (field.name if isinstance(field, IntEnum) else field for field in acl)
     fields = dict(zip(ACL_FIELDS, texts, strict=True))
     return call.resource("Acl", (), **fields) | {
         "metadata": {"self": f"{call.url('acls')}?{urlencode(fields)}"}

@@ -28,10 +28,11 @@ def rest_app(
     forwards_login: bool = False,
     has_subject_acls: bool = False,
 ) -> Starlette:
-    """Return the API, which closes `registry` at its end.
+    """Return the HTTP API, which closes `registry` when it shuts down.
 
-    connects_first: reach the cluster at start-up. forwards_login: use the registry with the caller's login.
-    has_subject_acls: otherwise, lend the server's login by the caller's rights on subjects too.
+    With `connects_first`, it connects to the cluster at start-up. With `forwards_login`, it passes each caller's
+    login on to the registry. Otherwise it uses the server's login as far as the caller's ACLs allow, and with
+    `has_subject_acls` that includes ACLs on single subjects.
     """
     pool = CallerPool(access, "rafka-http", allows_anonymous=allows_anonymous)
 
@@ -62,12 +63,12 @@ def rest_app(
 
     routes = [
         Route(
-            one.path,
-            CallerRoute(pool, partial(answer, one)),
-            methods=[one.method],
-            max_body_size=one.body_bytes_max,
+            route.path,
+            CallerRoute(pool, partial(answer, route)),
+            methods=[route.method],
+            max_body_size=route.body_bytes_max,
         )
-        for one in ROUTES
+        for route in ROUTES
     ]
     pages = {"/": {"openapi": "/openapi.json", "topics": "/v3/clusters/-/topics"}, "/openapi.json": openapi()}
     routes += [Route(path, json_response(content), methods=["GET"]) for path, content in pages.items()]

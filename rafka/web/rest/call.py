@@ -26,12 +26,13 @@ ANY_CLUSTER = "-"
 
 @attrs.frozen
 class RestCall:
-    """metadata: of the brokers, and of the topic that the path names."""
+    """One request to the HTTP API, with its caller's clients and helpers that build the response."""
 
     request: Request
     caller: Caller
     registry: RegistryClient | None
     metadata: MetadataResponse
+    """The metadata of the brokers, and of the topic that the path names."""
 
     @classmethod
     async def begin(cls, request: Request, caller: Caller, registry: RegistryClient | None) -> "RestCall":
@@ -57,7 +58,7 @@ class RestCall:
         return str(self.request.path_params[parameter])
 
     async def need_write(self) -> None:
-        """Refuse a caller who may not write to the topic, before work that its record would not be worth."""
+        """Refuse a caller who may not write to the topic. It is called before expensive work on a record."""
         topic = self.name("topic_name")
         if self.caller.login and not (await self.caller.rights.on_topic(topic, RECENT_S)).allows(
             AclOperation.WRITE
@@ -71,9 +72,9 @@ class RestCall:
     @property
     def broker(self) -> MetadataResponseBroker:
         """The broker that the path names. Raises HttpError."""
-        for one in self.metadata.brokers:
-            if str(one.node_id) == self.name("broker_id"):
-                return one
+        for broker in self.metadata.brokers:
+            if str(broker.node_id) == self.name("broker_id"):
+                return broker
         raise HttpError(404, f"There is no broker {self.name('broker_id')}.")
 
     async def send(self, request: Message, response: type[R], node: int | None = None) -> R:
@@ -81,16 +82,16 @@ class RestCall:
         return await self.caller.admin.run(call(request, response, node=node), type(request).__name__)
 
     def url(self, *path: object) -> str:
-        parts = (quote(str(one), safe="") for one in (self.metadata.cluster_id, *path))
+        parts = (quote(str(segment), safe="") for segment in (self.metadata.cluster_id, *path))
         return f"{self.request.base_url}v3/clusters/{'/'.join(parts)}"
 
     def link(self, *path: object) -> JsonObject:
         return {"related": self.url(*path)}
 
     def resource(self, kind: str, path: tuple[object, ...], **fields: object) -> JsonObject:
-        """Return a resource. path: pairs of a collection and a name in it, and perhaps one more name."""
+        """Return a resource. `path` alternates collections and names in them, and may end with one more segment."""
         cluster = self.metadata.cluster_id
-        pairs = (path[at : at + 2] for at in range(0, len(path), 2))
+        pairs = (path[index : index + 2] for index in range(0, len(path), 2))
         names = "".join(
             "/" + "=".join([str(name).removesuffix("s"), *map(str, rest)]) for name, *rest in pairs
         )

@@ -33,7 +33,11 @@ async def get_cluster(call: RestCall) -> JsonObject:
 async def list_brokers(call: RestCall) -> JsonObject:
     """List the brokers that are up."""
     return call.collection(
-        "Broker", (_broker(call, one) for one in sorted(call.metadata.brokers, key=lambda one: one.node_id))
+        "Broker",
+        (
+            _broker(call, broker)
+            for broker in sorted(call.metadata.brokers, key=lambda broker: broker.node_id)
+        ),
     )
 
 
@@ -46,7 +50,7 @@ async def list_groups(call: RestCall) -> JsonObject:
     """List the groups."""
     groups = await call.caller.admin.list_groups()
     return call.collection(
-        "ConsumerGroup", (_group(call, one.group_id, one.state, one.type) for one in groups)
+        "ConsumerGroup", (_group(call, group.group_id, group.state, group.type) for group in groups)
     )
 
 
@@ -68,39 +72,41 @@ async def list_consumers(call: RestCall) -> JsonObject:
 
 async def get_consumer(call: RestCall) -> JsonObject:
     """Describe a member of a group."""
-    for one in await _consumers(call):
-        if one["consumer_id"] == call.name("consumer_id"):
-            return one
+    for consumer in await _consumers(call):
+        if consumer["consumer_id"] == call.name("consumer_id"):
+            return consumer
     raise HttpError(404, f"The group has no member {call.name('consumer_id')}.")
 
 
 async def list_lags(call: RestCall) -> JsonObject:
     """List a group's lag in each partition. It is null where a partition has no leader."""
-    found = await _lag(call)
-    return call.collection("ConsumerLag", (_partition_lag(call, found, place) for place in found.partitions))
+    lags = await _lag(call)
+    return call.collection(
+        "ConsumerLag", (_partition_lag(call, lags, partition) for partition in lags.partitions)
+    )
 
 
 async def get_lag(call: RestCall) -> JsonObject:
     """Return a group's lag in one partition."""
-    place = TopicPartition(call.name("topic_name"), call.partition(call.name("partition_id")))
-    if place not in (found := await _lag(call)).partitions:
-        raise HttpError(404, f"The group has no offset in {place}.")
-    return _partition_lag(call, found, place)
+    partition = TopicPartition(call.name("topic_name"), call.partition(call.name("partition_id")))
+    if partition not in (lags := await _lag(call)).partitions:
+        raise HttpError(404, f"The group has no offset in {partition}.")
+    return _partition_lag(call, lags, partition)
 
 
 def _partition_lag(call: RestCall, found: GroupLag, place: TopicPartition) -> JsonObject:
-    one = found.partitions[place]
+    partition_lag = found.partitions[place]
     return call.resource(
         "ConsumerLag",
         ("consumer-groups", found.group.group_id, "lags", place.topic, "partitions", place.partition),
         consumer_group_id=found.group.group_id,
         topic_name=place.topic,
         partition_id=place.partition,
-        current_offset=one.committed,
-        log_end_offset=one.end,
-        lag=one.lag,
-        consumer_id=one.member.member_id if one.member else "",
-        client_id=one.member.client_id if one.member else "",
+        current_offset=partition_lag.committed,
+        log_end_offset=partition_lag.end,
+        lag=partition_lag.lag,
+        consumer_id=partition_lag.member.member_id if partition_lag.member else "",
+        client_id=partition_lag.member.client_id if partition_lag.member else "",
     )
 
 
@@ -109,13 +115,13 @@ async def _consumers(call: RestCall) -> list[JsonObject]:
     return [
         call.resource(
             "Consumer",
-            ("consumer-groups", group.group_id, "consumers", one.member_id),
+            ("consumer-groups", group.group_id, "consumers", member.member_id),
             consumer_group_id=group.group_id,
-            consumer_id=one.member_id,
-            instance_id=one.instance_id,
-            client_id=one.client_id,
+            consumer_id=member.member_id,
+            instance_id=member.instance_id,
+            client_id=member.client_id,
         )
-        for one in group.members
+        for member in group.members
     ]
 
 

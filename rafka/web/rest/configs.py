@@ -31,14 +31,18 @@ _OPERATIONS = {"SET": SET, "DELETE": DELETE}
 
 
 class _Owner(NamedTuple):
-    """kind, path, fields: of the settings as resources; node: the broker to ask, or None for any."""
+    """The topic, broker or cluster whose settings a request is about."""
 
     resource_type: int
     name: str
     kind: str
+    """The kind of REST resource that each of its settings is."""
     path: tuple[object, ...]
+    """The path of the collection of its settings."""
     fields: JsonObject
+    """The fields that identify the owner in each resource."""
     node: int | None = None
+    """The broker to ask, or None for any."""
 
     @classmethod
     def of(cls, call: RestCall) -> "_Owner":
@@ -80,19 +84,21 @@ async def alter_configs(call: RestCall) -> None:
     """Change several settings atomically."""
     body = await json_body(call.request, fields_of("SettingChanges"))
     changes = [
-        json_object(one, "A change", fields_of("SettingChange")) for one in required(body, "data", list)
+        json_object(change, "A change", fields_of("SettingChange")) for change in required(body, "data", list)
     ]
     await _alter(call, changes, is_trial=bool(optional(body, "validate_only", bool)))
 
 
 async def _alter(call: RestCall, changes: list[JsonObject], *, is_trial: bool = False) -> None:
     owner, configs = _Owner.of(call), []
-    for one in changes:
-        if (operation := _OPERATIONS.get(optional(one, "operation", str) or "SET")) is None:
+    for change in changes:
+        if (operation := _OPERATIONS.get(optional(change, "operation", str) or "SET")) is None:
             raise HttpError(422, "The operation must be SET or DELETE.")
         configs.append(
             AlterableConfig(
-                name=short(required(one, "name", str)), config_operation=operation, value=setting_text(one)
+                name=short(required(change, "name", str)),
+                config_operation=operation,
+                value=setting_text(change),
             )
         )
     resource = AlterConfigsResource(
@@ -114,15 +120,15 @@ async def _configs(call: RestCall, names: list[str] | None) -> list[JsonObject]:
     return [
         call.resource(
             owner.kind,
-            (*owner.path, one.name),
+            (*owner.path, config.name),
             **owner.fields,
-            **_setting(one.name, one.value, one.config_source),
-            is_default=one.config_source == DEFAULT_SOURCE,
-            is_read_only=one.read_only,
-            is_sensitive=one.is_sensitive,
-            synonyms=[_setting(other.name, other.value, other.source) for other in one.synonyms],
+            **_setting(config.name, config.value, config.config_source),
+            is_default=config.config_source == DEFAULT_SOURCE,
+            is_read_only=config.read_only,
+            is_sensitive=config.is_sensitive,
+            synonyms=[_setting(other.name, other.value, other.source) for other in config.synonyms],
         )
-        for one in sorted(result.configs, key=lambda one: one.name)
+        for config in sorted(result.configs, key=lambda config: config.name)
     ]
 
 

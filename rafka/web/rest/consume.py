@@ -1,4 +1,7 @@
-"""Reads a topic: a page of records, or server-sent events without end."""
+"""Reads a topic over HTTP: a page of records, or an endless stream of server-sent events.
+
+The client keeps its own position as a "cursor", a list of partition:offset pairs (see `cursor.py`).
+"""
 
 import time
 from base64 import b64encode
@@ -40,28 +43,33 @@ EXACT_ID_PARTITIONS = 64
 
 @attrs.frozen
 class _Reader:
-    """offsets: of the next records to hand out. ends: of the partitions that had a leader when the request began."""
+    """The consumer of one request, and its position."""
 
     call: RestCall
     consumer: Consumer
     types: tuple[str, str]
+    """The requested types of keys and of values."""
     offsets: dict[TopicPartition, int]
+    """The offsets of the next records to return."""
     ends: dict[TopicPartition, int]
+    """The end offsets when the request began, for the partitions that had a leader."""
 
     def assign(self) -> None:
-        """Assign the partitions. The cursor picks the first, or one busy partition would fill every page."""
-        places = list(self.offsets)
+        """Assign the partitions, in an order that varies with the cursor, so that a busy one cannot fill every
+        page.
+        """
+        partitions = list(self.offsets)
         total = sum(self.offsets.values())
-        first = crc32(b"%d" % total) % len(places) if total else 0
-        self.consumer.assign(places[first:] + places[:first])
-        for place, offset in self.offsets.items():
-            self.consumer.seek(place, offset)
+        first = crc32(b"%d" % total) % len(partitions) if total else 0
+        self.consumer.assign(partitions[first:] + partitions[:first])
+        for partition, offset in self.offsets.items():
+            self.consumer.seek(partition, offset)
 
     async def has_reached_ends(self) -> bool:
-        for place, end in self.ends.items():
-            if self.offsets[place] < end:  # the rest may be transaction markers
-                self.offsets[place] = await self.consumer.position(place)
-                if self.offsets[place] < end:
+        for partition, end in self.ends.items():
+            if self.offsets[partition] < end:  # the rest may be transaction markers
+                self.offsets[partition] = await self.consumer.position(partition)
+                if self.offsets[partition] < end:
                     return False
         return True
 
@@ -70,7 +78,7 @@ class _Reader:
         if self.call.registry is None:
             return {}
         return await self.call.registry.decode_batch(
-            item for one in records for item in self._items(one) if item
+            item for record in records for item in self._items(record) if item
         )
 
     def _items(self, record: ConsumerRecord) -> list[SchemaData | None]:
@@ -108,8 +116,8 @@ class _Reader:
         if topic.topic_id != self.call.topic.topic_id:
             raise HttpError(40403, "The topic was deleted and created again.")
         if "partition_id" not in self.call.request.query_params and len(topic.partitions) > len(self.offsets):
-            for one in topic.partitions:
-                self.offsets.setdefault(TopicPartition(topic.name, one.partition), 0)
+            for partition in topic.partitions:
+                self.offsets.setdefault(TopicPartition(topic.name, partition.partition), 0)
             self.assign()
 
 
@@ -137,7 +145,7 @@ async def read_records(call: RestCall) -> Response:
     if not lines and time.monotonic() >= deadline:
         raise HttpError(503, "The brokers sent no records in time: try again.")
     head: JsonObject = {"cursor": cursor_text(reader.offsets)}
-    if offline := [place.partition for place in reader.offsets if place not in reader.ends]:
+    if offline := [partition.partition for partition in reader.offsets if partition not in reader.ends]:
         head["offline_partitions"] = offline
     page = b'%b,"data":[\n%b\n]}\n' % (dump_json(head)[:-1], b",\n".join(lines))
     return Response(page, media_type="application/json")
@@ -184,13 +192,15 @@ async def _events(reader: _Reader) -> AsyncGenerator[bytes, None]:
 async def _reading(call: RestCall, default_start: str) -> AsyncIterator[_Reader]:
     topic, types = call.topic, (_choice(call, "key_type"), _choice(call, "value_type"))
     chosen = sorted(map(call.partition, call.request.query_params.getlist("partition_id")))
-    places = [TopicPartition(topic.name, index) for index in chosen or range(len(topic.partitions))]
+    partitions = [TopicPartition(topic.name, index) for index in chosen or range(len(topic.partitions))]
     offline = offline_partitions(call.metadata)
-    online = [place for place in places if place not in offline] or places  # with none, wait for a leader
+    online = [
+        partition for partition in partitions if partition not in offline
+    ] or partitions  # with none, wait for a leader
     async with call.caller.consumer(_choice(call, "isolation_level")) as consumer:
         ends = await consumer.end_offsets(online)
         reader = _Reader(
-            call, consumer, types, await start_offsets(call, consumer, places, ends, default_start), ends
+            call, consumer, types, await start_offsets(call, consumer, partitions, ends, default_start), ends
         )
         reader.assign()
         yield reader
@@ -198,9 +208,9 @@ async def _reading(call: RestCall, default_start: str) -> AsyncIterator[_Reader]
 
 def _choice(call: RestCall, name: str) -> str:
     choices: list[str] = QUERY[name]["enum"]
-    given = call.request.query_params.get(name, QUERY[name]["default"])
+    requested = call.request.query_params.get(name, QUERY[name]["default"])
     for choice in choices:
-        if choice.lower() == given.lower():
+        if choice.lower() == requested.lower():
             return choice
     raise HttpError(400, f"The parameter {name} must be one of {', '.join(choices)}.")
 

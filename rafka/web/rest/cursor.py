@@ -21,7 +21,7 @@ _ZONE_SIGN = re.compile(r"(:[\d.]+) (?=\d)")
 
 def cursor_text(offsets: Mapping[TopicPartition, int]) -> str:
     """Write the offsets of the next records to read."""
-    return ",".join(f"{place.partition}:{offset}" for place, offset in offsets.items())
+    return ",".join(f"{partition.partition}:{offset}" for partition, offset in offsets.items())
 
 
 def read_cursor(call: RestCall, text: str) -> dict[TopicPartition, int]:
@@ -48,30 +48,32 @@ async def start_offsets(
 ) -> dict[TopicPartition, int]:
     """Return the first offset to read in each partition: the cursor's, else the group's, else that of `from`.
 
-    ends: of those of the places that have a leader.
+    `ends` has the end offsets of those partitions that have a leader.
     """
     query = call.request.query_params
-    known: dict[TopicPartition, int] = {}
+    starts: dict[TopicPartition, int] = {}
     since = query.get("from", default)
     if cursor := call.request.headers.get("last-event-id") or query.get("cursor"):
-        known, since = read_cursor(call, cursor), "earliest"  # a partition that the cursor lacks is new
+        starts, since = read_cursor(call, cursor), "earliest"  # a partition that the cursor lacks is new
     elif group := query.get("consumer_group_id"):
-        known = await call.caller.admin.group_offsets(short(group))
-    await _check_within_log(call, known, [place for place, end in ends.items() if known.get(place, 0) > end])
+        starts = await call.caller.admin.group_offsets(short(group))
+    await _check_within_log(
+        call, starts, [partition for partition, end in ends.items() if starts.get(partition, 0) > end]
+    )
     try:
         time = _TIMES[since] if since in _TIMES else moment_of(_ZONE_SIGN.sub(r"\1+", since))
     except ValueError as error:
         raise HttpError(400, f"The parameter from is earliest, latest or a time: {error}.") from error
-    if time != EARLIEST and (offline := set(places) - ends.keys() - known.keys()):
+    if time != EARLIEST and (offline := set(places) - ends.keys() - starts.keys()):
         raise HttpError(
             503,
             f"Partition {min(offline).partition} has no leader to tell its offset: "
             "try again, give a cursor, or choose other partitions with partition_id.",
         )
-    if rest := [place for place in ends if place not in known]:
+    if rest := [partition for partition in ends if partition not in starts]:
         found = await consumer.offsets_for_times(dict.fromkeys(rest, time))
-        known |= {place: one.offset for place, one in found.items() if one.offset >= 0}
-    return {place: known.get(place, ends.get(place, 0)) for place in places}
+        starts |= {partition: result.offset for partition, result in found.items() if result.offset >= 0}
+    return {partition: starts.get(partition, ends.get(partition, 0)) for partition in places}
 
 
 async def commit_cursor(call: RestCall) -> None:
@@ -85,8 +87,9 @@ async def _check_within_log(
     call: RestCall, offsets: Mapping[TopicPartition, int], places: Iterable[TopicPartition]
 ) -> None:
     if times := dict.fromkeys(places, LATEST):
-        for place, end in (await call.caller.admin.list_offsets(times)).items():
-            if offsets[place] > end.offset:
+        for partition, end in (await call.caller.admin.list_offsets(times)).items():
+            if offsets[partition] > end.offset:
                 raise HttpError(
-                    416, f"Partition {place.partition} ends at {end.offset}, before offset {offsets[place]}."
+                    416,
+                    f"Partition {partition.partition} ends at {end.offset}, before offset {offsets[partition]}.",
                 )

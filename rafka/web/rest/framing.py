@@ -13,12 +13,13 @@ _BRACES = {ord("{"): 1, ord("}"): -1}
 
 
 class ObjectFramer:
-    """Matches braces and quotes only. Parsing an object is left to the caller."""
+    """Splits a byte stream into JSON objects by matching braces and quotes. Parsing is left to the caller."""
 
     def __init__(self, bytes_max: int) -> None:
         self._bytes_max = bytes_max
         self._buffer = bytearray()
         self._at = 0
+        """The position in the buffer up to which it has been scanned."""
         self._depth = 0
         self._is_in_string = False
 
@@ -52,6 +53,6 @@ class ObjectFramer:
             raise HttpError(400, "The body ends inside a JSON object.")
 
     def _after(self, pattern: re.Pattern[bytes]) -> int:
-        found = pattern.match(self._buffer, self._at)
-        assert found is not None
-        return found.end()
+        match = pattern.match(self._buffer, self._at)
+        assert match is not None
+        return match.end()

@@ -1,4 +1,6 @@
-"""Parses the JSON of new records. It may run in a worker, so the data of keys and values leaves it as text."""
+"""Parses the JSON of new records. It may run in a worker, so keys and values are returned as text, which copies
+cheaply.
+"""
 
 from typing import Any
 
@@ -16,22 +18,22 @@ def parse_records(data: bytes, is_batch: bool) -> Any:
     """
     try:
         body, is_compacted, exact = load_json(data, has_unique_names=True), is_large(data), []
-        for at, side, payload in _payloads(body, is_batch=is_batch):
+        for index, side, payload in _payloads(body, is_batch=is_batch):
             if str(payload.get("type")).upper() == "JSON":
                 if isinstance(payload["data"], str):
                     payload["data"] = JsonText(dump_json(payload["data"]))
                 else:
-                    exact.append((at, side, payload))
+                    exact.append((index, side, payload))
                     payload["data"] = None  # frees its memory for the second pass
             elif is_compacted and isinstance(payload["data"], dict | list):
                 payload["data"] = JsonText(dump_json(payload["data"]))
         content: Any = Scanner([data.lstrip()]).document().content if exact else None
     except (ValueError, RecursionError, InputError) as error:
         raise HttpError(400, f"The body is not JSON: {error}.") from error
-    for at, side, payload in exact:
+    for index, side, payload in exact:
         try:
             payload["data"] = JsonText(
-                bytes_of((content["entries"][at] if is_batch else content)[side]["data"]) or b""
+                bytes_of((content["entries"][index] if is_batch else content)[side]["data"]) or b""
             )
         except ValueError as error:
             payload["data"] = HttpError(400, f"The {side} is not valid: {error}.")
@@ -44,8 +46,8 @@ def _payloads(body: Any, *, is_batch: bool) -> list[tuple[int, str, dict[str, An
     """Return the keys and values that have data, each with the index of its record."""
     records = body.get("entries") if is_batch and isinstance(body, dict) else [body]
     return [
-        (at, side, payload)
-        for at, record in enumerate(records if isinstance(records, list) else ())
+        (index, side, payload)
+        for index, record in enumerate(records if isinstance(records, list) else ())
         for side in ("key", "value")
         if isinstance(record, dict) and isinstance(payload := record.get(side), dict)
         if payload.get("data") is not None

@@ -35,7 +35,7 @@ def from_base64(text: str) -> bytes:
 async def read_payload(
     call: RestCall, side: str, given: object
 ) -> tuple[bytes | SchemaValue | None, JsonObject]:
-    """Return the content of the "key" or the "value", and its description. given: from `parse_records`."""
+    """Return the content of the "key" or the "value", and its description. `given` comes from `parse_records`."""
     payload = json_object(given, f'The {side}, as in {{"type": "JSON", "data": 1}},', fields_of("Payload"))
     kind, data = (optional(payload, "type", str) or "").upper(), payload.get("data")
     if kind and kind not in PAYLOAD_TYPES:
@@ -50,7 +50,7 @@ async def read_payload(
         if payload.get("schema") is not None:
             await call.need_write()
         return await _with_schema(call.registry, f"{call.name('topic_name')}-{side}", payload, kind)
-    if any(one is not None for name, one in payload.items() if name not in ("type", "data", *REMARKS)):
+    if any(value is not None for name, value in payload.items() if name not in ("type", "data", *REMARKS)):
         raise HttpError(400, f"The type {kind} has no schema: leave the type out to use one.")
     if kind == "JSON":
         if isinstance(data, HttpError):
@@ -81,16 +81,16 @@ async def _with_schema(
     if schema_id is None:
         path = f"{subject_path(subject)}/versions"
         if text is None:
-            found = await registry.request(
+            answer = await registry.request(
                 "GET", f"{path}/{'latest' if version is None else version}", keep_s=RECENT_S
             )
         else:
-            found = await registry.request(
+            answer = await registry.request(
                 "POST", path, {"schemaType": KINDS[kind], "schema": text}, keep_s=RECENT_S
             )
-        schema_id = required(json_object(found, "The registry's answer"), "id", int)
-        subject = optional(found, "subject", str) or subject  # it may be in a context
-        about = {"subject": subject, "schema_version": found.get("version")}
+        schema_id = required(json_object(answer, "The registry's answer"), "id", int)
+        subject = optional(answer, "subject", str) or subject  # it may be in a context
+        about = {"subject": subject, "schema_version": answer.get("version")}
     actual = _TYPES.get((await registry.source(schema_id, subject)).kind)
     if kind not in ("", actual):
         raise HttpError(400, f"Schema {schema_id} has the type {actual}, not {kind}.")
@@ -119,9 +119,11 @@ async def payload_json(
     registry: RegistryClient | None,
     batch: dict[SchemaData, DecodedRecord],
 ) -> bytes:
-    """Return a key or value as one line of JSON. wanted: a type or AUTO; data that is not of it gets a wider one.
+    """Return a key or value as one line of JSON.
 
-    item: the data with its schema, if that is to be tried. batch: the items that are already decoded.
+    `wanted` is a type or AUTO. Data that is not of that type falls back from JSON to STRING to BINARY. `item` is
+    the data with its schema id, if decoding by schema is to be tried. `batch` holds the items that are already
+    decoded.
     """
     if data is None:
         return b"null"
@@ -145,7 +147,11 @@ async def payload_json(
 
 
 def _payload_of(decoded: DecodedRecord, *, is_id_in_header: bool) -> JsonObject:
-    """Sent back, null data is no data, and an id goes before the data."""
+    """Return the JSON of decoded data.
+
+    It is marked as inexact if sending it back would write other bytes. That includes null, which would become no
+    data, and an id in a header, which would be put before the data.
+    """
     is_exact = decoded.is_exact and decoded.value is not None and not is_id_in_header
     return {
         "type": _TYPES[decoded.kind],

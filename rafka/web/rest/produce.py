@@ -35,16 +35,18 @@ BATCH_RECORDS_MAX = 1000
 
 
 class _Report(NamedTuple):
-    """delivery: None for a record that was refused before it was sent."""
+    """The outcome of one record, which may still be pending."""
 
     fields: JsonObject
     delivery: Delivery | None = None
+    """The pending write, or None for a record that was refused before it was sent."""
 
 
 class _CheckedRecord(NamedTuple):
-    """payloads: the content and description of the "key" and the "value", unless they are null."""
+    """A record that has passed validation, and is ready to be serialized and enqueued."""
 
     payloads: dict[str, tuple[bytes | SchemaValue, JsonObject]]
+    """The content and description of the "key" and the "value", unless they are null."""
     headers: list[tuple[str, bytes | None]]
     partition: int | None
     timestamp: int | None
@@ -63,19 +65,20 @@ async def produce_records(call: RestCall) -> ASGIApp:
 async def produce_batch(call: RestCall) -> JsonObject:
     """Produce a list of records, each with an id."""
     body = await _parse(call, await call.request.body(), is_batch=True)
-    entries = [json_object(one, "An entry") for one in required(body, "entries", list)]
-    ids = [required(one, "id", str) for one in entries]
+    entries = [json_object(entry, "An entry") for entry in required(body, "entries", list)]
+    ids = [required(entry, "id", str) for entry in entries]
     if not 0 < len(ids) == len(set(ids)) <= BATCH_RECORDS_MAX:
         raise HttpError(400, f"A batch has 1 to {BATCH_RECORDS_MAX} entries with different ids.")
     async with _producing(call) as producer:
-        records = [await _check(call, "BatchEntry", one) for one in entries]
+        records = [await _check(call, "BatchEntry", entry) for entry in entries]
         reports = await _enqueue_all(call, producer, records)
         results = [
-            {"id": name} | await _result(call, producer, one) for name, one in zip(ids, reports, strict=True)
+            {"id": name} | await _result(call, producer, report)
+            for name, report in zip(ids, reports, strict=True)
         ]
     return {
-        "successes": [one for one in results if one["error_code"] == 200],
-        "failures": [one for one in results if one["error_code"] != 200],
+        "successes": [result for result in results if result["error_code"] == 200],
+        "failures": [result for result in results if result["error_code"] != 200],
     }
 
 
@@ -128,8 +131,8 @@ class _ProduceStream:
             is_complete = False
             async for chunk in until_shutdown(request, request.stream()):
                 is_complete = not chunk
-                for at in range(0, len(chunk), BYTES_PER_TURN):
-                    await self._produce(framer.feed(chunk[at : at + BYTES_PER_TURN]))
+                for start in range(0, len(chunk), BYTES_PER_TURN):
+                    await self._produce(framer.feed(chunk[start : start + BYTES_PER_TURN]))
                     await asyncio.sleep(0)
             if is_complete:
                 framer.finish()
@@ -167,12 +170,15 @@ class _ProduceStream:
 
 @asynccontextmanager
 async def _producing(call: RestCall) -> AsyncIterator[Producer]:
-    """Borrow a producer. It would notice only minutes later that the topic has grown, or was created again."""
+    """Borrow a producer, and update its metadata if the topic has grown or was recreated.
+
+    By itself the producer would notice that only minutes later.
+    """
     async with call.caller.producer() as producer:
         topology = producer.machine.cluster.topology
-        known, (fresh,) = topology.topics.get(call.name("topic_name")), call.metadata.topics
-        if known is not None and (
-            known.topic_id != fresh.topic_id or len(known.leaders) < len(fresh.partitions)
+        cached, (fresh,) = topology.topics.get(call.name("topic_name")), call.metadata.topics
+        if cached is not None and (
+            cached.topic_id != fresh.topic_id or len(cached.leaders) < len(fresh.partitions)
         ):
             topology.learn(call.metadata)
         yield producer
@@ -211,14 +217,15 @@ async def _enqueue_all(
     """Enqueue records in order. Their data is serialized together, because a call to a worker is slow."""
     values = [
         content
-        for one in records
-        if isinstance(one, _CheckedRecord)
-        for content, _ in one.payloads.values()
+        for record in records
+        if isinstance(record, _CheckedRecord)
+        for content, _ in record.payloads.values()
         if isinstance(content, SchemaValue)
     ]
     encoded = await call.registry.encode_batch(values) if call.registry else {}
     return [
-        one if isinstance(one, _Report) else await _enqueue(call, producer, one, encoded) for one in records
+        record if isinstance(record, _Report) else await _enqueue(call, producer, record, encoded)
+        for record in records
     ]
 
 
@@ -281,16 +288,16 @@ async def _result(call: RestCall, producer: Producer, report: _Report) -> JsonOb
 def _with_header(
     headers: list[tuple[str, bytes | None]], name: str, value: bytes | None
 ) -> list[tuple[str, bytes | None]]:
-    """Return headers in which a name has this value, or (None) none."""
+    """Return the headers with `name` set to `value`, or without `name` if `value` is None."""
     if dict(headers).get(name) == value:
         return headers
-    return [one for one in headers if one[0] != name] + ([] if value is None else [(name, value)])
+    return [header for header in headers if header[0] != name] + ([] if value is None else [(name, value)])
 
 
 def _headers(record: JsonObject) -> list[tuple[str, bytes | None]]:
     headers = []
-    for given in optional(record, "headers", list) or ():
-        header = json_object(given, "A header", fields_of("Header"))
+    for entry in optional(record, "headers", list) or ():
+        header = json_object(entry, "A header", fields_of("Header"))
         text = optional(header, "value", str)
         headers.append((required(header, "name", str), None if text is None else from_base64(text)))
     return headers

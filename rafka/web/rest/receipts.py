@@ -1,4 +1,7 @@
-"""Gives the documents of a partition's hash tree, as its leader has made them."""
+"""Receipts: signed proofs, from a partition's hash tree, that a record is stored.
+
+The partition's leader makes these documents, and the handlers pass them on.
+"""
 
 from rafka.client.errors import BrokerError
 from rafka.client.network.discovery import fetch_metadata
@@ -66,7 +69,7 @@ async def _fetch(call: RestCall, request: DescribeProducersRequest) -> JsonObjec
     def once() -> Steps[JsonObject]:
         nonlocal attempts
         if (attempts := attempts + 1) > 1:
-            yield from fetch_metadata([one.name for one in request.topics], admin.topology)
+            yield from fetch_metadata([topic.name for topic in request.topics], admin.topology)
         return (yield from fetch_document(admin.topology, request))
 
     try:

@@ -25,21 +25,21 @@ from rafka.web.rest.shapes import (
 
 @attrs.frozen
 class RestRoute:
-    """gives, takes: the shapes of response and request. The handler's docstring is the summary.
-
-    scope: tells apart the operations that have one handler.
-    """
+    """One operation of the HTTP API. The handler's docstring is published as its OpenAPI summary."""
 
     method: str
     path: str
     handler: Callable[[RestCall], Awaitable[JsonObject | ASGIApp | None]]
     gives: str = ""
+    """The name in SHAPES of the response's body, or "" if there is none."""
     takes: str = ""
+    """The name in SHAPES of the request's body, or "" if there is none."""
     status: int = attrs.Factory(lambda self: 200 if self.gives else 204, takes_self=True)
     query: Mapping[str, JsonObject] = attrs.Factory(dict)
     media_type: str = "application/json"
     body_bytes_max: int = 1 << 20
     scope: str = ""
+    """Distinguishes the ids of operations that share a handler."""
 
 
 def _config_routes(path: str, scope: str) -> list[RestRoute]:

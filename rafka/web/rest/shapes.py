@@ -40,7 +40,7 @@ def _enum(*choices: str) -> JsonObject:
 
 
 def _codes(kind: type[IntEnum]) -> JsonObject:
-    return _enum(*(one.name for one in kind if one))
+    return _enum(*(code.name for code in kind if code))
 
 
 def _links(*names: str) -> JsonObject:
@@ -48,13 +48,17 @@ def _links(*names: str) -> JsonObject:
 
 
 def _resource(kind: str, /, **fields: JsonObject) -> dict[str, JsonObject]:
-    own = {"kind": _TEXT, "metadata": _object("self", self=_TEXT, resource_name=_TEXT), "cluster_id": _TEXT}
+    common = {
+        "kind": _TEXT,
+        "metadata": _object("self", self=_TEXT, resource_name=_TEXT),
+        "cluster_id": _TEXT,
+    }
     listed = {
         "kind": _TEXT,
         "metadata": _object("self", self=_TEXT, next=_nullable(_TEXT)),
         "data": _array(shape(kind)),
     }
-    return {kind: _object(*own, **own, **fields), f"{kind}List": _object(*listed, **listed)}
+    return {kind: _object(*common, **common, **fields), f"{kind}List": _object(*listed, **listed)}
 
 
 def _document(kind: str, /, **fields: JsonObject) -> JsonObject:
@@ -82,7 +86,7 @@ REMARKS = {
     "is_exact": {**_FLAG, "description": "False if sending this back would not write the same bytes."},
     "error": {**_TEXT, "description": "Why the schema that the data seems to name was not used."},
 }
-"""Of a key or value that was read. They are ignored when it is sent back."""
+"""Fields that describe a key or value that was read. They are ignored when it is sent back."""
 _DECODED = {"schema_id": _INT, "schema_guid": _TEXT, "message": _TEXT}
 _READ = _nullable(_object("type", "data", type=_enum(*PAYLOAD_TYPES), data={}, **_DECODED, **REMARKS))
 _WRITTEN = _object("type", "size", size=_INT, **_SCHEMA)

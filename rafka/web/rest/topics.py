@@ -32,8 +32,8 @@ from rafka.web.rest.shapes import fields_of
 async def list_topics(call: RestCall) -> JsonObject:
     """List the topics, except internal ones."""
     response = await call.send(metadata_request(None), MetadataResponse)
-    topics = sorted(map(describe_topic, response.topics), key=lambda one: one.name)
-    return call.collection("Topic", (_described(call, one) for one in topics if not one.is_internal))
+    topics = sorted(map(describe_topic, response.topics), key=lambda topic: topic.name)
+    return call.collection("Topic", (_described(call, topic) for topic in topics if not topic.is_internal))
 
 
 async def get_topic(call: RestCall) -> JsonObject:
@@ -46,7 +46,8 @@ async def create_topic(call: RestCall) -> Response:
     body = await json_body(call.request, fields_of("NewTopic"))
     partitions, replicas = optional(body, "partitions_count", int), optional(body, "replication_factor", int)
     configs = [
-        json_object(one, "A config", fields_of("Setting")) for one in optional(body, "configs", list) or ()
+        json_object(config, "A config", fields_of("Setting"))
+        for config in optional(body, "configs", list) or ()
     ]
     placed = optional(body, "replicas_assignments", dict) or {}
     wanted = CreatableTopic(
@@ -56,13 +57,13 @@ async def create_topic(call: RestCall) -> Response:
         if replicas is None
         else integer(str(replicas), "replication_factor", -1, 0x7FFF),
         configs=[
-            CreatableTopicConfig(name=short(required(one, "name", str)), value=setting_text(one))
-            for one in configs
+            CreatableTopicConfig(name=short(required(config, "name", str)), value=setting_text(config))
+            for config in configs
         ],
         assignments=[
             CreatableReplicaAssignment(
                 partition_index=integer(index, "partition"),
-                broker_ids=[integer(str(one), "broker") for one in required(placed, index, list)],
+                broker_ids=[integer(str(broker), "broker") for broker in required(placed, index, list)],
             )
             for index in placed
         ],
@@ -89,7 +90,7 @@ async def delete_topic(call: RestCall) -> None:
 
 async def list_partitions(call: RestCall) -> JsonObject:
     """List a topic's partitions."""
-    return call.collection("Partition", (_partition(call, one) for one in call.topic.partitions))
+    return call.collection("Partition", (_partition(call, partition) for partition in call.topic.partitions))
 
 
 async def get_partition(call: RestCall) -> JsonObject:
@@ -99,19 +100,20 @@ async def get_partition(call: RestCall) -> JsonObject:
 
 async def get_offsets(call: RestCall) -> JsonObject:
     """Return a partition's first offset and its end."""
-    place = TopicPartition(call.name("topic_name"), _chosen(call).partition)
+    partition = TopicPartition(call.name("topic_name"), _chosen(call).partition)
     first, end = [
-        (await call.caller.admin.list_offsets({place: time}))[place].offset for time in (EARLIEST, LATEST)
+        (await call.caller.admin.list_offsets({partition: time}))[partition].offset
+        for time in (EARLIEST, LATEST)
     ]
     return _in_partition(
-        call, "PartitionWithOffsets", place.partition, earliest_offset=first, latest_offset=end
+        call, "PartitionWithOffsets", partition.partition, earliest_offset=first, latest_offset=end
     )
 
 
 async def list_replicas(call: RestCall) -> JsonObject:
     """List a partition's replicas."""
     partition = _chosen(call)
-    return call.collection("Replica", (_replica(call, partition, one) for one in partition.replicas))
+    return call.collection("Replica", (_replica(call, partition, broker) for broker in partition.replicas))
 
 
 async def get_replica(call: RestCall) -> JsonObject:
@@ -130,9 +132,9 @@ async def list_reassignments(call: RestCall) -> JsonObject:
 async def get_reassignment(call: RestCall) -> JsonObject:
     """Describe the move of a partition's replicas."""
     index = _chosen(call).partition
-    for one in await _reassignments(call):
-        if one["partition_id"] == index:
-            return one
+    for reassignment in await _reassignments(call):
+        if reassignment["partition_id"] == index:
+            return reassignment
     raise HttpError(404, "The partition's replicas are not being moved.")
 
 
@@ -143,16 +145,16 @@ async def _reassignments(call: RestCall) -> list[JsonObject]:
     return [
         call.resource(
             "Reassignment",
-            ("topics", topic.name, "partitions", one.partition_index, "reassignment"),
+            ("topics", topic.name, "partitions", partition.partition_index, "reassignment"),
             topic_name=topic.name,
-            partition_id=one.partition_index,
-            adding_replicas=list(one.adding_replicas),
-            removing_replicas=list(one.removing_replicas),
-            replicas=call.link("topics", topic.name, "partitions", one.partition_index, "replicas"),
+            partition_id=partition.partition_index,
+            adding_replicas=list(partition.adding_replicas),
+            removing_replicas=list(partition.removing_replicas),
+            replicas=call.link("topics", topic.name, "partitions", partition.partition_index, "replicas"),
         )
         for topic in response.topics
         if call.request.path_params.get("topic_name") in (None, topic.name)
-        for one in topic.partitions
+        for partition in topic.partitions
     ]
 
 

@@ -20,39 +20,41 @@ ROWS_DEFAULT, ROWS_MAX = 1000, 100_000
 async def list_views(call: RestCall) -> JsonObject:
     """List the materialized views."""
     admin = call.caller.admin
-    found = await admin.run(persist(lambda: read_definitions(admin.topology, Compression())), "listing views")
+    definitions = await admin.run(
+        persist(lambda: read_definitions(admin.topology, Compression())), "listing views"
+    )
     views = (
         call.resource(
             "View",
-            ("topics", one.name),
-            view_name=one.name,
-            query=one.query,
-            columns=[{"name": name, "type": kind} for name, kind in one.columns.items()],
-            rows=call.link("views", one.name, "rows"),
+            ("topics", view.name),
+            view_name=view.name,
+            query=view.query,
+            columns=[{"name": name, "type": kind} for name, kind in view.columns.items()],
+            rows=call.link("views", view.name, "rows"),
         )
-        for one in found
-        if one.is_view
+        for view in definitions
+        if view.is_view
     )
     return call.collection("View", views)
 
 
 async def read_rows(call: RestCall) -> JsonObject:
     """Get the committed rows of a materialized view, in the order of their keys."""
-    admin, given, records = (
+    admin, query, records = (
         call.caller.admin,
         call.request.query_params,
         LatestRecords(call.name("topic_name")),
     )
-    limit = integer(given.get("limit", str(ROWS_DEFAULT)), "limit", 1, ROWS_MAX)
+    limit = integer(query.get("limit", str(ROWS_DEFAULT)), "limit", 1, ROWS_MAX)
     try:
         await admin.run(persist(lambda: records.refresh(admin.topology, Compression())), "reading a view")
     except ViewTooLarge as error:
         raise HttpError(413, f"{error}.") from None
     keyed = sorted(
         ((key.decode(errors="replace"), row) for (_, key), row in records.rows.items()),
-        key=lambda one: one[0],
+        key=lambda pair: pair[0],
     )
-    rows = [(key, row) for key, row in keyed if key > given.get("after", "") and key == given.get("key", key)]
+    rows = [(key, row) for key, row in keyed if key > query.get("after", "") and key == query.get("key", key)]
     page = rows[:limit]
     if not all(ViewLineage.of(row[2]) and is_json(row[1] or b"") for _, row in page):
         raise HttpError(404, f"The topic {records.topic} is no view.")

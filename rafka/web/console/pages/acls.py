@@ -22,10 +22,14 @@ from rafka.web.console.page import PageError, PageRequest, SortKeys
 from rafka.web.console.rendering import url
 
 CHOICES: Mapping[str, Mapping[str, str]] = {
-    "operation": {one.name: one.label for one in AclOperation if one >= AclOperation.ALL},
-    "resource": {one.name: one.label for one in OPERATIONS},
-    "pattern": {one.name: one.label for one in (PatternType.LITERAL, PatternType.PREFIXED)},
-    "permission": {one.name: one.label for one in (AclPermission.ALLOW, AclPermission.DENY)},
+    "operation": {
+        operation.name: operation.label for operation in AclOperation if operation >= AclOperation.ALL
+    },
+    "resource": {resource_type.name: resource_type.label for resource_type in OPERATIONS},
+    "pattern": {pattern.name: pattern.label for pattern in (PatternType.LITERAL, PatternType.PREFIXED)},
+    "permission": {
+        permission.name: permission.label for permission in (AclPermission.ALLOW, AclPermission.DENY)
+    },
 }
 ORDERS: SortKeys[Acl] = {
     "Principal": lambda acl: acl.principal,
@@ -61,8 +65,8 @@ async def create(page: PageRequest) -> Response:
         name=CLUSTER_NAME if acl.resource_type == ResourceType.CLUSTER else acl.name.strip(),
     )
     if acl.operation not in (AclOperation.ALL, *OPERATIONS[acl.resource_type]):
-        known = ", ".join(one.label for one in OPERATIONS[acl.resource_type])
-        raise PageError(f"The operations on a {acl.resource_type.label} are {known} and All.")
+        labels = ", ".join(operation.label for operation in OPERATIONS[acl.resource_type])
+        raise PageError(f"The operations on a {acl.resource_type.label} are {labels} and All.")
     if not acl.name or (
         WILDCARD in acl.name and (acl.name, acl.pattern_type) != (WILDCARD, PatternType.LITERAL)
     ):

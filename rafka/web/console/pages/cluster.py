@@ -19,11 +19,14 @@ from rafka.web.console.topics import is_internal
 
 
 class DiskUse(NamedTuple):
-    """In bytes. logs: of the broker's replicas; free, total: of its fullest volume, or -1."""
+    """A broker's use of disk space, in bytes."""
 
     logs: int
+    """The size of the broker's replicas."""
     free: int
+    """The free space of its fullest volume, or -1 if unknown."""
     total: int
+    """The capacity of that volume, or -1 if unknown."""
 
 
 async def overview(page: PageRequest) -> Response:
@@ -33,19 +36,19 @@ async def overview(page: PageRequest) -> Response:
         _health(page), page.admin.perform(lambda _: describe_brokers(metadata))
     )
     silent = health.unreachable if health else {}
-    nodes = [one.node_id for one in metadata.brokers if one.node_id not in silent]
+    nodes = [broker.node_id for broker in metadata.brokers if broker.node_id not in silent]
     directories, _ = await page.admin.perform(lambda _: log_dirs(nodes, None))
-    topics = [one for one in metadata.topics if not is_internal(one)]
+    topics = [topic for topic in metadata.topics if not is_internal(topic)]
     unhealthy = health.unhealthy if health else []
-    disks = {node: _disk_use(some) for node, some in directories.items() if some}
-    lagging = Counter(node for one in unhealthy for node in one.replicas if node not in one.in_sync)
+    disks = {node: _disk_use(node_dirs) for node, node_dirs in directories.items() if node_dirs}
+    lagging = Counter(node for state in unhealthy for node in state.replicas if node not in state.in_sync)
     orders: SortKeys[BrokerStatus] = {
-        "Broker": lambda one: one.node_id,
-        "Leaders": lambda one: one.leaders,
-        "Replicas": lambda one: one.replicas,
-        "Lagging": lambda one: lagging[one.node_id],
-        "Logs": lambda one: disks[one.node_id].logs if one.node_id in disks else None,
-        "Disk": lambda one: disks[one.node_id].free if one.node_id in disks else None,
+        "Broker": lambda broker: broker.node_id,
+        "Leaders": lambda broker: broker.leaders,
+        "Replicas": lambda broker: broker.replicas,
+        "Lagging": lambda broker: lagging[broker.node_id],
+        "Logs": lambda broker: disks[broker.node_id].logs if broker.node_id in disks else None,
+        "Disk": lambda broker: disks[broker.node_id].free if broker.node_id in disks else None,
     }
     return page.render(
         "cluster.html",
@@ -57,10 +60,10 @@ async def overview(page: PageRequest) -> Response:
         silent=silent,
         disks=disks,
         topics=len(topics),
-        partitions=sum(len(one.partitions) for one in topics),
+        partitions=sum(len(topic.partitions) for topic in topics),
         all_topics=len(metadata.topics),
-        all_partitions=sum(len(one.partitions) for one in metadata.topics),
-        unhealthy=page.listed(unhealthy, lambda one: str(TopicPartition(one.topic, one.partition)), 20),
+        all_partitions=sum(len(topic.partitions) for topic in metadata.topics),
+        unhealthy=page.listed(unhealthy, lambda state: str(TopicPartition(state.topic, state.partition)), 20),
         lagging=lagging,
         **known_rates(page),
     )
@@ -80,7 +83,7 @@ async def _health(page: PageRequest) -> ClusterHealth | None:
 
 
 def _disk_use(directories: list[DescribeLogDirsResult]) -> DiskUse:
-    fullest = min(directories, key=lambda one: one.usable_bytes / max(one.total_bytes, 1))
-    topics = (topic for one in directories for topic in one.topics)
-    logs = sum(one.partition_size for topic in topics for one in topic.partitions)
+    fullest = min(directories, key=lambda directory: directory.usable_bytes / max(directory.total_bytes, 1))
+    topics = (topic for directory in directories for topic in directory.topics)
+    logs = sum(partition.partition_size for topic in topics for partition in topic.partitions)
     return DiskUse(logs, fullest.usable_bytes, fullest.total_bytes)

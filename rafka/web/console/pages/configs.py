@@ -1,4 +1,4 @@
-"""The settings of a topic or a broker, each with the broker's own sentence on it."""
+"""The settings of a topic, a group or a broker, each with the broker's description of it."""
 
 import re
 from collections.abc import Sequence
@@ -32,12 +32,14 @@ COMMON = (*RETENTION_KEYS, "min.insync.replicas", "max.message.bytes", "compress
 
 
 class SettingRow(NamedTuple):
-    """source: "" for a default; inherited: the value without that source, if the broker tells it."""
+    """One setting, as a row of the table."""
 
     name: str
     value: str | None
     source: str
+    """Where the value was set, or "" for a default."""
     inherited: str | None
+    """The value that would apply without that source, if the broker reports it."""
     sentence: str
 
 
@@ -65,7 +67,7 @@ async def of_group(page: PageRequest) -> Response:
 async def of_broker(page: PageRequest) -> Response:
     """Show a broker's settings."""
     node = page.number("broker")
-    if all(one.node_id != node for one in (await page.admin.metadata([])).brokers):
+    if all(broker.node_id != node for broker in (await page.admin.metadata([])).brokers):
         raise PageError(f"No broker {node} is running.", 404)
     rows = await _settings(page, BROKER, str(node), node)
     return page.render(
@@ -88,7 +90,7 @@ async def _alter(page: PageRequest, kind: int, owner: str, back: str) -> Respons
     if page.is_confirmed:
         await page.admin.alter_configs(owner, {name: text}, kind)
         return page.done(f"{'Reset' if text is None else 'Changed'} {name}.", back)
-    row = next((one for one in await _settings(page, kind, owner) if one.name == name), None)
+    row = next((setting for setting in await _settings(page, kind, owner) if setting.name == name), None)
     if row is None:
         raise PageError(f"{'Topics' if kind == TOPIC else 'Groups'} have no setting {name}.")
     effect = f"This changes a setting of {owner}. {row.sentence.replace('`', '')}"
@@ -106,19 +108,21 @@ async def _settings(
     """Return the resource's own settings, then those whose names begin as one of `first`, then the rest."""
 
     def rank(one: DescribeConfigsResourceResult) -> tuple[bool, int, int, str]:
-        at = next((at for at, start in enumerate(first) if one.name.startswith(start)), len(first))
-        return one.config_source not in (TOPIC_SOURCE, GROUP_SOURCE), at, one.config_source, one.name
+        priority = next(
+            (priority for priority, start in enumerate(first) if one.name.startswith(start)), len(first)
+        )
+        return one.config_source not in (TOPIC_SOURCE, GROUP_SOURCE), priority, one.config_source, one.name
 
     resource = DescribeConfigsResource(resource_type=kind, resource_name=name, configuration_keys=None)
     request = DescribeConfigsRequest(resources=[resource], include_synonyms=True, include_documentation=True)
     (result,) = (await page.admin.call(request, DescribeConfigsResponse, node=node)).results
     check_exists(result.error_code, name)
-    return [_row(one) for one in sorted(result.configs, key=rank)]
+    return [_row(entry) for entry in sorted(result.configs, key=rank)]
 
 
 def _row(entry: DescribeConfigsResourceResult) -> SettingRow:
     source = "" if entry.config_source == DEFAULT_SOURCE else SOURCES.get(entry.config_source, "")
-    below = next((one for one in entry.synonyms if one.source != entry.config_source), None)
+    below = next((synonym for synonym in entry.synonyms if synonym.source != entry.config_source), None)
     inherited = None if below is None else below.value
     if below is not None and not below.name.endswith(entry.name.rpartition(".")[2]):
         inherited = f"{below.name}={inherited}"  # its unit may differ, as that of log.retention.hours

@@ -36,29 +36,29 @@ ACTIONS = {
 }
 """Method, path, the word for the result, and the effect to confirm."""
 PIPELINE_ORDERS: SortKeys[ConnectorStatus] = {
-    "Pipeline": lambda one: one.pipeline.casefold(),
-    "Connector": lambda one: (one.type, one.role),
-    "State": lambda one: one.state,
-    "Progress": lambda one: one.written,
+    "Pipeline": lambda status: status.pipeline.casefold(),
+    "Connector": lambda status: (status.type, status.role),
+    "State": lambda status: status.state,
+    "Progress": lambda status: status.written,
 }
 OWN_TOPICS = {"records": "Records on their way", "offsets": "Positions of the source"}
 
 
 async def listing(page: PageRequest) -> Response:
     """Show the connectors and their states."""
-    found = await _call(page, "GET", "/connectors?expand=status") if page.settings.connect_url else {}
+    connectors = await _call(page, "GET", "/connectors?expand=status") if page.settings.connect_url else {}
     orders: SortKeys[str] = {
         "Connector": str.casefold,
-        "State": lambda name: found[name]["status"]["connector"]["state"],
-        "Type": lambda name: found[name]["status"].get("type"),
+        "State": lambda name: connectors[name]["status"]["connector"]["state"],
+        "Type": lambda name: connectors[name]["status"].get("type"),
     }
     now_ms = time.time_ns() // 1_000_000
     return page.render(
         "services/connectors.html",
-        names=page.listed(sorted(found), orders=orders),
-        connectors=found,
+        names=page.listed(sorted(connectors), orders=orders),
+        connectors=connectors,
         pipelines=page.listed(
-            await _statuses(page, now_ms), lambda one: one.pipeline, orders=PIPELINE_ORDERS
+            await _statuses(page, now_ms), lambda status: status.pipeline, orders=PIPELINE_ORDERS
         ),
         now_ms=now_ms,
     )
@@ -67,20 +67,22 @@ async def listing(page: PageRequest) -> Response:
 async def pipeline(page: PageRequest) -> Response:
     """Show all that the connectors of a pipeline report, and the places where it keeps its progress."""
     name, now_ms = page.text("name"), time.time_ns() // 1_000_000
-    statuses = [one for one in await _statuses(page, now_ms) if one.pipeline == name]
+    statuses = [status for status in await _statuses(page, now_ms) if status.pipeline == name]
     if not statuses:
         raise PageError(f"No pipeline {name} has reported its status.", 404)
-    topics = {one.name for one in (await page.admin.metadata(None)).topics}
-    groups = {one.group_id for one in await page.admin.list_groups()}
-    own = f"connect-{name}"
+    topics = {topic.name for topic in (await page.admin.metadata(None)).topics}
+    groups = {group.group_id for group in await page.admin.list_groups()}
+    prefix = f"connect-{name}"
     return page.render(
         "services/pipeline.html",
         statuses=statuses,
         now_ms=now_ms,
         status_topic=STATUS_TOPIC,
-        group=own if own in groups else None,
+        group=prefix if prefix in groups else None,
         topics={
-            what: f"{own}-{suffix}" for suffix, what in OWN_TOPICS.items() if f"{own}-{suffix}" in topics
+            what: f"{prefix}-{suffix}"
+            for suffix, what in OWN_TOPICS.items()
+            if f"{prefix}-{suffix}" in topics
         },
     )
 
@@ -118,7 +120,7 @@ async def create(page: PageRequest) -> Response:
 async def configure(page: PageRequest) -> Response:
     """Replace a connector's settings. A secret that is still masked keeps its value."""
     name, before = page.text("name"), await _call(page, "GET", f"{_path(page)}/config")
-    after = {key: before.get(key) if one == MASK else one for key, one in _config(page).items()}
+    after = {key: before.get(key) if value == MASK else value for key, value in _config(page).items()}
     if page.is_confirmed:
         await _call(page, "PUT", f"{_path(page)}/config", after)
         return page.done(f"Changed the settings of {name}.", url("/connector", name=name))
@@ -173,6 +175,6 @@ def _config(page: PageRequest) -> dict[str, object]:
 
 def _masked(config: Mapping[str, object]) -> dict[str, object]:
     return {
-        name: MASK if one and (SECRET_NAME.search(name) or SECRET_VALUE.search(str(one))) else one
-        for name, one in config.items()
+        name: MASK if value and (SECRET_NAME.search(name) or SECRET_VALUE.search(str(value))) else value
+        for name, value in config.items()
     }

@@ -1,7 +1,10 @@
-"""Dead-letter queues, and the redrive of letters to the partitions that they came from.
+"""Dead-letter queues, and redriving their records.
 
-A letter stays in its queue. `redrives.py` records those that were sent, so "Redrive all" repeats one only after a
-failure between a write and its commit.
+A "letter" is a record in such a queue. To "redrive" it is to append the failed record again to the partition that
+it came from. The letter stays in its queue. `redrives.py` records which letters were redriven, so "Redrive all"
+repeats one only after a failure between the write and the commit of that progress.
+
+A `RecordRow` is a tuple of key, value, headers, timestamp and offset.
 """
 
 from collections import Counter
@@ -45,19 +48,19 @@ AUDIENCE = "Every group that reads the topic gets the record again. The letter s
 
 async def listing(page: PageRequest) -> Response:
     """Show the topics that are dead-letter queues by their name or their settings."""
-    topics = {one.name or "": one for one in (await page.admin.metadata(None)).topics}
+    topics = {topic.name or "": topic for topic in (await page.admin.metadata(None)).topics}
     names = set(filter(QUEUE_NAME.search, topics))
     if 0 < len(topics) <= DESCRIBED_TOPICS_MAX:
         settings = await settings_of(page, topics, [ENABLED])
-        names |= {name for name, one in settings.items() if one.get(ENABLED) == "true"}
-    found = page.matching(sorted(names), str)
-    usages = await usages_of(page, [topics[name] for name in found if page.is_sorted_by("Letters", "Size")])
+        names |= {name for name, configs in settings.items() if configs.get(ENABLED) == "true"}
+    matches = page.matching(sorted(names), str)
+    usages = await usages_of(page, [topics[name] for name in matches if page.is_sorted_by("Letters", "Size")])
     orders: SortKeys[str] = {
         "Queue": str.casefold,
         "Letters": lambda name: usages[name].records,
         "Size": lambda name: usages[name].size_bytes,
     }
-    queues = page.listed(found, orders=orders)
+    queues = page.listed(matches, orders=orders)
     usages = usages or await usages_of(page, [topics[name] for name in queues.rows])
     return page.render("group/queues.html", queues=queues, usages=usages)
 
@@ -85,17 +88,17 @@ async def queue(page: PageRequest) -> Response:
         return await decoder.record(partition, row)
 
     scan = RecordScan(query.fetch, select, True, PAGE_RECORDS, None, query.prepare)
-    found = await scan.page(await query.ranges(logs))
-    errors = [*query.errors, *found.errors.values()]
-    if errors and not found.records:
+    result = await scan.page(await query.ranges(logs))
+    errors = [*query.errors, *result.errors.values()]
+    if errors and not result.records:
         raise errors[0]
     progress = dict.fromkeys(logs, RedriveProgress())
     with suppress(NotAuthorized):
         progress = await _progress(page, logs)
-    more = page.link(rest=ranges_text(found.rest)) if found.rest else None
+    more = page.link(rest=ranges_text(result.rest)) if result.rest else None
     return page.render(
         "group/letters.html",
-        letters=found.records,
+        letters=result.records,
         origins=origins,
         progress=progress,
         waiting=sum(progress[index].waiting(log) for index, log in logs.items()),
@@ -106,13 +109,15 @@ async def queue(page: PageRequest) -> Response:
 
 async def redrive_one(page: PageRequest) -> Response:
     """Send one letter back, and note that for "Redrive all"."""
-    place, letter = await linked_record(page)
+    queue_partition, letter = await linked_record(page)
     target, record = await _Originals(page).of(letter)
-    back, offset = url("/dead-letters", place.topic), letter[4]
+    back, offset = url("/dead-letters", queue_partition.topic), letter[4]
     if not page.is_confirmed:
         effect = f"This appends the failed record to {target}. {AUDIENCE}"
         with suppress(NotAuthorized):
-            if (await _progress(page, [place.partition]))[place.partition].has_passed(offset):
+            if (await _progress(page, [queue_partition.partition]))[queue_partition.partition].has_passed(
+                offset
+            ):
                 effect = f"This letter was redriven before. {effect}"
         return page.confirm("Redrive letter", effect, back)
     async with page.state.redrives, page.session.producer() as producer:
@@ -121,9 +126,9 @@ async def redrive_one(page: PageRequest) -> Response:
         )
         notice = f"Redrove the letter to offset {sent.offset} of {target}."
         try:
-            progress = (await _progress(page, [place.partition]))[place.partition]
-            start = (await page.admin.perform(offsets_at, [place], EARLIEST))[place]
-            await _store(page, place.partition, progress.moved(start, [offset]))
+            progress = (await _progress(page, [queue_partition.partition]))[queue_partition.partition]
+            start = (await page.admin.perform(offsets_at, [queue_partition], EARLIEST))[queue_partition]
+            await _store(page, queue_partition.partition, progress.moved(start, [offset]))
         except RafkaError as error:
             notice += f" “Redrive all” would send it again, since that was not noted: {explained(error)}"
     return page.done(notice, back)
@@ -147,7 +152,7 @@ async def redrive_all(page: PageRequest) -> Response:
         room -= len(plan[partition])
         async for rows, _ in forward(query.fetch, partition, plan[partition]):
             origins = (origin_of(row[2]) for row in rows if not progress.has_passed(row[4]))
-            targets.update(one.topic if one else "(none named: skipped)" for one in origins)
+            targets.update(origin.topic if origin else "(none named: skipped)" for origin in origins)
     effect = (
         f"This appends the failed records of {counted(targets.total(), 'letter')} to their topics. "
         "Every group that reads those topics gets them again. The letters stay in the queue."
@@ -167,8 +172,8 @@ async def _progress(page: PageRequest, indexes: Iterable[int]) -> dict[int, Redr
 async def _store(page: PageRequest, partition: int, progress: RedriveProgress) -> None:
     if len(progress.metadata) > METADATA_CHARS_MAX:
         raise PageError(f"{len(progress.singles) - 1:,} letters of this partition were redriven singly.")
-    place = TopicPartition(page.text("topic"), partition)
-    steps = persist(partial(store_progress, page.admin.topology, place, progress))
+    queue_partition = TopicPartition(page.text("topic"), partition)
+    steps = persist(partial(store_progress, page.admin.topology, queue_partition, progress))
     await page.admin.run(steps, "noting the redriven letters")
 
 
@@ -181,19 +186,19 @@ async def _redrive(page: PageRequest, query: RecordQuery, ranges: Mapping[int, r
             await _store(page, partition, progress.moved(offsets.start))
             async for rows, rest in forward(query.fetch, partition, offsets):
                 records = []
-                for row in (one for one in rows if not progress.has_passed(one[4])):
+                for row in (letter for letter in rows if not progress.has_passed(letter[4])):
                     try:
-                        (topic, index), one = await originals.of(row)
+                        (topic, index), original = await originals.of(row)
                     except PageError as error:
                         skipped.append(str(error))
                         continue
                     records.append(
                         await producer.enqueue(
-                            topic, one.value, key=one.key, headers=one.headers, partition=index
+                            topic, original.value, key=original.key, headers=original.headers, partition=index
                         )
                     )
                 await producer.flush()
-                sent += len([await producer.confirmed(one) for one in records])
+                sent += len([await producer.confirmed(delivery) for delivery in records])
                 await _store(page, partition, progress.moved(min(rest.start, offsets.stop)))
     return f"Redrove {counted(sent, 'letter')}." + (
         f" Skipped {len(skipped):,}. {skipped[0]}" if skipped else ""
@@ -212,7 +217,9 @@ class _Originals:
         """Return a record. Its batch is kept, since the next letter is usually of the same one."""
         if (place, offset) not in self._batch:
             batches = await self._page.admin.perform(fetch_batches, place, offset, 1)
-            self._batch = {(place, row[4]): row for one in batches for row in one.rows(CODECS, 0, INT64_MAX)}
+            self._batch = {
+                (place, row[4]): row for batch in batches for row in batch.rows(CODECS, 0, INT64_MAX)
+            }
         return self._batch.get((place, offset))
 
     async def of(self, letter: RecordRow) -> tuple[TopicPartition, Record]:
@@ -220,22 +227,22 @@ class _Originals:
         key, value, headers, _, offset = letter
         if (origin := origin_of(headers)) is None:
             raise PageError(f"The letter at offset {offset} has no headers that name its origin.")
-        place = TopicPartition(origin.topic, origin.partition)
+        partition = TopicPartition(origin.topic, origin.partition)
         if origin.topic not in self._partitions:
             self._partitions[origin.topic] = 0
             with suppress(NotThere):
                 self._partitions[origin.topic] = len((await self._page.topic(origin.topic)).partitions)
         if origin.partition >= self._partitions[origin.topic]:
-            raise PageError(f"The letter at offset {offset} came from {place}, which no longer exists.")
+            raise PageError(f"The letter at offset {offset} came from {partition}, which no longer exists.")
         if origin.prefix == SHARE_PREFIX:  # such a letter lacks the record's headers, and may lack all of it
             is_copy = (key, value) != (None, None)
-            original = await self._original(place, origin.offset)
+            original = await self._original(partition, origin.offset)
             if original is not None and (not is_copy or original[:2] == (key, value)):
-                return place, Record(*original[:3])
+                return partition, Record(*original[:3])
             if not is_copy:
                 raise PageError(
                     f"The letter at offset {offset} holds no copy of its record, which is deleted."
                 )
-        return place, Record(
-            key, value, tuple(one for one in headers if not one[0].startswith(origin.prefix))
+        return partition, Record(
+            key, value, tuple(header for header in headers if not header[0].startswith(origin.prefix))
         )

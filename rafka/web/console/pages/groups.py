@@ -39,11 +39,11 @@ GROUPS_PER_PAGE = 25
 AGE = "Oldest unread"
 QUEUE_SETTING = "errors.deadletterqueue.topic.name"
 AGES_MAX = 200
-"""The number of records that one page reads for their timestamps, unless it is sorted by them."""
+"""The most records that one page reads to compute ages from their timestamps, unless it is sorted by age."""
 MEMBER_ORDERS: SortKeys[MemberDescription] = {
-    "Client": lambda one: one.client_id,
-    "Host": lambda one: one.host,
-    "Partitions": lambda one: len(one.partitions),
+    "Client": lambda member: member.client_id,
+    "Host": lambda member: member.host,
+    "Partitions": lambda member: len(member.partitions),
 }
 PLANNED = re.compile(r"(\S{1,249}):([0-9]{1,9}):([0-9]{1,18})")
 
@@ -61,13 +61,14 @@ async def of_topic(page: PageRequest) -> Response:
 
 async def readers(page: PageRequest) -> list[GroupListing]:
     """Return the groups that have offsets in the page's topic."""
-    places = [
-        TopicPartition(page.text("topic"), one.partition_index) for one in (await page.topic()).partitions
+    partitions = [
+        TopicPartition(page.text("topic"), partition.partition_index)
+        for partition in (await page.topic()).partitions
     ]
 
     def offsets(topology: Topology, group: GroupListing) -> Steps[dict[TopicPartition, int]]:
         node = yield from find_coordinator(topology, group.group_id)
-        return (yield from committed_in(topology, node, group.group_id, group.type.lower(), places))
+        return (yield from committed_in(topology, node, group.group_id, group.type.lower(), partitions))
 
     found = []
     for group in await page.admin.list_groups():
@@ -78,7 +79,7 @@ async def readers(page: PageRequest) -> list[GroupListing]:
 
 
 async def _table(page: PageRequest, listed: list[GroupListing], topic: str | None) -> dict[str, object]:
-    """Return a page of groups. Lags and ages are fetched for that page only, but for those that sort the list."""
+    """Return a page of groups. Lags and ages are fetched for that page only, unless the list is sorted by them."""
     metadata = await page.admin.metadata(None)
     offline = offline_partitions(metadata)
     lags: dict[str, GroupLag] = {}
@@ -87,37 +88,41 @@ async def _table(page: PageRequest, listed: list[GroupListing], topic: str | Non
     async def fetch_lag(name: str) -> None:
         with suppress(ClientError):  # the group's own page gives the cause
             if lag := await page.admin.perform(group_lag, metadata, name, offline):
-                shown = {place: one for place, one in lag.partitions.items() if topic in (None, place.topic)}
+                shown = {
+                    partition: partition_lag
+                    for partition, partition_lag in lag.partitions.items()
+                    if topic in (None, partition.topic)
+                }
                 lags[name] = GroupLag(lag.group, lag.coordinator, shown)
 
     async def fetch_lags(groups: Sequence[GroupListing]) -> None:
         for start in range(0, len(groups), GROUPS_PER_PAGE):
             await asyncio.gather(
-                *(fetch_lag(one.group_id) for one in groups[start : start + GROUPS_PER_PAGE])
+                *(fetch_lag(group.group_id) for group in groups[start : start + GROUPS_PER_PAGE])
             )
 
     async def fetch_ages(groups: Sequence[GroupListing], reads_left: float) -> None:
-        for name in (one.group_id for one in groups if one.group_id in lags):
+        for name in (group.group_id for group in groups if group.group_id in lags):
             behind = [pair for pair in lags[name].partitions.items() if pair[1].lag]
             if offline.isdisjoint(lags[name].partitions) and len(behind) <= reads_left:
                 reads_left -= len(behind)
                 ages[name] = _oldest([await _age_s(page, *pair) for pair in behind])
 
     orders: SortKeys[GroupListing] = {
-        "Group": lambda one: one.group_id.casefold(),
-        "Lag": lambda one: lags[one.group_id].total if one.group_id in lags else None,
-        AGE: lambda one: ages.get(one.group_id),
-        "State": lambda one: one.state,
-        "Type": lambda one: one.type.lower() or "classic",
-        "Members": lambda one: len(lags[one.group_id].group.members) if one.group_id in lags else None,
+        "Group": lambda group: group.group_id.casefold(),
+        "Lag": lambda group: lags[group.group_id].total if group.group_id in lags else None,
+        AGE: lambda group: ages.get(group.group_id),
+        "State": lambda group: group.state,
+        "Type": lambda group: group.type.lower() or "classic",
+        "Members": lambda group: len(lags[group.group_id].group.members) if group.group_id in lags else None,
     }
-    found = page.matching(listed, lambda one: one.group_id)
+    matches = page.matching(listed, lambda group: group.group_id)
     needs_all = page.is_sorted_by("Lag", AGE, "Members")
-    await fetch_lags(found if needs_all else [])
-    await fetch_ages(found if page.is_sorted_by(AGE) else [], inf)
-    groups = page.listed(found, lambda one: one.group_id, GROUPS_PER_PAGE, orders)
+    await fetch_lags(matches if needs_all else [])
+    await fetch_ages(matches if page.is_sorted_by(AGE) else [], inf)
+    groups = page.listed(matches, lambda group: group.group_id, GROUPS_PER_PAGE, orders)
     await fetch_lags([] if needs_all else groups.rows)
-    await fetch_ages([one for one in groups.rows if one.group_id not in ages], AGES_MAX)
+    await fetch_ages([group for group in groups.rows if group.group_id not in ages], AGES_MAX)
     return {"groups": groups, "lags": lags, "ages": ages, "offline": offline}
 
 
@@ -127,25 +132,40 @@ async def detail(page: PageRequest) -> Response:
     offline = offline_partitions(metadata)
     lag = await _lag(page, metadata, offline)
     lags, sorted_by_age = lag.partitions, lag.partitions if page.is_sorted_by(AGE) else {}
-    ages = {place: await _age_s(page, place, one) for place, one in sorted_by_age.items()}
+    ages = {
+        partition: await _age_s(page, partition, partition_lag)
+        for partition, partition_lag in sorted_by_age.items()
+    }
     orders: SortKeys[TopicPartition] = {
         "Partition": tuple,
-        "Lag": lambda place: lags[place].lag,
+        "Lag": lambda partition: lags[partition].lag,
         AGE: ages.get,
-        "Start offset" if lag.group.type == SHARE else "Committed": lambda place: lags[place].committed,
-        "End offset": lambda place: lags[place].end,
-        "Member": lambda place: (member := lags[place].member) and member.client_id,
+        "Start offset" if lag.group.type == SHARE else "Committed": lambda partition: (
+            lags[partition].committed
+        ),
+        "End offset": lambda partition: lags[partition].end,
+        "Member": lambda partition: (member := lags[partition].member) and member.client_id,
     }
-    places = page.listed(lags, size=AGES_MAX // 2, orders=orders)
-    ages |= {place: await _age_s(page, place, lags[place]) for place in places.rows if place not in ages}
+    partitions = page.listed(lags, size=AGES_MAX // 2, orders=orders)
+    ages |= {
+        partition: await _age_s(page, partition, lags[partition])
+        for partition in partitions.rows
+        if partition not in ages
+    }
     return page.render(
         "group/detail.html",
         group=lag.group,
         lag=lag,
-        places=places,
+        places=partitions,
         members=page.ordered(lag.group.members, MEMBER_ORDERS),
         ages=ages,
-        oldest=_oldest([ages.get(place) for place, one in lags.items() if one.lag or place in offline]),
+        oldest=_oldest(
+            [
+                ages.get(partition)
+                for partition, partition_lag in lags.items()
+                if partition_lag.lag or partition in offline
+            ]
+        ),
         goals=GOALS,
         offline=sorted(offline & lags.keys()),
         queue=await _queue(page) if lag.group.type == SHARE else None,
@@ -164,19 +184,24 @@ async def reset(page: PageRequest) -> Response:
     name, lag = page.text("id"), await _inactive(page)
     if page.is_confirmed:
         planned = filter(None, map(PLANNED.fullmatch, page.content("plan").split()))
-        offsets = {TopicPartition(one[1], int(one[2])): int(one[3]) for one in planned}
+        offsets = {TopicPartition(match[1], int(match[2])): int(match[3]) for match in planned}
         await page.admin.alter_group_offsets(name, offsets)
         return page.done(
             f"Reset the offsets of {counted(len(offsets), 'partition')}.", url("/group", id=name)
         )
     before = await _chosen(page, lag)
     after = await page.admin.perform(reset_targets, before, _goal(page))
-    moves = {place: after[place] - offset for place, offset in before.items() if offset is not None}
+    moves = {
+        partition: after[partition] - offset for partition, offset in before.items() if offset is not None
+    }
     again, skipped = (sum(max(0, sign * move) for move in moves.values()) for sign in (-1, 1))
     effect = f"{name} will read {counted(again, 'record')} again, and skip {counted(skipped, 'record')}."
     if lag.group.type == SHARE:
         effect += " It forgets its acknowledgements and delivery counts in these partitions."
-    rows = [(*place, offset, after[place], _move_text(moves.get(place))) for place, offset in before.items()]
+    rows = [
+        (*partition, offset, after[partition], _move_text(moves.get(partition)))
+        for partition, offset in before.items()
+    ]
     return page.confirm(
         "Reset offsets",
         effect,
@@ -204,9 +229,9 @@ async def delete_topic_offsets(page: PageRequest) -> Response:
     name, topic, back = page.text("id"), page.text("topic"), url("/group", id=page.text("id"))
     lag = await _lag(page, await page.admin.metadata(None))
     offsets = {
-        place: one.committed
-        for place, one in lag.partitions.items()
-        if place.topic == topic and one.committed is not None
+        partition: partition_lag.committed
+        for partition, partition_lag in lag.partitions.items()
+        if partition.topic == topic and partition_lag.committed is not None
     }
     if not offsets:
         raise PageError(f"{name} has no offsets in {topic}.", 404)
@@ -214,7 +239,7 @@ async def delete_topic_offsets(page: PageRequest) -> Response:
         effect = (
             f"This deletes the offsets of {name} in {topic}. It would read that topic as a new group does."
         )
-        rows = [(*place, offset) for place, offset in offsets.items()]
+        rows = [(*partition, offset) for partition, offset in offsets.items()]
         return page.confirm("Delete offsets", effect, back, table=[("Topic", "Partition", "Offset"), *rows])
 
     def delete_at_coordinator(topology: Topology) -> Steps[OffsetRefusals]:
@@ -249,14 +274,23 @@ async def _inactive(page: PageRequest) -> GroupLag:
 
 async def _chosen(page: PageRequest, lag: GroupLag) -> dict[TopicPartition, int | None]:
     """Return the committed offsets of the partitions that the form names."""
-    places = [place for place, one in lag.partitions.items() if one.end is not None]
+    partitions = [
+        partition for partition, partition_lag in lag.partitions.items() if partition_lag.end is not None
+    ]
     if topic := page.text("topic"):
-        places = [TopicPartition(topic, one.partition_index) for one in (await page.topic()).partitions]
+        partitions = [
+            TopicPartition(topic, metadata.partition_index) for metadata in (await page.topic()).partitions
+        ]
     if page.text("partition"):
-        places = [place for place in places if place.partition == page.number("partition")]
-    if not places:
+        partitions = [
+            partition for partition in partitions if partition.partition == page.number("partition")
+        ]
+    if not partitions:
         raise PageError("The group has no such partition.")
-    return {place: lag.partitions[place].committed if place in lag.partitions else None for place in places}
+    return {
+        partition: lag.partitions[partition].committed if partition in lag.partitions else None
+        for partition in partitions
+    }
 
 
 def _goal(page: PageRequest) -> ResetGoal:

@@ -19,12 +19,13 @@ LINE = re.compile(
 
 
 class LogLine(NamedTuple):
-    """is_utc: whether the time names its zone, as Rafka's does."""
+    """One parsed line of a broker's log output."""
 
     time: str
     level: str
     text: str
     is_utc: bool = False
+    """Whether the time ends in Z, as Rafka's does. Otherwise its zone is unknown."""
 
 
 async def listing(page: PageRequest) -> Response:
@@ -32,7 +33,7 @@ async def listing(page: PageRequest) -> Response:
     await need_cluster_right(page, AclOperation.DESCRIBE_CONFIGS)
     hidden = LEVELS[: LEVELS.index(page.choice("level", LEVELS))]
     lines = map(_parsed, reversed(page.settings.log_lines() if page.settings.log_lines else ()))
-    shown = page.listed((one for one in lines if one.level not in hidden), lambda one: one.text, 200)
+    shown = page.listed((line for line in lines if line.level not in hidden), lambda line: line.text, 200)
     return page.render("log.html", lines=shown, levels=LEVELS)
 
 
@@ -41,10 +42,10 @@ def _parsed(line: str) -> LogLine:
         with suppress(ValueError, KeyError, RecursionError):
             fields = json.loads(line)
             head = [str(fields.pop(name)) for name in ("time", "level", "name")]
-            line = " ".join(head + [f"{name}={one}" for name, one in fields.items()])
-    found = LINE.fullmatch(line)
-    if found is None:
+            line = " ".join(head + [f"{name}={value}" for name, value in fields.items()])
+    match = LINE.fullmatch(line)
+    if match is None:
         return LogLine("", "", line)
     return LogLine(
-        found[1].replace("T", " "), found[3].lower().replace("warn", "warning"), found[4], bool(found[2])
+        match[1].replace("T", " "), match[3].lower().replace("warn", "warning"), match[4], bool(match[2])
     )

@@ -21,8 +21,10 @@ async def form(page: PageRequest, problem: PageError | None = None) -> Response:
     """Show the form, unless no login is needed."""
     if page.login is not None:
         return RedirectResponse(local_path(page.text("next")), 303)
-    own = page.settings.access.security
-    chosen = page.text("mechanism") or (PASSWORD_MECHANISMS[-1] if own.needs_token else own.mechanism)
+    security = page.settings.access.security
+    chosen = page.text("mechanism") or (
+        PASSWORD_MECHANISMS[-1] if security.needs_token else security.mechanism
+    )
     status = 200 if problem is None else problem.status
     return page.render(
         "access/login.html", status, problem=problem, mechanisms=PASSWORD_MECHANISMS, mechanism=chosen

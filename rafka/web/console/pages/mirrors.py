@@ -18,18 +18,18 @@ class _MirrorRow(NamedTuple):
 
 
 ORDERS: SortKeys[_MirrorRow] = {
-    "Mirror": lambda one: one.mirror,
-    "Topic": lambda one: one.topic,
-    "State": lambda one: one.state,
-    "Lag": lambda one: one.lag,
-    "Behind by": lambda one: one.lag_ms,
+    "Mirror": lambda row: row.mirror,
+    "Topic": lambda row: row.topic,
+    "State": lambda row: row.state,
+    "Lag": lambda row: row.lag,
+    "Behind by": lambda row: row.lag_ms,
 }
 
 
 async def listing(page: PageRequest) -> Response:
     """Show the problems of the mirrors, and their topics."""
     try:
-        mirrors = [one for one in await page.admin.perform(describe_mirrors) if one.revision >= 0]
+        mirrors = [mirror for mirror in await page.admin.perform(describe_mirrors) if mirror.revision >= 0]
     except Unsupported:
         mirrors = []
     rows = [
@@ -38,15 +38,17 @@ async def listing(page: PageRequest) -> Response:
             topic.name,
             mirror.state if topic.state == "mirroring" else topic.state,
             UNKNOWN
-            if any(one.lag < 0 for one in topic.partitions)
-            else sum(one.lag for one in topic.partitions),
-            max(one.lag_ms for one in topic.partitions),
+            if any(partition.lag < 0 for partition in topic.partitions)
+            else sum(partition.lag for partition in topic.partitions),
+            max(partition.lag_ms for partition in topic.partitions),
         )
         for mirror in mirrors
         for topic in mirror.topics
     ]
     return page.render(
         "services/mirrors.html",
-        problems=[f"{one.name}: {line}" for one in mirrors for line in (*one.problems, *one.notices)],
-        topics=page.listed(rows, lambda one: one.topic, orders=ORDERS),
+        problems=[
+            f"{mirror.name}: {line}" for mirror in mirrors for line in (*mirror.problems, *mirror.notices)
+        ],
+        topics=page.listed(rows, lambda row: row.topic, orders=ORDERS),
     )

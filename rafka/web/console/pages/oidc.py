@@ -112,7 +112,7 @@ def _callback(page: PageRequest) -> dict[str, str]:
 def _client_login(
     oidc: OidcSettings, provider: dict[str, Any]
 ) -> tuple[dict[str, str], tuple[str, str] | None]:
-    """Return the fields or the Basic login that name the console. A request may use only one of the two."""
+    """Return the form fields or the Basic login that identify the console. A request may use only one of the two."""
     if not oidc.client_secret:
         return {"client_id": oidc.client_id}, None
     methods = provider.get("token_endpoint_auth_methods_supported")
@@ -127,8 +127,8 @@ def _client_login(
 
 async def _provider(state: ConsoleState, oidc: OidcSettings) -> dict[str, Any]:
     """Return the provider's discovery document. Raises PageError."""
-    if (known := state.providers.get(oidc.issuer)) is not None:
-        return known
+    if (cached := state.providers.get(oidc.issuer)) is not None:
+        return cached
     found = await _request(oidc, "GET", f"{oidc.issuer.rstrip('/')}/.well-known/openid-configuration")
     schemes = ("https://",) if oidc.issuer.startswith("https:") else ("https://", "http://")
     for name in ("authorization_endpoint", "token_endpoint"):

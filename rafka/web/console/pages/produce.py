@@ -50,13 +50,13 @@ async def one_record(page: PageRequest) -> Response:
 
 async def again(page: PageRequest) -> Response:
     """Append an exact copy of a record to its partition."""
-    place, row = await linked_record(page)
+    origin, row = await linked_record(page)
     if page.is_confirmed:
-        return await _send(page, Record(*row[:3]), place.partition)
+        return await _send(page, Record(*row[:3]), origin.partition)
     effect = (
-        f"This appends a copy of offset {row[4]} to {place}. Every group that reads the topic will get it."
+        f"This appends a copy of offset {row[4]} to {origin}. Every group that reads the topic will get it."
     )
-    return page.confirm("Produce again", effect, url("/topics", *place, row[4]))
+    return page.confirm("Produce again", effect, url("/topics", *origin, row[4]))
 
 
 async def upload(page: PageRequest) -> Response:
@@ -64,7 +64,7 @@ async def upload(page: PageRequest) -> Response:
     topic, partitions = page.text("topic"), len((await page.topic()).partitions)
     notices: list[str] = []
     try:
-        total = sum([len(some) async for some in file_records(page, partitions, notices.append)])
+        total = sum([len(entries) async for entries in file_records(page, partitions, notices.append)])
     except InputError as error:
         return await _form(
             page, {}, PageError(f"Nothing was sent. Line {error.line}: {reworded(str(error))}")
@@ -77,18 +77,22 @@ async def upload(page: PageRequest) -> Response:
     async with page.session.producer() as producer:
         async for entries in file_records(page, partitions, lambda _: None):
             deliveries = []
-            for line, one, index in entries:
+            for line, record, index in entries:
                 delivery = await producer.enqueue(
                     topic,
-                    one.value,
-                    key=one.key,
-                    headers=one.headers,
+                    record.value,
+                    key=record.key,
+                    headers=record.headers,
                     partition=index,
-                    timestamp=one.timestamp,
+                    timestamp=record.timestamp,
                 )
                 deliveries.append((line, delivery))
             await producer.flush()
-            failures = [(line, explained(one.error)) for line, one in deliveries if one.error is not None]
+            failures = [
+                (line, explained(delivery.error))
+                for line, delivery in deliveries
+                if delivery.error is not None
+            ]
             sent += len(deliveries) - len(failures)
             if failures:
                 line, why = failures[0]
@@ -105,18 +109,18 @@ async def _form(
     warnings: Sequence[str] = (),
 ) -> Response:
     """Show the forms. A topic's schemas are chosen in advance, since its consumers could not read plain JSON."""
-    own = {one.side: one.schema for one in copied if one.schema.schema_id}
+    copied_schemas = {field.side: field.schema for field in copied if field.schema.schema_id}
     partitions = len((await page.topic()).partitions)
     subjects, key, value = await asyncio.gather(
         offered_subjects(page),
-        offered_schema(page, "key", own.get("key")),
-        offered_schema(page, "value", own.get("value")),
+        offered_schema(page, "key", copied_schemas.get("key")),
+        offered_schema(page, "value", copied_schemas.get("value")),
     )
     schemas, proposed = {"value": value, "key": key}, dict.fromkeys(FIELDS, "")
-    for side, one in schemas.items():
-        sample = one.outline.sample if one.outline else ""
+    for side, schema in schemas.items():
+        sample = schema.outline.sample if schema.outline else ""
         proposed[side] = indented(sample) if side == "value" else sample
-        proposed[f"{side}_encoding"] = "schema" if one.schema_id else ""
+        proposed[f"{side}_encoding"] = "schema" if schema.schema_id else ""
     return await topic_page(
         page,
         "topic/produce.html",
@@ -139,12 +143,12 @@ async def _form(
 
 async def _copy(page: PageRequest) -> Response:
     """Show a record as the form's fields. It is encoded again at once, to warn of any byte that would change."""
-    place, row = await linked_record(page)
+    origin, row = await linked_record(page)
     decoder = RecordQuery(page).decoder(row)
     if decoder.masks:
         raise PageError("A record of a topic with masked fields cannot be edited.", 403)
-    record, lines = await decoder.record(place.partition, row), [header_line(*one) for one in row[2]]
-    draft = {"partition": str(place.partition), "headers": "\n".join(filter(None, lines))}
+    record, lines = await decoder.record(origin.partition, row), [header_line(*header) for header in row[2]]
+    draft = {"partition": str(origin.partition), "headers": "\n".join(filter(None, lines))}
     fields, warnings = [], []
     for side, data, content in (("key", row[0], record.key), ("value", row[1], record.value)):
         fields.append(field := drafted(side, data, content, is_hex=bool(page.text("hex"))))

@@ -22,9 +22,9 @@ KEYS = {
 async def listing(page: PageRequest) -> Response:
     """Show each quota of each entity."""
     rows = [
-        ({kind: DEFAULT_NAME if name is None else name for kind, name in one.entity.items()}, key, limit)
-        for one in await page.admin.describe_client_quotas()
-        for key, limit in one.values.items()
+        ({kind: DEFAULT_NAME if name is None else name for kind, name in entry.entity.items()}, key, limit)
+        for entry in await page.admin.describe_client_quotas()
+        for key, limit in entry.values.items()
     ]
     orders: SortKeys[tuple[dict[str, str], str, float]] = {
         "Applies to": lambda row: str(row[0]),

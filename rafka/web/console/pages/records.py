@@ -39,7 +39,7 @@ async def browse(page: PageRequest) -> Response:
     try:
         query = RecordQuery(page)
         logs = await query.logs()
-        found = await query.page(await query.ranges(logs), is_backward=query.start == "newest")
+        result = await query.page(await query.ranges(logs), is_backward=query.start == "newest")
     except RafkaError as error:
         if page.is_fragment:
             raise
@@ -48,19 +48,19 @@ async def browse(page: PageRequest) -> Response:
             page, "topic/browse.html", status, found=None, problem=str(explained(error)), **shown
         )
     start = {name: page.text(name) or None for name in ("from", "position")}
-    is_encoded = any(_is_encoded(one) for row in found.records for one in (row.key, row.value))
+    is_encoded = any(_is_encoded(content) for row in result.records for content in (row.key, row.value))
     return await topic_page(
         page,
         "topic/results.html" if page.is_fragment else "topic/browse.html",
         total=sum(map(len, logs.values())),
-        more=page.link(rest=ranges_text(found.rest), live=None) if found.rest else None,
-        is_unfinished=bool(found.rest) and not query.errors and len(found.records) < PAGE_RECORDS,
+        more=page.link(rest=ranges_text(result.rest), live=None) if result.rest else None,
+        is_unfinished=bool(result.rest) and not query.errors and len(result.records) < PAGE_RECORDS,
         download=_link(page, "download", **start),
         table=_link(page, "download", **start, csv="on"),
-        fields=list(dict.fromkeys(path for one in found.records for path in one.fields))[:FIELDS_MAX],
+        fields=list(dict.fromkeys(path for record in result.records for path in record.fields))[:FIELDS_MAX],
         remarks=query.remarks(),
         decoded=_link(page, "download", **start, decoded="on") if is_encoded else None,
-        **_results(page, query, found, logs),
+        **_results(page, query, result, logs),
         **shown,
     )
 
@@ -72,15 +72,15 @@ async def tail(page: PageRequest) -> Response:
     new = {
         index: range(max(log.start, seen.get(index, range(0)).stop), log.stop) for index, log in logs.items()
     }
-    found = await query.page(new, is_backward=True)
-    return page.render("topic/tail.html", **_results(page, query, found, seen | logs))
+    result = await query.page(new, is_backward=True)
+    return page.render("topic/tail.html", **_results(page, query, result, seen | logs))
 
 
 async def detail(page: PageRequest) -> Response:
     """Show one record whole."""
-    place, row = await linked_record(page)
+    origin, row = await linked_record(page)
     decoder = RecordQuery(page).decoder(row)
-    record = await decoder.record(place.partition, row)
+    record = await decoder.record(origin.partition, row)
     template = "topic/record_body.html" if page.is_fragment else "topic/record.html"
     return await topic_page(
         page,
@@ -95,12 +95,12 @@ async def detail(page: PageRequest) -> Response:
 
 async def download_value(page: PageRequest) -> Response:
     """Send the bytes of one value."""
-    place, row = await linked_record(page)
+    origin, row = await linked_record(page)
     decoder = RecordQuery(page).decoder(row)
-    record = await decoder.record(place.partition, row)
+    record = await decoder.record(origin.partition, row)
     suffix = {"JSON": "json", "text": "txt"}.get(record.value.kind, "bin")
     value = _as_shown(record)[1] if decoder.masks else row[1]
-    return Response(value, headers=_attachment(f"{place}-{record.offset}.{suffix}"))
+    return Response(value, headers=_attachment(f"{origin}-{record.offset}.{suffix}"))
 
 
 async def download(page: PageRequest) -> Response:
@@ -181,16 +181,21 @@ async def _exported(
 
 
 def _decoded(row: RecordRow, record: ShownRecord) -> RecordRow:
+    """Return a row with its binary-encoded parts as text, and without the headers that named their schemas."""
     key, value, headers, *_ = _as_shown(record)
     pairs = zip(row[2], headers, record.headers, strict=True)
     stale = [
-        ID_HEADERS[side] for side, one in (("key", record.key), ("value", record.value)) if one.schema_id
+        ID_HEADERS[side]
+        for side, content in (("key", record.key), ("value", record.value))
+        if content.schema_id
     ]
     return (
         key if _is_encoded(record.key) else row[0],
         value if _is_encoded(record.value) else row[1],
         tuple(
-            shown if _is_encoded(one) else stored for stored, shown, (name, one) in pairs if name not in stale
+            shown if _is_encoded(content) else stored
+            for stored, shown, (name, content) in pairs
+            if name not in stale
         ),
         *row[3:],
     )
@@ -204,7 +209,7 @@ def _as_shown(record: ShownRecord) -> RecordRow:
     def bytes_of(content: RecordContent) -> bytes | None:
         return None if content == NULL else content.text.encode(errors="backslashreplace")
 
-    headers = tuple((name, bytes_of(one)) for name, one in record.headers)
+    headers = tuple((name, bytes_of(content)) for name, content in record.headers)
     return bytes_of(record.key), bytes_of(record.value), headers, record.timestamp, record.offset
 
 

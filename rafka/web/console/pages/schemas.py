@@ -32,17 +32,19 @@ DIFF_LINES_MAX = 2000
 
 async def listing(page: PageRequest) -> Response:
     """Show a page of subjects with their latest versions."""
-    found = page.matching(
+    subjects = page.matching(
         sorted(await _call(page, "GET", "/subjects")) if page.settings.registry else [], str
     )
-    latest = await _latest(page, found if page.is_sorted_by("Format", "Latest version", "Schema id") else [])
+    latest = await _latest(
+        page, subjects if page.is_sorted_by("Format", "Latest version", "Schema id") else []
+    )
     orders: SortKeys[str] = {
         "Subject": str.casefold,
         "Format": lambda name: latest[name].get("schemaType", "AVRO"),
         "Latest version": lambda name: latest[name]["version"],
         "Schema id": lambda name: latest[name]["id"],
     }
-    names = page.listed(found, size=SUBJECTS_PER_PAGE, orders=orders)
+    names = page.listed(subjects, size=SUBJECTS_PER_PAGE, orders=orders)
     latest = latest or await _latest(page, names.rows)
     return page.render("services/schemas.html", names=names, latest=latest, kinds=SCHEMA_KINDS)
 
@@ -53,9 +55,11 @@ async def detail(page: PageRequest) -> Response:
     versions = await _call(page, "GET", f"{path}/versions")
     shown = await page.registry.get(f"{path}/versions/{page.number('version', max(versions))}")
     schema, changes = _content(shown), None
-    if other := page.number("against", max((one for one in versions if one < shown["version"]), default=0)):
+    if other := page.number(
+        "against", max((version for version in versions if version < shown["version"]), default=0)
+    ):
         sides = _content(await page.registry.get(f"{path}/versions/{other}")), schema
-        before, after = (one.text.splitlines() for one in sides)
+        before, after = (side.text.splitlines() for side in sides)
         if max(len(before), len(after)) <= DIFF_LINES_MAX:
             changes = list(unified_diff(before, after, lineterm=""))[3:]
     config = await page.registry.get(f"{_config_path(page)}?defaultToGlobal=true")
@@ -84,8 +88,8 @@ async def of_topic(page: PageRequest) -> Response:
         for side in ("value", "key"):
             try:
                 path = f"{subject_path(f'{topic.name}-{side}')}/versions/latest"
-                found = await page.guarded_registry.get(path)
-                shown[f"{side.capitalize()} schema {found['id']}"] = _content(found), [found]
+                latest = await page.guarded_registry.get(path)
+                shown[f"{side.capitalize()} schema {latest['id']}"] = _content(latest), [latest]
             except HttpError as error:
                 if error.status != 404:
                     raise
@@ -152,11 +156,11 @@ def _content(version: Mapping[str, Any]) -> RecordContent:
 
 
 async def _latest(page: PageRequest, names: Sequence[str]) -> dict[str, Any]:
-    found: list[Any] = []
+    versions: list[Any] = []
     for start in range(0, len(names), SUBJECTS_PER_PAGE):
         paths = (f"{subject_path(name)}/versions/latest" for name in names[start : start + SUBJECTS_PER_PAGE])
-        found += await asyncio.gather(*map(page.registry.get, paths))
-    return dict(zip(names, found, strict=True))
+        versions += await asyncio.gather(*map(page.registry.get, paths))
+    return dict(zip(names, versions, strict=True))
 
 
 async def _uses(page: PageRequest, schema_id: int | UUID) -> Any:
@@ -170,9 +174,9 @@ async def _uses(page: PageRequest, schema_id: int | UUID) -> Any:
 
 async def _topic_of(page: PageRequest) -> str | None:
     """Return the topic that the page's subject is named after, if there is one."""
-    if found := re.fullmatch(r"([\w.-]{1,249})-(?:key|value)", page.text("subject"), re.ASCII):
+    if match := re.fullmatch(r"([\w.-]{1,249})-(?:key|value)", page.text("subject"), re.ASCII):
         with suppress(ClientError):
-            return (await page.topic(found[1])).name
+            return (await page.topic(match[1])).name
     return None
 
 

@@ -10,12 +10,12 @@ from rafka.client.reports.storage.description import StorageReport, TopicStorage
 from rafka.web.console.page import PageRequest, SortKeys
 
 ORDERS: SortKeys[TopicStorage] = {
-    "Topic": lambda one: one.name,
-    "On disks": lambda one: one.disk_bytes,
-    "In the store": lambda one: one.stored_bytes,
-    "Objects": lambda one: one.stored_objects,
-    "To upload": lambda one: one.lag_bytes,
-    "Behind by": lambda one: one.lag_ms,
+    "Topic": lambda topic: topic.name,
+    "On disks": lambda topic: topic.disk_bytes,
+    "In the store": lambda topic: topic.stored_bytes,
+    "Objects": lambda topic: topic.stored_objects,
+    "To upload": lambda topic: topic.lag_bytes,
+    "Behind by": lambda topic: topic.lag_ms,
 }
 
 
@@ -32,18 +32,18 @@ async def listing(page: PageRequest) -> Response:
         backup=backup,
         is_backup_bad=is_backup_bad,
         problems=[*report.problems(), *silent],
-        topics=page.listed(report.topics(), lambda one: one.name, orders=ORDERS),
+        topics=page.listed(report.topics(), lambda topic: topic.name, orders=ORDERS),
     )
 
 
 async def _backup(page: PageRequest) -> tuple[str, bool]:
     """Return a sentence about the backup, and whether it needs attention."""
     try:
-        found = await page.admin.perform(describe_backup)
+        backup = await page.admin.perform(describe_backup)
     except Unsupported:
         return "", False
     except ClientError as error:
         return f"The state of the backup is unknown: {error}", True
-    if not found.is_enabled:
+    if not backup.is_enabled:
         return "The backup is off.", False
-    return f"Backup: {backup_text(found)}.", is_late(found)
+    return f"Backup: {backup_text(backup)}.", is_late(backup)

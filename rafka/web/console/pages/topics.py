@@ -33,22 +33,22 @@ NAMED_GROUPS = 5
 
 
 async def listing(page: PageRequest) -> Response:
-    """Show a page of topics. Their figures are fetched for that page only, but for those that sort the list."""
+    """Show a page of topics. Their figures are fetched for that page only, unless the list is sorted by them."""
     metadata = await page.admin.metadata(None)
-    wanted = (one for one in metadata.topics if page.text("internal") or not is_internal(one))
-    found = page.matching(sorted(wanted, key=_name), _name)
-    usages = await usages_of(page, found) if page.is_sorted_by("Records", "Size") else {}
-    kept = await retentions_of(page, list(map(_name, found))) if page.is_sorted_by("Retention") else {}
+    wanted = (topic for topic in metadata.topics if page.text("internal") or not is_internal(topic))
+    matches = page.matching(sorted(wanted, key=_name), _name)
+    usages = await usages_of(page, matches) if page.is_sorted_by("Records", "Size") else {}
+    kept = await retentions_of(page, list(map(_name, matches))) if page.is_sorted_by("Retention") else {}
     orders: SortKeys[MetadataResponseTopic] = {
-        "Topic": lambda one: _name(one).casefold(),
-        "Records": lambda one: usages[_name(one)].records,
-        "Size": lambda one: usages[_name(one)].size_bytes,
-        "Partitions": lambda one: len(one.partitions),
-        "Replicas": lambda one: min((len(part.replica_nodes) for part in one.partitions), default=None),
-        "Retention": lambda one: kept[_name(one)].rank if _name(one) in kept else None,
+        "Topic": lambda topic: _name(topic).casefold(),
+        "Records": lambda topic: usages[_name(topic)].records,
+        "Size": lambda topic: usages[_name(topic)].size_bytes,
+        "Partitions": lambda topic: len(topic.partitions),
+        "Replicas": lambda topic: min((len(part.replica_nodes) for part in topic.partitions), default=None),
+        "Retention": lambda topic: kept[_name(topic)].rank if _name(topic) in kept else None,
         "State": _trouble,
     }
-    topics = page.listed(found, _name, orders=orders)
+    topics = page.listed(matches, _name, orders=orders)
     return page.render(
         "topic/list.html",
         topics=topics,
@@ -64,18 +64,20 @@ async def partitions(page: PageRequest) -> Response:
     topic, usage = await page.topic(), await _usage(page)
     used = usage.partitions
     orders: SortKeys[MetadataResponsePartition] = {
-        "Partition": lambda one: one.partition_index,
-        "Leader": lambda one: one.leader_id,
-        "First offset": lambda one: used[one.partition_index].start,
-        "End offset": lambda one: used[one.partition_index].end,
-        "Records": lambda one: used[one.partition_index].records,
-        "Size": lambda one: used[one.partition_index].size_bytes,
+        "Partition": lambda partition: partition.partition_index,
+        "Leader": lambda partition: partition.leader_id,
+        "First offset": lambda partition: used[partition.partition_index].start,
+        "End offset": lambda partition: used[partition.partition_index].end,
+        "Records": lambda partition: used[partition.partition_index].records,
+        "Size": lambda partition: used[partition.partition_index].size_bytes,
     }
     day = [] if usage.records is None else await past_growth(page, {_name(topic): usage}, DAY_S, HOURS)
     return await topic_page(
         page,
         "topic/partitions.html",
-        partitions=page.listed(topic.partitions, lambda one: str(one.partition_index), orders=orders),
+        partitions=page.listed(
+            topic.partitions, lambda partition: str(partition.partition_index), orders=orders
+        ),
         usage=usage,
         hours=[step.total() for step in day],
         **known_rates(page),
@@ -96,7 +98,7 @@ async def create(page: PageRequest) -> Response:
 
 
 async def delete(page: PageRequest) -> Response:
-    """Delete a topic, unless it is another one than was confirmed."""
+    """Delete a topic, unless it was recreated since the user was asked to confirm."""
     name = page.text("topic")
     topic_id = await _confirmed_topic_id(page)
     if page.is_confirmed:
@@ -117,14 +119,15 @@ async def delete_records(page: PageRequest) -> Response:
     topic_id = await _confirmed_topic_id(page)
     if page.is_confirmed:
         ends = {
-            TopicPartition(name, index): one.stop for index, one in ranges_of(page.content("plan")).items()
+            TopicPartition(name, index): offsets.stop
+            for index, offsets in ranges_of(page.content("plan")).items()
         }
         await page.admin.delete_records(ends)
         return page.done(f"Deleted the records of {name}.", url("/topics", name))
     usage = await _usage(page)
     if usage.records is None:
         raise PageError(f"A partition of {name} has no leader now. Try again when all have one.", 503)
-    plan = ranges_text({index: range(one.end or 0) for index, one in usage.partitions.items()})
+    plan = ranges_text({index: range(partition.end or 0) for index, partition in usage.partitions.items()})
     effect = (
         f"This deletes {_contents(usage)} from {name}. Records written from now on stay. It cannot be undone."
     )
@@ -177,7 +180,7 @@ async def _affected(page: PageRequest) -> str:
     if page.text("topic") == SCHEMAS_TOPIC:
         return " This topic holds the schema registry: without it, no record with a schema id can be decoded."
     with suppress(ClientError):
-        if names := [one.group_id for one in await readers(page)]:
+        if names := [group.group_id for group in await readers(page)]:
             more = f" and {len(names) - NAMED_GROUPS:,} more" if names[NAMED_GROUPS:] else ""
             return f" It is read by {', '.join(names[:NAMED_GROUPS])}{more}."
     return ""
@@ -199,9 +202,13 @@ def _name(topic: MetadataResponseTopic) -> str:
 
 def _trouble(topic: MetadataResponseTopic) -> int:
     """Return 0 if a partition has no leader, 1 if a replica lags, and 2 if all is well."""
-    if any(one.leader_id < 0 for one in topic.partitions):
+    if any(partition.leader_id < 0 for partition in topic.partitions):
         return 0
-    return 1 if any(len(one.isr_nodes) < len(one.replica_nodes) for one in topic.partitions) else 2
+    return (
+        1
+        if any(len(partition.isr_nodes) < len(partition.replica_nodes) for partition in topic.partitions)
+        else 2
+    )
 
 
 def _new_settings(page: PageRequest) -> dict[str, str]:

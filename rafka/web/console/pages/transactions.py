@@ -15,21 +15,27 @@ from rafka.web.console.page import PageRequest, SortKeys
 from rafka.web.console.rendering import url
 
 ORDERS: SortKeys[TransactionDescription] = {
-    "Transactional id": lambda one: one.transactional_id,
-    "State": lambda one: one.state,
-    "Producer": lambda one: one.producer_id,
-    "Epoch": lambda one: one.producer_epoch,
-    "Open for": lambda one: -one.started_ms if one.is_open and one.started_ms else None,
-    "Timeout": lambda one: one.timeout_ms,
+    "Transactional id": lambda transaction: transaction.transactional_id,
+    "State": lambda transaction: transaction.state,
+    "Producer": lambda transaction: transaction.producer_id,
+    "Epoch": lambda transaction: transaction.producer_epoch,
+    "Open for": lambda transaction: (
+        -transaction.started_ms if transaction.is_open and transaction.started_ms else None
+    ),
+    "Timeout": lambda transaction: transaction.timeout_ms,
 }
 
 
 async def listing(page: PageRequest) -> Response:
     """Show the transactions. The search for hanging ones asks every partition, so it runs on demand."""
-    found = sorted(await page.admin.perform(list_transactions), key=lambda one: not one.is_open)
+    transactions = sorted(
+        await page.admin.perform(list_transactions), key=lambda transaction: not transaction.is_open
+    )
     return page.render(
         "transactions.html",
-        transactions=page.listed(found, lambda one: one.transactional_id, orders=ORDERS),
+        transactions=page.listed(
+            transactions, lambda transaction: transaction.transactional_id, orders=ORDERS
+        ),
         hanging=await page.admin.perform(hanging_transactions, None) if page.text("hanging") else None,
         now_ms=time.time_ns() // 1_000_000,
     )
@@ -41,11 +47,11 @@ async def abort(page: PageRequest) -> Response:
     if page.is_confirmed:
         summary = abort_summary(name, await page.admin.abort_transaction(name))
         return page.done(f"{summary[0].upper()}{summary[1:]}.", url("/transactions"))
-    places = (await page.admin.describe_transaction(name)).partitions
+    partitions = (await page.admin.describe_transaction(name)).partitions
     effect = (
-        f"This aborts the open transaction of {name} in {counted(len(places), 'partition')}, and fences its producer, "
+        f"This aborts the open transaction of {name} in {counted(len(partitions), 'partition')}, and fences its producer, "
         "which must then be restarted. Consumers with read_committed never get the transaction's records."
     )
     return page.confirm(
-        "Abort transaction", effect, url("/transactions"), table=[("Topic", "Partition"), *places]
+        "Abort transaction", effect, url("/transactions"), table=[("Topic", "Partition"), *partitions]
     )

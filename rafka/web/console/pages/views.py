@@ -23,7 +23,7 @@ _Row = dict[str, object]
 async def listing(page: PageRequest) -> Response:
     """List the continuous queries."""
     views = await page.admin.perform(read_definitions, CODECS)
-    return page.render("views.html", views=page.listed(views, lambda one: one.name))
+    return page.render("views.html", views=page.listed(views, lambda view: view.name))
 
 
 async def rows(page: PageRequest) -> Response:
@@ -36,20 +36,27 @@ async def rows(page: PageRequest) -> Response:
         await page.admin.perform(records.refresh, CODECS)
     except ViewTooLarge as error:
         raise PageError(f"{error}.", 413) from None
-    latest = [(place[0], records.rows[place]) for place in sorted(records.rows, key=lambda place: place[1])]
+    latest = [
+        (row_key[0], records.rows[row_key])
+        for row_key in sorted(records.rows, key=lambda row_key: row_key[1])
+    ]
     session.view, query = records, RecordQuery(page)
-    found: list[_Row] = []
+    view_rows: list[_Row] = []
     for partition, row in latest:
         value = (await query.decoder(row).record(partition, row)).value
-        found.append(value.data if isinstance(value.data, dict) else {"_value": value.text})
-        if len(found) % RUN_RECORDS == 0:
+        view_rows.append(value.data if isinstance(value.data, dict) else {"_value": value.text})
+        if len(view_rows) % RUN_RECORDS == 0:
             await asyncio.sleep(0)
     view = await _definition(page, name)
-    names = list(dict.fromkeys([*(view.columns if view else ()), *(name for row in found for name in row)]))
+    names = list(
+        dict.fromkeys([*(view.columns if view else ()), *(name for row in view_rows for name in row)])
+    )
     numbers = {
         name
         for name in names
-        if any(type(row.get(name)) is not bool and isinstance(row.get(name), int | float) for row in found)
+        if any(
+            type(row.get(name)) is not bool and isinstance(row.get(name), int | float) for row in view_rows
+        )
     }
     headings = {name: name.lstrip("#") or "_" for name in names}
     orders: dict[str, Callable[[_Row], object]] = {headings[name]: partial(_rank, name) for name in names}
@@ -59,7 +66,7 @@ async def rows(page: PageRequest) -> Response:
         names=names,
         numbers=numbers,
         headings=["#" * (name in numbers) + headings[name] for name in names],
-        rows=page.listed(found, lambda row: " ".join(map(_cell, row.values())), orders=orders),
+        rows=page.listed(view_rows, lambda row: " ".join(map(_cell, row.values())), orders=orders),
         cell=_cell,
     )
 
@@ -67,7 +74,7 @@ async def rows(page: PageRequest) -> Response:
 async def _definition(page: PageRequest, name: str) -> ViewDefinition | None:
     with suppress(NotAuthorized):
         return next(
-            (one for one in await page.admin.perform(read_definitions, CODECS) if one.name == name), None
+            (view for view in await page.admin.perform(read_definitions, CODECS) if view.name == name), None
         )
     return None
 

@@ -14,14 +14,14 @@ from rafka.web.console.topics import topic_page
 
 async def detail(page: PageRequest) -> Response:
     """Show the report of `rafka why`."""
-    place = TopicPartition(page.text("topic"), page.number("partition", high=INT32_MAX))
-    report = await page.admin.perform(explain_record, place, page.number("offset"), Compression())
+    partition = TopicPartition(page.text("topic"), page.number("partition", high=INT32_MAX))
+    report = await page.admin.perform(explain_record, partition, page.number("offset"), Compression())
     if isinstance(report, str):
         raise PageError(f"{report}.", 404)
     letters = [*report.dead_letters, *filter(None, [report.dead_letter_of])]
-    if any(map(page.settings.masks_of, [place.topic, *(one.topic for one in letters)])):
+    if any(map(page.settings.masks_of, [partition.topic, *(letter.topic for letter in letters)])):
         # An exception's message often quotes the record.
-        report.dead_letters = [attrs.evolve(one, reason=MASK) for one in report.dead_letters]
+        report.dead_letters = [attrs.evolve(letter, reason=MASK) for letter in report.dead_letters]
         if report.dead_letter_of:
             report.dead_letter_of = attrs.evolve(report.dead_letter_of, reason=MASK)
     return await topic_page(page, "topic/why.html", report=report, parts=sections(report))

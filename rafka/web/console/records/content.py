@@ -1,6 +1,9 @@
 """Keys and values as the console shows them: decoded, and with masked fields removed.
 
-Filters, pages and downloads see a record only in this form, so none of them can reveal a masked field.
+A "mask" is the name of a field or header whose content the operator has chosen to hide. Filters, pages and
+downloads see a record only in this form, so none of them can reveal a masked field.
+
+A `RecordRow` is a tuple of key, value, headers, timestamp and offset.
 """
 
 import asyncio
@@ -57,26 +60,32 @@ PROTOBUF_DEPTH_MAX = 16
 ESCAPE = re.compile(r"\\++(?:u([0-9a-fA-F]{4}))?")
 ESCAPE_DEPTH_MAX = 6
 QUICK_BYTES = 16 << 10
-"""Before a larger record, other requests get a turn."""
+"""Before a larger record is decoded, other requests get a turn on the event loop."""
 LARGE_BYTES = 256 << 10
 """A larger record is decoded, masked and filtered in a worker."""
 
 
 class RecordContent(NamedTuple):
-    """kind: the format's name; data: the value for filters; is_json: whether `text` is JSON."""
+    """A decoded key, value or header value."""
 
     kind: str
+    """The name of its format, such as "JSON", "text" or "hex"."""
     text: str
+    """The text that pages show."""
     data: object
+    """The parsed value, which filters and columns examine."""
     is_json: bool = False
+    """Whether `text` is JSON."""
     problem: str = ""
     """Why the bytes are not shown in the chosen format."""
     schema_id: int | UUID | None = None
     message: str | None = None
-    """Of a Protobuf schema, unless it is the first."""
+    """The name of the Protobuf message, unless it is the first of its schema."""
 
 
 class ShownRecord(NamedTuple):
+    """A record with its key, value and headers decoded and masked."""
+
     partition: int
     offset: int
     timestamp: int
@@ -104,11 +113,11 @@ class _Encoded(NamedTuple):
 
 
 _Part = RecordContent | _Encoded | None
-"""A key, a value or a header on its way to be shown; None: it is hidden whole."""
+"""A key, value or header, either decoded or still to be decoded. None means that it is hidden entirely."""
 
 
 class _View(NamedTuple):
-    """What becomes of a decoded record. It can be pickled."""
+    """The masks, filter and columns to apply to a decoded record. It can be pickled for a worker process."""
 
     masks: Collection[str] = ()
     wanted: RecordFilter | None = None
@@ -116,7 +125,11 @@ class _View(NamedTuple):
 
 
 class ContentDecoder:
-    """Decodes the records of a topic. masks: case-folded names of fields and headers; hidden: whole sides."""
+    """Decodes and masks the records of a topic.
+
+    `masks` are the case-folded names of the fields and headers to hide. `hidden` lists the sides, "key" or "value",
+    that are hidden entirely.
+    """
 
     def __init__(
         self,
@@ -145,7 +158,7 @@ class ContentDecoder:
         return record
 
     async def key(self, row: RecordRow) -> RecordContent:
-        named = tuple(one for one in row[2] if one[0] == ID_HEADERS["key"])
+        named = tuple(header for header in row[2] if header[0] == ID_HEADERS["key"])
         return (await self.record(0, (row[0], None, named, 0, 0))).key
 
     async def select(self, partition: int, row: RecordRow, wanted: RecordFilter | None) -> ShownRecord | None:
@@ -155,7 +168,7 @@ class ContentDecoder:
         for name, data in row[2]:
             is_masked = self.masks and (name.casefold() in self.masks or EXCEPTION_TEXT.fullmatch(name))
             parts.append(None if is_masked else NULL if data is None else _Encoded(data, header_format))
-        size = sum(len(one.text if isinstance(one, RecordContent) else one.data) for one in parts if one)
+        size = sum(len(part.text if isinstance(part, RecordContent) else part.data) for part in parts if part)
         names, view = [name for name, _ in row[2]], _View(self.masks, wanted, self._columns)
         empty = ShownRecord(partition, row[4], row[3], NULL, NULL, [], len(row[0] or "") + len(row[1] or ""))
         if size <= LARGE_BYTES:
@@ -167,10 +180,10 @@ class ContentDecoder:
         except RegistryError as error:
             why = f"needs over {CPU_S:g} s or {MEMORY_BYTES >> 20} MiB to decode"
             if wanted is not None:
-                place = f"offset {empty.offset} of partition {partition}"
-                raise RafkaError(f"The record at {place} {why}: search before or after it.") from error
+                location = f"offset {empty.offset} of partition {partition}"
+                raise RafkaError(f"The record at {location} {why}: search before or after it.") from error
             plain: list[_Part] = [
-                None if self.masks else _undecoded(one, f"the record {why}") for one in parts
+                None if self.masks else _undecoded(part, f"the record {why}") for part in parts
             ]
             return _shown(empty, names, plain, _View(columns=self._columns))
 
@@ -200,7 +213,7 @@ def _names_schema(data: bytes, headers: Headers, side: str) -> bool:
 
 
 def _shown(empty: ShownRecord, names: list[str], parts: list[_Part], view: _View) -> ShownRecord | None:
-    key, value, *headers = (_content(one, view.masks) for one in parts)
+    key, value, *headers = (_content(part, view.masks) for part in parts)
     record = empty._replace(key=key, value=value, headers=list(zip(names, headers, strict=True)))
     if view.wanted is not None and not view.wanted(record):
         return None
@@ -213,8 +226,10 @@ def _shown_as_text(
     """Run in a worker. Parsed values would take as long to copy back as to parse."""
     if (record := _shown(empty, names, parts, view)) is None:
         return None
-    key, value, *cells = (one._replace(data=None) for one in (record.key, record.value, *record.cells))
-    headers = [(name, one._replace(data=None)) for name, one in record.headers]
+    key, value, *cells = (
+        content._replace(data=None) for content in (record.key, record.value, *record.cells)
+    )
+    headers = [(name, content._replace(data=None)) for name, content in record.headers]
     return record._replace(key=key, value=value, headers=headers, cells=cells)
 
 
@@ -288,7 +303,7 @@ def _msgpack(data: bytes) -> RecordContent:
     def convert(item: object) -> object:
         match item:
             case list() | tuple():
-                return [convert(one) for one in item]
+                return [convert(element) for element in item]
             case msgpack.Timestamp():
                 return exact_float(f"{Decimal(item.to_unix_nano()).scaleb(-9).normalize():f}")
             case bytes():
@@ -299,10 +314,10 @@ def _msgpack(data: bytes) -> RecordContent:
                 return item
 
     def mapping(pairs: Iterable[tuple[object, object]]) -> dict[str, object]:
-        return {str(convert(name)): convert(one) for name, one in pairs}
+        return {str(convert(name)): convert(value) for name, value in pairs}
 
-    found = msgpack.unpackb(data, strict_map_key=False, object_pairs_hook=mapping)
-    return structured("MessagePack", convert(found))
+    unpacked = msgpack.unpackb(data, strict_map_key=False, object_pairs_hook=mapping)
+    return structured("MessagePack", convert(unpacked))
 
 
 def _protobuf(data: bytes) -> RecordContent:
@@ -319,7 +334,7 @@ def _protobuf_fields(data: bytes, depth: int) -> dict[str, object]:
         fields = UnknownFieldSet(Empty.FromString(data))
     except DecodeError as error:
         raise ValueError("the bytes are not a Protobuf message") from error
-    found: dict[str, list[object]] = {}
+    by_number: dict[str, list[object]] = {}
     for field in (fields[index] for index in range(len(fields))):
         item: object = field.data if isinstance(field.data, int) else "(group)"
         if isinstance(field.data, bytes):
@@ -328,8 +343,8 @@ def _protobuf_fields(data: bytes, depth: int) -> dict[str, object]:
             if depth < PROTOBUF_DEPTH_MAX and (content.kind == "hex" or not content.text.isprintable()):
                 with suppress(ValueError):
                     item = _protobuf_fields(field.data, depth + 1)
-        found.setdefault(str(field.field_number), []).append(item)
-    return {number: items if len(items) > 1 else items[0] for number, items in found.items()}
+        by_number.setdefault(str(field.field_number), []).append(item)
+    return {number: items if len(items) > 1 else items[0] for number, items in by_number.items()}
 
 
 _DECODERS: dict[str, Callable[[bytes], RecordContent]] = {
@@ -348,9 +363,9 @@ def _masked(content: RecordContent, names: Collection[str]) -> RecordContent:
 
     def walk(data: object) -> object:
         if isinstance(data, dict):
-            return {name: MASK if name.casefold() in names else walk(one) for name, one in data.items()}
+            return {name: MASK if name.casefold() in names else walk(child) for name, child in data.items()}
         if isinstance(data, list):
-            return [walk(one) for one in data]
+            return [walk(child) for child in data]
         return MASK if isinstance(data, str) and may_hold(data, names) else data
 
     if content.is_json:
@@ -368,7 +383,7 @@ def may_hold(text: str, names: Collection[str]) -> bool:
         folded = text.casefold()
         if any(name in folded for name in names):
             return True
-        plain = ESCAPE.sub(lambda found: chr(int(found[1], 16)) if found[1] else "", text)
+        plain = ESCAPE.sub(lambda match: chr(int(match[1], 16)) if match[1] else "", text)
         plain = plain.encode("utf-16", "surrogatepass").decode("utf-16", "replace")  # joins surrogate pairs
         try:
             plain = html.unescape(unquote(plain))

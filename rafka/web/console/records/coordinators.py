@@ -24,12 +24,12 @@ COORDINATOR_TOPICS = {
 def coordinator_message(topic: str, key: bytes, value: bytes | None = None) -> tuple[str, object]:
     """Return a label and the fields of a value, or else of its key. Raises ValueError."""
     keys, values = COORDINATOR_TOPICS[topic]
-    if (kind := int.from_bytes(key[:2])) not in keys:
-        raise ValueError(f"{kind} is no known type of record")
-    name = keys[kind].removesuffix("Key")
+    if (record_type := int.from_bytes(key[:2])) not in keys:
+        raise ValueError(f"{record_type} is no known type of record")
+    name = keys[record_type].removesuffix("Key")
     if value is None:
-        return "key", _fields(keys[kind], 0, key[2:]) | {"type": name}
-    return name, _fields(values[kind], int.from_bytes(value[:2]), value[2:])
+        return "key", _fields(keys[record_type], 0, key[2:]) | {"type": name}
+    return name, _fields(values[record_type], int.from_bytes(value[:2]), value[2:])
 
 
 def _fields(name: str, version: int, data: bytes) -> Any:
@@ -45,10 +45,10 @@ def _fields(name: str, version: int, data: bytes) -> Any:
 def _plain(item: object, version: int, kind: str = "") -> object:
     match item:
         case Message():
-            fields = (one for one in fields_of(type(item), version) if one.present)
-            return {one.name: _plain(getattr(item, one.name), version, one.kind) for one in fields}
+            fields = (field for field in fields_of(type(item), version) if field.present)
+            return {field.name: _plain(getattr(item, field.name), version, field.kind) for field in fields}
         case list():
-            return [_plain(one, version, kind) for one in item]
+            return [_plain(element, version, kind) for element in item]
         case bytes() | memoryview():
             return urlsafe_b64encode(item).decode().rstrip("=") if kind.endswith("uuid") else item.hex(" ")
         case _:

@@ -33,7 +33,7 @@ ROOTS: dict[str, Callable[[ShownRecord], list[object]]] = {
     "$": lambda record: [record.value.data],
     "value": lambda record: [record.value.data],
     "key": lambda record: [record.key.data],
-    "headers": lambda record: [{name: one.data} for name, one in record.headers],
+    "headers": lambda record: [{name: content.data} for name, content in record.headers],
     "partition": lambda record: [record.partition],
     "offset": lambda record: [record.offset],
     "timestamp": lambda record: [record.timestamp],
@@ -63,7 +63,7 @@ def parse_filter(text: str) -> "CompiledFilter":
 
 
 class CompiledFilter:
-    """It reaches a worker as its text."""
+    """A predicate on records. It is pickled as its text, and compiled again in a worker process."""
 
     def __init__(self, text: str) -> None:
         parser = _Parser(text)
@@ -80,7 +80,7 @@ class CompiledFilter:
         return CompiledFilter, (self._text,)
 
     def remarks(self) -> list[str]:
-        """Return the reasons for which the records so far could not have passed, whatever they hold."""
+        """Return hints on why no record so far could have matched, such as a comparison of different types."""
         undecoded = "Some keys or values were searched as hex: choose their format."
         found = [one.remark() for one in self._comparisons] + [undecoded * self._has_seen_bytes]
         return list(filter(None, dict.fromkeys(found)))
@@ -93,12 +93,12 @@ class ChosenColumns:
         self._paths = _Parser(text, "list of columns").paths() if len(text) <= LENGTH_MAX else []
         if not 0 < len(self._paths) <= COLUMNS_MAX:
             raise RafkaError(f"Choose up to {COLUMNS_MAX} columns, in {LENGTH_MAX} characters.")
-        self.names = [one.text for one in self._paths]
+        self.names = [path.text for path in self._paths]
 
     def __call__(self, record: ShownRecord) -> list[RecordContent]:
         cells = []
-        for found in (path.values(record) for path in self._paths):
-            data = found[0] if len(found) == 1 else found or ""
+        for values in (path.values(record) for path in self._paths):
+            data = values[0] if len(values) == 1 else values or ""
             is_json = not isinstance(data, str)
             cells.append(RecordContent("JSON" if is_json else "text", _text_of(data), data, is_json))
         return cells
@@ -106,19 +106,22 @@ class ChosenColumns:
 
 def field_paths(data: object, path: str = "$", depth: int = 3) -> Iterator[str]:
     """Yield the paths of a value's fields, and of those in its objects."""
-    for name, one in data.items() if isinstance(data, dict) else ():
+    for name, child in data.items() if isinstance(data, dict) else ():
         inner = f"{path}.{name}" if re.fullmatch(NAME, name) else f"{path}[{json_line(name)}]"
         yield from (
-            field_paths(one, inner, depth - 1) if depth > 1 and one and isinstance(one, dict) else [inner]
+            field_paths(child, inner, depth - 1)
+            if depth > 1 and child and isinstance(child, dict)
+            else [inner]
         )
 
 
 class _Path(NamedTuple):
-    """steps: each one's selector (None: all children), after whether it applies at any depth."""
+    """A parsed path, such as `$.items[*].price`."""
 
     text: str
     root: str
     steps: list[tuple[bool, str | int | None]]
+    """Each step is whether it applies at any depth (`..`), and a name, an index, or None for all children."""
 
     def values(self, record: ShownRecord) -> list[object]:
         return _selected(ROOTS[self.root](record), self.steps)
@@ -135,11 +138,11 @@ class _Comparison:
 
     def __call__(self, record: ShownRecord) -> bool:
         self._is_used = True
-        for one in self._path.values(record):
-            if (holds := self._test(one)) is not None:
+        for value in self._path.values(record):
+            if (holds := self._test(value)) is not None:
                 self._is_comparable = True
-            elif one is not None or not self._other_kind:
-                self._other_kind = _kind(one)
+            elif value is not None or not self._other_kind:
+                self._other_kind = _kind(value)
             if not holds if self._name == "!=" else holds:
                 return True
         return False
@@ -157,37 +160,39 @@ class _Comparison:
 
 
 class _Parser:
+    """A recursive descent parser of the module's grammar. `noun` names its input in error messages."""
+
     def __init__(self, text: str, noun: str = "filter") -> None:
         self._rest, self._noun = text.strip(), noun
         self.comparisons: list[_Comparison] = []
 
     def parse(self) -> RecordFilter:
-        found = self._expression(0)
+        predicate = self._expression(0)
         self._need("$", "and, or, or an operator such as ==")
-        return found
+        return predicate
 
     def paths(self) -> list[_Path]:
-        found = []
+        paths = []
         while self._rest:
             if not re.match(rf"(?:{ROOT})(?![\w-])", self._rest):
                 self._rest = f"$.{self._rest}"
-            found.append(self._path())
+            paths.append(self._path())
             self._need(",|$", "a comma")
-        return found
+        return paths
 
     def _take(self, pattern: str) -> str | None:
-        found = re.match(pattern, self._rest)
-        if found is None:
+        match = re.match(pattern, self._rest)
+        if match is None:
             return None
-        self._rest = self._rest[found.end() :].lstrip()
-        return found[0]
+        self._rest = self._rest[match.end() :].lstrip()
+        return match[0]
 
     def _need(self, pattern: str, wanted: str) -> str:
-        if (found := self._take(pattern)) is None:
+        if (token := self._take(pattern)) is None:
             where = f"before “{self._rest[:20]}”" if self._rest else "at its end"
             advice = " To find it as text, put it in quotes." * (self._noun == "filter")
             raise RafkaError(f"The {self._noun} needs {wanted} {where}.{advice}")
-        return found
+        return token
 
     def _expression(self, depth: int) -> RecordFilter:
         terms = [[self._factor(depth)]]
@@ -216,7 +221,7 @@ class _Parser:
                 literal = _figure(path.root, literal)
             self.comparisons.append(_Comparison(path, name, literal))
             return self.comparisons[-1]
-        return lambda record: any(one is not None and one is not False for one in path.values(record))
+        return lambda record: any(value is not None and value is not False for value in path.values(record))
 
     def _path(self) -> _Path:
         before, root = self._rest, self._need(ROOT, f"one of {', '.join(ROOTS)}")
@@ -253,11 +258,11 @@ def _search(text: str) -> RecordFilter:
 
     def holds(record: ShownRecord) -> bool:
         value = record.value
-        texts = [value.text, record.key.text, *(f"{name}={one.text}" for name, one in record.headers)]
+        texts = [value.text, record.key.text, *(f"{name}={content.text}" for name, content in record.headers)]
         if value.is_json and "\\" in value.text:  # many encoders write ü as an escape
-            texts += [one for one in _selected([value.data], [(True, None)]) if isinstance(one, str)]
+            texts += [child for child in _selected([value.data], [(True, None)]) if isinstance(child, str)]
         if compact != wanted and any(
-            one.is_json and compact in one.text.casefold() for one in (record.key, value)
+            content.is_json and compact in content.text.casefold() for content in (record.key, value)
         ):
             return True
         return wanted in "\0".join(texts).casefold()
@@ -268,20 +273,20 @@ def _search(text: str) -> RecordFilter:
 def _selected(values: list[object], steps: Iterable[tuple[bool, str | int | None]]) -> list[object]:
     for is_deep, selector in steps:
         parents = _containers(values) if is_deep else values
-        values = [child for one in parents for child in _children(one, selector)]
+        values = [child for parent in parents for child in _children(parent, selector)]
     return values
 
 
 def _containers(values: list[object]) -> list[object]:
     """Return the objects and arrays at any depth, each once."""
-    found: dict[int, object] = {}
+    containers: dict[int, object] = {}
     stack = list(values)
     while stack:
-        one = stack.pop()
-        if isinstance(one, dict | list) and id(one) not in found:
-            found[id(one)] = one
-            stack += _children(one, None)
-    return list(found.values())
+        value = stack.pop()
+        if isinstance(value, dict | list) and id(value) not in containers:
+            containers[id(value)] = value
+            stack += _children(value, None)
+    return list(containers.values())
 
 
 def _children(data: object, selector: str | int | None) -> Iterable[object]:
@@ -296,14 +301,14 @@ def _test(name: str, literal: object) -> Callable[[object], bool | None]:
     """Return an operator's test, or that of == for !=. It gives None for a value that it cannot compare."""
     if name == "matches":
         pattern = Pattern(f"(?s:.*)(?:{Pattern(str(literal)).text})(?s:.*)")
-        return lambda one: pattern.fullmatch(_text_of(one), PATTERN_WORK_MAX)
+        return lambda value: pattern.fullmatch(_text_of(value), PATTERN_WORK_MAX)
     if name == "contains":
-        return lambda one: (
-            any(_compare(operator.eq, item, literal) for item in one)
-            if isinstance(one, list)
-            else _text_of(literal) in _text_of(one)
+        return lambda value: (
+            any(_compare(operator.eq, item, literal) for item in value)
+            if isinstance(value, list)
+            else _text_of(literal) in _text_of(value)
         )
-    return lambda one: _compare(ORDERS.get(name, operator.eq), one, literal)
+    return lambda value: _compare(ORDERS.get(name, operator.eq), value, literal)
 
 
 def _text_of(data: object) -> str:
@@ -321,8 +326,8 @@ def _compare(order: Callable[[Any, Any], Any], found: object, literal: object) -
     kinds = _kind(found), _kind(literal)
     with suppress(TypeError, ArithmeticError):
         if NUMERIC in kinds:
-            pair = [str(one) for one in (found, literal) if isinstance(one, str | int | float)]
-            if len(pair) == 2 and all(re.fullmatch(NUMBER, one) for one in pair):
+            pair = [str(operand) for operand in (found, literal) if isinstance(operand, str | int | float)]
+            if len(pair) == 2 and all(re.fullmatch(NUMBER, operand) for operand in pair):
                 return bool(order(*map(Decimal, pair)))
         elif (wanted := _moment(literal)) and (moment := _moment(found)):
             return bool(order(moment, wanted))

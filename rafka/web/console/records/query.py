@@ -43,12 +43,13 @@ RANGE = re.compile(r"([0-9]{1,9})\.([0-9]{1,18})-([0-9]{1,18})")
 
 
 class RecordQuery:
-    """A query on the page's topic. errors: of the partitions that cannot be read now. Raises RafkaError."""
+    """A query on the page's topic, read from the request's parameters. The constructor raises RafkaError."""
 
     def __init__(self, page: PageRequest) -> None:
         self.topic = page.text("topic")
         self.start = page.choice("from", STARTS)
         self.errors: list[Exception] = []
+        """The errors of the partitions that cannot be read now."""
         self.columns = ChosenColumns(text) if (text := page.text("columns").strip()) else None
         self._formats = [page.choice(name, choices) for name, choices in FORMAT_FIELDS.items()]
         self._decoder = self._decoder_with(page.settings.masks_of(self.topic))
@@ -65,7 +66,7 @@ class RecordQuery:
 
     async def logs(self) -> dict[int, range]:
         """Return the offsets that each chosen partition holds."""
-        indexes = [one.partition_index for one in (await self._page.topic()).partitions]
+        indexes = [partition.partition_index for partition in (await self._page.topic()).partitions]
         if self._page.text("partition"):
             indexes = [self._page.number("partition", high=len(indexes) - 1)]
         starts = await self._offsets(indexes, EARLIEST)
@@ -85,24 +86,26 @@ class RecordQuery:
         else:
             starts = dict.fromkeys(logs, self._page.number("position") if self.start == "offset" else 0)
         return {
-            index: range(max(logs[index].start, at), logs[index].stop)
-            for index, at in starts.items()
-            if at >= 0
+            index: range(max(logs[index].start, start), logs[index].stop)
+            for index, start in starts.items()
+            if start >= 0
         }
 
     async def page(self, ranges: Mapping[int, range], *, is_backward: bool) -> RecordPage:
         budget_s = SEARCH_S if self.is_search else None
         scan = RecordScan(self.fetch, self.select, is_backward, PAGE_RECORDS, budget_s, self.prepare)
-        found = await scan.page(ranges)
-        for error in found.errors.values():
+        result = await scan.page(ranges)
+        for error in result.errors.values():
             if isinstance(error, NotAuthorized):
                 raise error
-        self.errors += found.errors.values()
-        return found
+        self.errors += result.errors.values()
+        return result
 
     async def fetch(self, partition: int, offset: int) -> list[FetchedBatch]:
-        place = TopicPartition(self.topic, partition)
-        return await self._page.admin.perform(fetch_batches, place, offset, FETCH_BYTES, self._isolation)
+        topic_partition = TopicPartition(self.topic, partition)
+        return await self._page.admin.perform(
+            fetch_batches, topic_partition, offset, FETCH_BYTES, self._isolation
+        )
 
     def decoder(self, row: RecordRow) -> ContentDecoder:
         """Return a record's decoder. A dead letter and a row of a view also have the masks of their origins."""
@@ -119,8 +122,12 @@ class RecordQuery:
     async def prepare(self, rows: list[RecordRow]) -> None:
         """Decode the next records by their schemas together, because a call to a worker is slow."""
         if self._page.settings.registry is not None and self._registry_error is None:
-            sides = [at for at in range(1 if self._key else 2) if self._formats[at] in ("auto", "schema")]
-            items = (schema_data(row[:2][at], row[2], self.topic, SIDES[at]) for row in rows for at in sides)
+            sides = [
+                side for side in range(1 if self._key else 2) if self._formats[side] in ("auto", "schema")
+            ]
+            items = (
+                schema_data(row[:2][side], row[2], self.topic, SIDES[side]) for row in rows for side in sides
+            )
             self._decoded = await self._page.registry.decode_batch(filter(None, items))
 
     async def select(self, partition: int, row: RecordRow) -> ShownRecord | None:
@@ -132,7 +139,9 @@ class RecordQuery:
 
     def remarks(self) -> list[str]:
         """Return what may explain that a search has found nothing."""
-        return [remark for one in (self._key, self._filter) if one for remark in one.remarks()]
+        return [
+            remark for criterion in (self._key, self._filter) if criterion for remark in criterion.remarks()
+        ]
 
     def _decoder_with(self, masks: frozenset[str], *, hidden: tuple[str, ...] = ()) -> ContentDecoder:
         return ContentDecoder(
@@ -146,9 +155,9 @@ class RecordQuery:
 
     async def _offsets(self, indexes: list[int], timestamp: int) -> dict[int, int]:
         wanted = {TopicPartition(self.topic, index): timestamp for index in indexes}
-        found, errors = await self._page.admin.perform(ask_leaders, wanted, self._isolation)
+        offsets, errors = await self._page.admin.perform(ask_leaders, wanted, self._isolation)
         self.errors += errors
-        return {place.partition: one.offset for place, one in found.items()}
+        return {partition.partition: result.offset for partition, result in offsets.items()}
 
     async def _by_schema(self, data: bytes, headers: Headers, side: str) -> RecordContent:
         """Decode by the registry. Once it has failed to answer, or a record has timed out, it is not asked again."""
@@ -170,7 +179,7 @@ class RecordQuery:
 
 
 class _WantedKey:
-    """A key as a person knows it: as it is shown, as the string or JSON that it holds, or as a number."""
+    """The key to search for. The text may be the key as shown, the string or JSON that it holds, or its number."""
 
     def __init__(self, text: str) -> None:
         self._text = text
@@ -181,7 +190,7 @@ class _WantedKey:
             self._data.append(load_json(text, is_exact=True))
 
     def is_of(self, key: RecordContent, data: bytes | None) -> bool:
-        """data: the key's bytes, unless a mask may hide them."""
+        """Return whether a record's key matches. `data` is the key's bytes, or None if a mask may hide them."""
         if key.kind in ("hex", "masked"):
             self._unreadable = key.kind
         is_held = key.is_json and key.data is not None and key.data in self._data
@@ -198,26 +207,28 @@ class _WantedKey:
 async def linked_record(page: PageRequest) -> tuple[TopicPartition, RecordRow]:
     """Return the record that the page's path names. Raises PageError."""
     partitions = len((await page.topic()).partitions)
-    place, offset = TopicPartition(page.text("topic"), page.number("partition")), page.number("offset")
+    linked, offset = TopicPartition(page.text("topic"), page.number("partition")), page.number("offset")
     row = (
-        await page.admin.perform(next_record, place, offset, CODECS) if place.partition < partitions else None
+        await page.admin.perform(next_record, linked, offset, CODECS)
+        if linked.partition < partitions
+        else None
     )
     if row is None or row[4] != offset:
         why = "it is deleted, not written yet, or a transaction's marker"
-        raise PageError(f"{place} has no record at offset {offset}: {why}.", 404)
-    return place, row
+        raise PageError(f"{linked} has no record at offset {offset}: {why}.", 404)
+    return linked, row
 
 
 def ranges_text(ranges: Mapping[int, range]) -> str:
     """Write ranges of offsets, by partition, for a link."""
-    return "_".join(f"{index}.{one.start}-{one.stop}" for index, one in ranges.items())
+    return "_".join(f"{index}.{offsets.start}-{offsets.stop}" for index, offsets in ranges.items())
 
 
 def ranges_of(text: str) -> dict[int, range]:
     """Read the result of `ranges_text`. Raises PageError."""
     ranges = {}
     for part in filter(None, text.split("_")):
-        if (found := RANGE.fullmatch(part)) is None:
+        if (match := RANGE.fullmatch(part)) is None:
             raise PageError("The link is incomplete or damaged.")
-        ranges[int(found[1])] = range(int(found[2]), int(found[3]))
+        ranges[int(match[1])] = range(int(match[2]), int(match[3]))
     return ranges

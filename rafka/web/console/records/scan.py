@@ -2,6 +2,8 @@
 
 Memory holds one fetch and two pages of previews, however many partitions there are. A page takes a prefix of each
 partition's range and returns the rest, so paging shows each record once, whatever the timestamps are.
+
+A `RecordRow` is a tuple of key, value, headers, timestamp and offset.
 """
 
 import heapq
@@ -35,6 +37,8 @@ RecordSelector = Callable[[int, RecordRow], Awaitable[ShownRecord | None]]
 
 
 class RecordPreview(NamedTuple):
+    """A record as a row of the browser's table, with its texts cut to PREVIEW_CHARS."""
+
     partition: int
     offset: int
     timestamp: int
@@ -48,12 +52,15 @@ class RecordPreview(NamedTuple):
 
 @attrs.define
 class RecordPage:
-    """rest: the offsets that later pages cover; scanned: the number of records examined; errors: by partition."""
+    """One page of records, and where the next page continues."""
 
     rest: dict[int, range]
+    """The offsets that later pages cover, by partition."""
     records: list[RecordPreview] = attrs.Factory(list)
     scanned: int = 0
+    """The number of records that were examined, whether or not they matched."""
     errors: dict[int, Exception] = attrs.Factory(dict)
+    """The errors of the partitions that could not be read."""
 
 
 def _runs(
@@ -62,14 +69,14 @@ def _runs(
     """Yield the records of batches with the header of the last. Small batches are joined, up to any damage."""
     rows: list[RecordRow] = []
     last, size_bytes = None, 0
-    for one in batches:
+    for batch in batches:
         try:
-            more = one.rows(CODECS, offsets.start, offsets.stop)[::step]
+            more = batch.rows(CODECS, offsets.start, offsets.stop)[::step]
         except CorruptRecord:
             if last is not None:
                 yield rows, last
             raise
-        rows, last = rows + more, one.header
+        rows, last = rows + more, batch.header
         if len(rows) >= RUN_RECORDS or (size_bytes := size_bytes + sum(map(_size, more))) >= FETCH_BYTES:
             yield rows, last
             rows, last, size_bytes = [], None, 0
@@ -91,7 +98,7 @@ async def forward(
         batches = await fetch(partition, rest.start)
         if not batches:
             raise ClientError(f"offset {rest.start} has just been deleted: load the page again")
-        batches = [one for one in batches if one.header.base_offset < rest.stop]
+        batches = [batch for batch in batches if batch.header.base_offset < rest.stop]
         for rows, last in _runs(batches, rest, 1):
             rest = range(max(rest.start, last.last_offset) + 1, rest.stop)
             yield rows, rest
@@ -115,42 +122,42 @@ async def backward(
         if reached < rest.stop:
             window = max(1, min(reached - start, rest.stop - reached))
             continue
-        batches = [one for one in batches if one.header.base_offset < rest.stop]
+        batches = [batch for batch in batches if batch.header.base_offset < rest.stop]
         for rows, last in _runs(reversed(batches), rest, -1):
             rest = range(rest.start, last.base_offset)
             yield rows, rest
         rest = range(rest.start, min(start, rest.stop))
         yield [], rest
-        if 2 * sum(len(one.data) for one in batches) < FETCH_BYTES:
+        if 2 * sum(len(batch.data) for batch in batches) < FETCH_BYTES:
             window *= 2
 
 
 @attrs.frozen
 class RecordScan:
-    """A search for `limit` records. budget_s: after this time it returns fewer; None: it reads on.
-
-    prepare: gets records before `select` does.
-    """
+    """A search for a page of up to `limit` records."""
 
     fetch: BatchSource
     select: RecordSelector
+    """Decodes a record, or returns None if it does not match."""
     is_backward: bool
     limit: int
     budget_s: float | None
+    """After this time the page is returned even if it is not full. None means no limit."""
     prepare: Callable[[list[RecordRow]], Awaitable[None]] | None = None
+    """Gets each run of records before `select` does, so that they can be decoded together."""
 
     async def page(self, ranges: Mapping[int, range]) -> RecordPage:
         page = RecordPage({partition: rest for partition, rest in ranges.items() if rest})
         for partition in page.rest:
-            found: list[RecordPreview] = []
+            previews: list[RecordPreview] = []
             try:
-                await self._read(page, partition, found)
+                await self._read(page, partition, previews)
             except (ClientError, CorruptRecord) as error:
                 page.errors[partition] = error
-            merged = heapq.merge(page.records, found, key=lambda one: self._rank(one.timestamp))
+            merged = heapq.merge(page.records, previews, key=lambda preview: self._rank(preview.timestamp))
             page.records = list(islice(merged, self.limit))
-            for one in reversed(list(merged)):
-                self._resume_at(page, one.partition, one.offset)
+            for preview in reversed(list(merged)):
+                self._resume_at(page, preview.partition, preview.offset)
         page.rest = {partition: rest for partition, rest in page.rest.items() if rest}
         return page
 
@@ -158,7 +165,7 @@ class RecordScan:
         """Add the partition's records that may belong on the page."""
         began = time.monotonic()
         is_full = len(page.records) == self.limit
-        worst = max((self._rank(one.timestamp) for one in page.records), default=0)
+        worst = max((self._rank(preview.timestamp) for preview in page.records), default=0)
         read = backward if self.is_backward else forward
         async for rows, rest in read(self.fetch, partition, page.rest[partition]):
             for index, row in enumerate(rows):
@@ -176,6 +183,7 @@ class RecordScan:
                 return
 
     def _is_late(self, page: RecordPage, began: float) -> bool:
+        """Return whether a partition has used up its equal share of the time budget."""
         return self.budget_s is not None and time.monotonic() - began >= self.budget_s / len(page.rest)
 
     def _rank(self, timestamp: int) -> int:
@@ -188,9 +196,9 @@ class RecordScan:
 
 def _preview(record: ShownRecord) -> RecordPreview:
     key, value, *cells = (
-        one._replace(text=one.text[:PREVIEW_CHARS], data=None)
-        for one in (record.key, record.value, *record.cells)
+        content._replace(text=content.text[:PREVIEW_CHARS], data=None)
+        for content in (record.key, record.value, *record.cells)
     )
     paths = chain(field_paths(record.key.data, "key"), field_paths(record.value.data))
-    fields = [one for one in islice(paths, FIELDS_MAX) if len(one) <= PATH_CHARS_MAX]
+    fields = [path for path in islice(paths, FIELDS_MAX) if len(path) <= PATH_CHARS_MAX]
     return RecordPreview(*record[:3], key, value, record.size, cells, fields)

@@ -30,7 +30,7 @@ INNER_FORMULA = re.compile(r"([;\t\r\n][ \"]*+)(?=[-=+@])")
 
 
 def csv_head(columns: Sequence[str] | None) -> bytes:
-    """Return the first line. columns: in place of the value and the headers."""
+    """Return the header line. `columns`, if given, replace the columns for the value and the headers."""
     names = ["partition", "offset", "timestamp", "key", *(columns or ["value", "headers"])]
     return MARK.encode() + _lines([map(as_text, names)])
 
@@ -46,9 +46,9 @@ def as_text(text: str) -> str:
 
 
 def _row(record: ShownRecord) -> list[object]:
-    cells = [_cell(one) for one in (record.key, *(record.cells or [record.value]))]
+    cells = [_cell(content) for content in (record.key, *(record.cells or [record.value]))]
     if not record.cells:
-        pairs = [[name, None if one.kind == "null" else one.text] for name, one in record.headers]
+        pairs = [[name, None if content.kind == "null" else content.text] for name, content in record.headers]
         cells.append(as_text(json_line(pairs)) if pairs else "")
     return [record.partition, record.offset, iso(record.timestamp) if record.timestamp >= 0 else "", *cells]
 

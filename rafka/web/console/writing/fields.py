@@ -32,13 +32,14 @@ SIDE_ENCODINGS = {
     "value": ENCODINGS | {"null": "Null (a tombstone)"},
 }
 HEADER_ENCODINGS = ("text", "hex", "null", *NUMBER_FORMATS)
-BY_KIND = {"text": "text", "JSON": "json", "MessagePack": "msgpack"} | {one: one for one in NUMBER_FORMATS}
+BY_KIND = {"text": "text", "JSON": "json", "MessagePack": "msgpack"} | {form: form for form in NUMBER_FORMATS}
 
 
 class FieldInput(NamedTuple):
-    """A key or value as it is typed. side: "key" or "value"."""
+    """A key or value as the user typed it."""
 
     side: str
+    """"key" or "value"."""
     text: str
     encoding: str
     schema: FormSchema
@@ -62,7 +63,7 @@ async def encoded(page: PageRequest, field: FieldInput, headers: Headers) -> tup
     assert schema.schema_id is not None
     subject = schema.subject or f"{page.text('topic')}-{side}"
     data = await page.registry.encode(JsonText(data), schema.schema_id, schema.message, subject)
-    others = tuple(one for one in headers if one[0] != ID_HEADERS[side])
+    others = tuple(pair for pair in headers if pair[0] != ID_HEADERS[side])
     if not isinstance(schema.schema_id, UUID):
         return data, others
     guid, data = split_header(data, (await page.registry.source(schema.schema_id, subject)).kind)
@@ -71,7 +72,7 @@ async def encoded(page: PageRequest, field: FieldInput, headers: Headers) -> tup
 
 
 def posted_headers(page: PageRequest) -> Headers:
-    """Raises PageError."""
+    """Return the headers that the form's lines describe. Raises PageError."""
     headers = []
     for label, text in page.pairs("headers"):
         name, encoding = _split_label(label)
@@ -122,7 +123,7 @@ def _split_label(label: str) -> tuple[str, str]:
 
 
 def _plain_bytes(text: str, encoding: str) -> bytes | None:
-    """Raises ValueError."""
+    """Encode text in a format that needs neither JSON nor a schema. Raises ValueError."""
     match encoding:
         case "null":
             return None

@@ -43,7 +43,7 @@ OPTION_NAMES = {
     "--json-array": "“JSON lines”",
     "the type comma-number reads": "“Decimal comma” reads",
 }
-"""The fields of the form that stand for the options in the parsers' messages."""
+"""For each mention of a command line option in the parsers' messages, the form's wording that replaces it."""
 RECORDS_PER_FLUSH = 2000
 
 
@@ -54,13 +54,15 @@ async def file_records(
     values, of_values = await _chosen(page, "value", "by_schema")
     keys, of_keys = await _chosen(page, "key", "keys_by_schema")
     entries = _entries(page, notify, of_values.columns)
-    while some := await asyncio.to_thread(lambda: list(islice(entries, RECORDS_PER_FLUSH))):
-        for one in some:
+    while batch := await asyncio.to_thread(lambda: list(islice(entries, RECORDS_PER_FLUSH))):
+        for one in batch:
             if (one.partition or 0) >= partitions:
                 raise InputError(one.line, f"there is no partition {one.partition}: tick “Ignore partitions”")
         if keys is not None:
-            some = await _by_schema(page, "key", keys, some, partial(_key_json, page, of_keys))
-        yield some if values is None else await _by_schema(page, "value", values, some, lambda data, _: data)
+            batch = await _by_schema(page, "key", keys, batch, partial(_key_json, page, of_keys))
+        yield (
+            batch if values is None else await _by_schema(page, "value", values, batch, lambda data, _: data)
+        )
 
 
 async def _chosen(page: PageRequest, side: str, box: str) -> tuple[FormSchema | None, SchemaOutline]:
@@ -83,37 +85,39 @@ async def _by_schema(
 ) -> list[InputRecord]:
     """Encode the keys or values, except null and those that have a schema id already. Raises InputError.
 
-    json_of: takes the bytes and their line.
+    `json_of` turns the bytes of a key or value, and its line number, into the JSON to encode.
     """
     from rafka.schemas.client import SchemaValue
 
     assert schema.schema_id is not None
     values, named = {}, (schema.schema_id, schema.message, schema.subject)
-    for at, (line, record, _) in enumerate(entries):
+    for index, (line, record, _) in enumerate(entries):
         data = record.key if side == "key" else record.value
         if data is not None and schema_data(data, record.headers, side=side) is None:
             try:
                 if not is_large(text := json_of(data, line)):
                     load_json(text)
-                values[at] = SchemaValue(JsonText(text), *named)
+                values[index] = SchemaValue(JsonText(text), *named)
             except ValueError as error:
                 raise InputError(line, f"a schema encodes only JSON: {error}") from error
     encoded, result = await page.registry.encode_batch(list(values.values())), list(entries)
-    for at, one in values.items():
+    for index, one in values.items():
         try:
             data = encoded.get(one) or await page.registry.encode(one.value, *named)
         except RafkaError as error:
             raise InputError(
-                entries[at].line, f"in the key: {error}" if side == "key" else str(error)
+                entries[index].line, f"in the key: {error}" if side == "key" else str(error)
             ) from error
-        plain = entries[at].record
+        plain = entries[index].record
         key, value = (data, plain.value) if side == "key" else (plain.key, data)
-        result[at] = entries[at]._replace(record=Record(key, value, plain.headers, plain.timestamp))
+        result[index] = entries[index]._replace(record=Record(key, value, plain.headers, plain.timestamp))
     return result
 
 
 def _key_json(page: PageRequest, outline: SchemaOutline, key: bytes, line: int) -> bytes:
-    """A key is text. It becomes the schema's field of its name, or a string unless the schema wants other JSON."""
+    """Convert a key's text to JSON: an object if the schema has a field of the key field's name, else a plain
+    value.
+    """
     if (name := page.text("key_field").strip()) in outline.columns:
         row = InputRecord(line, Record(None, dump_json({name: key.decode()})))
         return _typed(row, outline.columns, _number_cast(page)).record.value or b""
@@ -129,7 +133,7 @@ def _number_cast(page: PageRequest) -> str:
 def _entries(
     page: PageRequest, notify: Callable[[str], None], columns: Mapping[str, ColumnType]
 ) -> Iterator[InputRecord]:
-    """Yield the records of the form's file. columns: the types of a table's cells. Raises InputError."""
+    """Yield the records of the form's file. `columns` gives the types of a table's cells. Raises InputError."""
     file = page.form.get("file")
     if not isinstance(file, UploadFile) or not file.filename:
         raise PageError("Choose a file.")
@@ -148,14 +152,14 @@ def _entries(
         separator = SEPARATORS[page.choice("separator", SEPARATORS)]
         table = TableFormat(separator, page.number("line", 0, 1, 10_000) or None, key, None)
         number = _number_cast(page)
-        yield from (_typed(one, columns, number) if columns else one for one in table.entries(text(), notify))
+        yield from (_typed(row, columns, number) if columns else row for row in table.entries(text(), notify))
     elif kind == "json":
-        yield from (element(one, key) for one in documents(text()))
+        yield from (element(document, key) for document in documents(text()))
     elif kind == "records":
         for entry in read_envelopes(documents(text()), notify, is_base64=False):
             yield entry._replace(partition=None) if page.text("repartition") else entry
     else:
-        lines = (pair for first, some in split(text()) for pair in enumerate(some, first))
+        lines = (pair for first, chunk in split(text()) for pair in enumerate(chunk, first))
         yield from (InputRecord(number, Record(None, line)) for number, line in lines if line.strip())
 
 

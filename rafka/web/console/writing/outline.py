@@ -16,9 +16,11 @@ if TYPE_CHECKING:
     from rafka.schemas.avro.types import AvroType
 
 TEXT, ANY = "text", "any"
-"""Beside the types of `formats.cells`: a string, and JSON if the cell is that."""
+"""Two casts in addition to those of `formats.cells`: TEXT keeps a cell as a string, and ANY parses it if it is
+JSON.
+"""
 DEPTH_MAX = 8
-"""Below it, and within a type that contains itself, a sample leaves out what it may."""
+"""Deeper than this, and within a type that contains itself, a sample leaves out all that is optional."""
 ITEMS_MAX = 20
 _SCALARS = {"null": None, "boolean": False, "string": "text", "bytes": "", "float": 0.5, "double": 0.5}
 _AVRO_CASTS = {
@@ -40,25 +42,33 @@ _WELL_KNOWN = {"Duration": "1s", "FieldMask": "", "Struct": {}, "Value": "text",
 
 
 class ColumnType(NamedTuple):
+    """How a CSV cell becomes the value of a schema's field: the cast to apply, and whether blank means null."""
+
     cast: str
     is_nullable: bool
 
 
 class SchemaOutline(NamedTuple):
-    """sample: as JSON; columns: by field; messages, message: of Protobuf, all and the one that is outlined."""
+    """What the forms for producing records need to know of a schema."""
 
     sample: str
+    """A sample value, as JSON."""
     columns: dict[str, ColumnType]
+    """The type of each top-level field, by name."""
     messages: tuple[str, ...] = ()
+    """The full names of all messages of a Protobuf schema."""
     message: str | None = None
+    """The Protobuf message that `sample` and `columns` describe."""
 
 
 def outline_of(source: SchemaSource, message: str | None) -> SchemaOutline:
-    """message: the first is taken if the schema lacks it. Raises RegistryError."""
+    """Outline a schema. For Protobuf, use `message`, or the first if there is no such message. Raises
+    RegistryError.
+    """
     parsed: Any = operations.parse(source)
     try:
         if source.kind == AVRO:
-            columns = {one.name: _avro_column(one.type) for one in parsed.root.fields}
+            columns = {field.name: _avro_column(field.type) for field in parsed.root.fields}
             return SchemaOutline(json_line(_avro_sample(parsed.root, ())), columns)
         if source.kind == PROTOBUF:
             return _protobuf_outline(parsed.top_messages, message)
@@ -137,14 +147,16 @@ def _avro_column(one: "AvroType") -> ColumnType:
 
 
 def _protobuf_outline(top: list[Any], wanted: str | None) -> SchemaOutline:
-    found = list(top)
-    for one in found:
-        found += [inner for inner in one.nested_types if not inner.GetOptions().map_entry]
-    chosen = next((one for one in found if one.full_name == wanted), found[0])
+    messages = list(top)
+    for message in messages:
+        messages += [inner for inner in message.nested_types if not inner.GetOptions().map_entry]
+    chosen = next((message for message in messages if message.full_name == wanted), messages[0])
     sample = {field.name: _field_sample(field, (chosen,)) for field in chosen.fields}
     casts = {bool: "boolean", int: "integer", float: "number", list: "json", dict: "json", type(None): "json"}
-    columns = {name: ColumnType(casts.get(type(one), TEXT), is_nullable=True) for name, one in sample.items()}
-    names = tuple(one.full_name for one in found)
+    columns = {
+        name: ColumnType(casts.get(type(value), TEXT), is_nullable=True) for name, value in sample.items()
+    }
+    names = tuple(message.full_name for message in messages)
     return SchemaOutline(json_line(_message_sample(chosen, ())), columns, names, chosen.full_name)
 
 
@@ -159,16 +171,18 @@ def _message_sample(message: Any, within: tuple[Any, ...]) -> object:
     if message in within or len(within) >= DEPTH_MAX:
         return None
     fields = [
-        one for one in message.fields if not one.containing_oneof or one.containing_oneof.fields[0] == one
+        field
+        for field in message.fields
+        if not field.containing_oneof or field.containing_oneof.fields[0] == field
     ]
-    samples = {one.name: _field_sample(one, (*within, message)) for one in fields}
-    return {name: one for name, one in samples.items() if one is not None}
+    samples = {field.name: _field_sample(field, (*within, message)) for field in fields}
+    return {name: sample for name, sample in samples.items() if sample is not None}
 
 
 def _field_sample(field: Any, within: tuple[Any, ...]) -> object:
     sample: object
     if field.message_type and field.message_type.GetOptions().map_entry:
-        key, sample = (_field_sample(one, within) for one in field.message_type.fields)
+        key, sample = (_field_sample(part, within) for part in field.message_type.fields)
         return {} if sample is None else {json_line(key).strip('"'): sample}
     if field.message_type:
         sample = _message_sample(field.message_type, within)
@@ -185,15 +199,19 @@ def _field_sample(field: Any, within: tuple[Any, ...]) -> object:
 
 
 class _Node(NamedTuple):
-    """A part of a JSON Schema. document: the name of its dependency, or ""; within: the references that led to it."""
+    """A part of a JSON Schema."""
 
     schema: Any
     document: str = ""
+    """The name of the referenced document that contains it, or "" for the schema itself."""
     within: tuple[str, ...] = ()
+    """The `$ref`s that led to it, to detect recursion."""
 
 
 class _JsonSchemas:
-    """A sample meets the usual keywords. A pattern or a condition may still refuse it."""
+    """Outlines a JSON Schema. Its sample meets the usual keywords, but a pattern or a condition may still refuse
+    it.
+    """
 
     def __init__(self, source: SchemaSource) -> None:
         texts = (*source.dependencies, ("", source.text))
@@ -201,7 +219,7 @@ class _JsonSchemas:
 
     def outline(self) -> SchemaOutline:
         root = _Node(self._documents[""])
-        columns = {name: self._column(one) for name, one in self._properties(self._parts(root)).items()}
+        columns = {name: self._column(node) for name, node in self._properties(self._parts(root)).items()}
         return SchemaOutline(json_line(self._sample(root)), columns)
 
     def _parts(self, node: _Node) -> list[_Node]:
@@ -209,34 +227,34 @@ class _JsonSchemas:
         if not isinstance(node.schema, dict):
             return [node._replace(schema={})]
         choices = node.schema.get("oneOf") or node.schema.get("anyOf") or []
-        chosen = [one for one in choices if one != {"type": "null"}][:1]
-        inner = [node._replace(schema=one) for one in (*node.schema.get("allOf", ()), *chosen)]
+        chosen = [schema for schema in choices if schema != {"type": "null"}][:1]
+        inner = [node._replace(schema=schema) for schema in (*node.schema.get("allOf", ()), *chosen)]
         if reference := node.schema.get("$ref"):
             if reference in node.within or len(node.within) >= DEPTH_MAX:
                 return []
             name, _, pointer = reference.partition("#")
             document = name if name in self._documents and name else node.document
-            steps = (unquote(one).replace("~1", "/").replace("~0", "~") for one in pointer.split("/")[1:])
+            steps = (unquote(step).replace("~1", "/").replace("~0", "~") for step in pointer.split("/")[1:])
             target = reduce(
-                lambda at, step: at[int(step) if isinstance(at, list) else step],
+                lambda parent, step: parent[int(step) if isinstance(parent, list) else step],
                 steps,
                 self._documents[document],
             )
             inner.append(_Node(target, document, (*node.within, reference)))
-        parts = [self._parts(one) for one in inner]
-        return [node, *(one for some in parts for one in some)] if all(parts) else []
+        parts = [self._parts(child) for child in inner]
+        return [node, *(part for child_parts in parts for part in child_parts)] if all(parts) else []
 
     def _properties(self, parts: list[_Node]) -> dict[str, _Node]:
         return {
-            name: part._replace(schema=one)
+            name: part._replace(schema=schema)
             for part in parts
-            for name, one in part.schema.get("properties", {}).items()
-            if one is not False
+            for name, schema in part.schema.get("properties", {}).items()
+            if schema is not False
         }
 
     def _keywords(self, parts: list[_Node]) -> tuple[dict[str, Any], list[str]]:
         """Return the keywords of all parts, and the types that they allow."""
-        merged = {name: one for part in reversed(parts) for name, one in part.schema.items()}
+        merged = {name: value for part in reversed(parts) for name, value in part.schema.items()}
         types = merged.get("type") or (
             "object" if "properties" in merged else "array" if "items" in merged else []
         )
@@ -246,22 +264,22 @@ class _JsonSchemas:
         merged, types = self._keywords(self._parts(node))
         choices = merged.get("oneOf") or merged.get("anyOf") or []
         nulls = types.count("null") + choices.count({"type": "null"})
-        types = [one for one in types if one != "null"]
+        types = [name for name in types if name != "null"]
         is_plain = len(types) == 1 and len(choices) <= 1 + nulls
         return ColumnType(_JSON_CASTS.get(types[0], TEXT) if is_plain else ANY, bool(nulls))
 
     def _sample(self, node: _Node) -> object:
         merged, types = self._keywords(parts := self._parts(node))
-        given = [merged[name] for name in ("const", "default") if merged.get(name) is not None]
-        if given := [*given, *merged.get("examples", ()), *merged.get("enum", ())]:
-            return given[0]
-        match next((one for one in types if one != "null"), "null" if types else "string"):
+        examples = [merged[name] for name in ("const", "default") if merged.get(name) is not None]
+        if examples := [*examples, *merged.get("examples", ()), *merged.get("enum", ())]:
+            return examples[0]
+        match next((name for name in types if name != "null"), "null" if types else "string"):
             case "object":
                 fields = self._properties(parts).items()
-                return {name: self._sample(one) for name, one in fields if self._parts(one)}
+                return {name: self._sample(child) for name, child in fields if self._parts(child)}
             case "array":
                 item = next(
-                    (one._replace(schema=one.schema["items"]) for one in parts if "items" in one.schema),
+                    (part._replace(schema=part.schema["items"]) for part in parts if "items" in part.schema),
                     _Node({}),
                 )
                 count = min(merged.get("minItems") or 1, merged.get("maxItems", ITEMS_MAX), ITEMS_MAX)

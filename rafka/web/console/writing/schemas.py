@@ -18,11 +18,13 @@ from rafka.web.console.writing.outline import SchemaOutline, outline_of
 
 @attrs.define
 class FormSchema:
-    """schema_id: None if there is no schema; subject: "" if the schema is known only by its id."""
+    """The schema that a form uses for keys or values. It is filled in as the registry is asked."""
 
     schema_id: int | UUID | None = None
+    """None if there is no schema."""
     message: str | None = None
     subject: str = ""
+    """Empty if the schema is known only by its id."""
     version: int = 0
     versions: Sequence[int] = ()
     content: RecordContent | None = None
@@ -68,7 +70,7 @@ async def offered_schema(page: PageRequest, side: str, choice: FormSchema | None
 
 
 async def outline_for(page: PageRequest, choice: FormSchema) -> SchemaOutline:
-    """Raises RafkaError."""
+    """Return the outline of the chosen schema. Raises RafkaError."""
     assert choice.schema_id is not None
     source = await page.registry.source(choice.schema_id, choice.subject)
     return await in_worker(outline_of, source, choice.message)
@@ -93,9 +95,9 @@ def _requested(page: PageRequest, side: str) -> FormSchema:
 
 async def _locate(page: PageRequest, side: str, choice: FormSchema) -> None:
     """Find the id of the chosen version, or else of the latest."""
-    own = f"{page.text('topic')}-{side}"
-    subject = choice.subject or own
-    registry = page.registry if subject == own else page.guarded_registry
+    topic_subject = f"{page.text('topic')}-{side}"
+    subject = choice.subject or topic_subject
+    registry = page.registry if subject == topic_subject else page.guarded_registry
     from rafka.schemas.client import subject_path
 
     path = f"{subject_path(subject)}/versions"
