@@ -149,7 +149,9 @@ class PageRequest:
             return default
         is_number = re.fullmatch(r"[-+]?([0-9]{1,19}|[0-9]{1,3}(,[0-9]{3}){1,6})", text)
         if not is_number or not low <= int(text.replace(",", "")) <= high:
-            bounds = f" from {low:,}" * (low >= 0) + f" to {high:,}" * (high < INT64_MAX)
+            bounds = f" from {low:,}" if low >= 0 else ""
+            if high < INT64_MAX:
+                bounds += f" to {high:,}"
             raise PageError(f"The {name} must be a whole number{bounds}, not “{text[:40]}”.")
         return int(text.replace(",", ""))
 

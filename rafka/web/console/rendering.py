@@ -55,7 +55,10 @@ def json_tokens(text: str, *, is_indented: bool) -> Iterator[tuple[str, str]]:
     depth = 0
     for match in JSON_TOKEN.finditer(text):
         word = match[0]
-        depth += (word in ("{", "[")) - (word in ("}", "]"))
+        if word in ("{", "["):
+            depth += 1
+        elif word in ("}", "]"):
+            depth -= 1
         line = "\n" + "  " * min(depth, INDENT_MAX) if is_indented else ""
         if match[1]:
             yield "name" if match[2] else "string", _unescaped(word)
@@ -64,7 +67,7 @@ def json_tokens(text: str, *, is_indented: bool) -> Iterator[tuple[str, str]]:
         elif is_indented and word in ("}", "]") and depth < INDENT_MAX:
             yield from (("", line), ("close", word))
         elif word in ("{", "[", ","):
-            yield "", word + (line or " " * (word == ","))
+            yield "", word + (line or (" " if word == "," else ""))
         elif word in ("}", "]"):
             yield "", line + word
         elif word == ":":
@@ -92,7 +95,9 @@ def _setting_hint(text: str | None, name: str) -> str:
         return ""
     if int(text) == (1 << 63) - 1:
         return "no limit"
-    return time_text(int(text) / 1000) if name.endswith(".ms") else size_text(int(text)) * ("bytes" in name)
+    if name.endswith(".ms"):
+        return time_text(int(text) / 1000)
+    return size_text(int(text)) if "bytes" in name else ""
 
 
 def _rate_text(rate: float) -> str:

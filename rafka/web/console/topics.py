@@ -79,8 +79,9 @@ async def settings_of(
     settings = {}
     while some := list(islice(resources, TOPICS_PER_REQUEST)):
         response = await page.admin.call(DescribeConfigsRequest(resources=some), DescribeConfigsResponse)
-        for one in (one for one in response.results if not one.error_code):
-            settings[one.resource_name] = {entry.name: entry.value or "" for entry in one.configs}
+        for result in response.results:
+            if not result.error_code:
+                settings[result.resource_name] = {entry.name: entry.value or "" for entry in result.configs}
     return settings
 
 

@@ -78,9 +78,8 @@ class SubjectDelegate:
                 store = await self._store_of(server, topic_id)
                 if name in QUERIES:
                     return await store.read(server, query)
-                await store.read(
-                    server, check_change
-                )  # before its turn: a throttled caller must delay no other
+                # Check the rights before taking the write lock, so that a throttled caller delays no other.
+                await store.read(server, check_change)
                 return await store.change(server, decide)
 
     async def _store_of(self, server: Caller, topic_id: Uuid) -> RegistryStore:

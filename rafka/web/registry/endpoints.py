@@ -172,10 +172,8 @@ class RegistryCall:
 
     def page(self, items: Iterable[T]) -> list[T]:
         query = self.request.query_params
-        start, limit = (
-            integer(query.get("offset", "0"), "offset"),
-            integer(query.get("limit", "-1"), "limit", -1),
-        )
+        start = integer(query.get("offset", "0"), "offset")
+        limit = integer(query.get("limit", "-1"), "limit", -1)
         return list(items)[start : None if limit < 0 else start + limit]
 
     async def candidate(self, subject: str, content: SchemaContent | None = None) -> SchemaCandidate:

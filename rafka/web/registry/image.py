@@ -176,14 +176,14 @@ class RegistryImage:
             case _:
                 pass
 
-    def _put(self, one: SubjectVersion) -> None:
-        identities = (one.context, one.schema_id), one.content.guid
-        self._remove(one.subject, one.version)
-        self.subjects.setdefault(one.subject, {})[one.version] = one
+    def _put(self, entry: SubjectVersion) -> None:
+        identities = (entry.context, entry.schema_id), entry.content.guid
+        self._remove(entry.subject, entry.version)
+        self.subjects.setdefault(entry.subject, {})[entry.version] = entry
         for identity in identities:
-            self._by_identity.setdefault(identity, {})[one.subject, one.version] = one
-        self._note_id(one.context, one.schema_id)
-        self.contexts |= {one.context} - {DEFAULT_CONTEXT}
+            self._by_identity.setdefault(identity, {})[entry.subject, entry.version] = entry
+        self._note_id(entry.context, entry.schema_id)
+        self.contexts |= {entry.context} - {DEFAULT_CONTEXT}
 
     def _note_id(self, context: str, schema_id: int) -> None:
         self.max_ids[context] = max(self.max_id(context), schema_id)

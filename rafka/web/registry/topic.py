@@ -172,11 +172,13 @@ class SchemasTopic:
         return start
 
     def _fetch(
-        self, topology: Topology, topic_id: Uuid, at: Position
+        self, topology: Topology, topic_id: Uuid, position: Position
     ) -> Steps[tuple[list[Record], Position, int]]:
         """Return records, the position after them, and the high watermark."""
-        offset = at.offset
-        wanted = FetchPosition(TopicPartition(self.name, 0), topic_id, offset, last_epoch=at.leader_epoch)
+        offset = position.offset
+        wanted = FetchPosition(
+            TopicPartition(self.name, 0), topic_id, offset, last_epoch=position.leader_epoch
+        )
         fetched = yield from fetch_partition(topology, wanted, FETCH_BYTES)
         if fetched is None:
             if self._images.pop(topic_id, None):
@@ -184,7 +186,7 @@ class SchemasTopic:
             raise Unanswered(f"{self.name} was truncated")
         try:
             batches = batches_in(fetched.records, offset, None, fetched.high_watermark)
-            records, after = records_in(batches, at, Compression())
+            records, after = records_in(batches, position, Compression())
         except CorruptRecord as error:
             raise ClientError(f"{self.name} is damaged at offset {offset}: {error}") from error
         if after.offset <= offset < fetched.high_watermark:

@@ -61,9 +61,9 @@ async def delete_acls(call: RestCall) -> JsonObject:
     return {"data": [_shown(call, acl) for acl in sorted(deleted)]}
 
 
-def _filter(given: Mapping[str, str]) -> AclFilter:
+def _filter(fields: Mapping[str, str]) -> AclFilter:
     def text(name: str) -> str | None:
-        return short(given.get(name, "")) or None
+        return short(fields.get(name, "")) or None
 
     def code(name: str, kind: type[E]) -> E:
         if (word := (text(name) or "ANY").upper()) not in ACL_FIELDS[name]["enum"]:

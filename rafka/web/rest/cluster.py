@@ -94,14 +94,14 @@ async def get_lag(call: RestCall) -> JsonObject:
     return _partition_lag(call, lags, partition)
 
 
-def _partition_lag(call: RestCall, found: GroupLag, place: TopicPartition) -> JsonObject:
-    partition_lag = found.partitions[place]
+def _partition_lag(call: RestCall, lags: GroupLag, partition: TopicPartition) -> JsonObject:
+    partition_lag = lags.partitions[partition]
     return call.resource(
         "ConsumerLag",
-        ("consumer-groups", found.group.group_id, "lags", place.topic, "partitions", place.partition),
-        consumer_group_id=found.group.group_id,
-        topic_name=place.topic,
-        partition_id=place.partition,
+        ("consumer-groups", lags.group.group_id, "lags", partition.topic, "partitions", partition.partition),
+        consumer_group_id=lags.group.group_id,
+        topic_name=partition.topic,
+        partition_id=partition.partition,
         current_offset=partition_lag.committed,
         log_end_offset=partition_lag.end,
         lag=partition_lag.lag,
@@ -137,11 +137,11 @@ async def _lag(call: RestCall) -> GroupLag:
     return lag
 
 
-def _broker(call: RestCall, one: MetadataResponseBroker) -> JsonObject:
-    path = "brokers", one.node_id
-    address = {"host": one.host, "port": one.port, "rack": one.rack}
+def _broker(call: RestCall, broker: MetadataResponseBroker) -> JsonObject:
+    path = "brokers", broker.node_id
+    address = {"host": broker.host, "port": broker.port, "rack": broker.rack}
     return call.resource(
-        "Broker", path, broker_id=one.node_id, **address, configs=call.link(*path, "configs")
+        "Broker", path, broker_id=broker.node_id, **address, configs=call.link(*path, "configs")
     )
 
 

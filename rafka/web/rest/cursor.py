@@ -84,9 +84,9 @@ async def commit_cursor(call: RestCall) -> None:
 
 
 async def _check_within_log(
-    call: RestCall, offsets: Mapping[TopicPartition, int], places: Iterable[TopicPartition]
+    call: RestCall, offsets: Mapping[TopicPartition, int], partitions: Iterable[TopicPartition]
 ) -> None:
-    if times := dict.fromkeys(places, LATEST):
+    if times := dict.fromkeys(partitions, LATEST):
         for partition, end in (await call.caller.admin.list_offsets(times)).items():
             if offsets[partition] > end.offset:
                 raise HttpError(

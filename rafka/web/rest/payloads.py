@@ -70,11 +70,9 @@ async def _with_schema(
             400, "The only subject_name_strategy is TOPIC_NAME: name any other subject in `subject`."
         )
     subject = optional(payload, "subject", str) or subject
-    text, schema_id, version = (
-        optional(payload, "schema", str),
-        _schema_id(payload),
-        optional(payload, "schema_version", int),
-    )
+    text = optional(payload, "schema", str)
+    schema_id = _schema_id(payload)
+    version = optional(payload, "schema_version", int)
     if [text, schema_id, version].count(None) < 2 or (text is not None and not kind):
         raise HttpError(400, "Give at most one of schema_id, schema_version, and a schema with its type.")
     about: JsonObject = {}

@@ -193,11 +193,9 @@ async def _parse(call: RestCall, data: bytes, *, is_batch: bool) -> JsonObject:
 async def _check(call: RestCall, shape: str, record: JsonObject) -> _CheckedRecord | _Report:
     try:
         json_object(record, "A record", fields_of(shape))
-        partition, timestamp, headers = (
-            optional(record, "partition_id", int),
-            _timestamp(record),
-            _headers(record),
-        )
+        partition = optional(record, "partition_id", int)
+        timestamp = _timestamp(record)
+        headers = _headers(record)
         if partition is not None:
             call.partition(str(partition))
         payloads = {}
@@ -232,21 +230,20 @@ async def _enqueue_all(
 async def _enqueue(
     call: RestCall, producer: Producer, record: _CheckedRecord, encoded: dict[SchemaValue, bytes]
 ) -> _Report:
-    async def serialized(one: bytes | SchemaValue) -> bytes:
-        if not isinstance(one, SchemaValue):
-            return one
+    async def serialized(payload: bytes | SchemaValue) -> bytes:
+        if not isinstance(payload, SchemaValue):
+            return payload
         assert call.registry is not None
-        return encoded.get(one) or await call.registry.encode(
-            one.value, one.schema_id, one.message, one.subject
+        return encoded.get(payload) or await call.registry.encode(
+            payload.value, payload.schema_id, payload.message, payload.subject
         )
 
     try:
         contents, fields, headers = {}, {}, record.headers
         for side, (content, about) in record.payloads.items():
             contents[side] = await serialized(content)
-            if isinstance(
-                content, SchemaValue
-            ):  # readers prefer a header, which may be that of a copied record
+            if isinstance(content, SchemaValue):
+                # Readers prefer a header to a prefix, so one copied from another record must be replaced.
                 header = None
                 if isinstance(content.schema_id, UUID):
                     header, contents[side] = split_header(contents[side], KINDS[about["type"]])

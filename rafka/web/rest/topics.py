@@ -189,16 +189,20 @@ def _in_partition(call: RestCall, kind: str, index: int, *path: object, **fields
     )
 
 
-def _partition(call: RestCall, one: PartitionDescription) -> JsonObject:
-    path = "topics", call.name("topic_name"), "partitions", one.partition
+def _partition(call: RestCall, partition: PartitionDescription) -> JsonObject:
+    path = "topics", call.name("topic_name"), "partitions", partition.partition
     links = {name: call.link(*path, name) for name in ("replicas", "reassignment")}
-    if one.leader >= 0:
-        links["leader"] = call.link(*path, "replicas", one.leader)
-    return _in_partition(call, "Partition", one.partition, **links)
+    if partition.leader >= 0:
+        links["leader"] = call.link(*path, "replicas", partition.leader)
+    return _in_partition(call, "Partition", partition.partition, **links)
 
 
-def _replica(call: RestCall, one: PartitionDescription, broker: int) -> JsonObject:
-    state = {"broker_id": broker, "is_leader": broker == one.leader, "is_in_sync": broker in one.isr}
+def _replica(call: RestCall, partition: PartitionDescription, broker: int) -> JsonObject:
+    state = {
+        "broker_id": broker,
+        "is_leader": broker == partition.leader,
+        "is_in_sync": broker in partition.isr,
+    }
     return _in_partition(
-        call, "Replica", one.partition, "replicas", broker, **state, broker=call.link("brokers", broker)
+        call, "Replica", partition.partition, "replicas", broker, **state, broker=call.link("brokers", broker)
     )

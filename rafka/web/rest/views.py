@@ -40,11 +40,9 @@ async def list_views(call: RestCall) -> JsonObject:
 
 async def read_rows(call: RestCall) -> JsonObject:
     """Get the committed rows of a materialized view, in the order of their keys."""
-    admin, query, records = (
-        call.caller.admin,
-        call.request.query_params,
-        LatestRecords(call.name("topic_name")),
-    )
+    admin = call.caller.admin
+    query = call.request.query_params
+    records = LatestRecords(call.name("topic_name"))
     limit = integer(query.get("limit", str(ROWS_DEFAULT)), "limit", 1, ROWS_MAX)
     try:
         await admin.run(persist(lambda: records.refresh(admin.topology, Compression())), "reading a view")

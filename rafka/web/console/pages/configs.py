@@ -107,11 +107,16 @@ async def _settings(
 ) -> list[SettingRow]:
     """Return the resource's own settings, then those whose names begin as one of `first`, then the rest."""
 
-    def rank(one: DescribeConfigsResourceResult) -> tuple[bool, int, int, str]:
+    def rank(entry: DescribeConfigsResourceResult) -> tuple[bool, int, int, str]:
         priority = next(
-            (priority for priority, start in enumerate(first) if one.name.startswith(start)), len(first)
+            (priority for priority, start in enumerate(first) if entry.name.startswith(start)), len(first)
         )
-        return one.config_source not in (TOPIC_SOURCE, GROUP_SOURCE), priority, one.config_source, one.name
+        return (
+            entry.config_source not in (TOPIC_SOURCE, GROUP_SOURCE),
+            priority,
+            entry.config_source,
+            entry.name,
+        )
 
     resource = DescribeConfigsResource(resource_type=kind, resource_name=name, configuration_keys=None)
     request = DescribeConfigsRequest(resources=[resource], include_synonyms=True, include_documentation=True)

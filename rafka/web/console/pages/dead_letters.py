@@ -77,9 +77,8 @@ async def queue(page: PageRequest) -> Response:
         if origin and decoder.masks and origin.prefix != SHARE_PREFIX:
             origin = origin._replace(reason=MASK)  # an exception's message often quotes the record
         origins[partition, row[4]] = origin
-        if (
-            origin and origin.prefix == SHARE_PREFIX and row[:2] == (None, None)
-        ):  # it only points to its record
+        # A share group's letter without a key and a value only points to its record.
+        if origin and origin.prefix == SHARE_PREFIX and row[:2] == (None, None):
             try:
                 _, record = await originals.of(row)
             except RafkaError:
@@ -178,7 +177,9 @@ async def _store(page: PageRequest, partition: int, progress: RedriveProgress) -
 
 
 async def _redrive(page: PageRequest, query: RecordQuery, ranges: Mapping[int, range]) -> str:
-    originals, sent, skipped = _Originals(page), 0, []
+    originals = _Originals(page)
+    sent = 0
+    skipped = []
     async with page.session.producer() as producer:
         for partition, progress in (await _progress(page, ranges)).items():
             offsets = progress.rest(ranges[partition])
@@ -213,14 +214,14 @@ class _Originals:
         self._partitions: dict[str, int] = {}
         self._batch: dict[tuple[TopicPartition, int], RecordRow] = {}
 
-    async def _original(self, place: TopicPartition, offset: int) -> RecordRow | None:
+    async def _original(self, partition: TopicPartition, offset: int) -> RecordRow | None:
         """Return a record. Its batch is kept, since the next letter is usually of the same one."""
-        if (place, offset) not in self._batch:
-            batches = await self._page.admin.perform(fetch_batches, place, offset, 1)
+        if (partition, offset) not in self._batch:
+            batches = await self._page.admin.perform(fetch_batches, partition, offset, 1)
             self._batch = {
-                (place, row[4]): row for batch in batches for row in batch.rows(CODECS, 0, INT64_MAX)
+                (partition, row[4]): row for batch in batches for row in batch.rows(CODECS, 0, INT64_MAX)
             }
-        return self._batch.get((place, offset))
+        return self._batch.get((partition, offset))
 
     async def of(self, letter: RecordRow) -> tuple[TopicPartition, Record]:
         """Return a letter's record and its partition. Raises PageError if either is lost."""

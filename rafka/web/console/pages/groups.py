@@ -131,7 +131,8 @@ async def detail(page: PageRequest) -> Response:
     metadata = await page.admin.metadata(None)
     offline = offline_partitions(metadata)
     lag = await _lag(page, metadata, offline)
-    lags, sorted_by_age = lag.partitions, lag.partitions if page.is_sorted_by(AGE) else {}
+    lags = lag.partitions
+    sorted_by_age = lags if page.is_sorted_by(AGE) else {}
     ages = {
         partition: await _age_s(page, partition, partition_lag)
         for partition, partition_lag in sorted_by_age.items()
@@ -194,7 +195,8 @@ async def reset(page: PageRequest) -> Response:
     moves = {
         partition: after[partition] - offset for partition, offset in before.items() if offset is not None
     }
-    again, skipped = (sum(max(0, sign * move) for move in moves.values()) for sign in (-1, 1))
+    again = sum(-move for move in moves.values() if move < 0)
+    skipped = sum(move for move in moves.values() if move > 0)
     effect = f"{name} will read {counted(again, 'record')} again, and skip {counted(skipped, 'record')}."
     if lag.group.type == SHARE:
         effect += " It forgets its acknowledgements and delivery counts in these partitions."
@@ -306,16 +308,19 @@ def _move_text(move: int | None) -> str:
     return f"skips {move:,}" if move > 0 else f"reads {-move:,} again" if move else "none"
 
 
-async def _age_s(page: PageRequest, place: TopicPartition, lag: PartitionLag) -> float | None:
+async def _age_s(page: PageRequest, partition: TopicPartition, lag: PartitionLag) -> float | None:
     """Return the age of the oldest unread record; None if it cannot be read."""
     if not lag.lag or lag.committed is None:
         return lag.lag
     try:
-        starts = await page.admin.perform(offsets_at, [place], EARLIEST)
-        row = await page.admin.perform(next_record, place, max(lag.committed, starts[place]), CODECS)
+        starts = await page.admin.perform(offsets_at, [partition], EARLIEST)
+        row = await page.admin.perform(next_record, partition, max(lag.committed, starts[partition]), CODECS)
     except ClientError:
         return None
-    return 0 if row is None else None if row[3] < 0 else max(0, time.time() - row[3] / 1000)
+    if row is None:
+        return 0
+    timestamp_ms = row[3]
+    return None if timestamp_ms < 0 else max(0, time.time() - timestamp_ms / 1000)
 
 
 def _oldest(ages: list[float | None]) -> float | None:

@@ -35,7 +35,9 @@ DISCOVERY_S = 300
 
 async def begin(page: PageRequest) -> Response:
     """Send the browser to the provider."""
-    oidc, state, verifier = _settings(page), secrets.token_urlsafe(), secrets.token_urlsafe()
+    oidc = _settings(page)
+    state = secrets.token_urlsafe()
+    verifier = secrets.token_urlsafe()
     query = {
         **_callback(page),
         "client_id": oidc.client_id,

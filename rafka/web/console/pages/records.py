@@ -132,14 +132,14 @@ async def download(page: PageRequest) -> Response:
 
 
 def _results(
-    page: PageRequest, query: RecordQuery, found: RecordPage, logs: Mapping[int, range]
+    page: PageRequest, query: RecordQuery, result: RecordPage, logs: Mapping[int, range]
 ) -> dict[str, object]:
     return {
-        "found": found,
+        "found": result,
         "is_search": query.is_search,
         "columns": query.columns.names if query.columns else [],
         "chosen": _formats(page),
-        "left": sum(map(len, found.rest.values())),
+        "left": sum(map(len, result.rest.values())),
         "problems": [str(explained(error)) for error in query.errors[:PROBLEMS_MAX]],
         "tail": _link(
             page, "tail", seen=ranges_text({index: range(log.stop) for index, log in logs.items()})

@@ -49,8 +49,9 @@ async def abort(page: PageRequest) -> Response:
         return page.done(f"{summary[0].upper()}{summary[1:]}.", url("/transactions"))
     partitions = (await page.admin.describe_transaction(name)).partitions
     effect = (
-        f"This aborts the open transaction of {name} in {counted(len(partitions), 'partition')}, and fences its producer, "
-        "which must then be restarted. Consumers with read_committed never get the transaction's records."
+        f"This aborts the open transaction of {name} in {counted(len(partitions), 'partition')}, "
+        "and fences its producer, which must then be restarted. "
+        "Consumers with read_committed never get the transaction's records."
     )
     return page.confirm(
         "Abort transaction", effect, url("/transactions"), table=[("Topic", "Partition"), *partitions]

@@ -40,7 +40,8 @@ async def rows(page: PageRequest) -> Response:
         (row_key[0], records.rows[row_key])
         for row_key in sorted(records.rows, key=lambda row_key: row_key[1])
     ]
-    session.view, query = records, RecordQuery(page)
+    session.view = records
+    query = RecordQuery(page)
     view_rows: list[_Row] = []
     for partition, row in latest:
         value = (await query.decoder(row).record(partition, row)).value
@@ -80,9 +81,8 @@ async def _definition(page: PageRequest, name: str) -> ViewDefinition | None:
 
 
 def _cell(value: object) -> str:
-    return (value if isinstance(value, str) else "NULL" if value is None else json_line(value, str))[
-        :PREVIEW_CHARS
-    ]
+    text = value if isinstance(value, str) else "NULL" if value is None else json_line(value, str)
+    return text[:PREVIEW_CHARS]
 
 
 def _rank(name: str, row: _Row) -> tuple[float, str] | None:

@@ -82,8 +82,10 @@ class CompiledFilter:
     def remarks(self) -> list[str]:
         """Return hints on why no record so far could have matched, such as a comparison of different types."""
         undecoded = "Some keys or values were searched as hex: choose their format."
-        found = [one.remark() for one in self._comparisons] + [undecoded * self._has_seen_bytes]
-        return list(filter(None, dict.fromkeys(found)))
+        remarks = [comparison.remark() for comparison in self._comparisons]
+        if self._has_seen_bytes:
+            remarks.append(undecoded)
+        return list(filter(None, dict.fromkeys(remarks)))
 
 
 class ChosenColumns:
@@ -190,7 +192,7 @@ class _Parser:
     def _need(self, pattern: str, wanted: str) -> str:
         if (token := self._take(pattern)) is None:
             where = f"before “{self._rest[:20]}”" if self._rest else "at its end"
-            advice = " To find it as text, put it in quotes." * (self._noun == "filter")
+            advice = " To find it as text, put it in quotes." if self._noun == "filter" else ""
             raise RafkaError(f"The {self._noun} needs {wanted} {where}.{advice}")
         return token
 
@@ -318,21 +320,21 @@ def _text_of(data: object) -> str:
         return "…"
 
 
-def _compare(order: Callable[[Any, Any], Any], found: object, literal: object) -> bool | None:
+def _compare(order: Callable[[Any, Any], Any], value: object, literal: object) -> bool | None:
     """Compare numbers by their digits, and times as moments.
 
     Beside a number, a text of digits counts as one: keys, decimals and CSV cells are text.
     """
-    kinds = _kind(found), _kind(literal)
+    kinds = _kind(value), _kind(literal)
     with suppress(TypeError, ArithmeticError):
         if NUMERIC in kinds:
-            pair = [str(operand) for operand in (found, literal) if isinstance(operand, str | int | float)]
+            pair = [str(operand) for operand in (value, literal) if isinstance(operand, str | int | float)]
             if len(pair) == 2 and all(re.fullmatch(NUMBER, operand) for operand in pair):
                 return bool(order(*map(Decimal, pair)))
-        elif (wanted := _moment(literal)) and (moment := _moment(found)):
+        elif (wanted := _moment(literal)) and (moment := _moment(value)):
             return bool(order(moment, wanted))
         elif kinds[0] == kinds[1]:
-            return bool(order(found, literal))
+            return bool(order(value, literal))
     return None
 
 

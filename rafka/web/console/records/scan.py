@@ -161,7 +161,7 @@ class RecordScan:
         page.rest = {partition: rest for partition, rest in page.rest.items() if rest}
         return page
 
-    async def _read(self, page: RecordPage, partition: int, found: list[RecordPreview]) -> None:
+    async def _read(self, page: RecordPage, partition: int, previews: list[RecordPreview]) -> None:
         """Add the partition's records that may belong on the page."""
         began = time.monotonic()
         is_full = len(page.records) == self.limit
@@ -170,16 +170,16 @@ class RecordScan:
         async for rows, rest in read(self.fetch, partition, page.rest[partition]):
             for index, row in enumerate(rows):
                 is_late = index > 0 and self._is_late(page, began)
-                if is_late or len(found) == self.limit or (is_full and self._rank(row[3]) >= worst):
+                if is_late or len(previews) == self.limit or (is_full and self._rank(row[3]) >= worst):
                     self._resume_at(page, partition, row[4])
                     return
                 if self.prepare is not None and index % RUN_RECORDS == 0:
                     await self.prepare(rows[index : index + RUN_RECORDS])
                 page.scanned += 1
                 if record := await self.select(partition, row):
-                    found.append(_preview(record))
+                    previews.append(_preview(record))
             page.rest[partition] = rest
-            if len(found) == self.limit or self._is_late(page, began):
+            if len(previews) == self.limit or self._is_late(page, began):
                 return
 
     def _is_late(self, page: RecordPage, began: float) -> bool:

@@ -42,7 +42,8 @@ def csv_rows(records: Iterable[ShownRecord]) -> bytes:
 
 def as_text(text: str) -> str:
     """Return the cell for a text."""
-    return "'" * bool(NOT_KEPT.match(text)) + INNER_FORMULA.sub(r"\1'", text)
+    prefix = "'" if NOT_KEPT.match(text) else ""
+    return prefix + INNER_FORMULA.sub(r"\1'", text)
 
 
 def _row(record: ShownRecord) -> list[object]:

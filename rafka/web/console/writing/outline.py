@@ -100,47 +100,57 @@ def _formatted(name: str) -> str | None:
 # ---- Avro --------------------------------------------------------------------------------------------------
 
 
-def _logical(one: "AvroType") -> str:
+def _logical(avro_type: "AvroType") -> str:
     from rafka.schemas.avro.logical import logical_type
 
-    name = str(one.props["logicalType"]) if logical_type(one) else ""
+    name = str(avro_type.props["logicalType"]) if logical_type(avro_type) else ""
     return name.rpartition("-")[0] or name
 
 
-def _avro_sample(one: "AvroType", within: tuple["AvroType", ...]) -> object:
+def _avro_sample(avro_type: "AvroType", within: tuple["AvroType", ...]) -> object:
     def is_open(inner: "AvroType") -> bool:
         return inner not in within and len(within) < DEPTH_MAX
 
-    if logical := _logical(one):
-        return _formatted(logical) or f"{0:.{min(one.props.get('scale', 0), 40)}f}"
-    match one.kind:
+    if logical := _logical(avro_type):
+        return _formatted(logical) or f"{0:.{min(avro_type.props.get('scale', 0), 40)}f}"
+    match avro_type.kind:
         case "record":
-            return {field.name: _avro_sample(field.type, (*within, one)) for field in one.fields}
+            return {field.name: _avro_sample(field.type, (*within, avro_type)) for field in avro_type.fields}
         case "union":
-            types = [branch for branch in one.branches if branch.kind != "null"]
-            if (branch := next(filter(is_open, types), None)) is None and len(types) < len(one.branches):
+            types = [branch for branch in avro_type.branches if branch.kind != "null"]
+            if (branch := next(filter(is_open, types), None)) is None and len(types) < len(
+                avro_type.branches
+            ):
                 return None
             branch = branch or min(types, key=lambda other: other.kind == "record")
             sample = _avro_sample(branch, within)
             return {branch.name: sample} if types[1:] else sample
         case "array" | "map":
-            items = [_avro_sample(one.item, (*within, one))] if is_open(one) and is_open(one.item) else []
-            return items if one.kind == "array" else dict(zip(["key"], items, strict=False))
+            items = (
+                [_avro_sample(avro_type.item, (*within, avro_type))]
+                if is_open(avro_type) and is_open(avro_type.item)
+                else []
+            )
+            return items if avro_type.kind == "array" else dict(zip(["key"], items, strict=False))
         case "enum":
-            return one.symbols[0]
+            return avro_type.symbols[0]
         case _:
-            return "0" * min(one.size, 1000) if one.kind == "fixed" else _SCALARS.get(one.kind, 0)
+            return (
+                "0" * min(avro_type.size, 1000)
+                if avro_type.kind == "fixed"
+                else _SCALARS.get(avro_type.kind, 0)
+            )
 
 
-def _avro_column(one: "AvroType") -> ColumnType:
-    types = [branch for branch in one.branches or [one] if branch.kind != "null"]
+def _avro_column(avro_type: "AvroType") -> ColumnType:
+    types = [branch for branch in avro_type.branches or [avro_type] if branch.kind != "null"]
     if len(types) != 1:
         cast = ANY
     elif logical := _logical(types[0]):
         cast = "number" if logical == "decimal" else ANY if types[0].kind in ("int", "long") else TEXT
     else:
         cast = _AVRO_CASTS.get(types[0].kind, TEXT)
-    return ColumnType(cast, len(types) < len(one.branches or [one]))
+    return ColumnType(cast, len(types) < len(avro_type.branches or [avro_type]))
 
 
 # ---- Protobuf ----------------------------------------------------------------------------------------------
@@ -192,7 +202,9 @@ def _field_sample(field: Any, within: tuple[Any, ...]) -> object:
         kinds = {field.TYPE_BOOL: "boolean", field.TYPE_STRING: "string", field.TYPE_BYTES: "bytes"}
         kinds |= {field.TYPE_FLOAT: "float", field.TYPE_DOUBLE: "double"}
         sample = _SCALARS.get(kinds.get(field.type, ""), 0)
-    return [sample] * (sample is not None) if field.is_repeated else sample
+    if field.is_repeated:
+        return [] if sample is None else [sample]
+    return sample
 
 
 # ---- JSON Schema -------------------------------------------------------------------------------------------
