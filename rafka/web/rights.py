@@ -40,7 +40,7 @@ class Grant(NamedTuple):
     """When the brokers were asked, by `time.monotonic`. Minus infinity if they never were."""
 
     def allows(self, *operations: AclOperation) -> bool:
-        return all(self.operations & 1 << one for one in operations)
+        return all(self.operations & 1 << operation for operation in operations)
 
 
 class CallerRights:
@@ -59,12 +59,12 @@ class CallerRights:
     async def on_topics(self, names: Iterable[str], keep_s: float = 0) -> dict[str, Grant]:
         """Return the rights on names of topics, which need not exist."""
         grants = {name: self._topics.get(name) or Grant() for name in names}
-        old = [name for name, grant in grants.items() if grant.asked_at + keep_s <= time.monotonic()]
+        expired = [name for name, grant in grants.items() if grant.asked_at + keep_s <= time.monotonic()]
         is_known = all(grant.asked_at > -inf for grant in grants.values())
         try:
-            for at in range(0, len(old), NAMES_PER_REQUEST):
+            for start in range(0, len(expired), NAMES_PER_REQUEST):
                 grants |= await self._ask_topics(
-                    old[at : at + NAMES_PER_REQUEST], STALE_AFTER_MS if is_known else None
+                    expired[start : start + NAMES_PER_REQUEST], STALE_AFTER_MS if is_known else None
                 )
         except TimedOut:
             if not is_known:
@@ -104,12 +104,12 @@ class CallerRights:
         response = await self._call(request, MetadataResponse, timeout_ms)
         if refusal := tenant_refusal(response):
             raise refusal
-        found = dict.fromkeys(names, Grant(asked_at=began))
-        for one in response.topics:
-            if one.name in found and one.error_code not in DENIED:
-                found[one.name] = Grant(one.topic_authorized_operations, one.topic_id, began)
-        self._remember(found)
-        return found
+        grants = dict.fromkeys(names, Grant(asked_at=began))
+        for topic in response.topics:
+            if topic.name in grants and topic.error_code not in DENIED:
+                grants[topic.name] = Grant(topic.topic_authorized_operations, topic.topic_id, began)
+        self._remember(grants)
+        return grants
 
     def _remember(self, grants: dict[str, Grant]) -> None:
         for name, grant in grants.items():

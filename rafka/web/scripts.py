@@ -10,7 +10,7 @@ T = TypeVar("T")
 
 
 class ScriptAdmin(Admin):
-    """An admin that also runs the scripts of `rafka.client.script`."""
+    """An admin client that also runs scripts: generators of Kafka requests, as in `rafka.client.script`."""
 
     @property
     def topology(self) -> Topology:

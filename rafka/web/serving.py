@@ -35,18 +35,19 @@ IDLE_S = 75
 """The time that a connection has to send the head of its next request."""
 BODY_S = 30
 BODY_BYTES_PER_S = 8 << 10
-"""A body has BODY_S to arrive, and one more second for each of these that has."""
+"""A request body has BODY_S to arrive, plus one second for each BODY_BYTES_PER_S bytes received."""
 SHUTDOWN_S = 5
 """The time that running requests have to finish."""
 
 
 @attrs.frozen
 class WebSite:
-    """An application and its listening socket. hosts: see `OriginGuard`."""
+    """A web application, and the socket on which it is served."""
 
     app: Starlette
     sock: socket.socket
     hosts: Collection[str] = ()
+    """The host names that requests may use, as `OriginGuard` takes them."""
     tls: ssl.SSLContext | None = None
     body_bytes_max: int = BODY_BYTES_MAX
     """A route may set its own limit with `max_body_size`."""
@@ -148,11 +149,13 @@ async def until_shutdown(request: Request, stream: AsyncGenerator[T, None]) -> A
 
 
 def allow_endless_body(request: Request) -> None:
-    """Lift the time limit of a body. Only for a caller whose login is proven."""
+    """Lift the time limit on a request's body. Call it only after the caller is authenticated."""
     request.state.is_endless = True
 
 
 def _with_body_time(app: ASGIApp) -> ASGIApp:
+    """Wrap an application so that a request body that arrives too slowly fails with status 408."""
+
     async def timed(scope: Scope, receive: Receive, send: Send) -> None:
         state, left_s, has_more = scope.setdefault("state", {}), float(BODY_S), True
 

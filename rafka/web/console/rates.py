@@ -62,11 +62,11 @@ async def past_growth(
     for age, step in enumerate(reversed(steps), 1):
         partitions, at_ms = iter(list(later)), now_ms - age * span_s * 1000 // count
         while wanted := dict.fromkeys(islice(partitions, PARTITIONS_PER_REQUEST), at_ms):
-            found, _ = await page.admin.perform(ask_leaders, wanted)
-            for place, one in found.items():
-                if 0 <= one.offset < later[place]:
-                    step[place.topic] += later[place] - one.offset
-                    later[place] = one.offset
-                if one.offset == usages[place.topic].partitions[place.partition].start:
-                    del later[place]  # it has nothing older
+            results, _ = await page.admin.perform(ask_leaders, wanted)
+            for partition, result in results.items():
+                if 0 <= result.offset < later[partition]:
+                    step[partition.topic] += later[partition] - result.offset
+                    later[partition] = result.offset
+                if result.offset == usages[partition.topic].partitions[partition.partition].start:
+                    del later[partition]  # it has nothing older
     return steps

@@ -77,8 +77,8 @@ async def settings_of(
         for name in names
     )
     settings = {}
-    while some := list(islice(resources, TOPICS_PER_REQUEST)):
-        response = await page.admin.call(DescribeConfigsRequest(resources=some), DescribeConfigsResponse)
+    while batch := list(islice(resources, TOPICS_PER_REQUEST)):
+        response = await page.admin.call(DescribeConfigsRequest(resources=batch), DescribeConfigsResponse)
         for result in response.results:
             if not result.error_code:
                 settings[result.resource_name] = {entry.name: entry.value or "" for entry in result.configs}

@@ -94,9 +94,9 @@ class SubjectDelegate:
         response = await server.admin.run(
             persist(lambda: call(request, MetadataResponse)), "finding the schemas"
         )
-        (found,) = response.topics
-        check(found.error_code, f"the caller's {self._topic}")
-        return self._store if found.name == self._topic else self._store_named(found.name or "")
+        (metadata,) = response.topics
+        check(metadata.error_code, f"the caller's {self._topic}")
+        return self._store if metadata.name == self._topic else self._store_named(metadata.name or "")
 
 
 @contextmanager

@@ -101,8 +101,10 @@ class SchemaCandidate:
             return problems
         level, is_lenient = str(config["compatibilityLevel"]), config.get("compatibilityPolicy") == "LENIENT"
         if group := config.get("compatibilityGroup"):
-            own = self._with_inherited_contract().metadata_property(group)
-            versions = [version for version in versions if version.content.metadata_property(group) == own]
+            own_group = self._with_inherited_contract().metadata_property(group)
+            versions = [
+                version for version in versions if version.content.metadata_property(group) == own_group
+            ]
         for version in reversed(versions if level.endswith("_TRANSITIVE") else versions[-1:]):
             old, problems = await source_of(self.image, self.subject, version.content), []
             for direction, reader, writer, about in (

@@ -71,8 +71,8 @@ async def start_offsets(
             "try again, give a cursor, or choose other partitions with partition_id.",
         )
     if rest := [partition for partition in ends if partition not in starts]:
-        found = await consumer.offsets_for_times(dict.fromkeys(rest, time))
-        starts |= {partition: result.offset for partition, result in found.items() if result.offset >= 0}
+        by_time = await consumer.offsets_for_times(dict.fromkeys(rest, time))
+        starts |= {partition: result.offset for partition, result in by_time.items() if result.offset >= 0}
     return {partition: starts.get(partition, ends.get(partition, 0)) for partition in places}
 
 

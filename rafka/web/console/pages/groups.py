@@ -70,12 +70,12 @@ async def readers(page: PageRequest) -> list[GroupListing]:
         node = yield from find_coordinator(topology, group.group_id)
         return (yield from committed_in(topology, node, group.group_id, group.type.lower(), partitions))
 
-    found = []
+    groups = []
     for group in await page.admin.list_groups():
         with suppress(NotAuthorized):
             if await page.admin.perform(offsets, group):
-                found.append(group)
-    return found
+                groups.append(group)
+    return groups
 
 
 async def _table(page: PageRequest, listed: list[GroupListing], topic: str | None) -> dict[str, object]:

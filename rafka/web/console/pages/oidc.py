@@ -131,14 +131,14 @@ async def _provider(state: ConsoleState, oidc: OidcSettings) -> dict[str, Any]:
     """Return the provider's discovery document. Raises PageError."""
     if (cached := state.providers.get(oidc.issuer)) is not None:
         return cached
-    found = await _request(oidc, "GET", f"{oidc.issuer.rstrip('/')}/.well-known/openid-configuration")
+    document = await _request(oidc, "GET", f"{oidc.issuer.rstrip('/')}/.well-known/openid-configuration")
     schemes = ("https://",) if oidc.issuer.startswith("https:") else ("https://", "http://")
     for name in ("authorization_endpoint", "token_endpoint"):
-        if not isinstance(found, dict) or not str(found.get(name)).startswith(schemes):
+        if not isinstance(document, dict) or not str(document.get(name)).startswith(schemes):
             raise PageError(f"{SERVICE} names no {name} with {schemes[-1]}: check --oidc-issuer.", 503)
-    _check_issuer(oidc, found.get("issuer"), 503)
-    state.providers.put(oidc.issuer, found, 0, DISCOVERY_S)
-    return dict(found)
+    _check_issuer(oidc, document.get("issuer"), 503)
+    state.providers.put(oidc.issuer, document, 0, DISCOVERY_S)
+    return dict(document)
 
 
 def _check_issuer(oidc: OidcSettings, named: object, status: int) -> None:

@@ -55,9 +55,11 @@ async def file_records(
     keys, of_keys = await _chosen(page, "key", "keys_by_schema")
     entries = _entries(page, notify, of_values.columns)
     while batch := await asyncio.to_thread(lambda: list(islice(entries, RECORDS_PER_FLUSH))):
-        for one in batch:
-            if (one.partition or 0) >= partitions:
-                raise InputError(one.line, f"there is no partition {one.partition}: tick “Ignore partitions”")
+        for entry in batch:
+            if (entry.partition or 0) >= partitions:
+                raise InputError(
+                    entry.line, f"there is no partition {entry.partition}: tick “Ignore partitions”"
+                )
         if keys is not None:
             batch = await _by_schema(page, "key", keys, batch, partial(_key_json, page, of_keys))
         yield (
@@ -101,9 +103,9 @@ async def _by_schema(
             except ValueError as error:
                 raise InputError(line, f"a schema encodes only JSON: {error}") from error
     encoded, result = await page.registry.encode_batch(list(values.values())), list(entries)
-    for index, one in values.items():
+    for index, pending in values.items():
         try:
-            data = encoded.get(one) or await page.registry.encode(one.value, *named)
+            data = encoded.get(pending) or await page.registry.encode(pending.value, *named)
         except RafkaError as error:
             raise InputError(
                 entries[index].line, f"in the key: {error}" if side == "key" else str(error)
