@@ -47,7 +47,7 @@ class WebSite:
     app: Starlette
     sock: socket.socket
     hosts: Collection[str] = ()
-    """The host names that requests may use, as `OriginGuard` takes them."""
+    """Further host names, or patterns with *, that the site answers to (see `OriginGuard`)."""
     tls: ssl.SSLContext | None = None
     body_bytes_max: int = BODY_BYTES_MAX
     """A route may set its own limit with `max_body_size`."""
