@@ -154,7 +154,7 @@ class NodeProbe:
         member = self.node.member
         if member is None or member.lifecycle is None:
             return False
-        return member.incarnation not in (self._disk.durable(INCARNATIONS) or b"")
+        return bytes(member.incarnation) not in (self._disk.durable(INCARNATIONS) or b"")
 
     def led(self) -> list[str]:
         """Return the watched partitions that the node leads, with a log that works."""
