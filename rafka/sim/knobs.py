@@ -16,8 +16,11 @@ from rafka.sim.random_streams import RandomStream
 SEQUENCES = 1 << 31
 WEEK_MS = 604_800_000
 JOURNAL_BYTES = "log.journal.bytes"
-JOURNAL_SEEDS = 1000
-"""Lower seeds draw no journal: tests and the zoo have recorded what they show."""
+SEGMENT_SIZES = (250, 500, 1000, 4000, 20_000, 1 << 20)
+CLUSTER_SEGMENT_SIZES = (250, 1000, 4000, 4000, 20_000, 1 << 20)
+"""Every replica repeats each roll of a segment, so a cluster draws the smallest segments less often."""
+CLUSTER_RESTART_SHARE = 0.25
+"""The share of cluster runs that end with a restart of all nodes, which costs a sixth of a run."""
 SOON_MINUTES = 60
 """With a shorter retention, offsets can expire even in a short run, because clocks are off by up to a day."""
 
@@ -129,7 +132,9 @@ class Knobs:
     replacement_ms: int = -1
     """The delay before the replicas of an absent broker move to spare brokers; -1: never."""
     journal_bytes: int = 0
-    """The size of a file of the write-ahead journal; 0: none. Seeds below 1000 do not draw it."""
+    """The size of a file of the write-ahead journal; 0: none."""
+    restarts_at_end: bool = True
+    """Whether a cluster's nodes restart after the verification and are verified again. A single node always does."""
     copy_backoff_ms: int = 1000
     """A follower's backoff after an error; never drawn."""
     trims: bool = False
@@ -196,12 +201,12 @@ class Knobs:
         return self.deletes_records or self.retention_ms >= 0 or self.retention_bytes >= 0
 
 
-def drawn(chance: RandomStream, *, flush_os: float = 0.15) -> Knobs:
-    """Draw the knobs of a seed. flush_os: the share of runs that acknowledge unsynced writes."""
+def drawn(chance: RandomStream, *, flush_os: float = 0.15, is_cluster: bool = False) -> Knobs:
+    """Draw the knobs of a seed. `flush_os` is the share of runs that acknowledge unsynced writes."""
     one_of = chance.one_of
     return Knobs(
         flush_os=chance.happens(flush_os),
-        segment_bytes=one_of(250, 500, 1000, 4000, 20_000, 1 << 20),
+        segment_bytes=one_of(*(CLUSTER_SEGMENT_SIZES if is_cluster else SEGMENT_SIZES)),
         index_interval_bytes=one_of(0, 60, 400, 4096),
         file_delete_delay_ms=one_of(0, 10, 1000),
         topics=one_of(1, 2, 3),
@@ -247,6 +252,7 @@ def drawn(chance: RandomStream, *, flush_os: float = 0.15) -> Knobs:
         respite_ms=one_of(0, 300, 1000),
         replacement_ms=one_of(-1, -1, 400),
         journal_bytes=one_of(0, 600, 4000, 4000, 30_000, 1 << 20),
+        restarts_at_end=chance.happens(CLUSTER_RESTART_SHARE) or not is_cluster,
     )
 
 

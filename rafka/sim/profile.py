@@ -27,7 +27,16 @@ from rafka.sim.knobs import drawn as drawn_knobs
 from rafka.sim.random_streams import RandomStream
 from rafka.sim.workloads.table import TABLE, fault_kinds, workload_named
 
-__all__ = ["PROFILES", "Profile", "ProfileError", "knobs_of", "levels_of", "profile_of", "with_nodes"]
+__all__ = [
+    "PROFILES",
+    "Profile",
+    "ProfileError",
+    "knobs_of",
+    "levels_of",
+    "profile_of",
+    "setup_stream",
+    "with_nodes",
+]
 
 _LEVEL_NAMES = (*LEVELS, "swarm")
 
@@ -80,6 +89,18 @@ def with_nodes(profile: Profile, nodes: int) -> Profile:
     return attrs.evolve(profile, knobs={**profile.knobs, "nodes": nodes})  # type: ignore[misc]  # an attrs class
 
 
+def setup_stream(profile: Profile, chance: RandomStream) -> RandomStream:
+    """Return the stream from which a run draws its knobs and the levels of its faults.
+
+    Each built-in profile has its own, or two similar profiles would often make the very same run of a seed, and a
+    sweep of both would test half as much as it seems to. The default profile uses the run's stream itself. So does a
+    profile from a file, whose runs must not depend on the file's name.
+    """
+    if profile.name == "default" or profile.name not in PROFILES:
+        return chance
+    return chance.fork(profile.name)
+
+
 def levels_of(
     profile: Profile, chance: RandomStream, nodes: int = 1, kinds: Mapping[str, Kind] | None = None
 ) -> dict[str, int]:
@@ -105,7 +126,10 @@ def levels_of(
 
 def knobs_of(profile: Profile, chance: RandomStream) -> Knobs:
     """Draw the knobs of a seed. Raises: ProfileError if the profile sets one that does not exist."""
-    knobs = Knobs() if profile.is_plain else drawn_knobs(chance, flush_os=profile.flush_os)
+    is_cluster = profile.knobs.get("nodes", 1) != 1
+    knobs = Knobs()
+    if not profile.is_plain:
+        knobs = drawn_knobs(chance, flush_os=profile.flush_os, is_cluster=is_cluster)
     unknown = sorted(profile.knobs.keys() - knob_defaults().keys())
     if unknown:
         raise ProfileError(knob_error(unknown[0], None))

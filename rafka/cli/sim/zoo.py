@@ -52,7 +52,7 @@ QUICK_RUNS_MIN = 15
 @click.option(
     "--jobs", type=click.IntRange(min=1), default=1, show_default=True, help="The number of processes."
 )
-@click.option("--recorded", is_flag=True, help="Try only the seeds near the one that found each bug before.")
+@click.option("--recorded", is_flag=True, help="Begin with the seed that found each bug before.")
 @click.option("--record", "does_record", is_flag=True, help="Save the seed that found each bug.")
 @click.option("--table", type=click.Path(), help="Write the table to a file, as Markdown.")
 @click.option(

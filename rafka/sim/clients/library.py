@@ -40,6 +40,8 @@ DELIVERY_MS = 60_000
 ROUNDS_AFTER = 12
 FETCH_WAIT_MS = 100
 """The library prefetches continuously, so without a wait it would spin."""
+FINAL_POLL_MS = 20
+"""The longest wait of a poll once the faults have ended. The brokers' idle traffic makes every pause cost events."""
 METADATA_ATTEMPTS = 100
 """The number of attempts to see a change on another node of a cluster, which may be cut off for a while."""
 BUFFERS = (2_000, 1 << 20)
@@ -291,7 +293,8 @@ class LibraryReader:
         records = self._polled()
         if not records:
             readable = machine.readable(client.now)
-            yield TimedWait(readable, FETCH_WAIT_MS + self.shared.knobs.fetch_wait_ms)
+            patience_ms = FETCH_WAIT_MS + self.shared.knobs.fetch_wait_ms
+            yield TimedWait(readable, FINAL_POLL_MS if self.shared.is_over else patience_ms)
             machine.stop_waiting(readable)
             records = self._polled()
         by_place: dict[TopicPartition, list[ConsumerRecord]] = {}

@@ -2,7 +2,7 @@
 
 README.md           the violation, the command that replays it, and the injected faults
 faults.json         the shrunk case: rafka sim --seed N --only faults.json
-test_seed_N.py      a regression test, ready for tests/sim/seeds
+test_seed_N.py      a test that fails until the bug is fixed
 timeline.html       the timeline of all events
 trace.txt           the last lines of the trace before the violation
 history.jsonl       the clients' operations, for rafka check
@@ -228,8 +228,9 @@ def _readme(
         ]
     lines += [
         *SEEN,
-        f"`test_seed_{case.seed}.py` is a regression test for tests/sim/seeds: it fails until the bug is fixed.",
+        f"`test_seed_{case.seed}.py` is a test that fails until the bug is fixed.",
         "Fault keys count decisions, so a change in the order of events can turn it into a different run.",
+        "For a lasting regression test, write one that places the fault itself.",
         "",
     ]
     return "\n".join(lines)

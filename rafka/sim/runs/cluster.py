@@ -445,7 +445,7 @@ class ReplicatedRun(MultiHostRun):
                     yield state_of(key_of(topic.name, one.index), one, rules)
 
     def _verify(self) -> None:
-        """Check every replica against the ledger, restart all nodes, and check again."""
+        """Check every replica against the ledger. In some runs, restart all nodes and check again."""
         self._phase = "verify"
         self._await_convergence()
         name = "verifier"
@@ -454,6 +454,14 @@ class ReplicatedRun(MultiHostRun):
         self.world.join(reader.client)
         self.world.run(limit_ms=SETTLE_MS, events_max=SETTLE_EVENTS)
         check_coordinators(filter(None, map(self._node, self.world.hosts)), self.ledger)
+        if self.knobs.restarts_at_end:
+            self._verify_restart()
+        for counts in (self.monitor.replication.counts, self.metadata.counts):
+            for rule, times in counts.items():
+                self.ledger.count(rule, times)
+        self._phase = "done"
+
+    def _verify_restart(self) -> None:
         self._phase = "stop"
         for host in self.world.hosts:
             code = host.stop()
@@ -464,10 +472,6 @@ class ReplicatedRun(MultiHostRun):
         self._await_convergence()
         self._check_strays()
         check_coordinators(filter(None, map(self._node, self.world.hosts)), self.ledger)
-        for counts in (self.monitor.replication.counts, self.metadata.counts):
-            for rule, times in counts.items():
-                self.ledger.count(rule, times)
-        self._phase = "done"
 
     def _await_convergence(self) -> None:
         """Wait for a healthy cluster, then check that replicas are equal and have all acknowledged records."""

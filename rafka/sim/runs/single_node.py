@@ -23,13 +23,13 @@ from rafka.sim.clients.shared_state import SharedState, ask_for, learn
 from rafka.sim.clients.workload import ClientFactory, ClientWorkload
 from rafka.sim.fault_profiles import DAMAGING
 from rafka.sim.knob_ranges import knob_defaults
-from rafka.sim.knobs import JOURNAL_SEEDS, SOON_MINUTES, Knobs, as_dict
+from rafka.sim.knobs import SOON_MINUTES, Knobs, as_dict
 from rafka.sim.oracles.allowances import RESTART_AFTER_DISK_FAULT, STUCK_AFTER_DAMAGE
 from rafka.sim.oracles.compacted_replicas import compare_compacted
 from rafka.sim.oracles.ledger import Ledger, Violation, is_index_file, without_indexes
 from rafka.sim.oracles.memory_audit import audit_start
 from rafka.sim.outcome import Outcome
-from rafka.sim.profile import Profile, knobs_of, levels_of
+from rafka.sim.profile import Profile, knobs_of, levels_of, setup_stream
 from rafka.sim.random_streams import RandomStream
 from rafka.sim.workloads.interface import WorkloadClients, Wrap
 from rafka.sim.workloads.table import switched_on
@@ -71,11 +71,10 @@ class Run:
         self.profile = profile
         self.time_ms = profile.time_ms if time_ms is None else time_ms
         chance = self.chance = RandomStream(seed, "run")
-        knobs = knobs_of(profile, chance.fork("knobs"))
-        if seed < JOURNAL_SEEDS and "journal_bytes" not in profile.knobs:
-            knobs = knobs.changed({"journal_bytes": 0})
+        setup = setup_stream(profile, chance)
+        knobs = knobs_of(profile, setup.fork("knobs"))
         self.knobs = self._adjust_knobs(_scaled(knobs, clients))
-        self.levels = levels_of(profile, chance.fork("levels"), self.knobs.nodes)
+        self.levels = levels_of(profile, setup.fork("levels"), self.knobs.nodes)
         self.workloads = switched_on(self.knobs)
         boots = self._boots()
         for workload in self.workloads:

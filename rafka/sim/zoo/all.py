@@ -74,8 +74,6 @@ OPEN: dict[str, str] = {
     "J09": "a direct test finds it, but no seed yet: the power seldom fails right after a replay.",
     "J10": "a direct test finds it, but no seed yet: a follower seldom crashes soon after a truncation.",
     "J11": "a direct test finds it, but no seed yet: a broker seldom crashes while the new topic's segment exists.",
-    "L23": "a run that corrupts an index also corrupts its log, which excuses any loss in that partition. "
-    "Heavy corruption, dense indexes and small segments do not expose it.",
     "I03": "every fetch compares the logs, which catches nearly all that fencing prevents. 200 seeds miss it, "
     "as do 110 with brokers cut off from each other or from the metadata.",
     "I14b": "the checks of broker epoch and leader epoch reject nearly all such requests. 200 seeds with late "

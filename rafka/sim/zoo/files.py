@@ -297,6 +297,7 @@ def _removes_first(plant: Plant) -> None:
     has_admin=False,
     batch_records=1,
     value_bytes=300,
+    journal_bytes=0,
 )
 def _vouches_early(plant: Plant) -> None:
     def synced_offset(original: Any, log: Any) -> Any:

@@ -1,7 +1,7 @@
 """Plants each bug and runs seeds until one of its checkers reports it. The result names the checker and the seed.
 
-`found.toml` records the seed and the checker that found each bug. A recorded bug must be found again at that seed
-or, if code changes have altered the run, at one of the next NEAR seeds.
+`found.toml` records the seed and the checker that found each bug. A change of the code can alter that seed's run.
+The hunt then goes on with other seeds, and the bug is lost only if none of them finds it.
 """
 
 import json
@@ -32,7 +32,6 @@ SETTLE_MS = 60_000
 SETTLE_EVENTS = 300_000
 """The limits of the settle phase in a hunt: about ten times the need of the correct code."""
 SEEDS = 200
-NEAR = 12
 RECORD = Path(__file__).with_name("found.toml")
 
 
@@ -122,9 +121,7 @@ def _shorten_limits(plant: Plant) -> None:
 
 def failed_run(bug: Bug) -> tuple[Case, Outcome] | None:
     """Find a run that a planted bug breaks, starting at its recorded seed; None if there is none."""
-    known = recorded().get(bug.id)
-    first = 1 if known is None else known.seed
-    for seed in range(first, first + (SEEDS if known is None else 1 + NEAR)):
+    for seed in seeds_from(recorded().get(bug.id)):
         with planted(bug) as plant:
             outcome = _run_brokers(bug, seed, plant)
         if outcome.violation:
@@ -175,8 +172,16 @@ def hunt(bug: Bug, seeds: Iterable[int]) -> Catch:
 
 
 def hunt_again(bug: Bug, known: KnownCatch) -> Catch:
-    """Find a bug again at or near its recorded seed."""
-    return hunt(bug, [known.seed, *(known.seed + step for step in range(1, NEAR + 1))])
+    """Find a bug again, at its recorded seed if that still works, and otherwise in a full hunt."""
+    return hunt(bug, seeds_from(known))
+
+
+def seeds_from(known: KnownCatch | None) -> list[int]:
+    """Return the seeds of a hunt: the recorded one, if there is any, and then the first `SEEDS`."""
+    seeds = range(1, SEEDS + 1)
+    if known is None:
+        return list(seeds)
+    return [known.seed, *(seed for seed in seeds if seed != known.seed)]
 
 
 def hunt_all(

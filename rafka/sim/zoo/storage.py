@@ -17,6 +17,7 @@ from rafka.core.types import NO_ANSWER, File, Now
 from rafka.sim.world.disk import SimDisk
 from rafka.sim.zoo.registry import Plant, family, without
 
+# A bug in the syncs of a segment has `journal_bytes=0`: with a journal, small writes do not wait for these syncs.
 BUGS, bug = family("storage")
 
 # ---- appends, syncs and acknowledgements ---------------------------------------------------------------
@@ -56,6 +57,7 @@ def _name_not_waited_for(plant: Plant) -> None:
     "LO2",
     "LO5",
     faults=("disk.eio-sync",),
+    journal_bytes=0,
 )
 def _retries_sync(plant: Plant) -> None:
     def fail(original: Any, log: Any, event: Any, now: Now) -> None:
@@ -110,6 +112,7 @@ def _short_write(plant: Plant) -> None:
     "LO1",
     "LV",
     "assertion",
+    journal_bytes=0,
 )
 def _links_too_early(plant: Plant) -> None:
     def flush(original: Any, log: Any, now: Now) -> None:
@@ -234,7 +237,7 @@ def _leaves_torn_tail(plant: Plant) -> None:
     plant.patch(loader, "make_durable", keep)
 
 
-@bug("S05", "fsyncgate", "recovered data is synced, but not written again", "LO1", "LO5")
+@bug("S05", "fsyncgate", "recovered data is synced, but not written again", "LO1", "LO5", journal_bytes=0)
 def _does_not_write_again(plant: Plant) -> None:
     def scan(original: Any, *args: Any, again: bool) -> Any:
         if again:
@@ -244,7 +247,7 @@ def _does_not_write_again(plant: Plant) -> None:
     plant.patch(loader, "scan", scan)
 
 
-@bug("S06", "here", "recovered data counts as durable without a sync", "LO1", "LO2")
+@bug("S06", "here", "recovered data counts as durable without a sync", "LO1", "LO2", journal_bytes=0)
 def _promises_what_it_finds(plant: Plant) -> None:
     def keep(original: Any, segment: Any, directory: Any, *, cut: bool) -> Any:
         plant.hit()

@@ -20,7 +20,6 @@ from rafka.sim.zoo import controllers, hunt, replication
 from rafka.sim.zoo.all import ABSENT, BUGS, OPEN
 from rafka.sim.zoo.geo import mirrors, sites
 from rafka.sim.zoo.hunt import (
-    NEAR,
     TIME_MS,
     Catch,
     caught_by,
@@ -29,6 +28,7 @@ from rafka.sim.zoo.hunt import (
     profile_for,
     record,
     recorded,
+    seeds_from,
 )
 from rafka.sim.zoo.registry import planted
 from rafka.sim.zoo.remote import backup
@@ -38,11 +38,19 @@ ROOT = Path(__file__).parents[3]
 PACKAGE = ROOT / "rafka"
 KNOWN = recorded()
 IN_CLUSTERS = {**replication.BUGS, **controllers.BUGS, **sites.BUGS, **mirrors.BUGS, "T45": BUGS["T45"]}
-"""Bugs that need three brokers. A seed takes a second, so few but those that most seeds expose run here."""
-ALWAYS = (BUGS.keys() - IN_CLUSTERS.keys()) | {"I16", "I19", "I20"}
-AT_ONCE = [name for name, known in KNOWN.items() if name in ALWAYS or known.seed <= 2]
+"""The bugs that need three brokers."""
 SLOW = {"S20", "P07", *backup.BUGS} - {"BU02", "BU06", "BU10"}
 """Their runs take ten or twenty times as long as the average."""
+
+
+def hunt_case(name):
+    """Leave a bug to `make test-long` unless most seeds expose it.
+
+    Any change of the broker can alter the recorded seed's run, and the hunt for a rare bug then takes minutes.
+    """
+    if name not in SLOW and KNOWN[name].seed <= (1 if name in IN_CLUSTERS else 2):
+        return name
+    return pytest.param(name, marks=[pytest.mark.long, pytest.mark.timeout(3600)])
 
 
 @pytest.fixture(scope="module")
@@ -61,9 +69,7 @@ def shared_controls():
         yield
 
 
-@pytest.mark.parametrize(
-    "name", [pytest.param(one, marks=pytest.mark.long) if one in SLOW else one for one in AT_ONCE]
-)
+@pytest.mark.parametrize("name", [hunt_case(name) for name in KNOWN])
 def test_a_bug_that_was_found_is_found_again(name, shared_controls) -> None:
     catch = hunt_again(BUGS[name], KNOWN[name])
     assert catch.is_found, catch
@@ -74,7 +80,7 @@ def test_a_bug_that_was_found_is_found_again(name, shared_controls) -> None:
 @pytest.mark.parametrize(("name", "invariant"), [("S21", "LO2"), ("G02b", "GR3"), ("T26", "LO2")])
 def test_the_history_checkers_confirm_the_ledger(name, invariant) -> None:
     """A record read, an offset fetched, an acknowledgement: each broke a promise, and ended its run."""
-    for seed in range(KNOWN[name].seed, KNOWN[name].seed + NEAR):
+    for seed in seeds_from(KNOWN[name]):
         with planted(BUGS[name]):
             outcome = run(seed, profile_for(BUGS[name]), time_ms=TIME_MS)
         if outcome.violation.startswith(invariant) and history_violation(outcome):
@@ -182,6 +188,16 @@ def test_a_hunt_passes_a_checker_that_the_bug_does_not_expect(
     assert (catch.seed, catch.control) == (seed, control), "a failure of the correct code is never passed"
     record([catch], tmp_path / "found.toml")
     assert recorded(tmp_path / "found.toml") == kept
+
+
+def test_a_bug_that_its_recorded_seed_no_longer_finds_is_hunted_with_other_seeds(monkeypatch) -> None:
+    def run_planted(bug, seed):
+        return hunt.HuntRun("LO1: gone" if seed == 150 else "", 1, 0.0)
+
+    monkeypatch.setattr(hunt, "run_planted", run_planted)
+    monkeypatch.setattr(hunt, "run_correct", lambda *_: hunt.HuntRun("", 0, 0.0))
+    assert hunt_again(BUGS["L21"], hunt.KnownCatch(150, "LO1")).tried == 1
+    assert hunt_again(BUGS["L21"], hunt.KnownCatch(7, "LO1")).seed == 150
 
 
 def test_the_page_lists_planted_and_absent_bugs() -> None:
