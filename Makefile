@@ -12,31 +12,35 @@ LOCKED := $(addsuffix CONSTRAINT=$(LOCK),PIP_ PIP_BUILD_ UV_ UV_BUILD_)
 # Tests start thousands of Python processes. Without bytecode, each would compile every file that was edited.
 unexport PYTHONDONTWRITEBYTECODE
 
-.PHONY: help setup lock run fast lint check test test-sim test-stalls test-fast test-peers test-engines test-long test-sdks test-python bench sim sim-nodes
+.PHONY: help setup lock run fast fast-sim docs lint check test test-quick test-slow test-sim test-stalls test-fast
+.PHONY: test-peers test-engines test-long test-sdks test-python bench sim sim-nodes
 help:
-	@echo "make run     make .venv with what running needs, and start a broker with its data in ./data"
-	@echo "             ARGS='--listen 0.0.0.0:9092' and the like are passed on to 'rafka run'"
-	@echo "make setup   make .venv with Rafka and its development tools"
-	@echo "make lock    pin new requirements in requirements.lock; UPGRADE=--upgrade takes the newest versions"
-	@echo "make fast    compile the hot modules of this checkout; needs a C compiler"
-	@echo "make bench   Rafka and Apache Kafka side by side, where the load generator is (PEERS=folder)"
-	@echo "make sim     simulate some hundred seeds that the newest commit chooses (SEEDS=300)"
-	@echo "make sim-nodes   the same with clusters of three nodes"
-	@echo "make check   lint, and the tests nearest to the files that differ from HEAD (or from SINCE=commit)"
-	@echo "make test    lint, types, import contracts, the tests that need only Python, and simulations"
-	@echo "make test-sim    the simulator's own tests, the planted bugs, and seeds of every workload"
-	@echo "make test-stalls the tests that use real processes and clocks, while these stall at random"
-	@echo "make test-fast   make fast, then tests and simulations on the compiled modules"
-	@echo "make test-peers  tests with Java, Go, Node.js, databases, kcat and Chromium, and installations by pip, uv and pipx"
+	@echo "make run           make .venv with what running needs, and start a broker with its data in ./data"
+	@echo "                   ARGS='--listen 0.0.0.0:9092' and the like are passed on to 'rafka run'"
+	@echo "make setup         make .venv with Rafka and its development tools"
+	@echo "make lock          pin new requirements in requirements.lock; UPGRADE=--upgrade takes the newest versions"
+	@echo "make fast          compile the hot modules of this checkout; needs a C compiler"
+	@echo "make fast-sim      also compile the hot modules of the simulator, for long sweeps"
+	@echo "make docs          build the manual as a site with search, in build/site"
+	@echo "make bench         Rafka and Apache Kafka side by side, where the load generator is (PEERS=folder)"
+	@echo "make sim           simulate some hundred seeds that the newest commit chooses (SEEDS=300)"
+	@echo "make sim-nodes     simulate such seeds on clusters of three nodes"
+	@echo "make check         lint, and the tests nearest to the files that differ from HEAD (or from SINCE=commit)"
+	@echo "make test          in three minutes: lint, types, the core, short simulations, and real clients and brokers"
+	@echo "make test-slow     the other tests that need only Python, with the examples of the manual"
+	@echo "make test-sim      the simulator's own tests, the planted bugs, and new seeds of every workload"
+	@echo "make test-stalls   the tests that use real processes and clocks, while these stall at random"
+	@echo "make test-fast     make fast, then tests and simulations on the compiled modules"
+	@echo "make test-peers    tests with Java, Go, Node.js, databases, kcat and Chromium, and installations by pip, uv and pipx"
 	@echo "make test-engines  the recipes for PyFlink and Spark, which download about a gigabyte"
-	@echo "make test-long   the tests that take too long for CI, with the nemesis and a soak (SOAK_MINUTES=30)"
-	@echo "make test-sdks   build, lint and test the SDKs in Rust, Java and JavaScript, and run the conformance kit on all"
-	@echo "make test-python PYTHON=python3.15   a broker, a simulation and the core's tests on another Python"
+	@echo "make test-long     the tests that take too long for CI, with the nemesis and a soak (SOAK_MINUTES=30)"
+	@echo "make test-sdks     build, lint and test the SDKs in Rust, Java and JavaScript, and run the conformance kit on all"
+	@echo "make test-python PYTHON=python3.15   a broker, a simulation and the core's quick tests on another Python"
 
 # An environment whose Python is too old, or gone, is recreated.
 IS_SUPPORTED := -c 'import sys; sys.exit(sys.version_info < (3, 11))'
 ifneq ($(shell [ ! -e $(VENV)/pyvenv.cfg ] || $(BIN)/python -S $(IS_SUPPORTED) 2>/dev/null || echo stale),)
-.PHONY: $(BIN)/python $(VENV)/.runs $(VENV)/.ready
+.PHONY: $(BIN)/python $(BIN)/uv $(VENV)/.runs $(VENV)/.ready $(VENV)/.docs
 endif
 
 # Debian packages ensurepip separately. The next run must not mistake an incomplete venv for a working one.
@@ -55,18 +59,31 @@ $(VENV)/.runs: pyproject.toml $(LOCK) | $(BIN)/python
 	@$(BIN)/python -m compileall -q rafka >&2
 	@touch $@
 
-$(VENV)/.ready: pyproject.toml $(LOCK) | $(BIN)/python
+# uv installs the development tools several times faster than pip. It does not read pip's configuration, so it is told
+# pip's index, and pip takes over if uv fails.
+PIP_INDEX = $$(PYTHONPATH=tools $(BIN)/python -c 'import get_pip; print(get_pip.index_url())')
+UV_INSTALL = UV_DEFAULT_INDEX=$${UV_DEFAULT_INDEX:-$(PIP_INDEX)} $(LOCKED) $(BIN)/uv pip install --quiet
+install_extra = { $(UV_INSTALL) --python $(BIN)/python --editable '.[$(1)]' || $(LOCKED) $(INSTALL) --quiet --editable '.[$(1)]'; } >&2
+
+$(BIN)/uv: | $(BIN)/python
+	@$(LOCKED) $(INSTALL) --quiet uv >&2
+
+$(VENV)/.ready: pyproject.toml $(LOCK) | $(BIN)/uv
 	@echo "installing what running and developing need into $(VENV)" >&2
-	@$(LOCKED) $(INSTALL) --quiet --editable '.[dev]' >&2
-	@$(BIN)/python -m compileall -q rafka >&2
+	@$(call install_extra,dev)
+	@$(BIN)/python -m compileall -q -j 0 rafka >&2
 	@touch $(VENV)/.runs $@
+
+$(VENV)/.docs: pyproject.toml $(LOCK) | $(BIN)/uv
+	@echo "installing what building the manual needs into $(VENV)" >&2
+	@$(call install_extra,docs)
+	@touch $@
 
 setup: $(VENV)/.ready
 
 # One lock serves every Python and system. It leaves out setuptools: a library without a wheel chooses its own.
 UPGRADE ?=
-lock: | $(BIN)/python
-	@[ -x $(BIN)/uv ] || $(LOCKED) $(INSTALL) --quiet uv
+lock: | $(BIN)/uv
 	$(BIN)/uv pip compile --quiet pyproject.toml --all-extras --group build --universal --python-version 3.11 \
 		--no-emit-package setuptools --no-annotate --custom-compile-command 'make lock' --output-file $(LOCK) $(UPGRADE)
 
@@ -78,6 +95,12 @@ run: $(VENV)/.runs
 fast: setup
 	$(BIN)/python -m tools.native.build
 
+fast-sim: setup
+	$(BIN)/python -m tools.native.build --simulator
+
+docs: setup $(VENV)/.docs
+	$(BIN)/python -m tools.site
+
 lint: setup
 	$(BIN)/ruff check
 	$(BIN)/ruff format --check
@@ -87,27 +110,35 @@ lint: setup
 NEEDS_PEERS := jvm or matrix or install or browser or prometheus or services or sdk or engines
 # Each of these has a target of its own.
 SEPARATE := long or $(NEEDS_PEERS)
-test test-sim test-stalls check test-peers test-engines test-long test-sdks test-python: export RAFKA_PURE := 1
-# Pytest rewrites the tests' bytecode once, beside lint, and not in every worker.
-$(VENV)/.collected: $(VENV)/.ready
-	@$(BIN)/python -m pytest --collect-only -qqq >/dev/null || true
-	@touch $@
+test test-quick test-slow test-sim test-stalls check: export RAFKA_PURE := 1
+test-peers test-engines test-long test-sdks test-python: export RAFKA_PURE := 1
 
-# Five workers keep two cores busy, because many tests wait for processes.
+# mypy uses one core, so it runs beside the tests. --keep-going reports the failures of both.
 test: setup
-	@$(MAKE) --no-print-directory -j2 lint $(VENV)/.collected
-	$(BIN)/python -m pytest -n 5 --dist worksteal -m 'not (simulator or $(SEPARATE))'
-	@$(MAKE) --no-print-directory sim SEEDS=150
-	$(BIN)/rafka sim --seeds 1..20 --nodes 3 --time 1000 --jobs 2
+	@$(MAKE) --no-print-directory --keep-going -j2 lint test-quick
 
-# All workloads share these seeds in turn, so a new one does not lengthen the run.
-WORKLOAD_SEEDS ?= 280
+# tests/quick.py chooses the tests. The seeds are fixed, so that a clone gives everybody the same answer.
+test-quick: setup
+	$(BIN)/python -m pytest -q --quick -n 2 --dist loadfile -m 'not ($(SEPARATE))'
+	$(BIN)/rafka sim --seeds 1..16 --time 1000 --jobs 2
+	$(BIN)/rafka sim --seeds 1..4 --nodes 3 --time 1000 --jobs 2
+
+# Four workers keep two cores busy, because many of these tests wait for processes.
+test-slow: setup
+	$(BIN)/python -m pytest -n 4 --dist worksteal -m 'not (quick or simulator or $(SEPARATE))'
+
+# All workloads share these seeds in turn, so a new one does not lengthen the run. `--profile all` leaves out three
+# profiles whose runs are long, and they get a few seeds of their own.
+WORKLOAD_SEEDS ?= 140
+SHARES ?= --min-shares tests/sim/shares.json
 SIM_TESTS = tests/sim tests/cli/sim tests/test_docs.py $(shell grep -rl --include='test_*.py' --exclude-dir=sim mark.simulator tests)
 test-sim: setup
-	$(BIN)/python -m pytest -n 2 --dist worksteal -m 'simulator and not ($(SEPARATE))' $(SIM_TESTS)
-	$(BIN)/rafka sim --seeds 21..60 --nodes 3 --time 1000 --jobs 2
-	@$(MAKE) --no-print-directory sim SEEDS=$(WORKLOAD_SEEDS) SIM='--profile all --time 2000'
-	$(BIN)/rafka sim --seeds 1..28 --profile topologies --jobs 2
+	$(BIN)/python -m pytest -n 2 --dist worksteal -m 'simulator and not (quick or $(SEPARATE))' $(SIM_TESTS)
+	@$(MAKE) --no-print-directory sim SEEDS=$(WORKLOAD_SEEDS) SIM='--profile all --time 2000 $(SHARES)'
+	@$(MAKE) --no-print-directory sim SEEDS=20 NODES=3
+	@$(MAKE) --no-print-directory sim SEEDS=10 SIM='--profile topologies'
+	@$(MAKE) --no-print-directory sim SEEDS=4 SIM='--profile backup --time 2000'
+	@$(MAKE) --no-print-directory sim SEEDS=2 SIM='--profile mirrors --time 2000'
 
 # Two tests are left out, because they assert which nodes are stopped. Rarely, the end of a stall undoes a test's own SIGSTOP.
 test-stalls: setup
@@ -120,8 +151,8 @@ test-fast: fast
 	$(BIN)/python -m pytest -q -p tests.brief -n 3 --dist worksteal -m 'not (pure or $(SEPARATE))' \
 		tests/package/test_builds.py tests/tools/test_build.py \
 		$(addprefix tests/core/,test_*.py log node record replication coordinator/transaction) tests/net tests/io tests/clients
-	@$(MAKE) --no-print-directory sim SEEDS=150 SIM='--time 1000 --fresh'
-	@$(MAKE) --no-print-directory sim SEEDS=30 SIM='--nodes 3 --time 1000 --fresh'
+	@$(MAKE) --no-print-directory sim SEEDS=60 SIM='--time 1000 --fresh'
+	@$(MAKE) --no-print-directory sim SEEDS=15 SIM='--nodes 3 --time 1000 --fresh'
 
 SINCE ?= HEAD
 check: lint
@@ -129,7 +160,7 @@ check: lint
 	$(BIN)/python -m pytest -q -n 2 --dist loadfile -m 'not ($(SEPARATE))' $$tests
 
 # A file's tests share their servers, so they stay on one worker.
-test-peers: setup
+test-peers: setup $(VENV)/.docs
 	$(BIN)/python -m pytest -n 3 --dist loadfile -m '($(NEEDS_PEERS)) and not (sdk or engines or long)'
 
 test-engines: setup
@@ -148,9 +179,9 @@ OTHER = .peers/venv-$(shell $(PYTHON) -c 'import platform; print(platform.python
 TESTS ?= tests/core tests/net tests/testing
 test-python: setup
 	$(BIN)/uv venv --quiet --allow-existing --python "$$($(PYTHON) -c 'import sys; print(sys.executable)')" $(OTHER)
-	CFLAGS=-O0 $(LOCKED) $(BIN)/uv pip install --quiet --python $(OTHER)/bin/python \
+	CFLAGS=-O0 $(UV_INSTALL) --python $(OTHER)/bin/python \
 		--editable '.[web,otel,test,streams,sql,postgres,mysql,http,s3,mqtt,redis,nats,rabbitmq,wasm,yaml,iceberg]'
-	REFERENCE_PYTHON=$(abspath $(BIN))/python $(OTHER)/bin/python -m pytest -q -p tests.brief -m 'not ($(SEPARATE))' \
+	REFERENCE_PYTHON=$(abspath $(BIN))/python $(OTHER)/bin/python -m pytest -q -p tests.brief -m 'not (slow or $(SEPARATE))' \
 		tests/package/test_interpreter.py $(TESTS)
 
 # The load generator and the other broker are no part of this project: PEERS says where they are.

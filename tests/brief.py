@@ -1,7 +1,7 @@
 """A plugin for repeating the tests on another Python or build: `python -m pytest -p tests.brief`.
 
 Every test runs, but a property gets a quarter of its examples, and a test with a parameter `seed` gets one seed.
-`make test` runs them in full.
+`make test` and `make test-slow` run them in full.
 """
 
 from math import ceil

@@ -9,6 +9,8 @@ from unittest.mock import patch
 import pytest
 from hypothesis import HealthCheck, settings
 
+pytest_plugins = ["tests.quick"]
+
 # A shell starts background jobs with SIGINT ignored, and children would inherit that; tests send them Ctrl-C.
 if signal.getsignal(signal.SIGINT) is signal.SIG_IGN:
     signal.signal(signal.SIGINT, signal.default_int_handler)
@@ -28,11 +30,10 @@ def pytest_addoption(parser) -> None:
 
 @pytest.hookimpl(tryfirst=True)
 def pytest_collection_modifyitems(items) -> None:
-    """Mark the simulator's own tests and pages. The seeds that once found a bug test the broker, and stay unmarked."""
+    """Mark the simulator's own tests and pages."""
     for item in items:
         name = item.nodeid
-        is_own = name.startswith(("tests/sim/", "tests/cli/sim/")) and not name.startswith("tests/sim/seeds/")
-        if is_own or "[docs/internals/" in name:
+        if name.startswith(("tests/sim/", "tests/cli/sim/")) or "[docs/internals/" in name:
             item.add_marker(pytest.mark.simulator)
 
 

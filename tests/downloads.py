@@ -1,6 +1,6 @@
 """Fetch what `make test-peers` and `make test-sdks` need: `python -m tests.downloads`.
 
-A test fetches what it lacks by itself, and leaves a core idle meanwhile. `.ci/run` runs this beside `make test`.
+A test fetches what it lacks by itself, and leaves a core idle meanwhile. `.ci/run` runs this beside `make test-slow`.
 A failure here is only printed: the test that needs the download tries again, and then fails or is skipped.
 """
 

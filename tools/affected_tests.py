@@ -4,7 +4,7 @@
 
 A module's tests are the file of its name in the mirrored folder, and the files there that import it; if it has none,
 they are the whole folder. A page's tests are its examples and links.
-This is a quick answer: `make test` is the full one.
+`make check` runs them whatever they cost, so it complements the fixed choice of `make test`.
 """
 
 import subprocess

@@ -1,4 +1,4 @@
-"""The rewriting that precedes mypyc. It needs no compiler, so `make test` reports most code that `make fast` refuses."""
+"""The rewriting that precedes mypyc. It needs no compiler, so `make test-slow` reports most code that `make fast` refuses."""
 
 import ast
 import sys
