@@ -1,4 +1,4 @@
-"""Completion in bash, which cuts words at `=` and `:`, and so cuts NAME=VALUE and HOST:PORT."""
+"""Shell completion for bash, which splits words at `=` and `:`, and so splits NAME=VALUE and HOST:PORT."""
 
 import re
 
@@ -20,7 +20,7 @@ complete -o nosort -F _rafka_settings rafka
 
 @add_completion_class
 class BashCompletion(BashComplete):
-    """Joins the words that bash has cut, and answers with what follows the last cut."""
+    """A completer that rejoins the words that bash has split, and returns only the text after the last split."""
 
     def source(self) -> str:
         return super().source() + NO_SPACE_AFTER_EQUALS
@@ -34,8 +34,11 @@ class BashCompletion(BashComplete):
                 words.append(word)
         before = UP_TO_LAST_BREAK.match(words[-1])
         assert before is not None, "it matches the empty text"
-        kept = before[0] if words[-1] != incomplete else ""
-        found = super().get_completions(words[1:-1], words[-1])
-        if kept.startswith("--"):  # click answers --option=VALUE with the value alone
-            kept = kept.partition("=")[2]
-        return [CompletionItem(one.value.removeprefix(kept), one.type, one.help) for one in found]
+        prefix = before[0] if words[-1] != incomplete else ""
+        completions = super().get_completions(words[1:-1], words[-1])
+        if prefix.startswith("--"):  # click answers --option=VALUE with the value alone
+            prefix = prefix.partition("=")[2]
+        return [
+            CompletionItem(completion.value.removeprefix(prefix), completion.type, completion.help)
+            for completion in completions
+        ]

@@ -30,9 +30,9 @@ def source_hash() -> str:
     import rafka
 
     root = Path(rafka.__file__).parent
-    total = blake2b(digest_size=16)
-    for ring in ("core", "net"):
-        for path in sorted((root / ring).rglob("*.py")):
-            total.update(path.relative_to(root).as_posix().encode() + b"\0")
-            total.update(path.read_bytes() + b"\0")
-    return total.hexdigest()
+    digest = blake2b(digest_size=16)
+    for package in ("core", "net"):
+        for path in sorted((root / package).rglob("*.py")):
+            digest.update(path.relative_to(root).as_posix().encode() + b"\0")
+            digest.update(path.read_bytes() + b"\0")
+    return digest.hexdigest()

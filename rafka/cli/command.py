@@ -13,7 +13,7 @@ WORDS = "rafka.words"
 class Command(click.Command):
     """A command whose help ends with examples.
 
-    examples: command lines as a user types them, each of which must be accepted.
+    `examples` are whole command lines as a user types them. Each must be accepted by the parser.
     """
 
     def __init__(self, *args: Any, examples: Sequence[str] = (), **attributes: Any) -> None:
@@ -36,9 +36,9 @@ class Command(click.Command):
                 raise click.UsageError(f"No such option '{error.option_name}': {hint}", ctx) from error
             raise
         except click.BadParameter as error:
-            one = error.param
-            if one and isinstance(one.envvar, str) and not os.environ.get(one.envvar):
-                error.param_hint = error.param_hint or one.opts  # click would name the variable too
+            parameter = error.param
+            if parameter and isinstance(parameter.envvar, str) and not os.environ.get(parameter.envvar):
+                error.param_hint = error.param_hint or parameter.opts  # click would name the variable too
             raise
 
     def format_epilog(self, ctx: click.Context, formatter: click.HelpFormatter) -> None:

@@ -1,4 +1,8 @@
-"""Reads ACLs from the words of a command, such as `--for alice produce orders`, and writes them as such words."""
+"""Converts between ACLs and the arguments of `rafka acl`, such as `--for alice produce orders`.
+
+A subject of the schema registry has no resource type in Kafka. Its ACLs are stored as ACLs on a topic resource
+whose name is the registry's topic, a colon, and the subject.
+"""
 
 import shlex
 from collections.abc import Sequence
@@ -32,8 +36,10 @@ def _folded(word: str) -> str:
 
 
 _ROLES: Final = {"produce": AclOperation.WRITE, "consume": AclOperation.READ}
-_ACTIONS: Final = _ROLES | {word_of(one): one for one in AclOperation if one >= AclOperation.ALL}
-_KINDS: Final = {_folded(kind.name): kind for kind in OPERATIONS}
+_ACTIONS: Final = _ROLES | {
+    word_of(operation): operation for operation in AclOperation if operation >= AclOperation.ALL
+}
+_KINDS: Final = {_folded(resource_type.name): resource_type for resource_type in OPERATIONS}
 _SUBJECTS: Final = subject_resource(SCHEMAS_TOPIC, "")
 _SUBJECT_OPERATIONS: Final = (
     AclOperation.READ,
@@ -67,19 +73,28 @@ def resource_of(text: str) -> tuple[ResourceType, str]:
     word, colon, name = text.partition(":")
     if word.lower() == "subject" and name:
         return ResourceType.TOPIC, _SUBJECTS + ("" if name == WILDCARD else name)
-    kind, name = (_KINDS.get(_folded(word)), name) if colon else (ResourceType.TOPIC, text)
-    if kind is None or kind is ResourceType.CLUSTER or not name:
-        forms = ", ".join(f"{word_of(one)}:NAME" for one in OPERATIONS if one is not ResourceType.CLUSTER)
+    resource_type, name = (_KINDS.get(_folded(word)), name) if colon else (ResourceType.TOPIC, text)
+    if resource_type is None or resource_type is ResourceType.CLUSTER or not name:
+        forms = ", ".join(
+            f"{word_of(other_type)}:NAME"
+            for other_type in OPERATIONS
+            if other_type is not ResourceType.CLUSTER
+        )
         raise click.UsageError(
             f"{text!r} is not a resource: give a topic, cluster, or one of {forms}, subject:NAME"
         )
-    return kind, principal_in(name) if kind is ResourceType.USER and name != WILDCARD else name
+    return resource_type, principal_in(
+        name
+    ) if resource_type is ResourceType.USER and name != WILDCARD else name
 
 
 def acls_of(
     user: str, action: str, resources: Sequence[str], groups: Sequence[str], ids: Sequence[str]
 ) -> list[Acl]:
-    """Return the literal ACLs that allow actions. groups, ids: those that the client uses. Raises a usage error."""
+    """Return the literal ACLs that allow a user the comma-separated actions on the resources. Raises a usage error.
+
+    The user also gets Read on each of `groups`, and Write on each of the transactional ids in `ids`.
+    """
     operations = [_operation_of(word.strip()) for word in action.split(",")]
     rights = [(operation, *resource_of(text)) for text in resources for operation in operations]
     rights += [(AclOperation.READ, *resource_of(f"group:{name}")) for name in groups]
@@ -100,11 +115,11 @@ def registry_of(acl: Acl) -> str | None:
 
 
 def with_registries(acls: list[Acl]) -> list[Acl]:
-    """Add Describe on the topic of each registry, which finds a user's tenant by it."""
+    """Add Describe on the registry's topic for every subject ACL. The registry needs it to find the user's tenant."""
     needed = (
-        one._replace(operation=AclOperation.DESCRIBE, name=topic, pattern_type=PatternType.LITERAL)
-        for one in acls
-        if (topic := registry_of(one))
+        acl._replace(operation=AclOperation.DESCRIBE, name=topic, pattern_type=PatternType.LITERAL)
+        for acl in acls
+        if (topic := registry_of(acl))
     )
     return list(dict.fromkeys([*acls, *needed]))
 
@@ -116,29 +131,31 @@ def operations_of(acl: Acl) -> Sequence[AclOperation]:
 
 def check_effective(acl: Acl, *, is_prefix: bool = False) -> None:
     """Refuse an ACL that a broker would accept, but that no request could match. Raises a usage error."""
-    kind, name = acl.resource_type, acl.name
+    resource_type, name = acl.resource_type, acl.name
     registry = registry_of(acl)
     for principal in (
-        (acl.principal, name) if kind is ResourceType.USER and name != WILDCARD else (acl.principal,)
+        (acl.principal, name) if resource_type is ResourceType.USER and name != WILDCARD else (acl.principal,)
     ):
         if why := why_unmatched(principal):
             raise click.UsageError(why)
-    deletes_any_topic = (acl.operation, kind) == (AclOperation.DELETE, ResourceType.CLUSTER)
+    deletes_any_topic = (acl.operation, resource_type) == (AclOperation.DELETE, ResourceType.CLUSTER)
     if acl.operation not in (AclOperation.ALL, *operations_of(acl)) and not deletes_any_topic:
-        what = "subject" if registry else word_of(kind)
-        known = ", ".join(map(word_of, operations_of(acl)))
-        raise click.UsageError(f"a {what} has no operation {word_of(acl.operation)}, only {known} and all")
+        what = "subject" if registry else word_of(resource_type)
+        supported = ", ".join(map(word_of, operations_of(acl)))
+        raise click.UsageError(
+            f"a {what} has no operation {word_of(acl.operation)}, only {supported} and all"
+        )
     if name.endswith(WILDCARD) and (is_prefix or name != WILDCARD):
         raise click.UsageError(
             f"{name!r} is not a pattern: give '*' alone for all names, or their start and --prefix"
         )
     if (
-        kind is ResourceType.TOPIC
+        resource_type is ResourceType.TOPIC
         and name != WILDCARD
         and not is_prefix
-        and (wrong := wrong_with(registry or name))
+        and (problem := wrong_with(registry or name))
     ):
-        raise click.UsageError(wrong)
+        raise click.UsageError(problem)
 
 
 def resource_text(acl: Acl) -> str:
@@ -158,7 +175,7 @@ def command_for(acl: Acl) -> str:
 
 
 def _operation_of(word: str) -> AclOperation:
-    for known, operation in _ACTIONS.items():
-        if _folded(known) == _folded(word):
+    for spelling, operation in _ACTIONS.items():
+        if _folded(spelling) == _folded(word):
             return operation
     raise click.UsageError(f"there is no action {word!r}: {nearest(word, _ACTIONS) or 'see --help'}")

@@ -145,8 +145,8 @@ def add(
     wanted: dict[str, list[Acl]] = {}
     for user in users:
         acls = _scoped(acls_of(user, **words), list(map(host_of, hosts)), prefix=prefix, deny=deny)
-        for one in acls:
-            check_effective(one, is_prefix=prefix)
+        for new_acl in acls:
+            check_effective(new_acl, is_prefix=prefix)
         wanted[principal_in(user)] = acls if deny else with_registries(acls)
     with acl_scopes(bootstrap, tenant, wanted) as scopes:
         for principal, scope in scopes.items():
@@ -155,7 +155,7 @@ def add(
             scope.create(wanted[principal])
             for doubt in doubts_about(scope, wanted[principal]):
                 click.echo(printable(f"warning: {doubt}"), err=True)
-    _show((one for acls in wanted.values() for one in acls), as_json=as_json)
+    _show((new_acl for acls in wanted.values() for new_acl in acls), as_json=as_json)
 
 
 @acl.command(
@@ -169,13 +169,16 @@ def list_(
     *, resource: str | None, user: str | None, tenant: str | None, bootstrap: str, as_json: bool
 ) -> None:
     """Show all ACLs, or those that apply to a resource or a user, including prefixed and '*' ACLs."""
-    kind, name = (ResourceType.ANY, None) if resource is None else resource_of(resource)
+    resource_type, name = (ResourceType.ANY, None) if resource is None else resource_of(resource)
     principals = [None] if user is None else list(dict.fromkeys(map(principal_in, (user, WILDCARD))))
-    filters = [AclFilter(one, AclOperation.ANY, kind, name, PatternType.MATCH) for one in principals]
+    filters = [
+        AclFilter(name_of_principal, AclOperation.ANY, resource_type, name, PatternType.MATCH)
+        for name_of_principal in principals
+    ]
     with acl_scope(bootstrap, tenant, filters[0].principal) as scope:
-        found = scope.describe(filters)
-    _show(found, as_json=as_json)
-    for principal in sorted({one.principal for one in found}):
+        acls = scope.describe(filters)
+    _show(acls, as_json=as_json)
+    for principal in sorted({entry.principal for entry in acls}):
         if why := why_unmatched(principal):
             click.echo(printable(f"warning: the ACLs of {principal} may apply to nobody: {why}"), err=True)
 
@@ -213,23 +216,23 @@ def remove(  # noqa: PLR0913 – the command's options
     if everything:
         refuse_idle(click.get_current_context(), ("groups", "ids", "prefix", "hosts", "deny"), "an ACTION")
     typed = {principal_in(user): user for user in users}
-    found, absent = [], []
+    matched, absent = [], []
     named = {
         principal: [] if everything else _scoped(acls_of(user, **words), hosts, prefix=prefix, deny=deny)
         for principal, user in typed.items()
     }
     with acl_scopes(bootstrap, tenant, typed) as scopes:
         for principal, scope in scopes.items():
-            filters = [AclFilter(*one) for one in named[principal]] or [AclFilter(principal)]
+            filters = [AclFilter(*entry) for entry in named[principal]] or [AclFilter(principal)]
             if (user := typed[principal]) != principal and ":" in user:  # it may be stored without a type
-                filters += [one._replace(principal=user) for one in filters]
-            own = scope.describe(filters) if dry_run else scope.delete(filters)
-            lacking = set(named[principal]) - {one._replace(principal=principal) for one in own}
-            if lacking or not own:
-                absent.append(f'"{min(lacking)}"' if lacking else f"for {principal}")
-            found += own
-    if found:
-        _show(found, as_json=as_json)
+                filters += [acl_filter._replace(principal=user) for acl_filter in filters]
+            matches = scope.describe(filters) if dry_run else scope.delete(filters)
+            missing = set(named[principal]) - {entry._replace(principal=principal) for entry in matches}
+            if missing or not matches:
+                absent.append(f'"{min(missing)}"' if missing else f"for {principal}")
+            matched += matches
+    if matched:
+        _show(matched, as_json=as_json)
     if dry_run and not as_json:
         click.echo("dry run: nothing was changed")
     if absent:
@@ -260,26 +263,26 @@ def explain(
     if host is not None and (host == WILDCARD or "/" in host_of(host)):
         raise click.UsageError("--host is the IP address of one client")
     rights = []
-    for one in acls_of(**words):
-        check_effective(one)
-        operations = operations_of(one) if one.operation is AclOperation.ALL else [one.operation]
-        rights += [one._replace(operation=operation) for operation in operations]
+    for wanted in acls_of(**words):
+        check_effective(wanted)
+        operations = operations_of(wanted) if wanted.operation is AclOperation.ALL else [wanted.operation]
+        rights += [wanted._replace(operation=operation) for operation in operations]
     with acl_scope(bootstrap, tenant, rights[0].principal) as scope:
         check_principal(scope, rights[0].principal)
         settings = broker_settings(scope.admin)
-        groups = tuple(USER_GROUP + one.removeprefix(USER_GROUP) for one in member_of)
-        found = [explain_right(scope, settings, right, host or "", groups) for right in rights]
+        groups = tuple(USER_GROUP + group.removeprefix(USER_GROUP) for group in member_of)
+        explanations = [explain_right(scope, settings, right, host or "", groups) for right in rights]
     if as_json:
-        show_json([attrs.asdict(one) for one in found])  # type: ignore[arg-type]  # a value is an attrs class
-    for decided in () if as_json else found:
-        verb = "may" if decided.allowed else "may not"
+        show_json([attrs.asdict(explanation) for explanation in explanations])  # type: ignore[arg-type]  # a value is an attrs class
+    for explanation in () if as_json else explanations:
+        verb = "may" if explanation.allowed else "may not"
         lines = (
-            f"{decided.principal} {verb} {decided.operation} {decided.resource}",
-            f"rule: {decided.rule}",
-            *decided.notes,
+            f"{explanation.principal} {verb} {explanation.operation} {explanation.resource}",
+            f"rule: {explanation.rule}",
+            *explanation.notes,
         )
         click.echo("\n  ".join(map(printable, lines)))
-    if not all(one.allowed for one in found):
+    if not all(explanation.allowed for explanation in explanations):
         click.get_current_context().exit(1)
 
 
@@ -337,12 +340,12 @@ def learn(
 
 def _scoped(acls: list[Acl], hosts: Sequence[str], *, prefix: bool, deny: bool) -> list[Acl]:
     return [
-        one._replace(
+        entry._replace(
             host=host,
             permission=AclPermission.DENY if deny else AclPermission.ALLOW,
-            pattern_type=pattern_of(one, is_prefix=prefix),
+            pattern_type=pattern_of(entry, is_prefix=prefix),
         )
-        for one in acls
+        for entry in acls
         for host in dict.fromkeys(hosts or [WILDCARD])
     ]
 
@@ -350,14 +353,14 @@ def _scoped(acls: list[Acl], hosts: Sequence[str], *, prefix: bool, deny: bool) 
 def _show(acls: Iterable[Acl], *, as_json: bool) -> None:
     rows = [
         (
-            one.principal,
-            resource_text(one),
-            one.pattern_type.name.lower(),
-            one.permission.name.lower(),
-            word_of(one.operation),
-            one.host,
+            entry.principal,
+            resource_text(entry),
+            entry.pattern_type.name.lower(),
+            entry.permission.name.lower(),
+            word_of(entry.operation),
+            entry.host,
         )
-        for one in acls
+        for entry in acls
     ]
     show_listing(
         ("principal", "resource", "pattern", "permission", "operation", "host"),

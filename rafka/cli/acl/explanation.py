@@ -1,4 +1,8 @@
-"""Decides a request as a broker would, from the ACLs and the settings that it describes."""
+"""Explains why a request would be allowed or denied, for `rafka acl explain` and the warnings of `rafka acl add`.
+
+The command reads the ACLs and the authorizer's settings from a broker, and runs the broker's own `Authorizer` on
+them locally.
+"""
 
 from collections.abc import Iterator
 from contextlib import suppress
@@ -39,14 +43,16 @@ from rafka.core.shape import value
 
 @value
 class AccessExplanation:
-    """One decision. rule: the ACL or the default that made it; notes: why others did not."""
+    """The decision on whether a principal may perform one operation on one resource."""
 
     principal: str
     operation: str
     resource: str
     allowed: bool
     rule: str
+    """The ACL or the default rule that made the decision."""
     notes: list[str]
+    """Remarks for the user, such as why other ACLs did not apply."""
 
 
 def broker_settings(admin: Admin) -> AuthorizationSettings | None:
@@ -56,12 +62,16 @@ def broker_settings(admin: Admin) -> AuthorizationSettings | None:
         entries = admin.describe_configs(str(node_id), kind=BROKER)
     except BrokerError:
         return None
-    given = {name: entry.value for name, entry in entries.items() if entry.value is not None}
-    return authorization_settings(given) if SUPER_USERS in given and ALLOW_EVERYONE in given else None
+    values = {name: entry.value for name, entry in entries.items() if entry.value is not None}
+    return authorization_settings(values) if SUPER_USERS in values and ALLOW_EVERYONE in values else None
 
 
 def check_principal(scope: AclScope, principal: str) -> None:
-    """Refuse a principal that Rafka's brokers would match with nobody; warn at others. Raises a usage error."""
+    """Check that a principal can match a user.
+
+    If it cannot, this is a usage error on Rafka. On other brokers it is only a warning, since they may have a
+    plug-in.
+    """
     if has_other_type(principal):
         why = f"no principal has the type {principal.partition(':')[0]}: for a user, write User:{principal}"
     elif principal.startswith(USER_GROUP) and (node := scope.broker_without_groups()) is not None:
@@ -74,15 +84,15 @@ def check_principal(scope: AclScope, principal: str) -> None:
 
 
 def doubts_about(scope: AclScope, added: list[Acl]) -> Iterator[str]:
-    """Yield why new ACLs of one principal may not do what their author means."""
+    """Yield a warning for each way in which the new ACLs of one principal may not have the intended effect."""
     principal = added[0].principal
     if "," in principal and "=" not in principal:
         yield f"{principal} is one name: for several, repeat --for"
     # What overrides a denial does so for all names of its kind, so one of each is enough.
     denials = {
-        (registry_of(one), one.resource_type, one.operation): one
-        for one in added
-        if one.permission == AclPermission.DENY
+        (registry_of(acl), acl.resource_type, acl.operation): acl
+        for acl in added
+        if acl.permission == AclPermission.DENY
     }
     with suppress(RafkaError):  # a denial may have taken the client's right to ask
         settings = broker_settings(scope.admin) if denials else None
@@ -90,9 +100,11 @@ def doubts_about(scope: AclScope, added: list[Acl]) -> Iterator[str]:
             network = network_of(acl.host)
             operation = operations_of(acl)[0] if acl.operation is AclOperation.ALL else acl.operation
             host = "" if network is None else str(network.network_address)
-            if (found := explain_right(scope, settings, acl._replace(operation=operation), host)).allowed:
-                why = "; ".join((found.rule, *found.notes[:1] * (registry_of(acl) is not None)))
-                yield f"{principal} may still {found.operation} {found.resource}: {why}"
+            if (
+                explanation := explain_right(scope, settings, acl._replace(operation=operation), host)
+            ).allowed:
+                why = "; ".join((explanation.rule, *explanation.notes[:1] * (registry_of(acl) is not None)))
+                yield f"{principal} may still {explanation.operation} {explanation.resource}: {why}"
                 return
 
 
@@ -103,27 +115,31 @@ def explain_right(
     host: str,
     groups: tuple[str, ...] = (),
 ) -> AccessExplanation:
-    """Explain whether a principal has a right. host: "" for one that no ACL names; groups: the user's."""
+    """Explain whether the principal of `asked` may perform its operation on its resource.
+
+    `host` is the client's address, or "" for an address that no ACL names. `groups` are the user's groups, as
+    principals.
+    """
     explain = partial(_explain_one, scope, settings, host=host, groups=groups)
-    found = explain(asked)
+    direct = explain(asked)
     if (topic := registry_of(asked)) is None:
-        return found
+        return direct
     read, describe, write = (
-        explain(asked._replace(name=topic, operation=one))
-        for one in (AclOperation.READ, AclOperation.DESCRIBE, AclOperation.WRITE)
+        explain(asked._replace(name=topic, operation=operation))
+        for operation in (AclOperation.READ, AclOperation.DESCRIBE, AclOperation.WRITE)
     )
-    whole = read if asked.operation is AclOperation.READ else write
-    if read.allowed and whole.allowed:
-        decided, notes = whole, [f"this permission on {topic} covers every subject"]
-    elif found.allowed and not describe.allowed:
+    topic_wide = read if asked.operation is AclOperation.READ else write
+    if read.allowed and topic_wide.allowed:
+        decided, notes = topic_wide, [f"this permission on {topic} covers every subject"]
+    elif direct.allowed and not describe.allowed:
         decided, notes = describe, [f"a permission on a subject needs Describe on {topic}", *describe.notes]
     else:
         decided, notes = (
-            found,
-            [*found.notes, "permissions on subjects apply only in a server with --subject-acls"],
+            direct,
+            [*direct.notes, "permissions on subjects apply only in a server with --subject-acls"],
         )
     return AccessExplanation(
-        found.principal, found.operation, found.resource, decided.allowed, decided.rule, notes
+        direct.principal, direct.operation, direct.resource, decided.allowed, decided.rule, notes
     )
 
 
@@ -146,16 +162,19 @@ def _explain_one(
         and registry_of(asked) is None
         and asked.operation in (AclOperation.CREATE, AclOperation.DELETE)
     ):
-        broad = _explain_one(
+        on_cluster = _explain_one(
             scope,
             settings,
             asked._replace(resource_type=ResourceType.CLUSTER, name=CLUSTER_NAME),
             host,
             groups,
         )
-        if broad.allowed:
+        if on_cluster.allowed:
             return AccessExplanation(
-                *right, broad.allowed, broad.rule, ["this permission on the cluster covers every topic"]
+                *right,
+                on_cluster.allowed,
+                on_cluster.rule,
+                ["this permission on the cluster covers every topic"],
             )
     notes = list(_notes(asked, host, groups, acls, rule))
     if rule is DefaultRule.NOT_ALLOWED:

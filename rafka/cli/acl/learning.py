@@ -1,4 +1,4 @@
-"""Derives the least rights of a principal from the audit log."""
+"""Derives the smallest set of ACLs that allows what a principal has done, from the audit log (`rafka acl learn`)."""
 
 from collections.abc import Collection, Iterable
 from typing import Final
@@ -9,16 +9,17 @@ from rafka.core.security.audit.entry import LOST, TEXT_MAX, AuditEntry
 from rafka.core.security.audit.limiter import UNLISTED
 from rafka.core.tenant.names import prefix_of_principal
 
-_OPERATIONS: Final = {one.label: one for one in AclOperation}
-_KINDS: Final = {one.label: one for one in ResourceType}
+_OPERATIONS: Final = {operation.label: operation for operation in AclOperation}
+_KINDS: Final = {resource_type.label: resource_type for resource_type in ResourceType}
 
 
 def least_rights(
     entries: Iterable[AuditEntry], principal: str, events: Collection[str]
 ) -> tuple[list[Acl], list[str]]:
-    """Return the ACLs that allow a principal's events, of which none implies another; and warnings of omissions.
+    """Return the ACLs that allow a principal's audited requests, and warnings about requests that are not covered.
 
-    For the stored principal of a tenant's user, the ACLs are as the tenant sees them.
+    Only entries of the given `events` count. An ACL that another one implies is left out. For the stored principal
+    of a tenant's user, the ACLs have the names that the tenant sees.
     """
     used, warnings, tenant = set(), set(), prefix_of_principal(principal)
     for entry in entries:
@@ -27,16 +28,16 @@ def least_rights(
         ):
             warnings.add("the audit log has gaps in this time, so permissions may be missing")
         elif entry.event in events and entry.principal == principal and entry.operation:
-            operation, kind = _OPERATIONS.get(entry.operation), _KINDS.get(entry.resource_type)
+            operation, resource_type = _OPERATIONS.get(entry.operation), _KINDS.get(entry.resource_type)
             # A client may ask for a group that is named *, but an ACL of that name would cover every group.
             is_named = entry.resource.removeprefix(tenant) not in ("", WILDCARD)
-            if operation and kind and is_named and len(entry.resource) <= TEXT_MAX:
-                used.add(Acl(principal, operation, kind, entry.resource).seen_by(tenant))
+            if operation and resource_type and is_named and len(entry.resource) <= TEXT_MAX:
+                used.add(Acl(principal, operation, resource_type, entry.resource).seen_by(tenant))
             else:
                 warnings.add(
                     f"left out, since no ACL covers just this: {entry.resource_type} {entry.resource!r}"
                 )
-    implied = {one._replace(operation=IMPLIED[one.operation]) for one in used if one.operation in IMPLIED}
-    if any((one.operation, one.resource_type) == (AclOperation.WRITE, ResourceType.TOPIC) for one in used):
-        implied |= {one for one in used if one.operation is AclOperation.IDEMPOTENT_WRITE}
+    implied = {acl._replace(operation=IMPLIED[acl.operation]) for acl in used if acl.operation in IMPLIED}
+    if any((acl.operation, acl.resource_type) == (AclOperation.WRITE, ResourceType.TOPIC) for acl in used):
+        implied |= {acl for acl in used if acl.operation is AclOperation.IDEMPOTENT_WRITE}
     return sorted(used - implied), sorted(warnings)

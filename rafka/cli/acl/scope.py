@@ -1,4 +1,8 @@
-"""The ACLs of a cluster, or those of one tenant as an operator manages them from outside."""
+"""Reads and changes the ACLs of a whole cluster, or those of one tenant on behalf of an operator.
+
+A tenant's names are stored with a prefix that its own users never see. An operator outside the tenant sees the
+stored names, so this module adds and removes the prefix.
+"""
 
 from collections.abc import Iterable, Iterator, Sequence
 from contextlib import contextmanager, suppress
@@ -22,11 +26,12 @@ from rafka.core.tenant.names import prefix_of_principal
 
 @value
 class AclScope:
-    """Takes and returns ACLs as the tenant sees them. tenant: None for all that the client itself sees."""
+    """The ACLs that a command works on. Its methods take and return ACLs as the tenant sees them."""
 
     bootstrap: str
     admin: Admin
     tenant: Tenant | None
+    """None selects all ACLs that the client itself sees."""
 
     @property
     def prefix(self) -> str:
@@ -35,10 +40,10 @@ class AclScope:
 
     def create(self, acls: Sequence[Acl]) -> None:
         """Add ACLs, and wait until the brokers have them: clients do not retry a denial."""
-        stored = [one.stored_in(self.prefix) for one in acls]
+        stored = [acl.stored_in(self.prefix) for acl in acls]
         self.admin.create_acls(stored)
         with suppress(RafkaError), ConnectionPool(self.bootstrap, []) as cluster:  # they are stored anyway
-            cluster.await_brokers(lambda node: not any(_lacks(cluster.node(node), one) for one in stored))
+            cluster.await_brokers(lambda node: not any(_lacks(cluster.node(node), acl) for acl in stored))
 
     def broker_without_groups(self) -> int | None:
         """Return a broker that answers, and whose version ignores ACLs for groups."""
@@ -48,28 +53,34 @@ class AclScope:
     def describe(self, filters: Sequence[AclFilter]) -> list[Acl]:
         """Return the ACLs that match any filter."""
         if self.tenant is None:
-            return [one for wanted in filters for one in self.admin.describe_acls(wanted)]
-        return [one.seen_by(self.prefix) for one in self._stored(filters)]
+            return [acl for acl_filter in filters for acl in self.admin.describe_acls(acl_filter)]
+        return [acl.seen_by(self.prefix) for acl in self._stored(filters)]
 
     def delete(self, filters: Sequence[AclFilter]) -> list[Acl]:
         """Remove the ACLs that match any filter, and return them."""
         if self.tenant is None:
             return self.admin.delete_acls(filters)
-        exact = [AclFilter(*one) for one in self._stored(filters)]
-        return [one.seen_by(self.prefix) for one in self.admin.delete_acls(exact)] if exact else []
+        exact = [AclFilter(*acl) for acl in self._stored(filters)]
+        return [acl.seen_by(self.prefix) for acl in self.admin.delete_acls(exact)] if exact else []
 
     def _stored(self, filters: Sequence[AclFilter]) -> list[Acl]:
-        """Filter here: to the broker's filters, a tenant's `*` is an ordinary name."""
+        """Return the tenant's matching ACLs in their stored form.
+
+        The filters are applied here, because the broker would treat a tenant's `*` as an ordinary name.
+        """
         return [
-            one
-            for one in self.admin.describe_acls(AclFilter())
-            if prefix_of_principal(one.principal) == self.prefix
-            and any(wanted.matches(one.seen_by(self.prefix)) for wanted in filters)
+            acl
+            for acl in self.admin.describe_acls(AclFilter())
+            if prefix_of_principal(acl.principal) == self.prefix
+            and any(acl_filter.matches(acl.seen_by(self.prefix)) for acl_filter in filters)
         ]
 
 
 def _lacks(broker: BrokerConnection, acl: Acl) -> bool:
-    """Return whether a broker says that it lacks an ACL. The new ones may have taken the client's right to ask."""
+    """Return whether a broker reports that it does not have an ACL yet.
+
+    An error does not count as lacking, since the new ACLs may have removed the client's right to describe ACLs.
+    """
     response = broker.call(DescribeAclsRequest(**filter_fields(AclFilter(*acl))), DescribeAclsResponse)
     return not (response.resources or response.error_code)
 
@@ -87,4 +98,7 @@ def acl_scopes(
 ) -> Iterator[dict[str, AclScope]]:
     """Like `acl_scope`, for several users, who may be of different tenants."""
     with explained_errors(), admin_of(bootstrap) as admin:
-        yield {one: AclScope(bootstrap, admin, chosen_tenant(bootstrap, tenant, one)) for one in principals}
+        yield {
+            principal: AclScope(bootstrap, admin, chosen_tenant(bootstrap, tenant, principal))
+            for principal in principals
+        }

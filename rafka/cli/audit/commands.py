@@ -1,4 +1,8 @@
-"""`rafka audit`: show the audit log, and verify its chain."""
+"""`rafka audit`: show the audit log, and verify its hash chain.
+
+A head is the offset and hash of the log's last record at the time of a check. A later check that is given the head
+detects whether the log was truncated or replaced.
+"""
 
 import json
 import re
@@ -96,10 +100,10 @@ def verify(*, heads: tuple[str, ...], bootstrap: str, as_json: bool) -> None:
     """
     verifier = AuditVerifier()
     for head in heads:
-        if (found := _HEAD.fullmatch(head.strip().lower())) is None:
+        if (match := _HEAD.fullmatch(head.strip().lower())) is None:
             raise click.UsageError(f"{head!r} is not OFFSET:HASH, as `rafka audit verify` prints it")
-        if verifier.heads.setdefault(int(found[1]), found[2]) != found[2]:
-            raise click.UsageError(f"two heads have the offset {found[1]} and different hashes")
+        if verifier.heads.setdefault(int(match[1]), match[2]) != match[2]:
+            raise click.UsageError(f"two heads have the offset {match[1]} and different hashes")
     with ConnectionPool(bootstrap, []) as cluster:
         for record in read_records(cluster):
             verifier.add(record)
@@ -117,18 +121,18 @@ def _show_as_json(verifier: AuditVerifier) -> None:
             "since_ms": verifier.first and verifier.first.timestamp,
             "head": verifier.last and head_of(verifier.last),
             "writers": verifier.writers,
-            "problems": [one._asdict() for one in verifier.problems],
-            "gaps": [one._asdict() for one in verifier.gaps],
+            "problems": [problem._asdict() for problem in verifier.problems],
+            "gaps": [gap._asdict() for gap in verifier.gaps],
         }
     )
 
 
 def _show_as_text(verifier: AuditVerifier) -> None:
-    for kind, findings in (("problem", verifier.problems), ("gap", verifier.gaps)):
+    for label, findings in (("problem", verifier.problems), ("gap", verifier.gaps)):
         for offset, text in findings:
-            click.echo(f"{kind} at offset {offset}: {text}")
+            click.echo(f"{label} at offset {offset}: {text}")
         if len(findings) == FINDINGS_MAX:
-            click.echo(f"further {kind}s are not listed")
+            click.echo(f"further {label}s are not listed")
     for writer, count in verifier.writers.most_common():
         click.echo(f"written by {printable(writer)}: {counted(count, 'record')}")
     if verifier.first is not None and verifier.last is not None and not verifier.problems:

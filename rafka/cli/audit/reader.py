@@ -1,4 +1,4 @@
-"""Reads the audit topic as a stream."""
+"""Reads the audit topic, which has one partition, as a stream of records or of parsed entries."""
 
 from collections import OrderedDict
 from collections.abc import Iterator
@@ -17,6 +17,7 @@ from rafka.core.record.builder import Record
 from rafka.core.security.audit.entry import AuditEntry, parse_entry
 
 _RECENT_MAX = 100_000
+"""The number of recent entries that are remembered in order to drop duplicates."""
 _PLACE = AUDIT_TOPIC, 0
 
 

@@ -1,4 +1,7 @@
-"""`rafka backup`: switch the continuous backup on and off, see how it does, and list and check what is in the store."""
+"""`rafka backup`: enable, disable and monitor the continuous backup, and list and verify the backups in a store.
+
+A backup is a series of restore points, each of which is a state that the cluster can be restored to.
+"""
 
 import time
 from typing import Final
@@ -94,8 +97,8 @@ def enable(
     changes = {name: str(ms) for name, ms in times.items() if ms is not None}
     if segments is not None:
         changes[store.BACKUP_SEGMENT] = str(SEGMENT_BYTES if segments else 0)
-    with BrokerConnection(bootstrap) as wire:
-        alter(wire, _ALL_BROKERS, {store.BACKUP_ENABLE: "true", **changes})
+    with BrokerConnection(bootstrap) as connection:
+        alter(connection, _ALL_BROKERS, {store.BACKUP_ENABLE: "true", **changes})
     if as_json:
         show_json({"enabled": True})
     else:
@@ -106,8 +109,8 @@ def enable(
 @with_broker
 def disable(*, bootstrap: str, as_json: bool) -> None:
     """Stop the backup. Its restore points stay in the store, and do not expire until it is enabled again."""
-    with BrokerConnection(bootstrap) as wire:
-        alter(wire, _ALL_BROKERS, {store.BACKUP_ENABLE: None})
+    with BrokerConnection(bootstrap) as connection:
+        alter(connection, _ALL_BROKERS, {store.BACKUP_ENABLE: None})
     if as_json:
         show_json({"enabled": False})
     else:
@@ -134,12 +137,14 @@ def status(ctx: click.Context, *, wait_s: float, bootstrap: str, as_json: bool) 
 
     The exit code is 1 if the backup is off, has no restore point, or is more than a minute late.
     """
-    found = _awaited(bootstrap, wait_s) if wait_s else _described(bootstrap)
+    response = _awaited(bootstrap, wait_s) if wait_s else _described(bootstrap)
     if as_json:
-        show_json(_as_data(found))
+        show_json(_as_data(response))
     else:
-        click.echo(backup_text(found) if found.is_enabled else "the backup is off: run `rafka backup enable`")
-    ctx.exit(0 if found.is_enabled and found.point_ms >= 0 and not is_late(found) else 1)
+        click.echo(
+            backup_text(response) if response.is_enabled else "the backup is off: run `rafka backup enable`"
+        )
+    ctx.exit(0 if response.is_enabled and response.point_ms >= 0 and not is_late(response) else 1)
 
 
 @backup.command(
@@ -164,24 +169,26 @@ def list_(
 ) -> None:
     """List the backups in a store, each with its first and last restore point. It needs no running cluster."""
     reader = BackupReader(given_settings(url, sources, pairs))
-    found = reader.catalogues(source)
+    catalogues = reader.catalogues(source)
     if lists_points:
         points = [
-            (iso(point.time_ms), one.source, point.chain.number) for one in found for point in one.points
+            (iso(point.time_ms), catalogue.source, point.chain.number)
+            for catalogue in catalogues
+            for point in catalogue.points
         ]
         show_listing(["time", "source", "full_copy"], points, as_json=as_json)
         return
     rows = [
         (
-            one.source,
-            reader.cluster_id(one),
-            len(one.points),
-            *(iso(one.points[at].time_ms) for at in (0, -1)),
+            catalogue.source,
+            reader.cluster_id(catalogue),
+            len(catalogue.points),
+            *(iso(catalogue.points[index].time_ms) for index in (0, -1)),
         )
-        for one in found
+        for catalogue in catalogues
     ]
     show_listing(["source", "cluster_id", "points", "first", "last"], rows, as_json=as_json)
-    for pin in (name for one in found for name in reader.run(read_pins(one.source))):
+    for pin in (name for catalogue in catalogues for name in reader.run(read_pins(catalogue.source))):
         click.echo(
             f"a restored cluster still needs this backup; if that cluster is gone, delete {pin}", err=True
         )
@@ -234,25 +241,31 @@ def verify(
 
 def _described(bootstrap: str) -> DescribeBackupResponse:
     def ask() -> DescribeBackupResponse:
-        with BrokerConnection(bootstrap) as wire:
-            return run(wire, describe_backup)
+        with BrokerConnection(bootstrap) as connection:
+            return run(connection, describe_backup)
 
     return persist(ask, lambda: None)
 
 
 def _awaited(bootstrap: str, wait_s: float) -> DescribeBackupResponse:
-    """Wait for two new points: the first may have been cut already."""
-    until, found = time.monotonic() + wait_s, _described(bootstrap)
-    seen, new = found.point_ms, 0
-    while found.is_enabled and new < 2:
-        if time.monotonic() > until:
+    """Wait for a restore point that includes every record acknowledged so far.
+
+    This takes two new points, since the contents of the first may have been fixed before the call.
+    """
+    deadline, response = time.monotonic() + wait_s, _described(bootstrap)
+    latest_ms, new_points = response.point_ms, 0
+    while response.is_enabled and new_points < 2:
+        if time.monotonic() > deadline:
             raise RafkaError(
-                f"the awaited restore point has not come within {wait_s:g} s; {backup_text(found)}"
+                f"the awaited restore point has not come within {wait_s:g} s; {backup_text(response)}"
             )
         time.sleep(POLL_S)
-        found = _described(bootstrap)
-        seen, new = max(seen, found.point_ms), new + (found.point_ms > seen)
-    return found
+        response = _described(bootstrap)
+        latest_ms, new_points = (
+            max(latest_ms, response.point_ms),
+            new_points + (response.point_ms > latest_ms),
+        )
+    return response
 
 
 def _as_data(found: DescribeBackupResponse) -> dict[str, object]:

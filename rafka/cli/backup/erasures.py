@@ -1,4 +1,8 @@
-"""Lists of erasures from outside a backup: the files of `rafka erase --export`, and a running cluster's."""
+"""Reads the erasures that a restore must apply although the backup does not contain them.
+
+An erasure is a request of `rafka erase` to remove records from a topic. Those made after the backup ended come from
+files written by `rafka erase --export`, or from the running cluster.
+"""
 
 import json
 from collections.abc import Iterable
@@ -25,7 +29,7 @@ with_erasures = click.option(
     multiple=True,
     metavar="FILE",
     type=click.Path(exists=True, dir_okay=False, path_type=Path),
-    callback=lambda _ctx, _param, files: [_parsed(*read_list(one)) for one in files],
+    callback=lambda _ctx, _param, files: [_parsed(*read_list(file)) for file in files],
     help="Also apply this list of `rafka erase --export`, to its topic and its forks. Repeatable.",
 )
 
@@ -45,7 +49,7 @@ def read_list(file: Path) -> tuple[Uuid, list[str]]:
 
 
 def _is_erasure(text: str) -> bool:
-    return (found := erasure_in(text)) is not None and found.epoch <= EPOCH_MAX
+    return (erasure := erasure_in(text)) is not None and erasure.epoch <= EPOCH_MAX
 
 
 def _parsed(topic_id: Uuid, texts: list[str]) -> SavedErasures:
@@ -53,17 +57,17 @@ def _parsed(topic_id: Uuid, texts: list[str]) -> SavedErasures:
 
 
 def live_erasures(bootstrap: str, topics: Iterable[TopicImage]) -> list[SavedErasures]:
-    """Return the lists of those topics of a restore point that a running cluster still has."""
-    found = []
+    """Return the erasures of those restored topics that still exist, with the same id, in a running cluster."""
+    erasures = []
     with explained_errors(), admin_of(bootstrap) as admin:
         for topic in topics:
             try:
                 with suppress(NotThere):
                     if admin.describe_topic(topic.name).topic_id == topic.topic_id:
                         with ConnectionPool(bootstrap, [topic.name]) as cluster:
-                            found.append(_parsed(*perform(cluster, list_erasures, topic.name)))
+                            erasures.append(_parsed(*perform(cluster, list_erasures, topic.name)))
             except RafkaError as error:
                 click.echo(
                     f"erasures of {topic.name} that the backup lacks are not applied: {error}", err=True
                 )
-    return found
+    return erasures

@@ -1,4 +1,8 @@
-"""Begins gets before their turn. A day's chain has thousands of small objects, and each request takes a round trip."""
+"""Prefetches the objects of a backup in threads.
+
+One day of restore points consists of thousands of small objects, and reading them one by one would cost a round
+trip each.
+"""
 
 from collections.abc import Callable, Sequence
 from concurrent.futures import Future, ThreadPoolExecutor
@@ -14,11 +18,16 @@ from rafka.core.types import File
 THREADS: Final = 32
 POINTS_AHEAD: Final = 32
 BEGUN_MAX: Final = 256
-"""Wrong guesses are forgotten beyond this number."""
+"""The limit on prefetched objects that nobody has asked for yet. Beyond it, the oldest is dropped."""
 
 
 class ReadAhead:
-    """It takes a script's hints, and guesses that a walk along a chain goes on. perform: one attempt, in any thread."""
+    """Answers reads from the object store, and starts the reads that are likely to follow.
+
+    It prefetches what the caller announces with the token `READ_AHEAD`. When the caller walks through the restore
+    points, forwards or backwards, it also prefetches the next ones. `perform` makes one attempt at a read, and must
+    be safe to call from any thread.
+    """
 
     def __init__(self, perform: Callable[[GetObject], DiskEvent]) -> None:
         self._perform = perform
@@ -30,7 +39,7 @@ class ReadAhead:
 
     def follow(self, points: Sequence[PointId]) -> None:
         """Take the restore points of a backup, oldest first."""
-        self._points, self._places = points, {one.name: place for place, one in enumerate(points)}
+        self._points, self._places = points, {point.name: index for index, point in enumerate(points)}
 
     def perform(self, get: GetObject) -> DiskEvent:
         """Answer a get, with one attempt."""
@@ -38,11 +47,12 @@ class ReadAhead:
             self._begin(get)
             return Loaded(File(get.name), get.token, b"")
         begun = self._begun.pop((get.name, get.position, get.length), None)
-        if (place := self._places.get(get.name)) is not None:
-            self._guess(place)
+        if (index := self._places.get(get.name)) is not None:
+            self._guess(index)
         return self._perform(get) if begun is None else begun.result()
 
     def _guess(self, place: int) -> None:
+        """Prefetch the restore points that follow this one in the direction of the walk, unless the caller jumped."""
         stride, self._last_place = place - self._last_place, place
         if 0 < abs(stride) <= POINTS_AHEAD:
             first = place + 1 if stride > 0 else max(place - POINTS_AHEAD, 0)

@@ -1,4 +1,8 @@
-"""`rafka restore`: make the data directory of a new node from a restore point, or bring topics back."""
+"""`rafka restore`: build the data directory of a new node from a restore point, or restore single topics.
+
+By default the restored node "borrows" the older segments of tiered topics: it reads them from the backup's store,
+and copies them later. `--download` turns that off.
+"""
 
 import shutil
 import time
@@ -44,19 +48,21 @@ UNFINISHED: Final = "unfinished-restore"
 
 @value
 class _NewNode:
-    """voters: None if the node gets its metadata from others. brokers: of the whole cluster."""
+    """The identity and settings of the node whose data directory is being restored."""
 
     settings: Settings
     voters: VoterSet | None
+    """None if the node fetches its metadata from other nodes."""
     directory_id: Uuid
     brokers: list[int]
+    """The ids of all brokers of the new cluster."""
 
 
 def _read_brokers(_ctx: click.Context, _param: click.Parameter, text: str | None) -> list[int] | None:
     if text is None:
         return None
-    parts = [one.strip() for one in text.split(",")]
-    if not all(one.isascii() and one.isdigit() and len(one) < 10 for one in parts):
+    parts = [part.strip() for part in text.split(",")]
+    if not all(part.isascii() and part.isdigit() and len(part) < 10 for part in parts):
         raise click.BadParameter(f"{text!r} is not a list of node ids such as 1,2,3")
     return sorted(set(map(int, parts)))
 
@@ -151,21 +157,23 @@ def restore(  # noqa: PLR0913 – one parameter for each option
 
     With --topic, the command writes that topic's committed records into a running cluster instead, at new offsets.
     """
-    given, own_store = settings_and_store(url, sources, pairs)
+    configured, own_store = settings_and_store(url, sources, pairs)
     if topics:
         of_nodes = "data_dir", "node_id", "brokers", "initial_controllers", "joins", "keep_expired"
         refuse_idle(ctx, (*of_nodes, "as_tiered"), "a restore without --topic")
-        _restore_topics(BackupReader(given), source, at_ms, topics, bootstrap, saved=saved, as_json=as_json)
+        _restore_topics(
+            BackupReader(configured), source, at_ms, topics, bootstrap, saved=saved, as_json=as_json
+        )
         return
     refuse_idle(ctx, ("bootstrap",), "--topic")
-    cluster_id = add_options(given, data_dir, node_id, None)
-    node = _new_node(given, brokers, initial_controllers, joins=joins)
+    cluster_id = add_options(configured, data_dir, node_id, None)
+    node = _new_node(configured, brokers, initial_controllers, joins=joins)
     path = Path(node.settings.log_dirs or DEFAULT_DATA_DIR)
     _need_empty(path)
-    borrows = own_store in (None, given[STORE_URL]) and not download
+    borrows = own_store in (None, configured[STORE_URL]) and not download
     if as_tiered and not borrows:
         raise click.UsageError(f"--as-tiered needs the backup's store as {STORE_URL}, and no --download")
-    reader = BackupReader(given, str(path / UNFINISHED))
+    reader = BackupReader(configured, str(path / UNFINISHED))
     restoration = _plan(reader, source, at_ms, node, borrows=borrows, as_tiered=as_tiered, saved=saved)
     if cluster_id == restoration.state.cluster_id:
         raise RafkaError(
@@ -204,10 +212,13 @@ def _plan(
 
 
 def _tiering_notes(restoration: Restoration, patterns: tuple[str, ...], settings: Settings) -> Iterator[str]:
-    """Tell where --as-tiered falls short. The plan ignores a node's own settings, since all nodes must agree on it."""
+    """Yield a note for each topic or pattern on which `--as-tiered` does not have the requested effect.
+
+    The plan ignores a node's own settings, since all nodes must arrive at the same plan.
+    """
     image = restoration.image
-    stored = {one.topic_id for one in restoration.state.cuts if one.start_offset < one.stored_end}
-    names = sorted(image.topics_by_id[one].name for one in stored)
+    stored = {cut.topic_id for cut in restoration.state.cuts if cut.start_offset < cut.stored_end}
+    names = sorted(image.topics_by_id[topic_id].name for topic_id in stored)
     for pattern in patterns:
         if not any(fnmatchcase(name, pattern) for name in image.topics):
             yield f"--as-tiered {pattern} changes no topic: the restore point has none of such a name"
@@ -218,20 +229,22 @@ def _tiering_notes(restoration: Restoration, patterns: tuple[str, ...], settings
             )
     at_start = Layers({}, image.layers().all_brokers, settings.given)
     for name in filter(partial(_matches, patterns), names):
-        own = image.own_config(name)
+        overrides = image.own_config(name)
         try:
             check_tiering(
-                effective({**own, IS_TIERED: "true"}, at_start if is_tiered(own) else image.layers())
+                effective(
+                    {**overrides, IS_TIERED: "true"}, at_start if is_tiered(overrides) else image.layers()
+                )
             )
         except ConfigError as error:
-            if is_tiered(own):
+            if is_tiered(overrides):
                 yield f"{name} is tiered, but its old settings conflict with this node's defaults: {error}"
             else:
                 yield f"{name} cannot be tiered, and is downloaded: {error}"
 
 
 def _matches(patterns: tuple[str, ...], name: str) -> bool:
-    return any(fnmatchcase(name, one) for one in patterns)
+    return any(fnmatchcase(name, pattern) for pattern in patterns)
 
 
 def _report(
@@ -247,15 +260,21 @@ def _report(
     point, old = restoration.point, image_of(restoration.state.metadata)
     notes = switched_off(old)
     if keep_expired:
-        had = [f"{name} {own[RETENTION]}" for name, own in old.topic_configs.items() if RETENTION in own]
-        notes.append(f"every topic has {RETENTION}=-1; these had their own: {', '.join(had) or 'none'}")
+        retentions = [
+            f"{name} {overrides[RETENTION]}"
+            for name, overrides in old.topic_configs.items()
+            if RETENTION in overrides
+        ]
+        notes.append(
+            f"every topic has {RETENTION}=-1; these had their own: {', '.join(retentions) or 'none'}"
+        )
     expired = restoration.expired_topics(logs, settings.given, time.time_ns() // 1_000_000)
     if as_json:
-        told = {"time": iso(point.time_ms), "data_dir": str(path), "cluster_id": cluster_id}
+        summary = {"time": iso(point.time_ms), "data_dir": str(path), "cluster_id": cluster_id}
         counts = {"partitions": logs.partitions, "bytes": logs.size_bytes, "abort_markers": logs.aborted}
         show_json(
             {
-                **told,
+                **summary,
                 **counts,
                 "borrowing_partitions": len(restoration.borrowing),
                 "made_tiered": restoration.made_tiered,
@@ -302,14 +321,18 @@ def _restore_topics(
     catalogue = reader.catalogue(source)
     point = point_at(catalogue, at_ms)
     topics = restore_topics(reader, catalogue, point, names, bootstrap, saved)
-    notes = [note for one in topics for note in one.notes]
+    notes = [note for topic in topics for note in topic.notes]
     if as_json:
         show_json(
-            {"time": iso(point.time_ms), "records": {one.name: one.records for one in topics}, "notes": notes}
+            {
+                "time": iso(point.time_ms),
+                "records": {topic.name: topic.records for topic in topics},
+                "notes": notes,
+            }
         )
         return
-    for one in topics:
-        click.echo(f"{one.name} has {counted(one.records, 'record')} of {one.old.name}")
+    for topic in topics:
+        click.echo(f"{topic.name} has {counted(topic.records, 'record')} of {topic.old.name}")
     for note in (f"the restore point is of {iso(point.time_ms)}", *notes):
         click.echo(note, err=True)
 
@@ -344,8 +367,8 @@ def _new_node(
 
 
 def _shared_id(restoration: Restoration, brokers: list[int], *, keep_expired: bool) -> str:
-    """Return a cluster id that nodes share only if they have restored the same, so that others cannot join."""
-    erasures = sum(len(one.entries) for one in restoration.image.erasures.values())
+    """Derive the new cluster's id from what was restored, so that a node that restored something else cannot join."""
+    erasures = sum(len(topic_erasures.entries) for topic_erasures in restoration.image.erasures.values())
     restored = (
         f"{restoration.point.name} {brokers} {erasures} {len(restoration.borrowing)}" + "+" * keep_expired
     )
@@ -357,7 +380,7 @@ def _shared_id(restoration: Restoration, brokers: list[int], *, keep_expired: bo
 
 def _need_empty(path: Path) -> None:
     try:
-        others = sorted({one.name for one in path.iterdir()} - {"lost+found"}) if path.exists() else []
+        others = sorted({entry.name for entry in path.iterdir()} - {"lost+found"}) if path.exists() else []
     except OSError as error:
         raise RafkaError(f"data directory {path} cannot be used: {error.strerror}") from error
     if UNFINISHED in others:
@@ -384,7 +407,7 @@ def _fill(
         raise
     (work / LOCK).unlink()
     above = ReadWriteRunner(str(path))
-    for names in ([one.name for one in work.iterdir() if one.name != META], [META]):
+    for names in ([entry.name for entry in work.iterdir() if entry.name != META], [META]):
         for name in names:
             ensure(above.perform(Rename(File(f"{UNFINISHED}/{name}"), File(name))))
         ensure(above.perform(SyncDir(ROOT)))

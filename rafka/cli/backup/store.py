@@ -1,4 +1,7 @@
-"""How the commands reach a backup: straight in the object store, since its cluster may be gone."""
+"""The options and the reader with which commands access a backup.
+
+They read the object store directly, since the cluster that wrote the backup may no longer exist.
+"""
 
 import time
 from collections.abc import Callable, Mapping
@@ -28,7 +31,7 @@ from rafka.io.storage.script_runner import ReadWriteRunner
 T = TypeVar("T")
 F = TypeVar("F", bound=Callable[..., Any])
 ATTEMPTS: Final = 8
-"""For a request to a store that is away or throttles."""
+"""The number of attempts at a request while the store is unavailable or throttling."""
 
 
 def with_store(command: F) -> F:
@@ -62,23 +65,28 @@ def given_settings(url: str | None, sources: tuple[str, ...], pairs: tuple[str, 
 def settings_and_store(
     url: str | None, sources: tuple[str, ...], pairs: tuple[str, ...]
 ) -> tuple[dict[str, str], str | None]:
-    """Return those settings, and the broker's own store, which `--store` may have replaced in them."""
-    given = read_settings(sources, read_pairs(pairs, "--set"), partial(click.echo, err=True))
-    own = given.get(STORE_URL)
+    """Return the broker settings that the options give, and the store URL that they had before `--store` replaced
+    it.
+    """
+    settings = read_settings(sources, read_pairs(pairs, "--set"), partial(click.echo, err=True))
+    configured_url = settings.get(STORE_URL)
     if url is not None:
-        given[STORE_URL] = url if "://" in url else str(Path(url).absolute())
-    if STORE_URL not in given:
+        settings[STORE_URL] = url if "://" in url else str(Path(url).absolute())
+    if STORE_URL not in settings:
         raise click.UsageError(f"name the object store: give --store, or a --config that has {STORE_URL}")
-    return given, own
+    return settings, configured_url
 
 
 class BackupReader(ReadWriteRunner):
-    """Runs scripts that read the store, and perhaps write below a directory. Methods raise RafkaError."""
+    """Runs the pure backup scripts against a real object store. Its methods raise RafkaError.
+
+    The scripts only read the store. They may write files below the directory `root`.
+    """
 
     def __init__(self, given: Mapping[str, str], root: str = ".") -> None:
         super().__init__(root)
-        own = {row.name: given[row.name] for row in STORE_ROWS if row.name in given}
-        self._client = StoreClient(store_of(Settings.from_pairs(own)), root)
+        store_settings = {row.name: given[row.name] for row in STORE_ROWS if row.name in given}
+        self._client = StoreClient(store_of(Settings.from_pairs(store_settings)), root)
         self._ahead = ReadAhead(self._client.perform)
 
     def perform(self, effect: DiskEffect | StoreEffect) -> DiskEvent:
@@ -99,11 +107,14 @@ class BackupReader(ReadWriteRunner):
         return answer
 
     def catalogues(self, source: str | None) -> list[Catalogue]:
-        """List the backups that have a restore point. source: a backup's id or its cluster's; None: all."""
-        found = [self.run(read_catalogue(one)) for one in self.run(read_sources())]
-        usable = [one for one in found if one.points]
-        chosen = [one for one in usable if source in (None, one.source)]
-        chosen = chosen or [one for one in usable if self.cluster_id(one) == source]
+        """Return the catalogue, which lists the restore points, of each backup that has any.
+
+        `source` selects a backup by its own id or by its cluster's id. None selects all.
+        """
+        catalogues = [self.run(read_catalogue(source_id)) for source_id in self.run(read_sources())]
+        usable = [catalogue for catalogue in catalogues if catalogue.points]
+        chosen = [catalogue for catalogue in usable if source in (None, catalogue.source)]
+        chosen = chosen or [catalogue for catalogue in usable if self.cluster_id(catalogue) == source]
         if not chosen:
             whose = "" if source is None else f" of {source}"
             raise BackupError(
@@ -116,7 +127,7 @@ class BackupReader(ReadWriteRunner):
         return self.run(read_state(catalogue.points[-1])).cluster_id
 
     def catalogue(self, source: str | None) -> Catalogue:
-        """List the only such backup."""
+        """Return the catalogue of the one backup that `source` selects, and prepare to prefetch its restore points."""
         first, *others = self.catalogues(source)
         if others:
             raise BackupError(

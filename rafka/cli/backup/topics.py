@@ -63,24 +63,29 @@ _RECORD_BYTES_MAX: Final = 30 << 20
 
 @attrs.define
 class NewTopic:
-    """own: the old topic's settings. codecs: its bytes by codec. notes: what differs from it."""
+    """A topic that a restore is creating from a backed-up one."""
 
     name: str
     old: TopicImage
     own: dict[str, str]
+    """The setting overrides of the old topic, which the new one gets at the end."""
     codecs: Counter[int] = attrs.field(factory=Counter)
+    """The bytes of the old topic's batches, by compression codec."""
     records: int = 0
     oldest_ms: int = INT64_MAX
+    """The earliest timestamp among the records written so far."""
     retention_ms: int = -1
+    """The retention time that applied to the new topic before `suspend_retention`."""
     notes: list[str] = attrs.field(factory=list)
+    """Messages for the user about how the new topic differs from the old one."""
 
     @property
     def compression(self) -> str:
-        """The codec of most of its bytes, so that it needs about the same space."""
+        """The codec that most of the old topic's bytes have, so that the new topic needs about the same space."""
         return max(CODECS, key=lambda name: self.codecs[CODECS[name]])
 
     def create(self, admin: Admin) -> None:
-        """Create it, ready to take any record."""
+        """Create the topic with settings that accept any record. If tiering is refused, create it without."""
         first = self.old.partitions[0]
         try:
             self._create(admin, len(first.replicas) - len(first.removing_replicas))
@@ -95,6 +100,7 @@ class NewTopic:
             )
 
     def _create(self, admin: Admin, replicas: int) -> None:
+        """Create the topic with as many of the wanted replicas as the cluster has brokers for."""
         for count in range(replicas, 0, -1):
             try:
                 admin.create_topic(self.name, len(self.old.partitions), count, self.own | _WHILE_FILLED)
@@ -108,7 +114,7 @@ class NewTopic:
             )
 
     def suspend_retention(self, admin: Admin) -> None:
-        """Note its retention time, which may be the cluster's default, and switch that off."""
+        """Remember the topic's retention time, which may be the cluster's default, and disable retention by time."""
         self.retention_ms = int(admin.describe_configs(self.name)[RETENTION].value or -1)
         admin.alter_configs(self.name, {RETENTION: "-1"})
 
@@ -136,16 +142,16 @@ def restore_topics(
     """Create a new topic for each old name, and fill it. Raises RafkaError."""
     state = reader.run(read_state(point))
     image = image_of(state.metadata)
-    new = [_new_topic(image, *one, point) for one in names.items()]
-    topics = {one.old.topic_id: one for one in new}
+    new_topics = [_new_topic(image, *old_and_new, point) for old_and_new in names.items()]
+    topics = {topic.old.topic_id: topic for topic in new_topics}
     with explained_errors(), admin_of(bootstrap) as admin:
         if taken := sorted(set(names.values()).intersection(admin.list_topics(internal=True))):
             raise RafkaError(f"the topic {taken[0]} already exists: choose another name, or delete it")
-    cuts = [one for one in state.cuts if one.topic_id in topics]
-    saved = [*saved, *live_erasures(bootstrap, (one.old for one in new))]
+    cuts = [cut for cut in state.cuts if cut.topic_id in topics]
+    saved = [*saved, *live_erasures(bootstrap, (topic.old for topic in new_topics))]
     erasures = reader.run(newest_erasures(catalogue, point, topics, saved))
     codecs = Compression()
-    logs = {one.key: CommittedRecords(one, erasures.get(one.topic_id, ()), codecs) for one in cuts}
+    logs = {cut.key: CommittedRecords(cut, erasures.get(cut.topic_id, ()), codecs) for cut in cuts}
     plan = reader.run(plan_replay(point, cuts))
 
     def study(key: LogKey, batches: list[Batch]) -> Script[None]:
@@ -158,12 +164,12 @@ def restore_topics(
     unfinished = []
     try:
         with explained_errors(), admin_of(bootstrap) as admin:
-            for topic in new:
+            for topic in new_topics:
                 topic.create(admin)
                 unfinished.append(topic.name)
                 topic.suspend_retention(admin)
             _fill(reader, plan, logs, topics, bootstrap)
-            for topic in new:
+            for topic in new_topics:
                 topic.finish(admin)
                 unfinished.remove(topic.name)
     except RafkaError as error:
@@ -172,17 +178,17 @@ def restore_topics(
         raise RafkaError(
             f"{error}; delete the unfinished {', '.join(unfinished)} before you try again"
         ) from error
-    return new
+    return new_topics
 
 
 def _new_topic(image: Image, old: str, name: str, point: PointId) -> NewTopic:
-    topic, own = image.topic(old), image.own_config(old)
+    topic, overrides = image.topic(old), image.own_config(old)
     if topic is None:
         raise RafkaError(f"the restore point of {iso(point.time_ms)} has no topic {old}: try another --at")
-    if old in INTERNAL_TOPICS or KEY_IDS in own:
+    if old in INTERNAL_TOPICS or KEY_IDS in overrides:
         what = "internal" if old in INTERNAL_TOPICS else "encrypted"
         raise RafkaError(f"{old} is {what}, so it is restored only with its cluster: leave out --topic")
-    return NewTopic(name, topic, {key: text for key, text in own.items() if key not in _NOT_COPIED})
+    return NewTopic(name, topic, {key: text for key, text in overrides.items() if key not in _NOT_COPIED})
 
 
 def _fill(
@@ -196,16 +202,21 @@ def _fill(
         progress = stack.enter_context(ProgressLine("restored"))
         producers = {
             codec: stack.enter_context(_producer(bootstrap, codec))
-            for codec in {one.compression for one in topics.values()}
+            for codec in {topic.compression for topic in topics.values()}
         }
 
         def send(key: LogKey, batches: list[Batch]) -> Script[None]:
             topic = topics[key[0]]
             enqueue, name = producers[topic.compression].enqueue, topic.name
-            for one in logs[key].records(batches):
-                time_ms = None if one.timestamp is None or one.timestamp < 0 else one.timestamp
+            for record in logs[key].records(batches):
+                time_ms = None if record.timestamp is None or record.timestamp < 0 else record.timestamp
                 enqueue(
-                    name, one.value, key=one.key, headers=one.headers, partition=key[1], timestamp=time_ms
+                    name,
+                    record.value,
+                    key=record.key,
+                    headers=record.headers,
+                    partition=key[1],
+                    timestamp=time_ms,
                 )
                 if time_ms is not None and time_ms < topic.oldest_ms:
                     topic.oldest_ms = time_ms

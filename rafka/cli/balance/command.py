@@ -121,19 +121,21 @@ def balance(  # noqa: PLR0913 – one parameter for each option
         return
     check_counts(replicas_min, replicas_max, topics)
     with admin_of(bootstrap) as admin:
-        found = propose(admin, BalanceOptions(drained, replicas_min, replicas_max, topics), rate)
+        proposal = propose(admin, BalanceOptions(drained, replicas_min, replicas_max, topics), rate)
         if not as_json:
-            show_proposal(found)
+            show_proposal(proposal)
         simulated = (
-            simulate_plan(admin, found, seed, as_json=as_json) if simulate and not found.is_empty else {}
+            simulate_plan(admin, proposal, seed, as_json=as_json)
+            if simulate and not proposal.is_empty
+            else {}
         )
         is_sound = not simulated.get("violation")
-        is_wanted = is_sound and not dry_run and (found.is_empty or yes or (not as_json and confirmed()))
+        is_wanted = is_sound and not dry_run and (proposal.is_empty or yes or (not as_json and confirmed()))
         if is_wanted:
-            carry_out(admin, found)
+            carry_out(admin, proposal)
     if as_json:
-        show_json(found.as_json() | ({"simulated": simulated} if simulated else {}) | {"done": is_wanted})
-    elif is_wanted and not found.is_empty:
+        show_json(proposal.as_json() | ({"simulated": simulated} if simulated else {}) | {"done": is_wanted})
+    elif is_wanted and not proposal.is_empty:
         click.echo("done")
     ctx.exit(0 if is_sound else 1)
 
@@ -152,10 +154,10 @@ def simulate_plan(admin: "Admin", found: "BalanceProposal", seed: int, *, as_jso
 
     if sys.stderr.isatty():
         click.echo("simulating, which may take a minute", err=True)
-    told = simulation.simulate(admin, found, seed)
+    outcome = simulation.simulate(admin, found, seed)
     if not as_json:
-        simulation.show(told)
-    return simulation.as_json(told)
+        simulation.show(outcome)
+    return simulation.as_json(outcome)
 
 
 def confirmed() -> bool:
@@ -171,16 +173,16 @@ def carry_out(admin: "Admin", found: "BalanceProposal") -> None:
     from rafka.balance.executor import PlanExecutor
     from rafka.cli.terminal.progress import ProgressLine, RateEstimate
 
-    work = PlanExecutor(found.moves, found.begun)
+    executor = PlanExecutor(found.moves, found.begun)
     pace = RateEstimate(found.done_bytes, found.copied_bytes, found.seconds)
     try:
         with ProgressLine("copied") as progress:
-            for act in work.acts(found.rate):
+            for act in executor.acts(found.rate):
                 admin.perform(act, "moving partitions")
-                progress.tell(progress_text(work, found.copied_bytes, pace))
+                progress.tell(progress_text(executor, found.copied_bytes, pace))
     except KeyboardInterrupt:
         click.echo(
-            f"\n{len(work.begun)} reassignments continue in the cluster, {len(work.waiting)} have not begun. "
+            f"\n{len(executor.begun)} reassignments continue in the cluster, {len(executor.waiting)} have not begun. "
             "`rafka balance` resumes the plan; `rafka balance --cancel` cancels the ongoing ones.",
             err=True,
         )
@@ -190,11 +192,11 @@ def carry_out(admin: "Admin", found: "BalanceProposal") -> None:
 def progress_text(work: "PlanExecutor", total: int, pace: "RateEstimate") -> str:
     """Return the progress text: bytes copied, their total, and the remaining time."""
     done = work.copied_bytes
-    far = f"{size_text(done)} of {size_text(total)}, {work.left} partitions to go"
+    progress = f"{size_text(done)} of {size_text(total)}, {work.left} partitions to go"
     if 0 < total <= done:
-        return f"{far}, catching up with producers"
+        return f"{progress}, catching up with producers"
     left_s = pace.left_s(done)
-    return far if left_s is None else f"{far}, about {time_text(left_s)}"
+    return progress if left_s is None else f"{progress}, about {time_text(left_s)}"
 
 
 def cancel_moves(admin: "Admin", *, as_json: bool) -> None:
@@ -203,27 +205,27 @@ def cancel_moves(admin: "Admin", *, as_json: bool) -> None:
     from rafka.balance.throttle import release
     from rafka.core.errors import RafkaError
 
-    done = admin.perform(cancel_each, "cancelling reassignments")
-    for topic, index in done.weakened:
+    result = admin.perform(cancel_each, "cancelling reassignments")
+    for topic, index in result.weakened:
         click.echo(
             f"warning: {topic}-{index} has lost a complete new replica while an old one is not in sync, so some "
             "records may have only one copy: `rafka health` tells whether it takes writes",
             err=True,
         )
-    if not done.refused:  # those moves go on
+    if not result.refused:  # those moves go on
         admin.perform(release, "removing the throttle")
     if as_json:
-        lists = {"cancelled": done.cancelled, "weakened": done.weakened, "refused": list(done.refused)}
+        lists = {"cancelled": result.cancelled, "weakened": result.weakened, "refused": list(result.refused)}
         show_json(
             {
-                key: [{"topic": topic, "partition": index} for topic, index in places]
-                for key, places in lists.items()
-                if places or key == "cancelled"
+                key: [{"topic": topic, "partition": index} for topic, index in partitions]
+                for key, partitions in lists.items()
+                if partitions or key == "cancelled"
             }
         )
-    elif done.cancelled or done.refused:
-        click.echo(f"took back {len(done.cancelled)} moves")
+    elif result.cancelled or result.refused:
+        click.echo(f"took back {len(result.cancelled)} moves")
     else:
         click.echo("nothing was under way")
-    if done.refused:
-        raise RafkaError("these moves go on:\n" + "\n".join(map(str, done.refused.values())))
+    if result.refused:
+        raise RafkaError("these moves go on:\n" + "\n".join(map(str, result.refused.values())))

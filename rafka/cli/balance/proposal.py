@@ -1,4 +1,7 @@
-"""The plan of `rafka balance`, as it is shown for confirmation."""
+"""Builds the plan of `rafka balance` from the cluster's current placement, and prints it for confirmation.
+
+A move is the reassignment of one partition. The planner itself is in `rafka.balance`.
+"""
 
 from collections import defaultdict
 from collections.abc import Collection, Iterable, Sequence
@@ -33,30 +36,32 @@ PARTITION_S = 0.03
 
 @value
 class BalanceOptions:
-    """The goals besides an even load.
-
-    drained: brokers to empty; replicas_min, replicas_max: bounds on the replication factor, None for no bound; topics:
-    the topics to which the bounds apply, by default all.
-    """
+    """The goals of a plan besides an even load."""
 
     drained: Collection[int] = ()
+    """The brokers to move all replicas away from."""
     replicas_min: int = 1
+    """Partitions with a lower replication factor are raised to this one."""
     replicas_max: int | None = None
+    """Partitions with a higher replication factor are lowered to this one. None sets no bound."""
     topics: Collection[str] = ()
+    """The topics to which the two bounds apply. Empty means all topics."""
 
 
 @value
 class BalanceProposal:
-    """New moves, and ongoing ones that stay unchanged. rate: bytes/s per broker; 0: no limit.
-
-    standing: the placement at planning time; done_bytes: the bytes already copied.
-    """
+    """The plan that the user is asked to confirm."""
 
     standing: ClusterPlacement
+    """The placement of the replicas at the time of planning."""
     moves: list[Move]
+    """The reassignments to start."""
     begun: dict[Place, Move]
+    """The ongoing reassignments that stay unchanged, by partition."""
     rate: int
+    """The throttle in bytes per second for each broker. 0 means no limit."""
     done_bytes: int
+    """The bytes that the ongoing reassignments have already copied."""
 
     @property
     def is_empty(self) -> bool:
@@ -71,7 +76,7 @@ class BalanceProposal:
     @property
     def copied_bytes(self) -> int:
         """The total bytes that all moves copy."""
-        return sum(one.copied_bytes for one in self.everything)
+        return sum(move.copied_bytes for move in self.everything)
 
     @property
     def seconds(self) -> float | None:
@@ -84,10 +89,10 @@ class BalanceProposal:
 
     def kept_by_absent(self) -> dict[int, int]:
         """Return the number of replicas that remain on each offline broker that keeps any."""
-        after = {(one.topic, one.index): one.after for one in self.moves}
-        kept = {one.node_id: 0 for one in self.standing.absent}
-        for one in self.standing.partitions:
-            for node in after.get((one.topic, one.index), one.replicas):
+        after = {(move.topic, move.index): move.after for move in self.moves}
+        kept = {broker.node_id: 0 for broker in self.standing.absent}
+        for partition in self.standing.partitions:
+            for node in after.get((partition.topic, partition.index), partition.replicas):
                 if node in kept:
                     kept[node] += 1
         return {node: count for node, count in kept.items() if count}
@@ -97,13 +102,13 @@ class BalanceProposal:
         return {
             "moves": [
                 {
-                    "topic": one.topic,
-                    "partition": one.index,
-                    "from": list(one.before),
-                    "to": list(one.after),
-                    "size_bytes": one.size_bytes,
+                    "topic": move.topic,
+                    "partition": move.index,
+                    "from": list(move.before),
+                    "to": list(move.after),
+                    "size_bytes": move.size_bytes,
                 }
-                for one in self.moves
+                for move in self.moves
             ],
             "under_way": len(self.begun),
             "copied_bytes": self.copied_bytes,
@@ -113,20 +118,25 @@ class BalanceProposal:
 
 
 def propose(admin: Admin, options: BalanceOptions, rate: int | None) -> BalanceProposal:
-    """Read the placement and make a plan. rate: None for the current throttle, or the default. Raises RafkaError."""
-    found = admin.perform(standing, "looking at the cluster")
-    moves = _moves(admin, found, options)
-    planned = {(one.topic, one.index) for one in moves}
-    begun = {place: one for place, one in found.moving.items() if place not in planned}
+    """Read the placement and make a plan. Raises RafkaError.
+
+    If `rate` is None, the plan keeps the throttle of the ongoing reassignments, or else uses the default.
+    """
+    placement = admin.perform(standing, "looking at the cluster")
+    moves = _moves(admin, placement, options)
+    planned = {(move.topic, move.index) for move in moves}
+    begun = {partition: move for partition, move in placement.moving.items() if partition not in planned}
     if rate is None:
-        kept = admin.perform(lambda _: rate_of(), "looking at the throttle") if found.moving else USUAL_RATE
-        rate = kept or 0
+        current_rate = (
+            admin.perform(lambda _: rate_of(), "looking at the throttle") if placement.moving else USUAL_RATE
+        )
+        rate = current_rate or 0
     return BalanceProposal(
-        standing=found,
+        standing=placement,
         moves=moves,
         begun=begun,
         rate=rate,
-        done_bytes=copied_bytes(begun.values(), found.sizes),
+        done_bytes=copied_bytes(begun.values(), placement.sizes),
     )
 
 
@@ -134,24 +144,33 @@ def _moves(admin: Admin, found: ClusterPlacement, options: BalanceOptions) -> li
     """Return the moves, including removals of replicas. Raises RafkaError if the goals cannot be met."""
     brokers = [*found.brokers, *found.absent]
     movable = _movable(found, options)
-    most = options.replicas_max
-    crowded = [one for one in movable if _has_too_many(one, options)]
-    if most is None or not crowded:
+    replicas_max = options.replicas_max
+    crowded = [partition for partition in movable if _has_too_many(partition, options)]
+    if replicas_max is None or not crowded:
         return _planned(brokers, movable, options, found.unfit)
-    topics = sorted({one.topic for one in crowded})
-    least = admin.perform(lambda _: min_in_sync(topics), "looking at topics")
-    check_least(topics, most, least)
-    fewer = {(one.topic, one.index): one for one in trim(brokers, crowded, most, options.drained, found)}
-    left = [fewer.get((one.topic, one.index), one) for one in movable]
-    planned = _planned(brokers, left, options, found.unfit)
-    after = {place: one.replicas for place, one in fewer.items()}
-    after |= {(one.topic, one.index): one.after for one in planned}
+    topics = sorted({partition.topic for partition in crowded})
+    min_isr = admin.perform(lambda _: min_in_sync(topics), "looking at topics")
+    check_least(topics, replicas_max, min_isr)
+    trimmed = {
+        (partition.topic, partition.index): partition
+        for partition in trim(brokers, crowded, replicas_max, options.drained, found)
+    }
+    remaining = [trimmed.get((partition.topic, partition.index), partition) for partition in movable]
+    planned = _planned(brokers, remaining, options, found.unfit)
+    after = {key: partition.replicas for key, partition in trimmed.items()}
+    after |= {(move.topic, move.index): move.after for move in planned}
     moves = [
-        Move(one.topic, one.index, one.replicas, after[one.topic, one.index], one.size_bytes)
-        for one in sorted(movable, key=lambda one: (one.topic, one.index))
-        if after.get((one.topic, one.index), one.replicas) != one.replicas
+        Move(
+            partition.topic,
+            partition.index,
+            partition.replicas,
+            after[partition.topic, partition.index],
+            partition.size_bytes,
+        )
+        for partition in sorted(movable, key=lambda partition: (partition.topic, partition.index))
+        if after.get((partition.topic, partition.index), partition.replicas) != partition.replicas
     ]
-    check_in_sync(moves, found.in_sync, least)
+    check_in_sync(moves, found.in_sync, min_isr)
     return moves
 
 
@@ -163,36 +182,39 @@ def _planned(
 ) -> list[Move]:
     """Plan the moves. Topics that some brokers cannot host get a separate plan without those brokers."""
     topics = OTHER_INTERNAL if unfit else ()
-    special = [one for one in partitions if one.topic in topics]
-    usual = [one for one in partitions if one.topic not in topics]
+    special = [partition for partition in partitions if partition.topic in topics]
+    usual = [partition for partition in partitions if partition.topic not in topics]
     able = [
-        PlanBroker(one.node_id, one.rack, is_open=one.is_open and one.node_id not in unfit) for one in brokers
+        PlanBroker(broker.node_id, broker.rack, is_open=broker.is_open and broker.node_id not in unfit)
+        for broker in brokers
     ]
     moves: list[Move] = []
-    for among, some in ((brokers, usual), (able, special)):
-        moves += plan(among, some, options.drained, replicas_min=options.replicas_min, topics=options.topics)
-    return sorted(moves, key=lambda one: (one.topic, one.index))
+    for candidates, subset in ((brokers, usual), (able, special)):
+        moves += plan(
+            candidates, subset, options.drained, replicas_min=options.replicas_min, topics=options.topics
+        )
+    return sorted(moves, key=lambda move: (move.topic, move.index))
 
 
 def _movable(found: ClusterPlacement, options: BalanceOptions) -> list[PlanPartition]:
     """Return the partitions with a leader. Raises RafkaError if the options name something missing or stuck."""
-    known = {one.node_id for one in (*found.brokers, *found.absent)}
-    known = known.union(*(one.replicas for one in found.partitions))
+    node_ids = {broker.node_id for broker in (*found.brokers, *found.absent)}
+    node_ids = node_ids.union(*(partition.replicas for partition in found.partitions))
     for node in options.drained:
-        if node not in known:
+        if node not in node_ids:
             raise RafkaError(f"there is no broker {node}, and no replica on it")
-    there = {one.topic for one in found.partitions}
+    topic_names = {partition.topic for partition in found.partitions}
     for topic in options.topics:
-        if topic not in there:
-            raise no_such_topic(topic, there)
+        if topic not in topic_names:
+            raise no_such_topic(topic, topic_names)
     movable = []
-    for one in found.partitions:
-        if found.leaders.get((one.topic, one.index), -1) >= 0:
-            movable.append(one)
-        elif not set(options.drained).isdisjoint(one.replicas) or _has_too_many(one, options):
+    for partition in found.partitions:
+        if found.leaders.get((partition.topic, partition.index), -1) >= 0:
+            movable.append(partition)
+        elif not set(options.drained).isdisjoint(partition.replicas) or _has_too_many(partition, options):
             raise RafkaError(
-                f"{one.topic}-{one.index} has no leader now, so its replicas have to stay where they are: "
-                f"first start its brokers, {_nodes(one.replicas)}"
+                f"{partition.topic}-{partition.index} has no leader now, so its replicas have to stay where they are: "
+                f"first start its brokers, {_nodes(partition.replicas)}"
             )
     return movable
 
@@ -214,32 +236,40 @@ def show_proposal(found: BalanceProposal) -> None:
     if found.moves:
         show_brokers(found)
         rows = [
-            (f"{one.topic}-{one.index}", _nodes(one.before), _nodes(one.after), size_text(one.copied_bytes))
-            for one in found.moves[:SHOWN]
+            (
+                f"{move.topic}-{move.index}",
+                _nodes(move.before),
+                _nodes(move.after),
+                size_text(move.copied_bytes),
+            )
+            for move in found.moves[:SHOWN]
         ]
         show_table(["partition", "from", "to", "to copy"], rows)
         if len(found.moves) > SHOWN:
             click.echo(f"and {len(found.moves) - SHOWN} more: --json shows all")
-    told = [f"{len(found.moves)} partitions to move"] * bool(found.moves)
-    told += [f"{len(found.begun)} moves under way"] * bool(found.begun)
+    summary = [f"{len(found.moves)} partitions to move"] * bool(found.moves)
+    summary += [f"{len(found.begun)} moves under way"] * bool(found.begun)
     misled = found.standing.misled
-    told += [f"{misled} preferred leaders to elect"] * bool(misled)
-    told += [f"{size_text(found.copied_bytes - found.done_bytes)} to copy"]
+    summary += [f"{misled} preferred leaders to elect"] * bool(misled)
+    summary += [f"{size_text(found.copied_bytes - found.done_bytes)} to copy"]
     if found.seconds:
-        told += [f"about {time_text(found.seconds)} at {size_text(found.rate)}/s for each broker"]
+        summary += [f"about {time_text(found.seconds)} at {size_text(found.rate)}/s for each broker"]
     elif found.copied_bytes:
-        told += ["without a throttle"]
-    click.echo(", ".join(told))
+        summary += ["without a throttle"]
+    click.echo(", ".join(summary))
 
 
 def show_brokers(found: BalanceProposal) -> None:
     """Print each broker's current and planned load."""
-    after = {(one.topic, one.index): one.after for one in found.moves}
+    after = {(move.topic, move.index): move.after for move in found.moves}
     partitions = found.standing.partitions
-    now = _loads((one.replicas, one.size_bytes) for one in partitions)
-    then = _loads((after.get((one.topic, one.index), one.replicas), one.size_bytes) for one in partitions)
-    nodes = sorted({one.node_id for one in found.standing.brokers} | set(now))
-    rows = [(node, *map(_change, _texts(now[node]), _texts(then[node]))) for node in nodes]
+    current = _loads((partition.replicas, partition.size_bytes) for partition in partitions)
+    planned = _loads(
+        (after.get((partition.topic, partition.index), partition.replicas), partition.size_bytes)
+        for partition in partitions
+    )
+    nodes = sorted({broker.node_id for broker in found.standing.brokers} | set(current))
+    rows = [(node, *map(_change, _texts(current[node]), _texts(planned[node]))) for node in nodes]
     show_table(["broker", "replicas", "leaders", "size"], rows)
 
 

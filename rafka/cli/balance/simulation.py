@@ -15,9 +15,9 @@ REFUSED = "library: not sent", "library: poll raises"
 
 def simulate(admin: Admin, found: BalanceProposal, seed: int) -> BalanceOutcome:
     """Run a plan in the simulator. Raises RafkaError if the cluster is too large or too degraded."""
-    topics = sorted({one.topic for one in found.standing.partitions})
-    least = admin.perform(lambda _: min_in_sync(topics), "looking at topics")
-    return simulate_plan(scenario_of(found.standing, found.moves, least, found.rate), seed)
+    topics = sorted({partition.topic for partition in found.standing.partitions})
+    min_isr = admin.perform(lambda _: min_in_sync(topics), "looking at topics")
+    return simulate_plan(scenario_of(found.standing, found.moves, min_isr, found.rate), seed)
 
 
 def refused(told: BalanceOutcome) -> int:
@@ -26,7 +26,7 @@ def refused(told: BalanceOutcome) -> int:
 
 
 def as_json(told: BalanceOutcome) -> dict[str, object]:
-    """Return the proposal as JSON shows it."""
+    """Return the outcome of the simulation as JSON data."""
     scenario, outcome = told.scenario, told.outcome
     return {
         "seed": outcome.seed,
@@ -58,7 +58,7 @@ def show(told: BalanceOutcome) -> None:
     faults = sum(outcome.fired.values())
     took = "did not end" if told.moved_ms is None else f"took {told.moved_ms / 1000:.1f} s of virtual time"
     click.echo(f"the moves {took}, while {faults} faults struck; clients were told of {refused(told)} errors")
-    longest = sorted(told.lacking_ms.items(), key=lambda one: (-one[1], one[0]))
+    longest = sorted(told.lacking_ms.items(), key=lambda entry: (-entry[1], entry[0]))
     lacking = ", ".join(f"{name} for {lacked_ms / 1000:.1f} s" for name, lacked_ms in longest[:SHOWN])
     more = f" and {len(longest) - SHOWN} more" if len(longest) > SHOWN else ""
     click.echo(f"fewer in sync than min.insync.replicas: {lacking or 'none'}{more}")

@@ -25,13 +25,14 @@ WOULD_BLOCK = (BlockingIOError, ssl.SSLWantReadError, ssl.SSLWantWriteError)
 
 
 class PipelinedConnection:
-    """A connection for requests of one API. sent: the time at which each unanswered request was sent."""
+    """A non-blocking connection that pipelines the requests of one API."""
 
     def __init__(
         self, wire: BrokerConnection, selector: selectors.BaseSelector, response_bytes_max: int
     ) -> None:
         self.address = wire.address
         self.sent: deque[float] = deque()
+        """The time at which each unanswered request was sent, oldest first."""
         self._socket, self._session = wire.unblock()
         self._is_encrypted = isinstance(self._socket, ssl.SSLSocket)
         self._selector = selector
@@ -82,6 +83,7 @@ class PipelinedConnection:
     def receive(self) -> list[Any]:
         """Return the responses that are complete; they are valid until the next call. Raises RafkaError."""
         buffer, start, end = self._buffer, 0, self._end - self._start
+        # Move the incomplete response of the previous call to the front of the buffer.
         if self._start and end:
             buffer[:end] = buffer[self._start : self._end]
         try:
@@ -131,7 +133,7 @@ class PipelinedConnections:
 
     def responses(self) -> Iterator[tuple[PipelinedConnection, list[Any]]]:
         """Yield responses until none is awaited. The caller pops one time from `sent` for each. Raises RafkaError."""
-        while waiting := next((one for one in self._all if one.sent), None):
+        while waiting := next((connection for connection in self._all if connection.sent), None):
             ready = self._selector.select(ANSWER_S * ANSWER_TIMES)
             if not ready:
                 raise RafkaError(f"{waiting.address} does not answer")

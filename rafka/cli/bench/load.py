@@ -35,7 +35,10 @@ PAUSE_S = 0.001
 
 
 class Load:
-    """Workloads on one topic; each raises RafkaError. leaders: the address of each partition's leader."""
+    """The workloads on one topic. Each method runs one, and raises RafkaError.
+
+    `leaders` has the address of each partition's leader.
+    """
 
     def __init__(self, topic: TopicLeaders, leaders: Mapping[int, str], acks: int) -> None:
         self._topic = topic
@@ -51,17 +54,17 @@ class Load:
             pool = PipelinedConnections(stack)
             targets = {}
             for partition in islice(cycle(self._leaders), connections):
-                one = pool.open(self._leaders[partition])
-                targets[one] = partition, one.encode(self._produce_request(partition, batch))
+                connection = pool.open(self._leaders[partition])
+                targets[connection] = partition, connection.encode(self._produce_request(partition, batch))
             meter.start()
-            for one, (_, frame) in targets.items():
-                one.send(frame, meter.allow(IN_FLIGHT, len(batch)))
-            for one, responses in pool.responses():
-                partition, frame = targets[one]
-                self._acknowledge(one, responses, meter.latency)
+            for connection, (_, frame) in targets.items():
+                connection.send(frame, meter.allow(IN_FLIGHT, len(batch)))
+            for connection, responses in pool.responses():
+                partition, frame = targets[connection]
+                self._acknowledge(connection, responses, meter.latency)
                 self.ends[partition] += len(responses) * records
                 meter.count(len(responses) * records)
-                one.send(frame, meter.allow(len(responses), len(batch)))
+                connection.send(frame, meter.allow(len(responses), len(batch)))
             meter.stop()
 
     def consume(self, meter: PhaseMeter, starts: Mapping[int, int]) -> None:
@@ -71,23 +74,23 @@ class Load:
             positions = {p: offset for p, offset in starts.items() if offset < self.ends[p]}
             partitions = {pool.open(self._leaders[p], FETCH_RESPONSE_BYTES): p for p in positions}
             meter.start()
-            for one, partition in partitions.items():
-                self._fetch(one, partition, positions[partition])
-            for one, (response,) in pool.responses():
-                one.sent.popleft()
-                partition = partitions[one]
-                records, following = self._fetched(response)
+            for connection, partition in partitions.items():
+                self._fetch(connection, partition, positions[partition])
+            for connection, (response,) in pool.responses():
+                connection.sent.popleft()
+                partition = partitions[connection]
+                records, next_offset = self._fetched(response)
                 meter.count(records)
                 if records:
                     positions[partition] = (
-                        following if following < self.ends[partition] else starts[partition]
+                        next_offset if next_offset < self.ends[partition] else starts[partition]
                     )
                 if meter.has_time:
-                    self._fetch(one, partition, positions[partition])
+                    self._fetch(connection, partition, positions[partition])
             meter.stop()
 
     def round_trips(self, meter: PhaseMeter, delivery: LatencyHistogram) -> None:
-        """Produce one record at a time to a waiting consumer. delivery: gets the times from sending to receiving."""
+        """Produce one record at a time to a waiting consumer, and add each end-to-end latency to `delivery`."""
         batch = _batch(1, SMALL_BYTES)
         with ExitStack() as stack:
             pool = PipelinedConnections(stack)
@@ -102,11 +105,11 @@ class Load:
                 time.sleep(PAUSE_S)
                 producer.send(frame)
                 sent_s = producer.sent[0]
-                for one, responses in pool.responses():
-                    if one is producer:
-                        self._acknowledge(one, responses, meter.latency)
+                for connection, responses in pool.responses():
+                    if connection is producer:
+                        self._acknowledge(connection, responses, meter.latency)
                         continue
-                    one.sent.popleft()
+                    connection.sent.popleft()
                     waited_s = time.perf_counter() - sent_s
                     if self._fetched(responses[0])[0]:
                         delivery.add(waited_s)
@@ -144,7 +147,7 @@ class Load:
     def _fetched(self, response: FetchResponse) -> tuple[int, int]:
         """Return the number of records in the complete batches of a response, and the offset that follows them."""
         check(response.error_code, self._topic.name, None)
-        records = following = 0
+        records = next_offset = 0
         for data in (data for topic in response.responses for data in topic.partitions):
             check(data.error_code, f"{self._topic.name}-{data.partition_index}", None)
             batches, position = data.records or b"", 0
@@ -153,8 +156,8 @@ class Load:
                 header = Header(batches, position)
                 position += max(header.size_bytes, HEADER_BYTES)
                 if position <= len(batches):
-                    records, following = records + header.count, header.last_offset + 1
-        return records, following
+                    records, next_offset = records + header.count, header.last_offset + 1
+        return records, next_offset
 
 
 def _batch(records: int, record_bytes: int) -> bytes:

@@ -24,6 +24,7 @@ class LatencyHistogram:
         """Count a latency."""
         us = round(seconds * 1e6)
         self.max_us = max(self.max_us, us)
+        # The bucket is the latency with all bits below its highest SIGNIFICANT_BITS set, which rounds it up.
         self.counts[us | ((1 << us.bit_length()) - 1) >> SIGNIFICANT_BITS] += 1
 
     def percentile_ms(self, percent: float) -> float | None:
@@ -38,20 +39,23 @@ class LatencyHistogram:
 
 
 class PhaseMeter:
-    """One phase. It counts only records that the broker has acknowledged or delivered.
+    """The measurements and limits of one phase. It counts only records that the broker has acknowledged or
+    delivered.
 
-    disk_bytes: how much the phase may still write; watch: called after each sample; rates: records/s of each sample.
+    `watch` is called after each sample.
     """
 
     def __init__(self, limit_s: float, disk_bytes: int, watch: "Callable[[PhaseMeter], None]") -> None:
         self.limit_s = limit_s
         self.disk_bytes = disk_bytes
+        """How many bytes the phase may still write."""
         self.is_disk_limited = False
         self.records = 0
         self.seconds = 0.0
         self.cpu_share = 0.0
         self.latency = LatencyHistogram()
         self.rates: list[float] = []
+        """The records per second of each sample."""
         self._watch = watch
         self._began_s = self._began_cpu_s = 0.0
         self._sampled = (0.0, 0)

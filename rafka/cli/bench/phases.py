@@ -38,19 +38,19 @@ class Plan(NamedTuple):
 
 
 class Results(NamedTuple):
-    """The measurements and their conditions.
-
-    plan: as it was run; cores: of this machine, if a broker runs on it; load: its load average at the start, if that
-    was more than its cores can serve.
-    """
+    """The measurements of a benchmark, and the conditions under which they were taken."""
 
     plan: Plan
+    """The plan as it was run, with the actual disk limit and replication factor."""
     brokers: int
     flush: str
     cores: int | None
+    """The number of cores of this machine, if a broker runs on it too."""
     load: float | None
+    """The machine's load average at the start, if it exceeded the number of cores."""
     phases: Mapping[str, PhaseMeter]
     delivery: LatencyHistogram
+    """The end-to-end latencies, from producer to consumer."""
 
 
 def benchmark(bootstrap: str, plan: Plan, watch: PhaseObserver) -> Results:
@@ -66,7 +66,7 @@ def benchmark(bootstrap: str, plan: Plan, watch: PhaseObserver) -> Results:
             addresses = view.addresses
             leaders = {index: addresses[node] for index, node in sorted(topic.leaders.items())}
             phases, delivery = _measure(Load(topic, leaders, -1 if plan.acks == "all" else 1), plan, watch)
-    cores = _cores() if any(is_loopback_host(one.host) for one in view.described.brokers) else None
+    cores = _cores() if any(is_loopback_host(broker.host) for broker in view.described.brokers) else None
     return Results(plan, len(addresses), flush, cores, load if load > _cores() else None, phases, delivery)
 
 

@@ -51,8 +51,8 @@ def as_data(results: Results) -> dict[str, object]:
         "max_disk_bytes": plan.disk_bytes,
         "throughput": {name: _throughput(results, name) for name in THROUGHPUTS},
         "latency_ms": {
-            name: {**_percentiles(one), "samples": one.counts.total()}
-            for name, one in _latencies(results).items()
+            name: {**_percentiles(histogram), "samples": histogram.counts.total()}
+            for name, histogram in _latencies(results).items()
         },
         "notes": list(notes(results)),
     }
@@ -116,19 +116,21 @@ def show_results(results: Results) -> None:
     _show_throughput(results, width)
     click.echo()
     rows = [
-        [name, *(None if ms is None else f"{ms:.2f}" for ms in _percentiles(one).values())]
-        for name, one in _latencies(results).items()
+        [name, *(None if ms is None else f"{ms:.2f}" for ms in _percentiles(histogram).values())]
+        for name, histogram in _latencies(results).items()
     ]
     show_table(["latency_ms", *PERCENTILES], rows)
     if width:
         click.echo("\n".join(["", styled("end-to-end latency"), *_distribution(results.delivery, width)]))
-    if found := list(notes(results)):
-        _show_sentences(["", *found], width)
+    if remarks := list(notes(results)):
+        _show_sentences(["", *remarks], width)
 
 
 def _show_sentences(sentences: Sequence[str], width: int | None) -> None:
-    for one in sentences:
-        click.echo(fill(one, width, subsequent_indent="  ", break_on_hyphens=False) if width else one)
+    for sentence in sentences:
+        click.echo(
+            fill(sentence, width, subsequent_indent="  ", break_on_hyphens=False) if width else sentence
+        )
 
 
 def _show_throughput(results: Results, width: int | None) -> None:

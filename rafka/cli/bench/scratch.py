@@ -26,9 +26,12 @@ FREE_SHARE = 0.25
 
 def disk_limit(cluster: ConnectionPool, wanted_bytes: int) -> int:
     """Return how much may be written, given the fullest disk that brokers report. Raises RafkaError if too little."""
-    found, _ = run(cluster, lambda _: log_dirs(cluster.nodes, []))
+    directories_by_node, _ = run(cluster, lambda _: log_dirs(cluster.nodes, []))
     free = [
-        one.usable_bytes for directories in found.values() for one in directories if one.usable_bytes >= 0
+        directory.usable_bytes
+        for directories in directories_by_node.values()
+        for directory in directories
+        if directory.usable_bytes >= 0
     ]
     if free and min(free) * FREE_SHARE < DISK_BYTES_MIN:
         raise RafkaError(
@@ -44,12 +47,12 @@ def scratch_topic(
     """Create a topic with a random name, yield a view of only that topic, and delete it. Raises RafkaError."""
     name = f"rafka-bench-{os.urandom(6).hex()}"
     try:
-        made = create_topic(cluster.any, name, partitions, replicas, {**SETTINGS, **settings}.items())
+        result = create_topic(cluster.any, name, partitions, replicas, {**SETTINGS, **settings}.items())
     except BaseException:  # the request may have arrived
         _delete(cluster, name)
         raise
-    if made.error_code != ErrorCode.REQUEST_TIMED_OUT:
-        check(made.error_code, "the benchmark's topic", made.error_message)
+    if result.error_code != ErrorCode.REQUEST_TIMED_OUT:
+        check(result.error_code, "the benchmark's topic", result.error_message)
     try:
         with _served(cluster.bootstrap_servers, name) as view:
             yield view

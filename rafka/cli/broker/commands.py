@@ -45,12 +45,12 @@ def list_brokers(*, bootstrap: str, as_json: bool) -> None:
     """
     with ConnectionPool(bootstrap) as cluster:
         brokers = run(cluster, lambda _: describe_brokers(cluster.described))
-        versions = run(cluster, lambda _: broker_versions([one.node_id for one in brokers if one.is_up]))
+        versions = run(cluster, lambda _: broker_versions([info.node_id for info in brokers if info.is_up]))
     rows = []
-    for one in brokers:
-        address = None if one.address is None else join_address(*one.address)
-        state, version = "up" if one.is_up else "down", versions.get(one.node_id)
-        rows.append([one.node_id, address, one.rack, state, one.replicas, one.leaders, version])
+    for info in brokers:
+        address = None if info.address is None else join_address(*info.address)
+        state, version = "up" if info.is_up else "down", versions.get(info.node_id)
+        rows.append([info.node_id, address, info.rack, state, info.replicas, info.leaders, version])
     columns = ["broker", "address", "rack", "state", "replicas", "leaders", "version"]
     show_listing(columns, rows, as_json=as_json)
 
@@ -76,24 +76,26 @@ def config(
     """
     changes = configs.read_changes(pairs, keys)
     with ConnectionPool(bootstrap, []) as cluster:
-        asked = min(_selected(cluster, node))
-        wire, resource = cluster.node(asked), configs.ConfigTarget(configs.BROKER, str(asked))
+        node_id = min(_selected(cluster, node))
+        connection, resource = cluster.node(node_id), configs.ConfigTarget(configs.BROKER, str(node_id))
         if changes:
             target = configs.ConfigTarget(configs.BROKER, "") if node is None else resource
-            _change(wire, target, resource, changes)
+            _change(connection, target, resource, changes)
             if as_json:
                 show_json({"broker": node, "changed": changes})
             else:
                 click.echo(f"changed {', '.join(changes)} of {target}")
             return
-        entries = sorted(configs.describe(wire, resource), key=lambda one: (one.config_source, one.name))
+        entries = sorted(
+            configs.describe(connection, resource), key=lambda entry: (entry.config_source, entry.name)
+        )
     if as_json:
-        settings = [configs.as_data(one) | {"read_only": one.read_only} for one in entries]
-        show_json({"broker": asked, "settings": settings})
+        settings = [configs.as_data(entry) | {"read_only": entry.read_only} for entry in entries]
+        show_json({"broker": node_id, "settings": settings})
         return
     configs.show_settings(entries)
     if node is None and len(cluster.nodes) > 1:
-        click.echo(f"these are the settings of broker {asked}; give an id to see another's", err=True)
+        click.echo(f"these are the settings of broker {node_id}; give an id to see another's", err=True)
 
 
 @broker.command(
@@ -127,13 +129,16 @@ def loggers(
     }
     rows: list[list[object]] = []
     with ConnectionPool(bootstrap, []) as cluster:
-        for one in sorted(_selected(cluster, node)):
-            wire, resource = cluster.node(one), configs.ConfigTarget(configs.BROKER_LOGGER, str(one))
+        for node_id in sorted(_selected(cluster, node)):
+            connection, resource = (
+                cluster.node(node_id),
+                configs.ConfigTarget(configs.BROKER_LOGGER, str(node_id)),
+            )
             if changes:
-                configs.alter(wire, resource, changes)
+                configs.alter(connection, resource, changes)
             rows += (
-                [one, entry.name, entry.value]
-                for entry in configs.describe(wire, resource, list(changes) or None)
+                [node_id, entry.name, entry.value]
+                for entry in configs.describe(connection, resource, list(changes) or None)
             )
     show_listing(["broker", "logger", "level"], rows, as_json=as_json, keys=2)
 
@@ -152,14 +157,16 @@ def disks(*, node: int | None, by_topic: bool, bootstrap: str, as_json: bool) ->
     If a broker does not answer, the others are still shown and the exit code is 1.
     """
     with ConnectionPool(bootstrap, []) as cluster:
-        found, errors = run(cluster, lambda _: log_dirs(_selected(cluster, node), None))
+        directories, errors = run(cluster, lambda _: log_dirs(_selected(cluster, node), None))
     if by_topic:
-        show_listing(["broker", "topic", "replicas", "bytes"], _topic_rows(found), as_json=as_json, keys=2)
+        show_listing(
+            ["broker", "topic", "replicas", "bytes"], _topic_rows(directories), as_json=as_json, keys=2
+        )
     else:
         columns = ["broker", "directory", "replicas", "bytes", "free_bytes", "total_bytes", "state"]
-        show_listing(columns, _directory_rows(found), as_json=as_json, keys=2)
+        show_listing(columns, _directory_rows(directories), as_json=as_json, keys=2)
     if errors:
-        raise RafkaError("; ".join(f"broker {one}: {explain(why)}" for one, why in errors.items()))
+        raise RafkaError("; ".join(f"broker {node_id}: {explain(why)}" for node_id, why in errors.items()))
 
 
 def _change(
@@ -172,7 +179,7 @@ def _change(
 
     Apache Kafka stores any name, since a plugin may read it. So setting an unknown one is a warning, not an error.
     """
-    overrides = {one.name for one in configs.describe(wire, target)}
+    overrides = {entry.name for entry in configs.describe(wire, target)}
     new = [key for key in changes if key not in overrides and not UNDESCRIBED.search(key)]
     configs.check_names(wire, connected, [key for key in new if changes[key] is None])
     unknown = configs.unknown_names(wire, connected, new)
@@ -183,32 +190,36 @@ def _change(
 
 def _selected(cluster: ConnectionPool, node: int | None) -> list[int]:
     """Return the id of one broker, or of all. Raises RafkaError if none of them runs."""
-    found = [one for one in cluster.nodes if node in (None, one)]
-    if not found:
+    node_ids = [node_id for node_id in cluster.nodes if node in (None, node_id)]
+    if not node_ids:
         what = "no broker is running" if node is None else f"broker {node} is not running"
         raise RafkaError(f"{what}: `rafka broker list` shows the brokers")
-    return found
+    return node_ids
 
 
 def _directory_rows(found: Directories) -> Iterator[list[object]]:
     for node, directories in found.items():
-        for one in sorted(directories, key=lambda one: one.log_dir):
-            if one.error_code:
+        for directory in sorted(directories, key=lambda directory: directory.log_dir):
+            if directory.error_code:
                 state = (
-                    "offline" if one.error_code == ErrorCode.KAFKA_STORAGE_ERROR else meaning(one.error_code)
+                    "offline"
+                    if directory.error_code == ErrorCode.KAFKA_STORAGE_ERROR
+                    else meaning(directory.error_code)
                 )
-                yield [node, one.log_dir, None, None, None, None, state]
+                yield [node, directory.log_dir, None, None, None, None, state]
                 continue
-            sizes = [replica.partition_size for topic in one.topics for replica in topic.partitions]
-            space = [Size(size) if size >= 0 else None for size in (one.usable_bytes, one.total_bytes)]
-            state = "cordoned" if one.is_cordoned else "online"
-            yield [node, one.log_dir, len(sizes), Size(sum(sizes)), *space, state]
+            sizes = [replica.partition_size for topic in directory.topics for replica in topic.partitions]
+            space = [
+                Size(size) if size >= 0 else None for size in (directory.usable_bytes, directory.total_bytes)
+            ]
+            state = "cordoned" if directory.is_cordoned else "online"
+            yield [node, directory.log_dir, len(sizes), Size(sum(sizes)), *space, state]
 
 
 def _topic_rows(found: Directories) -> Iterator[list[object]]:
     for node, directories in found.items():
         sizes: dict[str, list[int]] = {}
-        for topic in (topic for one in directories for topic in one.topics):
+        for topic in (topic for directory in directories for topic in directory.topics):
             sizes.setdefault(topic.name, []).extend(replica.partition_size for replica in topic.partitions)
         for name in sorted(sizes, key=lambda name: (-sum(sizes[name]), name)):
             yield [node, name, len(sizes[name]), Size(sum(sizes[name]))]

@@ -20,8 +20,11 @@ from rafka.core.api.incremental_alter_configs_response import IncrementalAlterCo
 from rafka.core.errors import RafkaError
 
 TOPIC, BROKER, BROKER_LOGGER, GROUP = 2, 4, 8, 32
+"""Kafka's config resource types."""
 SET, DELETE, APPEND, SUBTRACT = range(4)
+"""The operations of IncrementalAlterConfigs."""
 OWN, GROUPS_OWN = 1, 8
+"""Kafka's config sources for an override on a topic and on a group."""
 SOURCES = {
     OWN: "topic",
     2: "this broker, while running",
@@ -49,7 +52,10 @@ class ConfigTarget(NamedTuple):
 
 
 def with_changes(known: str) -> Callable[[F], F]:
-    """Give a command `--set`, as `pairs`, and `--delete`, as `keys`. known: the function that completes names."""
+    """Give a command `--set`, as `pairs`, and `--delete`, as `keys`.
+
+    `known` names the function in `rafka.cli.suggestions` that completes the names of settings.
+    """
     delete = click.option(
         "--delete",
         "keys",
@@ -72,21 +78,21 @@ def read_changes(pairs: Sequence[str], keys: Sequence[str]) -> ConfigChanges:
 def describe(
     wire: BrokerConnection, resource: ConfigTarget, keys: list[str] | None = None
 ) -> list[DescribedConfig]:
-    """Return these settings of a resource; None: all. Raises RafkaError."""
-    asked = DescribeConfigsResource(
+    """Return the settings `keys` of a resource, or all of its settings if `keys` is None. Raises RafkaError."""
+    requested = DescribeConfigsResource(
         resource_type=resource.kind, resource_name=resource.name, configuration_keys=keys
     )
-    (found,) = wire.call(DescribeConfigsRequest(resources=[asked]), DescribeConfigsResponse).results
-    check_topic_result(wire, found.error_code, str(resource), found.error_message)
-    return found.configs
+    (result,) = wire.call(DescribeConfigsRequest(resources=[requested]), DescribeConfigsResponse).results
+    check_topic_result(wire, result.error_code, str(resource), result.error_message)
+    return result.configs
 
 
 def unknown_names(wire: BrokerConnection, resource: ConfigTarget, keys: Collection[str]) -> list[str]:
     """Return a sentence for each key that names no setting. A broker deletes such a key without complaint."""
     from rafka.core.config.setting import nearest
 
-    known = [one.name for one in describe(wire, resource)] if keys else []
-    hints = {key: nearest(key, known) for key in keys if key not in known}
+    names = [entry.name for entry in describe(wire, resource)] if keys else []
+    hints = {key: nearest(key, names) for key in keys if key not in names}
     return [f"{resource} has no setting {key}" + (f": {hint}" if hint else "") for key, hint in hints.items()]
 
 
@@ -114,8 +120,8 @@ def apply_steps(
     wire: BrokerConnection, resource: ConfigTarget, steps: list[AlterableConfig]
 ) -> tuple[int, str | None]:
     """Apply all operations or none, and return the error code and its message. Raises RafkaError."""
-    asked = AlterConfigsResource(resource_type=resource.kind, resource_name=resource.name, configs=steps)
-    answer = wire.call(IncrementalAlterConfigsRequest(resources=[asked]), IncrementalAlterConfigsResponse)
+    requested = AlterConfigsResource(resource_type=resource.kind, resource_name=resource.name, configs=steps)
+    answer = wire.call(IncrementalAlterConfigsRequest(resources=[requested]), IncrementalAlterConfigsResponse)
     return answer.responses[0].error_code, answer.responses[0].error_message
 
 
@@ -126,7 +132,7 @@ def as_data(entry: DescribedConfig) -> dict[str, object]:
 
 def show_settings(entries: Sequence[DescribedConfig]) -> None:
     """Print settings as a table."""
-    show_table(["setting", "value", "from"], [list(as_data(one).values()) for one in entries])
+    show_table(["setting", "value", "from"], [list(as_data(entry).values()) for entry in entries])
 
 
 def show_or_change(
@@ -135,16 +141,16 @@ def show_or_change(
     """Run the `config` command of a topic or a group. Raises RafkaError."""
     changes = read_changes(pairs, keys)
     name = resource.name
-    with BrokerConnection(bootstrap) as wire:
+    with BrokerConnection(bootstrap) as connection:
         if changes:
-            check_names(wire, resource, keys)
-            alter(wire, resource, changes)
+            check_names(connection, resource, keys)
+            alter(connection, resource, changes)
             if not as_json:
                 click.echo(f"changed {', '.join(changes)} of {name}")
                 return
-        entries = describe(wire, resource)
-    entries.sort(key=lambda one: (one.config_source not in (OWN, GROUPS_OWN), one.name))
+        entries = describe(connection, resource)
+    entries.sort(key=lambda entry: (entry.config_source not in (OWN, GROUPS_OWN), entry.name))
     if as_json:
-        show_json({"name": name, "settings": [as_data(one) for one in entries]})
+        show_json({"name": name, "settings": [as_data(entry) for entry in entries]})
     else:
         show_settings(entries)

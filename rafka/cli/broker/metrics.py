@@ -43,8 +43,10 @@ def dashboards(*, out: Path, job: str, force: bool, as_json: bool) -> None:
     if not job or not job.isprintable():
         raise click.BadParameter("must be the job_name in Prometheus's configuration", param_hint="--job")
     files = {
-        out / f"rafka-{one.name}.json": (json.dumps(dashboard_model(one), indent=2) + "\n").encode()
-        for one in DASHBOARDS
+        out / f"rafka-{dashboard.name}.json": (
+            json.dumps(dashboard_model(dashboard), indent=2) + "\n"
+        ).encode()
+        for dashboard in DASHBOARDS
     }
     files[out / "rafka-alerts.yml"] = alert_rules(job).encode()
     try:

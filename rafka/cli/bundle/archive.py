@@ -1,4 +1,4 @@
-"""The ZIP file of a bundle. Everything enters it through the mask."""
+"""The ZIP file that `rafka bundle` writes. Secrets are masked in everything that is added to it."""
 
 import json
 import time
@@ -16,14 +16,18 @@ from rafka.io.recording_secrets import load_key
 
 @attrs.define
 class BundleArchive:
-    """key: the file for the key of plain recordings; room: the bytes left for segments; missing: reasons, by part."""
+    """A diagnostics bundle that is being written."""
 
     file: ZipFile
     mask: SecretMask
     key: Path
+    """The key file, outside the archive, with which unencrypted flight recordings are encrypted."""
     room: int
+    """The bytes that are left for segments of flight recordings."""
     missing: dict[str, str]
+    """For each part that is not in the archive, the reason."""
     needs_broker_key: bool = False
+    """Whether a segment was already encrypted by its broker, so that a replay needs that broker's key."""
 
     def add(self, name: str, content: object) -> None:
         """Add text, or data as JSON."""

@@ -24,29 +24,29 @@ _TOPIC_OVERRIDE = 1
 
 def health(topology: Topology) -> Steps[object]:
     """Return the report of `rafka health`."""
-    found = yield from cluster_health(topology)
-    return as_data(found, list(problems(found)))
+    report = yield from cluster_health(topology)
+    return as_data(report, list(problems(report)))
 
 
 def topics(topology: Topology) -> Steps[object]:
     """Return the partitions of all topics, and the settings that the first of them override."""
-    found: dict[str, dict[str, object]] = {}
+    details: dict[str, dict[str, object]] = {}
     for topic in (yield from fetch_metadata(None, topology)).topics:
-        found[topic.name or ""] = {
+        details[topic.name or ""] = {
             "partitions": {
-                one.partition_index: {
-                    "leader": one.leader_id,
-                    "epoch": one.leader_epoch,
-                    "replicas": one.replica_nodes,
-                    "in_sync": one.isr_nodes,
+                partition.partition_index: {
+                    "leader": partition.leader_id,
+                    "epoch": partition.leader_epoch,
+                    "replicas": partition.replica_nodes,
+                    "in_sync": partition.isr_nodes,
                 }
-                for one in topic.partitions
+                for partition in topic.partitions
             }
         }
-    for result in (yield from _configs(TOPIC, sorted(found)[:DETAILS_MAX], None)):
-        result.configs = [one for one in result.configs if one.config_source == _TOPIC_OVERRIDE]
-        found[result.resource_name]["settings"] = None if result.error_code else _values(result)
-    return found
+    for result in (yield from _configs(TOPIC, sorted(details)[:DETAILS_MAX], None)):
+        result.configs = [entry for entry in result.configs if entry.config_source == _TOPIC_OVERRIDE]
+        details[result.resource_name]["settings"] = None if result.error_code else _values(result)
+    return details
 
 
 def settings(node: int, _topology: Topology) -> Steps[dict[str, str | None]]:
@@ -66,9 +66,9 @@ def disks(node: int, _topology: Topology) -> Steps[dict[str, object]]:
             "total_bytes": result.total_bytes,
             "usable_bytes": result.usable_bytes,
             "replica_bytes": {
-                f"{topic.name}-{one.partition_index}": one.partition_size
+                f"{topic.name}-{partition.partition_index}": partition.partition_size
                 for topic in result.topics
-                for one in topic.partitions
+                for partition in topic.partitions
             },
         }
         for result in response.results
@@ -79,18 +79,18 @@ def groups(node: int, topology: Topology) -> Steps[object]:
     """Return the groups that a broker coordinates."""
     listing = yield from call(ListGroupsRequest(), ListGroupsResponse, node=node)
     check(listing.error_code, "the groups")
-    found: dict[str, dict[str, object]] = {
-        one.group_id: {"type": one.group_type, "state": one.group_state} for one in listing.groups
+    details: dict[str, dict[str, object]] = {
+        group.group_id: {"type": group.group_type, "state": group.group_state} for group in listing.groups
     }
-    metadata = yield from fetch_metadata(None if found else [], topology)
-    for name in sorted(found)[:DETAILS_MAX]:
+    metadata = yield from fetch_metadata(None if details else [], topology)
+    for name in sorted(details)[:DETAILS_MAX]:
         try:
             if lag := (yield from group_lag(topology, metadata, name)):
-                lags = {str(place): one.lag for place, one in lag.partitions.items()}
-                found[name] |= {"members": len(lag.group.members), "lag": lags}
+                lags = {str(partition): progress.lag for partition, progress in lag.partitions.items()}
+                details[name] |= {"members": len(lag.group.members), "lag": lags}
         except ClientError as error:
-            found[name]["error"] = str(error)
-    return found
+            details[name]["error"] = str(error)
+    return details
 
 
 def _configs(kind: int, names: list[str], node: int | None) -> Steps[list[DescribeConfigsResult]]:
@@ -104,4 +104,4 @@ def _configs(kind: int, names: list[str], node: int | None) -> Steps[list[Descri
 
 
 def _values(result: DescribeConfigsResult) -> dict[str, str | None]:
-    return {one.name: HIDDEN if one.is_sensitive else one.value for one in result.configs}
+    return {entry.name: HIDDEN if entry.is_sensitive else entry.value for entry in result.configs}

@@ -27,15 +27,18 @@ METRICS_BYTES_MAX = 8 << 20
 
 
 class BundleCollector:
-    """parts: contents by file name; missing: reasons by file name; recordings: directories by folder.
+    """Reads the parts of a diagnostics bundle, each in a thread of its own.
 
-    Threads only read. Their results are taken, and further reads started, by the thread that calls `wait`.
+    The threads only read. The thread that calls `wait` stores their results and starts any further reads.
     """
 
     def __init__(self, bootstrap: str, timeout_s: float) -> None:
         self.parts: dict[str, object] = {}
+        """The collected contents, by their file name in the archive."""
         self.missing: dict[str, str] = {}
+        """For each part that could not be read, the reason."""
         self.recordings: dict[str, str] = {}
+        """The directories of flight recordings, by their folder in the archive."""
         self._bootstrap = bootstrap
         self._timeout_s = timeout_s
         self._deadline = time.monotonic() + timeout_s
@@ -43,7 +46,7 @@ class BundleCollector:
         self._results: SimpleQueue[tuple[str, object]] = SimpleQueue()
 
     def start(self, name: str, read: Callable[[], object], then: Callable[[Any], None] | None = None) -> None:
-        """Begin to read a part, unless that was done. then: gets its content."""
+        """Start reading a part, unless it is pending or present. `wait` passes the part's content to `then`."""
 
         def work() -> None:
             try:
@@ -178,8 +181,8 @@ def _page(url: str, timeout_s: float, login: str = "") -> str:
             f"{url}: {getattr(error, 'reason', error)}; give --metrics for another address"
         ) from error
     if response.status == HTTPStatus.UNAUTHORIZED:
-        if not login and (known := os.environ.get(LOGIN_VARIABLE)):
-            return _page(url, timeout_s, known)
+        if not login and (configured_login := os.environ.get(LOGIN_VARIABLE)):
+            return _page(url, timeout_s, configured_login)
         raise RafkaError(f"{url} needs its user and password, joined by a colon, in {LOGIN_VARIABLE}")
     if response.status != 200:
         raise RafkaError(f"{url} answers with status {response.status}")

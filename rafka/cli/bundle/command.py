@@ -87,8 +87,8 @@ def bundle(  # noqa: PLR0913 – one parameter for each option
     from rafka.cli.settings.files import read_config
 
     path = Path(out or time.strftime("rafka-bundle-%Y%m%dT%H%M%SZ.zip", time.gmtime()))
-    for one in filter(os.path.lexists, (path, _key_of(path))):
-        raise RafkaError(f"{one} exists; choose another name with --out")
+    for existing in filter(os.path.lexists, (path, _key_of(path))):
+        raise RafkaError(f"{existing} exists; choose another name with --out")
     collector, mask = BundleCollector(bootstrap, timeout_s), SecretMask()
     for number, config in enumerate(configs, 1):
         collector.parts[f"config-{number}.json"] = mask.settings(read_config(config))

@@ -45,7 +45,7 @@ class SecretMask:
             is_secret = (setting and setting.is_secret) or _SECRET_NAME.search(name)
             if is_secret:
                 parts = [text, *map("".join, _QUOTED.findall(text))]
-                self._known.update(one for one in parts if len(one) >= KNOWN_CHARS_MIN)
+                self._known.update(part for part in parts if len(part) >= KNOWN_CHARS_MIN)
             # A line without a value may be the stray rest of a secret.
             if setting or (text and re.fullmatch(r"[a-z0-9_-]+(\.[a-z0-9_-]+)+", name)):
                 shown[name] = HIDDEN if is_secret or setting is None else text
@@ -62,9 +62,9 @@ class SecretMask:
     def data(self, data: Any, name: str = "") -> Any:
         """Return JSON data without secrets. name: its key in the enclosing object."""
         if isinstance(data, dict):
-            return {key: self.data(one, str(key)) for key, one in data.items()}
+            return {key: self.data(child, str(key)) for key, child in data.items()}
         if isinstance(data, list | tuple):
-            return [self.data(one, name) for one in data]
+            return [self.data(child, name) for child in data]
         if isinstance(data, str):
             return HIDDEN if _SECRET_NAME.search(name) else self.text(data)
         return data

@@ -1,7 +1,8 @@
-"""Copies the newest segments of a flight recording, and no other file of its directory.
+"""Copies the newest segments of a flight recording into a bundle, and no other file of its directory.
 
-Secrets cannot be masked in a recording (decision 53), and a plain one holds records and any password that a client
-has sent in a setting. So plain segments are encrypted on the way, with a key that stays outside the bundle.
+A flight recording holds the inputs of a broker, so that they can be replayed. Secrets cannot be masked in it
+(decision 53), and an unencrypted one holds records and any password that a client has sent in a setting. Such
+segments are therefore encrypted during the copy, with a key that stays outside the bundle.
 """
 
 from collections.abc import Iterator
@@ -28,8 +29,8 @@ from rafka.io.recording_files import BUFFER_BYTES, NAME
 
 def segments_in(directory: str) -> list[Path]:
     """Return the segment files, newest first. Raises OSError."""
-    paths = (one for one in Path(directory).iterdir() if NAME.fullmatch(one.name))
-    return sorted((one for one in paths if one.is_file() and not one.is_symlink()), reverse=True)
+    paths = (path for path in Path(directory).iterdir() if NAME.fullmatch(path.name))
+    return sorted((path for path in paths if path.is_file() and not path.is_symlink()), reverse=True)
 
 
 class SegmentCopy:

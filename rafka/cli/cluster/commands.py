@@ -74,30 +74,30 @@ def up(
     from rafka.cli.cluster.processes import STOPPED, locked, read
 
     directory = directory.absolute()
-    given = dict(read_pairs(pairs, "--set"))
+    settings = dict(read_pairs(pairs, "--set"))
     directory.mkdir(parents=True, exist_ok=True)
     with locked(directory):
-        found = read(directory)
-        if found is None:
-            found = _new(directory, count or 3, 9092 if port is None else port, given)
-        elif given:
+        local = read(directory)
+        if local is None:
+            local = _new(directory, count or 3, 9092 if port is None else port, settings)
+        elif settings:
             raise RafkaError(
                 f"{directory} holds a cluster already: its settings are in node-1.toml and so on, for the next start"
             )
-        elif count not in (None, len(found.nodes)) or (port not in (None, 0, found.nodes[0].port)):
+        elif count not in (None, len(local.nodes)) or (port not in (None, 0, local.nodes[0].port)):
             raise RafkaError(
-                f"{directory} holds a cluster of {len(found.nodes)} nodes from port {found.nodes[0].port} on: "
+                f"{directory} holds a cluster of {len(local.nodes)} nodes from port {local.nodes[0].port} on: "
                 "leave --nodes and --port out (`rafka cluster add` starts one more), or choose another directory"
             )
-        started = [node for node in found.nodes if found.state(node) == STOPPED]
+        started = [node for node in local.nodes if local.state(node) == STOPPED]
         try:
             for node in started:
-                found.start(node)
-            found.wait_until_ready(found.nodes)  # a command that was killed may have started others
+                local.start(node)
+            local.wait_until_ready(local.nodes)  # a command that was killed may have started others
         except BaseException:
-            found.end(started)
+            local.end(started)
             raise
-    show_bootstrap(found, as_json=as_json)
+    show_bootstrap(local, as_json=as_json)
 
 
 def show_bootstrap(found: "LocalCluster", *, as_json: bool) -> None:
@@ -119,11 +119,11 @@ def down(*, directory: Path, as_json: bool) -> None:
     from rafka.cli.terminal.output import show_json
 
     with locked(directory):
-        found = existing(directory)
-        running = sum(found.state(node) != STOPPED for node in found.nodes)
-        killed = list(found.end(found.nodes))
+        local = existing(directory)
+        running = sum(local.state(node) != STOPPED for node in local.nodes)
+        killed = list(local.end(local.nodes))
     if as_json:
-        show_json({"stopped": [node.id for node in found.nodes], "killed": killed})
+        show_json({"stopped": [node.id for node in local.nodes], "killed": killed})
         return
     for node_id in killed:
         click.echo(f"node {node_id} had to be killed", err=True)
@@ -139,10 +139,10 @@ def status(*, directory: Path, as_json: bool) -> None:
     from rafka.cli.cluster.processes import RUNNING, STOPPED, leader_of
     from rafka.cli.terminal.output import show_json, show_table
 
-    found = existing(directory)
+    local = existing(directory)
     rows = []
-    for node in found.nodes:
-        state = found.state(node)
+    for node in local.nodes:
+        state = local.state(node)
         rows.append(
             {
                 "node": node.id,
@@ -154,7 +154,7 @@ def status(*, directory: Path, as_json: bool) -> None:
             }
         )
     if as_json:
-        show_json({"cluster_id": found.cluster_id, "nodes": rows})
+        show_json({"cluster_id": local.cluster_id, "nodes": rows})
     else:
         show_table(list(rows[0]), [list(row.values()) for row in rows])
 
@@ -190,14 +190,14 @@ def resume(*, directory: Path, node_id: int, as_json: bool) -> None:
     from rafka.cli.cluster.processes import PAUSED, locked
 
     with locked(directory):
-        found = existing(directory)
-        node = found.node(node_id)
-        if found.state(node) != PAUSED:
-            raise RafkaError(f"node {node_id} is {found.state(node)}, not paused")
-        found.send(node, signal.SIGCONT)
-        while found.state(node) == PAUSED:
+        local = existing(directory)
+        node = local.node(node_id)
+        if local.state(node) != PAUSED:
+            raise RafkaError(f"node {node_id} is {local.state(node)}, not paused")
+        local.send(node, signal.SIGCONT)
+        while local.state(node) == PAUSED:
             time.sleep(0.01)
-        _show_state(found, node, "resumed", as_json=as_json)
+        _show_state(local, node, "resumed", as_json=as_json)
 
 
 @cluster.command(
@@ -217,16 +217,16 @@ def restart(*, directory: Path, node_id: int | None, is_all: bool, as_json: bool
     if is_all == (node_id is not None):
         raise click.UsageError("give either a node id or --all")
     with locked(directory):
-        found = existing(directory)
+        local = existing(directory)
         if node_id is None:
-            _restart_all(found, as_json=as_json)
+            _restart_all(local, as_json=as_json)
             return
-        node = found.node(node_id)
-        done = "started" if found.state(node) == STOPPED else "restarted"
-        found.end([node])
-        found.start(node)
-        found.wait_until_ready([node])
-        _show_state(found, node, done, as_json=as_json)
+        node = local.node(node_id)
+        done = "started" if local.state(node) == STOPPED else "restarted"
+        local.end([node])
+        local.start(node)
+        local.wait_until_ready([node])
+        _show_state(local, node, done, as_json=as_json)
 
 
 def _restart_all(found: "LocalCluster", *, as_json: bool) -> None:
@@ -249,10 +249,10 @@ def existing(directory: Path) -> "LocalCluster":
     """Read the state of a cluster. Raises RafkaError if there is none."""
     from rafka.cli.cluster.processes import no_cluster, read
 
-    found = read(directory.absolute())
-    if found is None:
+    local = read(directory.absolute())
+    if local is None:
         raise no_cluster(directory)
-    return found
+    return local
 
 
 def _signal(
@@ -261,11 +261,11 @@ def _signal(
     from rafka.cli.cluster.processes import locked
 
     with locked(directory):
-        found = existing(directory)
-        node = found.node(node_id)
-        found.send(node, number)
-        found.wait_for(node, becomes)
-        _show_state(found, node, done, as_json=as_json)
+        local = existing(directory)
+        node = local.node(node_id)
+        local.send(node, number)
+        local.wait_for(node, becomes)
+        _show_state(local, node, done, as_json=as_json)
 
 
 def _show_state(found: "LocalCluster", node: "NodeProcess", done: str, *, as_json: bool) -> None:
@@ -282,7 +282,7 @@ def _show_state(found: "LocalCluster", node: "NodeProcess", done: str, *, as_jso
 
 
 def _new(directory: Path, count: int, port: int, given: dict[str, str]) -> "LocalCluster":
-    """Prepare everything for a new cluster; its state is written last. given: settings. Raises: RafkaError."""
+    """Create the directories and settings files of a new cluster, and write cluster.json last. Raises RafkaError."""
     import shutil
     import tomllib
 
@@ -292,31 +292,31 @@ def _new(directory: Path, count: int, port: int, given: dict[str, str]) -> "Loca
     from rafka.io.storage.datadir import random_uuid, uuid_text
     from rafka.tls.references import with_references_resolved
 
-    strangers = sorted(one.name for one in directory.iterdir() if not one.name.startswith("node-"))
-    if strangers:
+    foreign_files = sorted(entry.name for entry in directory.iterdir() if not entry.name.startswith("node-"))
+    if foreign_files:
         raise RafkaError(
-            f"{directory} holds {strangers[0]} and no cluster: choose an empty or a new directory"
+            f"{directory} holds {foreign_files[0]} and no cluster: choose an empty or a new directory"
         )
     for name in OWN:
         if name in given:
             raise RafkaError(f"{name} is set for each node automatically: leave it out")
     ports = _ports(port, 2 * count)
     nodes = [NodeProcess(n + 1, ports[n], ports[count + n]) for n in range(count)]
-    made = LocalCluster(directory, uuid_text(random_uuid()), nodes)
-    files = {f"node-{node.id}.toml": _settings(made, node, given) for node in nodes}
+    local = LocalCluster(directory, uuid_text(random_uuid()), nodes)
+    files = {f"node-{node.id}.toml": _settings(local, node, given) for node in nodes}
     for text in files.values():  # validate first: an existing cluster accepts no new settings
         Settings.from_pairs(with_references_resolved(dict(flatten(tomllib.loads(text), ""))))
-    there = set(directory.iterdir())
+    earlier_files = set(directory.iterdir())
     try:
-        _format(made)
+        _format(local)
         for name, text in files.items():
             (directory / name).write_text(text, "utf-8")
-        made.save()
+        local.save()
     except BaseException:  # without cluster.json the files would be orphans
-        for one in set(directory.iterdir()) - there:
-            shutil.rmtree(one) if one.is_dir() else one.unlink()
+        for entry in set(directory.iterdir()) - earlier_files:
+            shutil.rmtree(entry) if entry.is_dir() else entry.unlink()
         raise
-    return made
+    return local
 
 
 def _format(made: "LocalCluster") -> None:
@@ -344,7 +344,7 @@ def _settings(made: "LocalCluster", node: "NodeProcess", given: dict[str, str]) 
         "process.roles": ["broker", "controller"],
         "listeners": [f"PLAINTEXT://127.0.0.1:{node.port}", f"CONTROLLER://127.0.0.1:{node.controller_port}"],
         "controller.listener.names": "CONTROLLER",
-        "controller.quorum.bootstrap.servers": [f"127.0.0.1:{one.controller_port}" for one in made.nodes],
+        "controller.quorum.bootstrap.servers": [f"127.0.0.1:{voter.controller_port}" for voter in made.nodes],
         "default.replication.factor": replicas,
         "offsets.topic.replication.factor": replicas,
         "min.insync.replicas": max(1, replicas - 1),

@@ -39,18 +39,22 @@ STOPPED: Final = "stopped"
 
 @attrs.define
 class NodeProcess:
-    """One node. began: the start time of its process, by a system clock; pid 0: it was never started."""
+    """One node of a local cluster, and the process that was last started for it."""
 
     id: int
     port: int
     controller_port: int
     pid: int = 0
+    """0 if the node was never started."""
     began: int = 0
+    """The start time of the process as the operating system reports it, which tells it from a later one with that
+    pid.
+    """
 
 
 @attrs.define
 class LocalCluster:
-    """A local cluster."""
+    """A cluster whose nodes are processes on this machine, as recorded in cluster.json."""
 
     directory: Path
     cluster_id: str
@@ -74,7 +78,7 @@ class LocalCluster:
         text = json.dumps(
             {
                 "cluster_id": self.cluster_id,
-                "nodes": [attrs.asdict(one) for one in self.nodes],
+                "nodes": [attrs.asdict(node) for node in self.nodes],
             },
             indent=2,
         )
@@ -87,17 +91,17 @@ class LocalCluster:
         self.nodes.remove(node)
         self.save()
         shutil.rmtree(self.data_dir(node), ignore_errors=True)
-        for kind in ("toml", "log", "ready"):
-            (self.directory / f"node-{node.id}.{kind}").unlink(missing_ok=True)
+        for extension in ("toml", "log", "ready"):
+            (self.directory / f"node-{node.id}.{extension}").unlink(missing_ok=True)
 
     # ---- one node ----------------------------------------------------------------------------------
 
     def state(self, node: NodeProcess) -> str:
         """Return the state of a node's process."""
-        found = _process(node.pid)
-        if found is None or found[1] != node.began:
+        state_and_start = _process(node.pid)
+        if state_and_start is None or state_and_start[1] != node.began:
             return STOPPED
-        if found[0] in "Tt":
+        if state_and_start[0] in "Tt":
             return PAUSED
         return RUNNING if self._ready(node).exists() else STARTING
 
@@ -113,8 +117,8 @@ class LocalCluster:
         environment = {name: text for name, text in os.environ.items() if not name.startswith("RAFKA_")}
         with (self.directory / f"node-{node.id}.log").open("ab") as log:
             process = start_python(command, environment, stdin=subprocess.DEVNULL, stdout=log, stderr=log)
-        found = _process(process.pid)
-        node.pid, node.began = process.pid, found[1] if found else 0
+        state_and_start = _process(process.pid)
+        node.pid, node.began = process.pid, state_and_start[1] if state_and_start else 0
         self.save()
 
     def wait_until_ready(self, nodes: list[NodeProcess]) -> None:
@@ -128,8 +132,8 @@ class LocalCluster:
             if not waiting:
                 return
             if time.monotonic() > deadline:
-                words = self._last_words(waiting[0])
-                raise RafkaError(f"node {waiting[0].id} does not serve after {READY_S:.0f} s: {words}")
+                last_line = self._last_words(waiting[0])
+                raise RafkaError(f"node {waiting[0].id} does not serve after {READY_S:.0f} s: {last_line}")
             time.sleep(0.02)
 
     def send(self, node: NodeProcess, number: signal.Signals) -> None:
@@ -144,13 +148,15 @@ class LocalCluster:
         Without a majority no node can take over leaderships. The remaining nodes then get a second signal, which skips
         the controlled shutdown.
         """
-        waiting, is_over = nodes, False
+        waiting, has_lost_majority = nodes, False
         forced: list[int] = []
         deadline = time.monotonic() + END_S
         self._tell_to_end(nodes)
         while waiting := [node for node in waiting if self.state(node) != STOPPED]:
-            if not is_over and 2 * sum(self.state(node) != STOPPED for node in self.nodes) <= len(self.nodes):
-                is_over = True
+            if not has_lost_majority and 2 * sum(self.state(node) != STOPPED for node in self.nodes) <= len(
+                self.nodes
+            ):
+                has_lost_majority = True
                 self._tell_to_end(waiting)
             if time.monotonic() > deadline and not forced:
                 forced = [node.id for node in waiting]
@@ -205,16 +211,16 @@ def locked(directory: Path) -> Iterator[None]:
 
 def no_cluster(directory: Path) -> RafkaError:
     """Return the error for a directory without a cluster."""
-    place = directory if directory.is_absolute() or directory.parts[:1] == ("..",) else f"./{directory}"
-    return RafkaError(f"there is no cluster in {place}: `rafka cluster up --data-dir {directory}` starts one")
+    shown = directory if directory.is_absolute() or directory.parts[:1] == ("..",) else f"./{directory}"
+    return RafkaError(f"there is no cluster in {shown}: `rafka cluster up --data-dir {directory}` starts one")
 
 
 def read(directory: Path) -> LocalCluster | None:
     """Read cluster.json; None if there is none. Raises: RafkaError if it is damaged."""
     try:
-        found: dict[str, Any] = json.loads((directory / STATE).read_text("utf-8"))
-        nodes = [NodeProcess(**one) for one in found["nodes"]]
-        return LocalCluster(directory, found["cluster_id"], nodes)
+        state: dict[str, Any] = json.loads((directory / STATE).read_text("utf-8"))
+        nodes = [NodeProcess(**fields) for fields in state["nodes"]]
+        return LocalCluster(directory, state["cluster_id"], nodes)
     except FileNotFoundError:
         return None
     except (ValueError, KeyError, TypeError) as error:
@@ -236,7 +242,7 @@ def _process(pid: int) -> tuple[str, int] | None:
 
 
 def _process_by_ps(pid: int) -> tuple[str, int] | None:
-    """Do the same on a system without Linux's /proc, such as macOS."""
+    """Like `_process`, on a system without Linux's /proc, such as macOS."""
     command = ["ps", "-o", "stat=", "-o", "lstart=", "-p", str(pid)]
     environment = os.environ | {"LC_ALL": "C", "TZ": "UTC"}
     done = subprocess.run(command, env=environment, capture_output=True, text=True, check=False)  # noqa: S603
@@ -253,9 +259,9 @@ def leader_of(address: str, timeout_s: float = 2.0) -> int | None:
     from rafka.core.api.describe_quorum_response import DescribeQuorumResponse
 
     try:
-        with BrokerConnection(address, timeout_s) as wire:
-            answer = wire.call(quorum_request(), DescribeQuorumResponse)
+        with BrokerConnection(address, timeout_s) as connection:
+            answer = connection.call(quorum_request(), DescribeQuorumResponse)
     except RafkaError:
         return None
-    leaders = [one.leader_id for told in answer.topics for one in told.partitions]
+    leaders = [partition.leader_id for topic in answer.topics for partition in topic.partitions]
     return leaders[0] if leaders and leaders[0] >= 0 else None

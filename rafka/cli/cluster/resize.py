@@ -25,23 +25,23 @@ def add(*, directory: Path, as_json: bool) -> None:
     from rafka.cli.quorum import add_voter
 
     with locked(directory):
-        found = existing(directory)
-        bootstrap = _running(found, found.nodes)
-        node = _prepared(found)
-        found.nodes.append(node)
+        cluster = existing(directory)
+        bootstrap = _running(cluster, cluster.nodes)
+        node = _prepared(cluster)
+        cluster.nodes.append(node)
         try:
-            found.start(node)
-            found.wait_until_ready([node])
+            cluster.start(node)
+            cluster.wait_until_ready([node])
         except BaseException:
-            found.end([node])
+            cluster.end([node])
             raise
         try:  # the node must keep running after a failure: it may already be a voter
-            with BrokerConnection(bootstrap) as wire:
-                add_voter(wire, node.id)
+            with BrokerConnection(bootstrap) as connection:
+                add_voter(connection, node.id)
         except RafkaError as error:
             why = f"node {node.id} is running, but may not be a voter: run `rafka quorum add {node.id}` ({error})"
             raise RafkaError(why) from error
-    show_bootstrap(found, as_json=as_json)
+    show_bootstrap(cluster, as_json=as_json)
 
 
 @click.command(
@@ -58,15 +58,17 @@ def remove(*, directory: Path, node_id: int, as_json: bool) -> None:
     from rafka.cli.unregister import check_empty, unregister_node
 
     with locked(directory):
-        found = existing(directory)
-        node = found.node(node_id)
-        with BrokerConnection(_running(found, [one for one in found.nodes if one is not node])) as wire:
-            check_empty(wire, node_id)
-            remove_voter(wire, node_id)
-            found.end([node])
-            unregister_node(wire, node_id)
-        found.drop(node)
-    show_bootstrap(found, as_json=as_json)
+        cluster = existing(directory)
+        node = cluster.node(node_id)
+        with BrokerConnection(
+            _running(cluster, [other for other in cluster.nodes if other is not node])
+        ) as connection:
+            check_empty(connection, node_id)
+            remove_voter(connection, node_id)
+            cluster.end([node])
+            unregister_node(connection, node_id)
+        cluster.drop(node)
+    show_bootstrap(cluster, as_json=as_json)
 
 
 def _running(found: "LocalCluster", nodes: "list[NodeProcess]") -> str:
@@ -90,7 +92,7 @@ def _prepared(found: "LocalCluster") -> "NodeProcess":
     from rafka.hosting.ports import steady_ports
     from rafka.io.storage.datadir import format_data_dir, random_uuid
 
-    node = NodeProcess(max(one.id for one in found.nodes) + 1, *steady_ports(2))
+    node = NodeProcess(max(other.id for other in found.nodes) + 1, *steady_ports(2))
     while found.data_dir(node).exists():  # left by an interrupted `remove`
         node.id += 1
     files = formatted(NO_VOTERS, time.time_ns() // 1_000_000)
@@ -99,7 +101,7 @@ def _prepared(found: "LocalCluster") -> "NodeProcess":
         "node.id": str(node.id),
         "listeners": f"PLAINTEXT://{HOST}:{node.port},CONTROLLER://{HOST}:{node.controller_port}",
         "controller.quorum.bootstrap.servers": ",".join(
-            f"{HOST}:{one.controller_port}" for one in (*found.nodes, node)
+            f"{HOST}:{other.controller_port}" for other in (*found.nodes, node)
         ),
     }
     (found.directory / f"node-{node.id}.toml").write_text(toml_of(settings), "utf-8")

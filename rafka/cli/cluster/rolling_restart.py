@@ -35,7 +35,9 @@ def restart_all(found: LocalCluster) -> Iterator[NodeProcess]:
     yield from missing
     _, facts = _wait_for_step(found, outdated, None)
     _warn(facts)
-    excused = {(one.topic, one.partition) for one in facts.unserved}  # the restart may be their remedy
+    excused = {
+        (partition.topic, partition.partition) for partition in facts.unserved
+    }  # the restart may be their remedy
     while (node := _wait_for_step(found, outdated, excused)[0]) is not None:
         outdated.remove(node.id)
         if found.end([node]):
@@ -48,19 +50,24 @@ def restart_all(found: LocalCluster) -> Iterator[NodeProcess]:
 def _wait_for_step(
     found: LocalCluster, outdated: Collection[int], excused: Collection[tuple[str, int]] | None
 ) -> tuple[NodeProcess | None, ClusterFacts]:
-    """Wait for the next node that may restart; None at the end. excused: what leaders may refuse; None: anything."""
+    """Wait until a node may be restarted, and return it with the cluster's state. The node is None when all are
+    done.
+
+    Partitions that their leaders do not serve hold up the restart, except for those in `excused`. If `excused` is
+    None, none of them does.
+    """
     timer = RetryTimer(IN_SYNC_S)
     while True:
         try:
-            with BrokerConnection(found.bootstrap) as wire:
-                facts = run(wire, observe_cluster)
+            with BrokerConnection(found.bootstrap) as connection:
+                facts = run(connection, observe_cluster)
         except RafkaError as error:
             why = str(error)
         else:
             unserved = [
-                one
-                for one in facts.unserved
-                if excused is not None and (one.topic, one.partition) not in excused
+                partition
+                for partition in facts.unserved
+                if excused is not None and (partition.topic, partition.partition) not in excused
             ]
             nodes = [
                 PlannedNode(node.id, is_controller=False, is_outdated=node.id in outdated)
@@ -76,7 +83,7 @@ def _wait_for_step(
 
 def _warn(facts: ClusterFacts) -> None:
     """Warn of partitions that are unavailable while one of their nodes restarts."""
-    scarce = [one.place for one in facts.partitions if one.is_scarce]
+    scarce = [partition.place for partition in facts.partitions if partition.is_scarce]
     if scarce:
         click.echo(
             f"warning: {len(scarce)} partition(s) can spare no replica, such as {scarce[0]}: clients wait while "

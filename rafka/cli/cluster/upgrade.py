@@ -40,16 +40,17 @@ _wait = click.option(
 
 @value
 class _NextStep:
-    """action: "restart", "finalize", "none", or "refused" with its reasons.
-
-    absence: why the node to restart is not in sync. It may have been restarted just now, and not yet have registered.
-    """
+    """What the operator should do next in an upgrade or a rollback."""
 
     action: str
+    """One of "restart", "finalize", "none" and "refused"."""
     text: str
     node: int | None = None
+    """The node to restart."""
     reasons: Sequence[str] = ()
+    """Why the step is refused."""
     absence: str = ""
+    """Why the node to restart is not in sync. It may have been restarted just now, and not have registered yet."""
 
 
 @click.group(
@@ -141,22 +142,23 @@ def _awaited(bootstrap: str, wait_s: float, *, is_rollback: bool) -> tuple[Upgra
     """Observe the cluster until it is in sync, or the time is up."""
 
     def observe() -> UpgradeFacts:
-        with BrokerConnection(bootstrap) as wire:
-            return run(wire, observe_upgrade)
+        with BrokerConnection(bootstrap) as connection:
+            return run(connection, observe_upgrade)
 
-    timer, doubted = RetryTimer(wait_s), None
+    timer, rechecked_node = RetryTimer(wait_s), None
     while True:
         facts = persist(observe, lambda: None, wait_s)
         step = _backwards(facts) if is_rollback else _forwards(facts)
         why = next(iter(step.reasons), step.absence)
-        if wait_s and not why and step.node not in (None, doubted, *facts.cluster.racks):
-            doubted = step.node
+        if wait_s and not why and step.node not in (None, rechecked_node, *facts.cluster.racks):
+            rechecked_node = step.node
             time.sleep(min(wait_s, REGISTRATION_S))
         elif not why or not timer.wait(why):
             return facts, step
 
 
 def _forwards(facts: UpgradeFacts) -> _NextStep:
+    """Return the next step of an upgrade."""
     if not facts.previous and not facts.outdated:
         return _NextStep("none", "none, as no upgrade is under way")
     departed = [node for node in facts.outdated if node in facts.departed]
@@ -172,6 +174,7 @@ def _forwards(facts: UpgradeFacts) -> _NextStep:
 
 
 def _backwards(facts: UpgradeFacts) -> _NextStep:
+    """Return the next step of a rollback."""
     done = _NextStep("none", f"none, as the brokers run {_version(facts.previous)}")
     if facts.obstacles or not facts.previous:
         return done
@@ -195,7 +198,9 @@ def _report(facts: UpgradeFacts, step: _NextStep, *, as_json: bool) -> None:
         for node, release in sorted(facts.releases.items())
     ]
     scarce = [
-        str(one.place) for one in facts.cluster.partitions if one.is_scarce and step.node in one.replicas
+        str(partition.place)
+        for partition in facts.cluster.partitions
+        if partition.is_scarce and step.node in partition.replicas
     ]
     if as_json:
         show_json(
@@ -211,7 +216,9 @@ def _report(facts: UpgradeFacts, step: _NextStep, *, as_json: bool) -> None:
             }
         )
     else:
-        show_rows([{"node": node, "version": _version(own)} for node, own in sorted(facts.releases.items())])
+        show_rows(
+            [{"node": node, "version": _version(release)} for node, release in sorted(facts.releases.items())]
+        )
         click.echo("\n".join(["", *_rollback_lines(facts), f"next step: {step.text}"]))
         for hint in _if_gone(facts.dispensable):
             click.echo(f"warning: {hint}", err=True)
@@ -233,7 +240,10 @@ def _rollback_lines(facts: UpgradeFacts) -> list[str]:
     if not facts.previous:
         return ["rollback: only by restoring a backup"]
     state = "blocked" if facts.obstacles else "possible"
-    lines = [f"rollback to {_version(facts.previous)}: {state}", *(f"  {one}" for one in facts.obstacles)]
+    lines = [
+        f"rollback to {_version(facts.previous)}: {state}",
+        *(f"  {obstacle}" for obstacle in facts.obstacles),
+    ]
     if facts.previous == FIRST_RELEASE and not facts.obstacles:
         lines.append("  the first transaction or encrypted topic rules it out")
     withheld = [*facts.withheld] if allows_journal(facts.previous) else ["journal", *facts.withheld]

@@ -40,10 +40,10 @@ def _pipelines(files: Sequence[Path]) -> "list[ConnectPipeline]":
     from rafka.connect.pipeline.file import load_pipeline
 
     named: dict[str, ConnectPipeline] = {}
-    for given in files:
-        paths = sorted(given.glob("*.toml")) if given.is_dir() else [given]
+    for argument in files:
+        paths = sorted(argument.glob("*.toml")) if argument.is_dir() else [argument]
         if not paths:
-            raise RafkaError(f"{given} has no *.toml file")
+            raise RafkaError(f"{argument} has no *.toml file")
         for pipeline in map(load_pipeline, paths):
             if (other := named.setdefault(pipeline.name, pipeline)) is not pipeline:
                 raise RafkaError(
@@ -53,7 +53,7 @@ def _pipelines(files: Sequence[Path]) -> "list[ConnectPipeline]":
 
 
 def cluster_at(bootstrap: str) -> "ConnectCluster":
-    """Return the way to a cluster, with the command's credentials."""
+    """Return the connection settings for a cluster, with the command's credentials."""
     from rafka.cli.network import credentials
     from rafka.connect.cluster import ConnectCluster
 
@@ -73,7 +73,7 @@ def log(line: str) -> None:
 
 @contextmanager
 def _without_secrets(task: "ConnectTask") -> Iterator[None]:
-    """Turn any error of a connector into one sentence."""
+    """Turn any error of a connector into a RafkaError whose message has the task's secrets removed."""
     try:
         yield
     except BrokenPipeError:
@@ -148,12 +148,16 @@ def run(
     from rafka.connect.supervisor.supervision import ConnectSupervisor
 
     pipelines, cluster = _pipelines(files), cluster_at(bootstrap)
-    if instance and (single := next((one for one in pipelines if one.tasks[0].reads is None), None)):
+    if instance and (
+        single := next((pipeline for pipeline in pipelines if pipeline.tasks[0].reads is None), None)
+    ):
         raise click.UsageError(f"--instance goes with pipelines that read topics, and {single.name} does not")
     settings = RunSettings(cluster, str(instance), log)
     supervisor = ConnectSupervisor(pipelines, settings, once=once)
-    supervise(supervisor, cluster, metrics_listen, ", ".join(one.name for one in pipelines))
-    if failed := [f"{one.pipeline} {one.role}" for one in supervisor.statuses if one.state == "failed"]:
+    supervise(supervisor, cluster, metrics_listen, ", ".join(pipeline.name for pipeline in pipelines))
+    if failed := [
+        f"{status.pipeline} {status.role}" for status in supervisor.statuses if status.state == "failed"
+    ]:
         raise RafkaError(f"failed: {', '.join(failed)}")
 
 
@@ -240,8 +244,8 @@ def show_outcomes(
     from rafka.connect.records import from_json, to_json
     from rafka.formats.settings.toml import line_of
 
-    file, found = pipeline.path, []
-    watched = [WatchedTransform(one) for one in pipeline.tasks[0].transforms]
+    file, results = pipeline.path, []
+    watched = [WatchedTransform(step) for step in pipeline.tasks[0].transforms]
     task = attrs.evolve(pipeline.tasks[0], transforms=watched)
     records = (
         sample_records(sample, task)
@@ -253,14 +257,14 @@ def show_outcomes(
         for record in islice(records, count or (None if sample else LIVE_RECORDS)):
             for line in map(to_json, outcomes(task, record)):
                 click.echo(task.scrub(line).encode(errors="backslashreplace"))
-                found += [from_json(line)] if expect else []
+                results += [from_json(line)] if expect else []
     for index, transform in enumerate(watched):
         for doubt in transform.doubts():
             log(task.scrub(f"warning: {file}:{line_of(pipeline.text, ('transform', index))}: {doubt}"))
     if expect is not None:
-        for number, (one, other) in enumerate(zip_longest(found, json_documents(expect)), 1):
-            if one != other:
-                expected = "no more" if other is None else to_json(other)
+        for number, (result, expectation) in enumerate(zip_longest(results, json_documents(expect)), 1):
+            if result != expectation:
+                expected = "no more" if expectation is None else to_json(expectation)
                 raise RafkaError(f"result {number} differs: {expect} has {expected}")
 
 

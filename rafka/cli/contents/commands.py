@@ -1,4 +1,7 @@
-"""`rafka plan`, `rafka apply` and `rafka export`: a cluster's contents as files."""
+"""`rafka plan`, `rafka apply` and `rafka export`: manage a cluster's contents declaratively, from files.
+
+The contents are its topics, settings, users, ACLs, quotas, tenants, schemas and mirrors.
+"""
 
 from collections.abc import Iterator
 from contextlib import contextmanager
@@ -21,6 +24,7 @@ if TYPE_CHECKING:
     from rafka.contents.state import ObservedContents
 
 DRIFT = 3
+"""The exit code of `rafka plan` when the cluster differs from the files."""
 COLOURS = {"create": "green", "change": "yellow", "remove": "red", "delete": "red"}
 
 
@@ -85,13 +89,15 @@ def plan(**options: Unpack[ContentsOptions]) -> None:
     from rafka.contents.planner import plan_contents
 
     with _opened(options) as (declared, session, observed):
-        found = session.checked(plan_contents(session.wanted, observed, prune=session.prune))
+        contents_plan = session.checked(plan_contents(session.wanted, observed, prune=session.prune))
     if not options["as_json"]:
-        for action in found.actions:
+        for action in contents_plan.actions:
             _show(action)
-    _conclude(found, declared, "to make", options)
-    if found.actions or found.problems:
-        raise click.exceptions.Exit(DRIFT if all(one.is_temporary for one in found.problems) else 1)
+    _conclude(contents_plan, declared, "to make", options)
+    if contents_plan.actions or contents_plan.problems:
+        raise click.exceptions.Exit(
+            DRIFT if all(problem.is_temporary for problem in contents_plan.problems) else 1
+        )
 
 
 @click.command(
@@ -107,9 +113,9 @@ def apply(**options: Unpack[ContentsOptions]) -> None:
     repeat.
     """
     with _opened(options) as (declared, session, observed):
-        found = session.apply(observed, (lambda _: None) if options["as_json"] else _show)
-    _conclude(found, declared, "made", options)
-    if found.problems:
+        contents_plan = session.apply(observed, (lambda _: None) if options["as_json"] else _show)
+    _conclude(contents_plan, declared, "made", options)
+    if contents_plan.problems:
         raise click.exceptions.Exit(1)
 
 
@@ -149,17 +155,17 @@ def export(
     scope = WantedContents(prefixes=dict.fromkeys(get_args(ContentKind), prefixes or ("",)))
     subjects = subjects_at(registry_url, registry_ca, scope)
     with admin_of(bootstrap) as admin:
-        found = admin.perform(
+        observed = admin.perform(
             lambda cluster: observe_contents(cluster, scope, is_whole=True), "reading the cluster"
         )
-    text = toml_of(scope, found, subjects.latest() if subjects else {})
+    text = toml_of(scope, observed, subjects.latest() if subjects else {})
     if as_json:
         show_json(read_toml(text))
     else:
         click.echo(text.encode(), nl=False)
-    denied = [kind for kind in found.unreadable if kind not in found.lacking]
+    denied = [kind for kind in observed.unreadable if kind not in observed.lacking]
     for kind in denied:
-        click.echo(printable(f"Error: the export is incomplete: {found.unreadable[kind]}"), err=True)
+        click.echo(printable(f"Error: the export is incomplete: {observed.unreadable[kind]}"), err=True)
     if denied:
         raise click.exceptions.Exit(1)
 
@@ -168,7 +174,7 @@ def export(
 def _opened(
     options: ContentsOptions,
 ) -> Iterator[tuple["Declarations", "ContentsSession", "ObservedContents"]]:
-    """Read all files before the first request."""
+    """Read the files, connect and observe the cluster. All files are read before the first request."""
     from rafka.cli.contents.files import read_files
     from rafka.cli.contents.session import ContentsSession, subjects_at
     from rafka.cli.network.admin import admin_of
@@ -176,15 +182,15 @@ def _opened(
     declared = read_files(options["paths"])
     wanted = declared.wanted(options["prefixes"])
     subjects = subjects_at(options["registry_url"], options["registry_ca"], wanted)
-    given = {name for name, one in wanted.users.items() if one.password is not None}
-    renewed = frozenset(given | declared.passwordless if options["set_passwords"] else ())
+    with_password = {name for name, user in wanted.users.items() if user.password is not None}
+    renewed = frozenset(with_password | declared.passwordless if options["set_passwords"] else ())
     with admin_of(options["bootstrap"]) as admin:
         mirrors = frozenset(wanted.mirrors if options["set_passwords"] else ())
         session = ContentsSession(admin, subjects, wanted, options["prune"], renewed, mirrors)
         observed = session.observe()
-        logins = {name for name, one in wanted.mirrors.items() if any(one.secrets.values())}
+        logins = {name for name, mirror in wanted.mirrors.items() if any(mirror.secrets.values())}
         unknown = {
-            "user": given.intersection(observed.users) - renewed,
+            "user": with_password.intersection(observed.users) - renewed,
             "mirror": logins.intersection(observed.mirrors) - mirrors,
         }
         if whose := " and ".join(counted(len(names), kind) for kind, names in unknown.items() if names):
@@ -204,24 +210,27 @@ def _show(action: "ContentsAction") -> None:
 
 
 def _conclude(found: "ContentsPlan", declared: "Declarations", verb: str, options: ContentsOptions) -> None:
-    """Print what a plan leaves, and its sum; or all of it as JSON."""
+    """Print the deletions that a plan holds back, its problems and a summary; or the whole plan as JSON."""
     problems = [
-        {"kind": one.kind, "name": one.name, "reason": one.reason}
-        | {"place": declared.place_of(one.kind, one.name, one.reason)}
-        for one in found.problems
+        {"kind": problem.kind, "name": problem.name, "reason": problem.reason}
+        | {"place": declared.place_of(problem.kind, problem.name, problem.reason)}
+        for problem in found.problems
     ]
     if options["as_json"]:
         actions, kept = (
-            [{"verb": one.verb, "kind": one.kind, "name": one.name, "reason": one.reason} for one in some]
-            for some in (found.actions, found.kept)
+            [
+                {"verb": action.verb, "kind": action.kind, "name": action.name, "reason": action.reason}
+                for action in listed
+            ]
+            for listed in (found.actions, found.kept)
         )
         show_json({"actions": actions, "kept": kept, "problems": problems})
         return
     for action in found.kept:
         click.echo(f"keep   {_line(action.kind, action.name, action.reason)}")
-    for one, told in zip(found.problems, problems, strict=True):
-        line = _line(one.kind, one.name, one.reason)
-        click.echo(f"Error: {told['place']}: {line}" if told["place"] else f"Error: {line}", err=True)
+    for problem, details in zip(found.problems, problems, strict=True):
+        line = _line(problem.kind, problem.name, problem.reason)
+        click.echo(f"Error: {details['place']}: {line}" if details["place"] else f"Error: {line}", err=True)
     parts = [f"{counted(len(found.actions), 'change')} {verb}" if found.actions else "no changes"]
     if found.problems:
         parts.append(counted(len(found.problems), "problem"))

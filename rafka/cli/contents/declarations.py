@@ -1,4 +1,4 @@
-"""What a set of files declares, and on which of their lines."""
+"""Collects what the files of `rafka plan` and `rafka apply` declare, with the file and line of each declaration."""
 
 from collections import defaultdict
 from collections.abc import Callable, Hashable, Iterable
@@ -29,13 +29,14 @@ class FilePlace(NamedTuple):
 
 
 class Declarations:
-    """The sum of the files that have been read. passwordless: users whose password could not be read."""
+    """Everything that the files read so far declare."""
 
     def __init__(self) -> None:
         self.prefixes: list[str] = []
         self.ignored: list[str] = []
         self.unmanaged: set[tuple[ContentKind, str]] = set()
         self.passwordless: set[str] = set()
+        """The users whose password could not be read."""
         self._items: dict[ContentKind, dict[Any, Any]] = {}
         self._places: dict[tuple[ContentKind, Hashable], FilePlace] = {}
         self._parts = defaultdict[tuple[ContentKind, str], dict[str, FilePlace]](dict)
@@ -46,7 +47,10 @@ class Declarations:
             self._items.setdefault(kind, {})
 
     def add(self, kind: ContentKind, key: Hashable, name: str, item: object, place: FilePlace) -> None:
-        """Declare something. key: as in `WantedContents`; name: as in a plan. Raises RafkaError for a repetition."""
+        """Record one declaration. Raises RafkaError if it was declared before, unless it is an ACL.
+
+        `key` identifies it in `WantedContents`, and `name` is what a plan calls it.
+        """
         self.mention(kind)
         if key in self._items[kind] and kind != "acl":
             what = f"{kind} {key if kind == 'cluster' else name}"
@@ -60,13 +64,15 @@ class Declarations:
         self._parts[kind, name][word.lower()] = place
 
     def place_of(self, kind: ContentKind, name: str, message: str) -> str | None:
-        """Return the file and the line that a message is about."""
+        """Return the file and line that a message is about: those of the longest recorded word that the message
+        contains.
+        """
         parts = self._parts.get((kind, name), {})
         named = [word for word in parts if word in message.lower()]
         return str(parts[max(named, key=len)]) if named else None
 
     def wanted(self, prefixes: Iterable[str]) -> WantedContents:
-        """Return the contents. prefixes: those beside the files' own."""
+        """Return the declared contents. `prefixes` are managed in addition to the prefixes that the files name."""
         items, everywhere = defaultdict(dict, self._items), (*self.prefixes, *prefixes)
         return WantedContents(
             cluster=items["cluster"],
