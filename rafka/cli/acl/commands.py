@@ -216,7 +216,8 @@ def remove(  # noqa: PLR0913 – the command's options
     if everything:
         refuse_idle(click.get_current_context(), ("groups", "ids", "prefix", "hosts", "deny"), "an ACTION")
     typed = {principal_in(user): user for user in users}
-    matched, absent = [], []
+    matched = []
+    absent = []
     named = {
         principal: [] if everything else _scoped(acls_of(user, **words), hosts, prefix=prefix, deny=deny)
         for principal, user in typed.items()

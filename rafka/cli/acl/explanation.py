@@ -103,7 +103,8 @@ def doubts_about(scope: AclScope, added: list[Acl]) -> Iterator[str]:
             if (
                 explanation := explain_right(scope, settings, acl._replace(operation=operation), host)
             ).allowed:
-                why = "; ".join((explanation.rule, *explanation.notes[:1] * (registry_of(acl) is not None)))
+                notes = explanation.notes[:1] if registry_of(acl) is not None else []
+                why = "; ".join((explanation.rule, *notes))
                 yield f"{principal} may still {explanation.operation} {explanation.resource}: {why}"
                 return
 

@@ -21,7 +21,9 @@ def least_rights(
     Only entries of the given `events` count. An ACL that another one implies is left out. For the stored principal
     of a tenant's user, the ACLs have the names that the tenant sees.
     """
-    used, warnings, tenant = set(), set(), prefix_of_principal(principal)
+    used = set()
+    warnings = set()
+    tenant = prefix_of_principal(principal)
     for entry in entries:
         if entry.event == LOST or (
             entry.event in events and entry.result == UNLISTED and entry.principal in ("", principal)

@@ -252,8 +252,10 @@ def _awaited(bootstrap: str, wait_s: float) -> DescribeBackupResponse:
 
     This takes two new points, since the contents of the first may have been fixed before the call.
     """
-    deadline, response = time.monotonic() + wait_s, _described(bootstrap)
-    latest_ms, new_points = response.point_ms, 0
+    deadline = time.monotonic() + wait_s
+    response = _described(bootstrap)
+    latest_ms = response.point_ms
+    new_points = 0
     while response.is_enabled and new_points < 2:
         if time.monotonic() > deadline:
             raise RafkaError(
@@ -261,22 +263,21 @@ def _awaited(bootstrap: str, wait_s: float) -> DescribeBackupResponse:
             )
         time.sleep(POLL_S)
         response = _described(bootstrap)
-        latest_ms, new_points = (
-            max(latest_ms, response.point_ms),
-            new_points + (response.point_ms > latest_ms),
-        )
+        if response.point_ms > latest_ms:
+            latest_ms = response.point_ms
+            new_points += 1
     return response
 
 
-def _as_data(found: DescribeBackupResponse) -> dict[str, object]:
-    has_point = found.point_ms >= 0
+def _as_data(response: DescribeBackupResponse) -> dict[str, object]:
+    has_point = response.point_ms >= 0
     return {
-        "enabled": found.is_enabled,
-        "source": found.source,
-        "coordinator": found.coordinator_id if found.is_enabled else None,
-        "interval_ms": found.interval_ms,
-        "last_point": iso(found.point_ms) if has_point else None,
-        "age_ms": found.age_ms if has_point else None,
-        "full_copy_bytes": found.full_copy_bytes if found.full_copy_bytes >= 0 else None,
-        "problem": found.problem or None,
+        "enabled": response.is_enabled,
+        "source": response.source,
+        "coordinator": response.coordinator_id if response.is_enabled else None,
+        "interval_ms": response.interval_ms,
+        "last_point": iso(response.point_ms) if has_point else None,
+        "age_ms": response.age_ms if has_point else None,
+        "full_copy_bytes": response.full_copy_bytes if response.full_copy_bytes >= 0 else None,
+        "problem": response.problem or None,
     }

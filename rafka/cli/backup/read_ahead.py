@@ -39,7 +39,8 @@ class ReadAhead:
 
     def follow(self, points: Sequence[PointId]) -> None:
         """Take the restore points of a backup, oldest first."""
-        self._points, self._places = points, {point.name: index for index, point in enumerate(points)}
+        self._points = points
+        self._places = {point.name: index for index, point in enumerate(points)}
 
     def perform(self, get: GetObject) -> DiskEvent:
         """Answer a get, with one attempt."""
@@ -51,12 +52,13 @@ class ReadAhead:
             self._guess(index)
         return self._perform(get) if begun is None else begun.result()
 
-    def _guess(self, place: int) -> None:
+    def _guess(self, index: int) -> None:
         """Prefetch the restore points that follow this one in the direction of the walk, unless the caller jumped."""
-        stride, self._last_place = place - self._last_place, place
+        stride = index - self._last_place
+        self._last_place = index
         if 0 < abs(stride) <= POINTS_AHEAD:
-            first = place + 1 if stride > 0 else max(place - POINTS_AHEAD, 0)
-            points = self._points[first : first + POINTS_AHEAD if stride > 0 else place]
+            first = index + 1 if stride > 0 else max(index - POINTS_AHEAD, 0)
+            points = self._points[first : first + POINTS_AHEAD if stride > 0 else index]
             for point in points if stride > 0 else reversed(points):
                 self._begin(GetObject(point.name, 0, FIRST_BYTES))
 

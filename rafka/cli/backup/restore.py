@@ -257,7 +257,8 @@ def _report(
     keep_expired: bool,
     as_json: bool,
 ) -> None:
-    point, old = restoration.point, image_of(restoration.state.metadata)
+    point = restoration.point
+    old = image_of(restoration.state.metadata)
     notes = switched_off(old)
     if keep_expired:
         retentions = [
@@ -338,19 +339,20 @@ def _restore_topics(
 
 
 def _new_node(
-    given: dict[str, str], brokers: list[int] | None, controllers: str | None, *, joins: bool
+    configured: dict[str, str], brokers: list[int] | None, controllers: str | None, *, joins: bool
 ) -> _NewNode:
     if joins and controllers is not None:
         raise click.UsageError("give one of --initial-controllers and --no-initial-controllers")
-    if not given.get("process.roles"):
-        settings = Settings.from_pairs(given)
+    if not configured.get("process.roles"):
+        settings = Settings.from_pairs(configured)
         if joins or controllers is not None or brokers not in (None, [settings.node_id]):
             raise click.UsageError(
                 "a node of a cluster needs its settings: give its --config, with process.roles"
             )
         return _NewNode(settings, NO_VOTERS, random_uuid(), [settings.node_id])
-    settings, named, directory_id = first_voters(given, controllers, is_alone=False)
-    directory_id, roles = directory_id or random_uuid(), settings.membership.roles
+    settings, named, directory_id = first_voters(configured, controllers, is_alone=False)
+    directory_id = directory_id or random_uuid()
+    roles = settings.membership.roles
     if brokers is None and (joins or controllers is not None or len(roles) == 1):
         raise click.UsageError("give the ids of all brokers of the new cluster with --brokers")
     brokers = brokers or [settings.node_id]
@@ -369,9 +371,8 @@ def _new_node(
 def _shared_id(restoration: Restoration, brokers: list[int], *, keep_expired: bool) -> str:
     """Derive the new cluster's id from what was restored, so that a node that restored something else cannot join."""
     erasures = sum(len(topic_erasures.entries) for topic_erasures in restoration.image.erasures.values())
-    restored = (
-        f"{restoration.point.name} {brokers} {erasures} {len(restoration.borrowing)}" + "+" * keep_expired
-    )
+    expiry_mark = "+" if keep_expired else ""
+    restored = f"{restoration.point.name} {brokers} {erasures} {len(restoration.borrowing)}{expiry_mark}"
     restored = " ".join([restored, *restoration.made_tiered])
     digest = bytearray(blake2b(restored.encode(), digest_size=16).digest())
     digest[0] &= 0x7F  # its text must not begin with "-"
@@ -393,7 +394,8 @@ def _fill(
     path: Path, reader: BackupReader, restoration: Restoration, node: _NewNode, cluster_id: str
 ) -> RestoredLogs:
     """Build the directory in a folder of its own, and move it up. meta.properties comes last."""
-    work, node_id = path / UNFINISHED, node.settings.node_id
+    work = path / UNFINISHED
+    node_id = node.settings.node_id
     files = {} if node.voters is None else restoration.metadata_files(node.voters)
     format_data_dir(str(work), cluster_id, node_id, node.directory_id, files)
     try:

@@ -103,7 +103,8 @@ class BackupReader(ReadWriteRunner):
             StoreFailure.THROTTLED,
         ):
             time.sleep(backoff_ns(failures) / 1e9)
-            answer, failures = self._client.perform(effect), failures + 1
+            answer = self._client.perform(effect)
+            failures += 1
         return answer
 
     def catalogues(self, source: str | None) -> list[Catalogue]:

@@ -182,7 +182,8 @@ def restore_topics(
 
 
 def _new_topic(image: Image, old: str, name: str, point: PointId) -> NewTopic:
-    topic, overrides = image.topic(old), image.own_config(old)
+    topic = image.topic(old)
+    overrides = image.own_config(old)
     if topic is None:
         raise RafkaError(f"the restore point of {iso(point.time_ms)} has no topic {old}: try another --at")
     if old in INTERNAL_TOPICS or KEY_IDS in overrides:

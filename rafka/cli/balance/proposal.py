@@ -140,23 +140,23 @@ def propose(admin: Admin, options: BalanceOptions, rate: int | None) -> BalanceP
     )
 
 
-def _moves(admin: Admin, found: ClusterPlacement, options: BalanceOptions) -> list[Move]:
+def _moves(admin: Admin, placement: ClusterPlacement, options: BalanceOptions) -> list[Move]:
     """Return the moves, including removals of replicas. Raises RafkaError if the goals cannot be met."""
-    brokers = [*found.brokers, *found.absent]
-    movable = _movable(found, options)
+    brokers = [*placement.brokers, *placement.absent]
+    movable = _movable(placement, options)
     replicas_max = options.replicas_max
     crowded = [partition for partition in movable if _has_too_many(partition, options)]
     if replicas_max is None or not crowded:
-        return _planned(brokers, movable, options, found.unfit)
+        return _planned(brokers, movable, options, placement.unfit)
     topics = sorted({partition.topic for partition in crowded})
     min_isr = admin.perform(lambda _: min_in_sync(topics), "looking at topics")
     check_least(topics, replicas_max, min_isr)
     trimmed = {
         (partition.topic, partition.index): partition
-        for partition in trim(brokers, crowded, replicas_max, options.drained, found)
+        for partition in trim(brokers, crowded, replicas_max, options.drained, placement)
     }
     remaining = [trimmed.get((partition.topic, partition.index), partition) for partition in movable]
-    planned = _planned(brokers, remaining, options, found.unfit)
+    planned = _planned(brokers, remaining, options, placement.unfit)
     after = {key: partition.replicas for key, partition in trimmed.items()}
     after |= {(move.topic, move.index): move.after for move in planned}
     moves = [
@@ -170,7 +170,7 @@ def _moves(admin: Admin, found: ClusterPlacement, options: BalanceOptions) -> li
         for partition in sorted(movable, key=lambda partition: (partition.topic, partition.index))
         if after.get((partition.topic, partition.index), partition.replicas) != partition.replicas
     ]
-    check_in_sync(moves, found.in_sync, min_isr)
+    check_in_sync(moves, placement.in_sync, min_isr)
     return moves
 
 
@@ -196,20 +196,20 @@ def _planned(
     return sorted(moves, key=lambda move: (move.topic, move.index))
 
 
-def _movable(found: ClusterPlacement, options: BalanceOptions) -> list[PlanPartition]:
+def _movable(placement: ClusterPlacement, options: BalanceOptions) -> list[PlanPartition]:
     """Return the partitions with a leader. Raises RafkaError if the options name something missing or stuck."""
-    node_ids = {broker.node_id for broker in (*found.brokers, *found.absent)}
-    node_ids = node_ids.union(*(partition.replicas for partition in found.partitions))
+    node_ids = {broker.node_id for broker in (*placement.brokers, *placement.absent)}
+    node_ids = node_ids.union(*(partition.replicas for partition in placement.partitions))
     for node in options.drained:
         if node not in node_ids:
             raise RafkaError(f"there is no broker {node}, and no replica on it")
-    topic_names = {partition.topic for partition in found.partitions}
+    topic_names = {partition.topic for partition in placement.partitions}
     for topic in options.topics:
         if topic not in topic_names:
             raise no_such_topic(topic, topic_names)
     movable = []
-    for partition in found.partitions:
-        if found.leaders.get((partition.topic, partition.index), -1) >= 0:
+    for partition in placement.partitions:
+        if placement.leaders.get((partition.topic, partition.index), -1) >= 0:
             movable.append(partition)
         elif not set(options.drained).isdisjoint(partition.replicas) or _has_too_many(partition, options):
             raise RafkaError(
@@ -219,9 +219,9 @@ def _movable(found: ClusterPlacement, options: BalanceOptions) -> list[PlanParti
     return movable
 
 
-def _has_too_many(one: PlanPartition, options: BalanceOptions) -> bool:
-    is_meant = not options.topics or one.topic in options.topics
-    return is_meant and options.replicas_max is not None and len(one.replicas) > options.replicas_max
+def _has_too_many(partition: PlanPartition, options: BalanceOptions) -> bool:
+    is_meant = not options.topics or partition.topic in options.topics
+    return is_meant and options.replicas_max is not None and len(partition.replicas) > options.replicas_max
 
 
 def show_proposal(found: BalanceProposal) -> None:
@@ -247,10 +247,13 @@ def show_proposal(found: BalanceProposal) -> None:
         show_table(["partition", "from", "to", "to copy"], rows)
         if len(found.moves) > SHOWN:
             click.echo(f"and {len(found.moves) - SHOWN} more: --json shows all")
-    summary = [f"{len(found.moves)} partitions to move"] * bool(found.moves)
-    summary += [f"{len(found.begun)} moves under way"] * bool(found.begun)
-    misled = found.standing.misled
-    summary += [f"{misled} preferred leaders to elect"] * bool(misled)
+    summary = []
+    if found.moves:
+        summary.append(f"{len(found.moves)} partitions to move")
+    if found.begun:
+        summary.append(f"{len(found.begun)} moves under way")
+    if misled := found.standing.misled:
+        summary.append(f"{misled} preferred leaders to elect")
     summary += [f"{size_text(found.copied_bytes - found.done_bytes)} to copy"]
     if found.seconds:
         summary += [f"about {time_text(found.seconds)} at {size_text(found.rate)}/s for each broker"]

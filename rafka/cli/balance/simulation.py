@@ -66,5 +66,5 @@ def show(told: BalanceOutcome) -> None:
     click.echo(f"{verdict} (hash {outcome.trace_hash})")
 
 
-def _share(taken: int, there: int) -> str:
-    return str(there) if taken == there else f"{taken} of {there}"
+def _share(taken: int, total: int) -> str:
+    return str(total) if taken == total else f"{taken} of {total}"

@@ -82,7 +82,9 @@ class PipelinedConnection:
 
     def receive(self) -> list[Any]:
         """Return the responses that are complete; they are valid until the next call. Raises RafkaError."""
-        buffer, start, end = self._buffer, 0, self._end - self._start
+        buffer = self._buffer
+        start = 0
+        end = self._end - self._start
         # Move the incomplete response of the previous call to the front of the buffer.
         if self._start and end:
             buffer[:end] = buffer[self._start : self._end]

@@ -156,7 +156,8 @@ class Load:
                 header = Header(batches, position)
                 position += max(header.size_bytes, HEADER_BYTES)
                 if position <= len(batches):
-                    records, next_offset = records + header.count, header.last_offset + 1
+                    records += header.count
+                    next_offset = header.last_offset + 1
         return records, next_offset
 
 

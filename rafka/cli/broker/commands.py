@@ -49,7 +49,8 @@ def list_brokers(*, bootstrap: str, as_json: bool) -> None:
     rows = []
     for info in brokers:
         address = None if info.address is None else join_address(*info.address)
-        state, version = "up" if info.is_up else "down", versions.get(info.node_id)
+        state = "up" if info.is_up else "down"
+        version = versions.get(info.node_id)
         rows.append([info.node_id, address, info.rack, state, info.replicas, info.leaders, version])
     columns = ["broker", "address", "rack", "state", "replicas", "leaders", "version"]
     show_listing(columns, rows, as_json=as_json)
@@ -77,7 +78,8 @@ def config(
     changes = configs.read_changes(pairs, keys)
     with ConnectionPool(bootstrap, []) as cluster:
         node_id = min(_selected(cluster, node))
-        connection, resource = cluster.node(node_id), configs.ConfigTarget(configs.BROKER, str(node_id))
+        connection = cluster.node(node_id)
+        resource = configs.ConfigTarget(configs.BROKER, str(node_id))
         if changes:
             target = configs.ConfigTarget(configs.BROKER, "") if node is None else resource
             _change(connection, target, resource, changes)
@@ -130,10 +132,8 @@ def loggers(
     rows: list[list[object]] = []
     with ConnectionPool(bootstrap, []) as cluster:
         for node_id in sorted(_selected(cluster, node)):
-            connection, resource = (
-                cluster.node(node_id),
-                configs.ConfigTarget(configs.BROKER_LOGGER, str(node_id)),
-            )
+            connection = cluster.node(node_id)
+            resource = configs.ConfigTarget(configs.BROKER_LOGGER, str(node_id))
             if changes:
                 configs.alter(connection, resource, changes)
             rows += (
@@ -197,8 +197,8 @@ def _selected(cluster: ConnectionPool, node: int | None) -> list[int]:
     return node_ids
 
 
-def _directory_rows(found: Directories) -> Iterator[list[object]]:
-    for node, directories in found.items():
+def _directory_rows(by_broker: Directories) -> Iterator[list[object]]:
+    for node, directories in by_broker.items():
         for directory in sorted(directories, key=lambda directory: directory.log_dir):
             if directory.error_code:
                 state = (
@@ -216,8 +216,8 @@ def _directory_rows(found: Directories) -> Iterator[list[object]]:
             yield [node, directory.log_dir, len(sizes), Size(sum(sizes)), *space, state]
 
 
-def _topic_rows(found: Directories) -> Iterator[list[object]]:
-    for node, directories in found.items():
+def _topic_rows(by_broker: Directories) -> Iterator[list[object]]:
+    for node, directories in by_broker.items():
         sizes: dict[str, list[int]] = {}
         for topic in (topic for directory in directories for topic in directory.topics):
             sizes.setdefault(topic.name, []).extend(replica.partition_size for replica in topic.partitions)

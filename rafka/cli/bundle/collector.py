@@ -97,20 +97,21 @@ class BundleCollector:
         with ConnectionPool(self._bootstrap, []) as pool:
             return run(pool, script)
 
-    def _ask_brokers(self, found: dict[str, Any]) -> None:
+    def _ask_brokers(self, description: dict[str, Any]) -> None:
         self.start("health.json", partial(self._ask, cluster.health))
         self.start("topics.json", partial(self._ask, cluster.topics))
-        for node, address in found["brokers"].items():
+        for node, address in description["brokers"].items():
             for name, script, then in (
                 ("settings", cluster.settings, partial(self._find_metrics, node, address.rpartition(":")[0])),
-                ("disks", cluster.disks, partial(self._find_node, found["cluster_id"], node)),
+                ("disks", cluster.disks, partial(self._find_node, description["cluster_id"], node)),
                 ("groups", cluster.groups, None),
             ):
                 self.start(f"node-{node}/{name}.json", partial(self._ask, partial(script, node)), then)
 
     def _find_metrics(self, node: int, host: str, settings: dict[str, str | None]) -> None:
         """Read the metrics at the broker's own host, whatever host its settings name."""
-        name, port = f"node-{node}/metrics.txt", (settings.get("metrics.listen") or "").rpartition(":")[2]
+        name = f"node-{node}/metrics.txt"
+        port = (settings.get("metrics.listen") or "").rpartition(":")[2]
         if port.isdecimal() and int(port):
             self.add_metrics(name, f"{host}:{port}")
         else:

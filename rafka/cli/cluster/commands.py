@@ -229,16 +229,16 @@ def restart(*, directory: Path, node_id: int | None, is_all: bool, as_json: bool
         _show_state(local, node, done, as_json=as_json)
 
 
-def _restart_all(found: "LocalCluster", *, as_json: bool) -> None:
+def _restart_all(local: "LocalCluster", *, as_json: bool) -> None:
     """Restart the nodes one at a time, and report each."""
     from rafka.cli.cluster.rolling_restart import restart_all
     from rafka.cli.terminal.output import show_json
 
     done: list[int] = []
-    for node in restart_all(found):
+    for node in restart_all(local):
         done.append(node.id)
         if not as_json:
-            click.echo(f"restarted node {node.id} ({len(done)} of {len(found.nodes)})")
+            click.echo(f"restarted node {node.id} ({len(done)} of {len(local.nodes)})")
     if as_json:
         show_json({"restarted": done})
     else:
@@ -268,12 +268,12 @@ def _signal(
         _show_state(local, node, done, as_json=as_json)
 
 
-def _show_state(found: "LocalCluster", node: "NodeProcess", done: str, *, as_json: bool) -> None:
+def _show_state(local: "LocalCluster", node: "NodeProcess", done: str, *, as_json: bool) -> None:
     """Print the action taken on a node; as JSON, the node's new state."""
     from rafka.cli.terminal.output import show_json
 
     if as_json:
-        show_json({"node": node.id, "state": found.state(node)})
+        show_json({"node": node.id, "state": local.state(node)})
     else:
         click.echo(f"{done} node {node.id}")
 
@@ -281,7 +281,7 @@ def _show_state(found: "LocalCluster", node: "NodeProcess", done: str, *, as_jso
 # ---- a new cluster -------------------------------------------------------------------------------
 
 
-def _new(directory: Path, count: int, port: int, given: dict[str, str]) -> "LocalCluster":
+def _new(directory: Path, count: int, port: int, overrides: dict[str, str]) -> "LocalCluster":
     """Create the directories and settings files of a new cluster, and write cluster.json last. Raises RafkaError."""
     import shutil
     import tomllib
@@ -298,12 +298,12 @@ def _new(directory: Path, count: int, port: int, given: dict[str, str]) -> "Loca
             f"{directory} holds {foreign_files[0]} and no cluster: choose an empty or a new directory"
         )
     for name in OWN:
-        if name in given:
+        if name in overrides:
             raise RafkaError(f"{name} is set for each node automatically: leave it out")
     ports = _ports(port, 2 * count)
     nodes = [NodeProcess(n + 1, ports[n], ports[count + n]) for n in range(count)]
     local = LocalCluster(directory, uuid_text(random_uuid()), nodes)
-    files = {f"node-{node.id}.toml": _settings(local, node, given) for node in nodes}
+    files = {f"node-{node.id}.toml": _settings(local, node, overrides) for node in nodes}
     for text in files.values():  # validate first: an existing cluster accepts no new settings
         Settings.from_pairs(with_references_resolved(dict(flatten(tomllib.loads(text), ""))))
     earlier_files = set(directory.iterdir())
@@ -314,42 +314,47 @@ def _new(directory: Path, count: int, port: int, given: dict[str, str]) -> "Loca
         local.save()
     except BaseException:  # without cluster.json the files would be orphans
         for entry in set(directory.iterdir()) - earlier_files:
-            shutil.rmtree(entry) if entry.is_dir() else entry.unlink()
+            if entry.is_dir():
+                shutil.rmtree(entry)
+            else:
+                entry.unlink()
         raise
     return local
 
 
-def _format(made: "LocalCluster") -> None:
+def _format(local: "LocalCluster") -> None:
     from rafka.core.node.quorum.bootstrap import formatted
     from rafka.core.raft.voters import ReplicaKey, Voter, VoterEndpoint, VoterSet
     from rafka.io.storage.datadir import format_data_dir, random_uuid
 
-    ids = {node.id: random_uuid() for node in made.nodes}
+    ids = {node.id: random_uuid() for node in local.nodes}
     voters = VoterSet(
         Voter(
             ReplicaKey(node.id, ids[node.id]),
             (VoterEndpoint("CONTROLLER", "127.0.0.1", node.controller_port),),
         )
-        for node in made.nodes
+        for node in local.nodes
     )
     files = formatted(voters, int(time.time() * 1000))
-    for node in made.nodes:
-        format_data_dir(str(made.data_dir(node)), made.cluster_id, node.id, ids[node.id], files)
+    for node in local.nodes:
+        format_data_dir(str(local.data_dir(node)), local.cluster_id, node.id, ids[node.id], files)
 
 
-def _settings(made: "LocalCluster", node: "NodeProcess", given: dict[str, str]) -> str:
-    replicas = min(3, len(made.nodes))
+def _settings(local: "LocalCluster", node: "NodeProcess", overrides: dict[str, str]) -> str:
+    replicas = min(3, len(local.nodes))
     settings = {
         "node.id": node.id,
         "process.roles": ["broker", "controller"],
         "listeners": [f"PLAINTEXT://127.0.0.1:{node.port}", f"CONTROLLER://127.0.0.1:{node.controller_port}"],
         "controller.listener.names": "CONTROLLER",
-        "controller.quorum.bootstrap.servers": [f"127.0.0.1:{voter.controller_port}" for voter in made.nodes],
+        "controller.quorum.bootstrap.servers": [
+            f"127.0.0.1:{voter.controller_port}" for voter in local.nodes
+        ],
         "default.replication.factor": replicas,
         "offsets.topic.replication.factor": replicas,
         "min.insync.replicas": max(1, replicas - 1),
     }
-    return toml_of(settings | given)
+    return toml_of(settings | overrides)
 
 
 def toml_of(settings: Mapping[str, object]) -> str:

@@ -148,7 +148,8 @@ class LocalCluster:
         Without a majority no node can take over leaderships. The remaining nodes then get a second signal, which skips
         the controlled shutdown.
         """
-        waiting, has_lost_majority = nodes, False
+        waiting = nodes
+        has_lost_majority = False
         forced: list[int] = []
         deadline = time.monotonic() + END_S
         self._tell_to_end(nodes)

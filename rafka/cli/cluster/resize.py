@@ -71,19 +71,19 @@ def remove(*, directory: Path, node_id: int, as_json: bool) -> None:
     show_bootstrap(cluster, as_json=as_json)
 
 
-def _running(found: "LocalCluster", nodes: "list[NodeProcess]") -> str:
+def _running(cluster: "LocalCluster", nodes: "list[NodeProcess]") -> str:
     """Return the addresses of the running nodes among these. Raises RafkaError if none runs."""
     from rafka.cli.cluster.processes import HOST, RUNNING
 
-    addresses = [f"{HOST}:{node.port}" for node in nodes if found.state(node) == RUNNING]
+    addresses = [f"{HOST}:{node.port}" for node in nodes if cluster.state(node) == RUNNING]
     if not addresses:
         raise RafkaError(
-            f"no other node of the cluster in {found.directory} runs: `rafka cluster up` starts them"
+            f"no other node of the cluster in {cluster.directory} runs: `rafka cluster up` starts them"
         )
     return ",".join(addresses)
 
 
-def _prepared(found: "LocalCluster") -> "NodeProcess":
+def _prepared(cluster: "LocalCluster") -> "NodeProcess":
     """Create a node's directory and settings. All but its id and addresses are copied from the first node."""
     from rafka.cli.cluster.processes import HOST, NodeProcess
     from rafka.cli.settings.files import read_config
@@ -92,17 +92,17 @@ def _prepared(found: "LocalCluster") -> "NodeProcess":
     from rafka.hosting.ports import steady_ports
     from rafka.io.storage.datadir import format_data_dir, random_uuid
 
-    node = NodeProcess(max(other.id for other in found.nodes) + 1, *steady_ports(2))
-    while found.data_dir(node).exists():  # left by an interrupted `remove`
+    node = NodeProcess(max(other.id for other in cluster.nodes) + 1, *steady_ports(2))
+    while cluster.data_dir(node).exists():  # left by an interrupted `remove`
         node.id += 1
     files = formatted(NO_VOTERS, time.time_ns() // 1_000_000)
-    format_data_dir(str(found.data_dir(node)), found.cluster_id, node.id, random_uuid(), files)
-    settings = read_config(str(found.directory / f"node-{found.nodes[0].id}.toml")) | {
+    format_data_dir(str(cluster.data_dir(node)), cluster.cluster_id, node.id, random_uuid(), files)
+    settings = read_config(str(cluster.directory / f"node-{cluster.nodes[0].id}.toml")) | {
         "node.id": str(node.id),
         "listeners": f"PLAINTEXT://{HOST}:{node.port},CONTROLLER://{HOST}:{node.controller_port}",
         "controller.quorum.bootstrap.servers": ",".join(
-            f"{HOST}:{other.controller_port}" for other in (*found.nodes, node)
+            f"{HOST}:{other.controller_port}" for other in (*cluster.nodes, node)
         ),
     }
-    (found.directory / f"node-{node.id}.toml").write_text(toml_of(settings), "utf-8")
+    (cluster.directory / f"node-{node.id}.toml").write_text(toml_of(settings), "utf-8")
     return node

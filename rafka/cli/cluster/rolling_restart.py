@@ -48,7 +48,7 @@ def restart_all(found: LocalCluster) -> Iterator[NodeProcess]:
 
 
 def _wait_for_step(
-    found: LocalCluster, outdated: Collection[int], excused: Collection[tuple[str, int]] | None
+    cluster: LocalCluster, outdated: Collection[int], excused: Collection[tuple[str, int]] | None
 ) -> tuple[NodeProcess | None, ClusterFacts]:
     """Wait until a node may be restarted, and return it with the cluster's state. The node is None when all are
     done.
@@ -59,7 +59,7 @@ def _wait_for_step(
     timer = RetryTimer(IN_SYNC_S)
     while True:
         try:
-            with BrokerConnection(found.bootstrap) as connection:
+            with BrokerConnection(cluster.bootstrap) as connection:
                 facts = run(connection, observe_cluster)
         except RafkaError as error:
             why = str(error)
@@ -71,14 +71,14 @@ def _wait_for_step(
             ]
             nodes = [
                 PlannedNode(node.id, is_controller=False, is_outdated=node.id in outdated)
-                for node in found.nodes
+                for node in cluster.nodes
             ]  # as plain brokers, so that the voters stay as they are
             step = next_step(NodeGoal(nodes, may_interrupt=True), evolve(facts, unserved=unserved))
             if step is None or step.action is NodeAction.RESTART:
-                return None if step is None else found.node(step.node), facts
+                return None if step is None else cluster.node(step.node), facts
             why = step.reason
         if not timer.wait(why):
-            raise RafkaError(f"{why}, after {IN_SYNC_S:.0f} s: see the broker logs in {found.directory}")
+            raise RafkaError(f"{why}, after {IN_SYNC_S:.0f} s: see the broker logs in {cluster.directory}")
 
 
 def _warn(facts: ClusterFacts) -> None:

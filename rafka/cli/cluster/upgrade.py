@@ -145,7 +145,8 @@ def _awaited(bootstrap: str, wait_s: float, *, is_rollback: bool) -> tuple[Upgra
         with BrokerConnection(bootstrap) as connection:
             return run(connection, observe_upgrade)
 
-    timer, rechecked_node = RetryTimer(wait_s), None
+    timer = RetryTimer(wait_s)
+    rechecked_node = None
     while True:
         facts = persist(observe, lambda: None, wait_s)
         step = _backwards(facts) if is_rollback else _forwards(facts)
@@ -186,7 +187,8 @@ def _restart(facts: UpgradeFacts, nodes: Sequence[int], release: int) -> _NextSt
     if step is None:
         return None
     if step.action is NodeAction.RESTART:
-        text, wait = f"restart node {step.node} with {_version(release)}", facts.step(())
+        text = f"restart node {step.node} with {_version(release)}"
+        wait = facts.step(())
         return _NextStep("restart", text, step.node, absence=wait.reason if wait else "")
     return _NextStep("refused", f"wait, as {step.reason}", reasons=[step.reason])
 

@@ -194,7 +194,8 @@ def validate(files: Sequence[Path], connects: bool, bootstrap: str, as_json: boo
                     with closed_afterwards(connector):
                         connector.check()
         first, last = pipeline.tasks[0], pipeline.tasks[-1]
-        source, sink = "topic" if first.reads else first.type_name, "topic" if last.writes else last.type_name
+        source = "topic" if first.reads else first.type_name
+        sink = "topic" if last.writes else last.type_name
         if as_json:
             show_json({"pipeline": pipeline.name, "source": source, "sink": sink})
         else:
@@ -244,7 +245,8 @@ def show_outcomes(
     from rafka.connect.records import from_json, to_json
     from rafka.formats.settings.toml import line_of
 
-    file, results = pipeline.path, []
+    file = pipeline.path
+    results = []
     watched = [WatchedTransform(step) for step in pipeline.tasks[0].transforms]
     task = attrs.evolve(pipeline.tasks[0], transforms=watched)
     records = (

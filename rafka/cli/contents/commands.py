@@ -209,12 +209,14 @@ def _show(action: "ContentsAction") -> None:
     )
 
 
-def _conclude(found: "ContentsPlan", declared: "Declarations", verb: str, options: ContentsOptions) -> None:
+def _conclude(
+    contents_plan: "ContentsPlan", declared: "Declarations", verb: str, options: ContentsOptions
+) -> None:
     """Print the deletions that a plan holds back, its problems and a summary; or the whole plan as JSON."""
     problems = [
         {"kind": problem.kind, "name": problem.name, "reason": problem.reason}
         | {"place": declared.place_of(problem.kind, problem.name, problem.reason)}
-        for problem in found.problems
+        for problem in contents_plan.problems
     ]
     if options["as_json"]:
         actions, kept = (
@@ -222,20 +224,22 @@ def _conclude(found: "ContentsPlan", declared: "Declarations", verb: str, option
                 {"verb": action.verb, "kind": action.kind, "name": action.name, "reason": action.reason}
                 for action in listed
             ]
-            for listed in (found.actions, found.kept)
+            for listed in (contents_plan.actions, contents_plan.kept)
         )
         show_json({"actions": actions, "kept": kept, "problems": problems})
         return
-    for action in found.kept:
+    for action in contents_plan.kept:
         click.echo(f"keep   {_line(action.kind, action.name, action.reason)}")
-    for problem, details in zip(found.problems, problems, strict=True):
+    for problem, details in zip(contents_plan.problems, problems, strict=True):
         line = _line(problem.kind, problem.name, problem.reason)
         click.echo(f"Error: {details['place']}: {line}" if details["place"] else f"Error: {line}", err=True)
-    parts = [f"{counted(len(found.actions), 'change')} {verb}" if found.actions else "no changes"]
-    if found.problems:
-        parts.append(counted(len(found.problems), "problem"))
-    if found.kept:
+    parts = [
+        f"{counted(len(contents_plan.actions), 'change')} {verb}" if contents_plan.actions else "no changes"
+    ]
+    if contents_plan.problems:
+        parts.append(counted(len(contents_plan.problems), "problem"))
+    if contents_plan.kept:
         parts.append(
-            f"{len(found.kept):,} kept {'until all else is done' if options['prune'] else 'without --prune'}"
+            f"{len(contents_plan.kept):,} kept {'until all else is done' if options['prune'] else 'without --prune'}"
         )
     click.echo("; ".join(parts))
