@@ -44,7 +44,7 @@ _LEFT_BEHIND = {
         ),
     ),
 }
-"""By feature: the topic that its first use creates, and what that means at level 0."""
+"""For each feature, the topic that its first use creates, and the warning for a downgrade to level 0 after that."""
 
 _dry_run = click.option(
     "--dry-run", is_flag=True, help="Check that every node allows the change, without making it."
@@ -64,18 +64,18 @@ def feature() -> None:
 @with_broker
 def list_(*, bootstrap: str, as_json: bool) -> None:
     """Show the cluster's level of each feature, and the levels that the answering node supports."""
-    with BrokerConnection(bootstrap) as wire:
-        described = _described(wire)
+    with BrokerConnection(bootstrap) as connection:
+        described = _described(connection)
     levels = _levels(described)
     rows = [
         {
-            "feature": one.name,
-            "level": levels[one.name],
-            "lowest": one.min_version,
-            "highest": one.max_version,
+            "feature": supported.name,
+            "level": levels[supported.name],
+            "lowest": supported.min_version,
+            "highest": supported.max_version,
         }
-        for one in sorted(described.supported_features, key=lambda one: one.name)
-        if one.name != RELEASE_FEATURE
+        for supported in sorted(described.supported_features, key=lambda supported: supported.name)
+        if supported.name != RELEASE_FEATURE
     ]
     (show_json if as_json else show_rows)(rows)
 
@@ -119,16 +119,18 @@ def _left_behind(bootstrap: str, wanted: Mapping[str, int]) -> list[str]:
     if not warnings:
         return []
     topics = [MetadataRequestTopic(name=name) for name in warnings]
-    with BrokerConnection(bootstrap) as wire:
-        answer = wire.call(MetadataRequest(topics=topics, allow_auto_topic_creation=False), MetadataResponse)
-    found = []
+    with BrokerConnection(bootstrap) as connection:
+        answer = connection.call(
+            MetadataRequest(topics=topics, allow_auto_topic_creation=False), MetadataResponse
+        )
+    applicable = []
     for topic in answer.topics:
         warning = warnings[topic.name or ""]
         if topic.error_code == ErrorCode.TOPIC_AUTHORIZATION_FAILED:
-            found.append(f"you may not describe {topic.name}. If it exists, {warning}")
+            applicable.append(f"you may not describe {topic.name}. If it exists, {warning}")
         elif topic.error_code != ErrorCode.UNKNOWN_TOPIC_OR_PARTITION:
-            found.append(warning)
-    return found
+            applicable.append(warning)
+    return applicable
 
 
 def _parsed(pairs: tuple[str, ...]) -> dict[str, int]:
@@ -161,14 +163,16 @@ def update_levels(
         FeatureUpdateKey(feature=name, max_version_level=n, upgrade_type=way) for name, n in wanted.items()
     ]
     request = UpdateFeaturesRequest(feature_updates=updates, validate_only=dry_run)
-    with BrokerConnection(bootstrap) as wire:
-        levels = dict.fromkeys(ADVERTISED_FEATURES, 0) | _levels(_described(wire))
+    with BrokerConnection(bootstrap) as connection:
+        levels = dict.fromkeys(ADVERTISED_FEATURES, 0) | _levels(_described(connection))
         for name in wanted:
             if name not in levels:
                 hint = nearest(name, levels) or "see `rafka feature list`"
                 raise RafkaError(f"there is no feature {name!r}: {hint}")
         answer = until_ready(
-            lambda: wire.call(request, UpdateFeaturesResponse), lambda one: one.error_code, TRANSIENT
+            lambda: connection.call(request, UpdateFeaturesResponse),
+            lambda response: response.error_code,
+            TRANSIENT,
         )
     check(answer.error_code, "features", answer.error_message)
     for result in answer.results:
@@ -183,5 +187,5 @@ def _described(wire: BrokerConnection) -> ApiVersionsResponse:
 
 
 def _levels(described: ApiVersionsResponse) -> dict[str, int]:
-    finalized = {one.name: one.max_version_level for one in described.finalized_features}
-    return {one.name: 0 for one in described.supported_features} | finalized
+    finalized = {entry.name: entry.max_version_level for entry in described.finalized_features}
+    return {entry.name: 0 for entry in described.supported_features} | finalized

@@ -49,20 +49,20 @@ def health(ctx: click.Context, *, wait_s: float, bootstrap: str, as_json: bool) 
     timer = RetryTimer(wait_s)
     while True:
         try:
-            with BrokerConnection(bootstrap, ANSWER_S) as wire:
-                found = run(wire, cluster_health)
+            with BrokerConnection(bootstrap, ANSWER_S) as connection:
+                report = run(connection, cluster_health)
         except Unavailable as error:
             if not timer.wait(str(error)):
                 raise
             continue
-        troubles = list(problems(found))
-        if found.is_healthy or not timer.wait(troubles[0]):
+        troubles = list(problems(report))
+        if report.is_healthy or not timer.wait(troubles[0]):
             break
     if as_json:
-        show_json(as_data(found, troubles))
+        show_json(as_data(report, troubles))
     else:
-        click.echo("\n".join([*(troubles or [summary(found)]), *notices(found)]))
-    ctx.exit(0 if found.is_healthy else UNHEALTHY)
+        click.echo("\n".join([*(troubles or [summary(report)]), *notices(report)]))
+    ctx.exit(0 if report.is_healthy else UNHEALTHY)
 
 
 def as_data(found: ClusterHealth, troubles: list[str]) -> dict[str, object]:
@@ -71,7 +71,7 @@ def as_data(found: ClusterHealth, troubles: list[str]) -> dict[str, object]:
     if found.quorum is not None:
         quorum = {
             "leader": found.quorum.leader_id,
-            "voters": [one.node_id for one in found.quorum.voters],
+            "voters": [voter.node_id for voter in found.quorum.voters],
             "silent": found.quorum.silent,
             "late": found.quorum.late,
         }
@@ -92,7 +92,7 @@ def as_data(found: ClusterHealth, troubles: list[str]) -> dict[str, object]:
             {"broker": node, "replicas": list(map(str, names))}
             for node, names in found.offline_replicas.items()
         ],
-        "receipts": [attrs.asdict(one) for one in found.receipts],  # type: ignore[arg-type]  # an attrs class
+        "receipts": [attrs.asdict(entry) for entry in found.receipts],  # type: ignore[arg-type]  # an attrs class
         "moving": [{"topic": topic, "partition": index} for topic, index in found.reassigning],
         **_faults(found.faults),
         **({"mirrors": list(found.mirrors)} if found.mirrors else {}),
@@ -104,37 +104,41 @@ def as_data(found: ClusterHealth, troubles: list[str]) -> dict[str, object]:
 
 def _faults(faults: ServiceFaults) -> dict[str, object]:
     return {
-        "full_disks": [attrs.asdict(one) for one in faults.full_disks],  # type: ignore[arg-type]
-        "unserved": [attrs.asdict(one) for one in faults.unserved],  # type: ignore[arg-type]
+        "full_disks": [attrs.asdict(disk) for disk in faults.full_disks],  # type: ignore[arg-type]
+        "unserved": [attrs.asdict(partition) for partition in faults.unserved],  # type: ignore[arg-type]
         "stuck_transactions": [
             {
-                "transactional_id": one.transactional_id,
-                "state": one.state,
-                "coordinator": one.coordinator,
-                "partitions": list(map(str, one.partitions)),
+                "transactional_id": transaction.transactional_id,
+                "state": transaction.state,
+                "coordinator": transaction.coordinator,
+                "partitions": list(map(str, transaction.partitions)),
             }
-            for one in faults.stuck
+            for transaction in faults.stuck
         ],
         "hanging_transactions": [
-            {**one.place._asdict(), "producer_id": one.producer_id, "start_offset": one.start_offset}
-            for one in faults.hanging
+            {
+                **transaction.place._asdict(),
+                "producer_id": transaction.producer_id,
+                "start_offset": transaction.start_offset,
+            }
+            for transaction in faults.hanging
         ],
         "loading_coordinators": list(faults.loading),
-        "shortened_logs": [attrs.asdict(one) for one in faults.shortened],  # type: ignore[arg-type]
+        "shortened_logs": [attrs.asdict(log) for log in faults.shortened],  # type: ignore[arg-type]
     }
 
 
 def _rows(found: ClusterHealth, trouble: str) -> list[dict[str, object]]:
     return [
         {
-            "topic": one.topic,
-            "partition": one.partition,
-            "leader": one.leader,
-            "replicas": one.replicas,
-            "in_sync": one.in_sync,
-            "eligible": one.eligible,
-            "min_in_sync": one.min_in_sync,
+            "topic": partition.topic,
+            "partition": partition.partition,
+            "leader": partition.leader,
+            "replicas": partition.replicas,
+            "in_sync": partition.in_sync,
+            "eligible": partition.eligible,
+            "min_in_sync": partition.min_in_sync,
         }
-        for one in found.unhealthy
-        if one.problem == trouble
+        for partition in found.unhealthy
+        if partition.problem == trouble
     ]

@@ -60,24 +60,25 @@ def _cached(name: str) -> Iterator[None]:
     """Serve the block's imports from the cache of that name. Afterwards, add the modules that it lacked."""
     path = cache_from_source(os.path.join(ROOT, f"{name}-{FINDER.build}.py"))
     finder = CacheFinder(_read(path))
-    at = sys.meta_path.index(PathFinder)
+    position = sys.meta_path.index(PathFinder)
     # The list is replaced, not changed: another thread may be going through it.
-    sys.meta_path = [*sys.meta_path[:at], finder, *sys.meta_path[at:]]
+    sys.meta_path = [*sys.meta_path[:position], finder, *sys.meta_path[position:]]
     try:
         yield
     finally:
-        sys.meta_path = [one for one in sys.meta_path if one is not finder]
+        sys.meta_path = [other for other in sys.meta_path if other is not finder]
     if finder.missed and not sys.dont_write_bytecode:
         with suppress(OSError):
             _write(path, finder.missed)
 
 
 class CacheFinder:
-    """The import hook of one cache. missed: the modules of Rafka that were imported without it."""
+    """The import hook that serves modules from one cache."""
 
     def __init__(self, entries: dict[str, CacheEntry]) -> None:
         self._entries = entries
         self.missed: list[str] = []
+        """The modules of Rafka that were imported although the cache lacks them."""
 
     def find_spec(self, name: str, _path: object = None, _target: object = None, /) -> ModuleSpec | None:
         """Locate a cached module; None leaves any other to the usual finder."""
@@ -94,14 +95,14 @@ class CacheFinder:
 
 
 class CacheLoader(SourceFileLoader):
-    """The usual loader, with the code for the first import at hand."""
+    """A source file loader that uses the cached code for the module's first import."""
 
     def __init__(self, name: str, source: str, code: CodeType) -> None:
         super().__init__(name, source)
         self._code: CodeType | None = code
 
     def get_code(self, fullname: str) -> CodeType | None:
-        """Return the module's code, and let go of it."""
+        """Return the cached code once, and drop the reference to it. Later calls load the code in the usual way."""
         code, self._code = self._code, None
         return code or super().get_code(fullname)
 
@@ -144,7 +145,11 @@ def _write(path: str, names: list[str]) -> None:
 
 
 def _header() -> bytes:
-    """Return what a cache must begin with: the entries of a copied installation name the original's files."""
+    """Return the bytes that a cache must begin with.
+
+    They include the installation's path, since the entries in a copied installation would name the original's
+    files.
+    """
     return MAGIC_NUMBER + os.fsencode(ROOT) + b"\0"
 
 

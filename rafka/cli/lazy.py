@@ -12,7 +12,7 @@ from rafka.cli.imports import load, without_collections
 
 
 class LazyGroup(CommandGroup):
-    """A group with commands in other modules. elsewhere: `module:attribute` by command name."""
+    """A group with commands in other modules. `elsewhere` maps each such command's name to `module:attribute`."""
 
     def __init__(self, *args: Any, elsewhere: Mapping[str, str], **attributes: Any) -> None:
         super().__init__(*args, **attributes)

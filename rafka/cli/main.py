@@ -105,7 +105,7 @@ GROUPS = {
     },
 }
 """The commands under the headings that `rafka --help` shows."""
-COMMANDS = {name: place for group in GROUPS.values() for name, place in group.items()}
+COMMANDS = {name: location for group in GROUPS.values() for name, location in group.items()}
 """The module and attribute of each command."""
 
 
@@ -157,8 +157,10 @@ class Root(LazyGroup):
             return self._invoke(ctx)
         except click.ClickException as error:
             if wants_json:
-                kind = UsageErrorAsJson if error.exit_code == UsageErrorAsJson.exit_code else ErrorAsJson
-                raise kind(error.format_message()) from error
+                error_class = (
+                    UsageErrorAsJson if error.exit_code == UsageErrorAsJson.exit_code else ErrorAsJson
+                )
+                raise error_class(error.format_message()) from error
             raise
 
     def _invoke(self, ctx: click.Context) -> Any:

@@ -1,4 +1,4 @@
-"""A cluster's contents as the TOML that `toml_file` reads."""
+"""Writes a cluster's contents as TOML for `rafka export`, in the format that `toml_file.py` reads."""
 
 import json
 import re
@@ -20,13 +20,14 @@ _WHOLE = re.compile(r"0|-?[1-9][0-9]{0,17}")
 
 
 def toml_of(scope: WantedContents, found: ObservedContents, schemas: Mapping[str, SubjectSchema]) -> str:
-    """Return all that is within the prefixes of `scope`."""
+    """Return the TOML for those observed contents and schemas whose names are within the prefixes of `scope`."""
     tables = [*_named(scope, found), *_acls(scope, found), *_quotas(scope, found), *_schemas(schemas)]
     tables += _mirrors(scope, found)
     return "\n".join(tables)
 
 
 def _text(content: object) -> str:
+    """Return a value as TOML. Text uses the literal forms where they avoid escapes."""
     match content:
         case float() if content.is_integer() and abs(content) < 1 << 63:
             return str(int(content))
@@ -49,7 +50,7 @@ def _key(name: str) -> str:
 
 
 def _pairs(fields: Mapping[str, object]) -> list[str]:
-    return [f"{key} = {_text(one)}" for key, one in fields.items() if one is not None]
+    return [f"{key} = {_text(content)}" for key, content in fields.items() if content is not None]
 
 
 def _table(header: str, fields: Mapping[str, object]) -> str:
@@ -81,12 +82,15 @@ def _mirrors(scope: WantedContents, found: ObservedContents) -> Iterator[str]:
 
 
 def _named(scope: WantedContents, found: ObservedContents) -> Iterator[str]:
+    """Yield the tables of the cluster's settings, its tenants, its topics and its users."""
     if scope.covers("cluster", "") and (settings := _settings(found.cluster, "")):
         yield _table("[cluster]", settings)
-    for name, own in sorted(found.tenants.items()):
+    for name, overrides in sorted(found.tenants.items()):
         if scope.covers("tenant", name):
-            lists = {key: list(principals_in(own[key])) for key in ("users", "admins") if key in own}
-            settings = _settings({key: text for key, text in own.items() if key in TENANT_KEYS})
+            lists = {
+                key: list(principals_in(overrides[key])) for key in ("users", "admins") if key in overrides
+            }
+            settings = _settings({key: text for key, text in overrides.items() if key in TENANT_KEYS})
             yield _table(f"[tenants.{_key(name)}]", {**lists, **settings})
     for name, topic in sorted(found.topics.items()):
         if topic.is_mirrored:
@@ -101,35 +105,42 @@ def _named(scope: WantedContents, found: ObservedContents) -> Iterator[str]:
 
 
 def _acls(scope: WantedContents, found: ObservedContents) -> Iterator[str]:
+    """Yield as few `[[acls]]` tables as possible, by grouping operations per resource and then resources per rule."""
     operations = defaultdict[tuple[str, bool, bool, str, str], list[str]](list)
-    for acl in sorted(one for one in found.acls if is_own_acl(scope, one)):
+    for acl in sorted(entry for entry in found.acls if is_own_acl(scope, entry)):
         is_cluster = acl.resource_type is ResourceType.CLUSTER
         resource = "cluster" if is_cluster else f"{word_of(acl.resource_type)}:{acl.name}"
         flags = acl.pattern_type is PatternType.PREFIXED, acl.permission is AclPermission.DENY
         operations[acl.principal, *flags, acl.host, resource].append(word_of(acl.operation))
     resources = defaultdict[tuple[str, bool, bool, str, tuple[str, ...]], list[str]](list)
-    for (principal, is_prefix, denies, host, resource), words in sorted(operations.items()):
-        resources[principal, is_prefix, denies, host, tuple(words)].append(resource)
+    for (principal, is_prefix, denies, host, resource), operation_names in sorted(operations.items()):
+        resources[principal, is_prefix, denies, host, tuple(operation_names)].append(resource)
     for (principal, is_prefix, denies, host, actions), names in resources.items():
         rule = {"user": principal, "operations": list(actions), "resources": names}
-        rare = {
+        optional = {
             "prefix": is_prefix or None,
             "deny": denies or None,
             "host": None if host == WILDCARD else host,
         }
-        yield _table("[[acls]]", {**rule, **rare})
+        yield _table("[[acls]]", {**rule, **optional})
 
 
 def _quotas(scope: WantedContents, found: ObservedContents) -> Iterator[str]:
     for entity in sorted(found.quotas, key=entity_text):
         if is_own_quota(scope, entity):
             names = {kind: DEFAULT_ENTITY if name is None else name for kind, name in entity}
-            whose = {key: names.get(kind) for key, kind in ENTITY_KEYS.items()}
-            yield _table("[[quotas]]", {**whose, **dict(sorted(found.quotas[entity].items()))})
+            entity_fields = {key: names.get(kind) for key, kind in ENTITY_KEYS.items()}
+            yield _table("[[quotas]]", {**entity_fields, **dict(sorted(found.quotas[entity].items()))})
 
 
 def _schemas(schemas: Mapping[str, SubjectSchema]) -> Iterator[str]:
-    for name, one in schemas.items():
-        references = [dict(zip(("name", "subject", "version"), row, strict=True)) for row in one.references]
-        fields = {"format": one.format, "compatibility": one.compatibility, "references": references or None}
-        yield _table(f"[schemas.{_key(name)}]", {**fields, "text": one.text})
+    for name, schema in schemas.items():
+        references = [
+            dict(zip(("name", "subject", "version"), row, strict=True)) for row in schema.references
+        ]
+        fields = {
+            "format": schema.format,
+            "compatibility": schema.compatibility,
+            "references": references or None,
+        }
+        yield _table(f"[schemas.{_key(name)}]", {**fields, "text": schema.text})

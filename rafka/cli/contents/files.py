@@ -1,4 +1,4 @@
-"""The files and directories of `plan` and `apply`, in TOML or as Strimzi's resources."""
+"""Finds and reads the files of `rafka plan` and `rafka apply`, which are TOML or Kubernetes resources in YAML."""
 
 import sys
 from collections.abc import Iterator, Sequence
@@ -24,7 +24,7 @@ def read_files(paths: Sequence[Path]) -> Declarations:
     """Read files, and those below directories. Raises RafkaError, which names the line, and OSError."""
     declared = Declarations()
     resources = None
-    for file in {one.resolve(): one for path in paths for one in _files_in(path)}.values():
+    for file in {candidate.resolve(): candidate for path in paths for candidate in _files_in(path)}.values():
         try:
             text = _text_of(file)
             if _is_toml(file, text):
@@ -44,13 +44,16 @@ def read_files(paths: Sequence[Path]) -> Declarations:
 def _files_in(path: Path) -> list[Path]:
     if path == STANDARD_INPUT or not path.is_dir():
         return [path]
-    if not (found := list(_below(path, {path.resolve()}))):
+    if not (files := list(_below(path, {path.resolve()}))):
         raise RafkaError(f"{path} has no file whose name ends in {', '.join(SUFFIXES)}")
-    return found
+    return files
 
 
 def _below(folder: Path, seen: set[Path]) -> Iterator[Path]:
-    """A folder that cannot be read is an error, since pruning would delete what it declares."""
+    """Yield the files below a folder, recursively. `seen` holds the visited folders, since links may form a cycle.
+
+    A folder that cannot be read raises an error, since `--prune` would otherwise delete what its files declare.
+    """
     for entry in sorted(folder.iterdir()):
         if entry.name.startswith("."):
             continue

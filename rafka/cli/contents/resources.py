@@ -1,4 +1,4 @@
-"""Kubernetes' files: the topics and users among their resources, and the Secrets that hold the users' passwords."""
+"""Reads topics and users from Kubernetes resources, Strimzi's or Rafka's, and users' passwords from Secrets."""
 
 from base64 import b64decode
 from pathlib import Path
@@ -25,17 +25,21 @@ UNMANAGED = {
     "rafka.io/pause": "true",
     "rafka.io/delete": "true",
 }
+"""The annotations, with their values, that tell `rafka apply` to leave a resource alone."""
 
 
 class _Resource(NamedTuple):
+    """One Kubernetes resource, and where it stands in its file."""
+
     content: dict[str, Any]
     place: FilePlace
 
     def at(self, *keys: str) -> Any:
-        found: Any = self.content
+        """Return the value at a path of keys, or None if there is none."""
+        node: Any = self.content
         for key in keys:
-            found = found.get(key) if isinstance(found, dict) else None
-        return found
+            node = node.get(key) if isinstance(node, dict) else None
+        return node
 
     @property
     def is_unmanaged(self) -> bool:
@@ -45,7 +49,7 @@ class _Resource(NamedTuple):
 
 
 class ResourceFiles:
-    """Collects the resources of all files first, since a Secret may follow its user."""
+    """The Kubernetes resources of all files. They are collected before use, since a Secret may follow its user."""
 
     def __init__(self) -> None:
         self._resources: list[_Resource] = []
@@ -59,15 +63,15 @@ class ResourceFiles:
     def add_to(self, declared: Declarations) -> None:
         """Declare the topics and users. Raises RafkaError."""
         self._check_one_cluster()
-        for one in self._resources:
+        for resource in self._resources:
             try:
-                _check_keys(one)
-                if one.content["kind"] in TOPICS:
-                    _add_topic(declared, one)
+                _check_keys(resource)
+                if resource.content["kind"] in TOPICS:
+                    _add_topic(declared, resource)
                 else:
-                    self._add_user(declared, one)
+                    self._add_user(declared, resource)
             except SettingError as error:
-                raise RafkaError(printable(f"{one.place.within(*error.path)}: {error}")) from None
+                raise RafkaError(printable(f"{resource.place.within(*error.path)}: {error}")) from None
 
     def _take(self, content: Any, place: FilePlace) -> None:
         match content:
@@ -88,10 +92,10 @@ class ResourceFiles:
 
     def _check_one_cluster(self) -> None:
         places = {
-            str(name): one.place.within("metadata", "labels", label)
-            for one in reversed(self._resources)
+            str(name): resource.place.within("metadata", "labels", label)
+            for resource in reversed(self._resources)
             for label in CLUSTER_LABELS
-            if (name := one.at("metadata", "labels", label)) is not None
+            if (name := resource.at("metadata", "labels", label)) is not None
         }
         if len(places) > 1:
             (name, place), (other, before), *_ = places.items()

@@ -1,4 +1,8 @@
-"""One cluster and its registry, as `plan`, `apply` and `export` see and change them."""
+"""Observes and changes one cluster and its schema registry, for `rafka plan`, `apply` and `export`.
+
+The comparison itself is in `rafka.contents`. Its result is a plan: the actions that would make the cluster match
+the files, and the problems that no action can solve.
+"""
 
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import suppress
@@ -43,50 +47,57 @@ def subjects_at(url: str | None, authority: str | None, wanted: WantedContents) 
 
 @attrs.define
 class ContentsSession:
-    """The methods raise RafkaError.
-
-    new_passwords, new_secrets: the users and the mirrors whose secrets the first plan sets.
-    """
+    """One run of `rafka plan` or `rafka apply` against a cluster. Its methods raise RafkaError."""
 
     admin: Admin
     subjects: "RegistrySubjects | None"
+    """None if no registry was given, or the files need none."""
     wanted: WantedContents
     prune: bool
+    """Whether to delete what the files do not declare."""
     new_passwords: frozenset[str]
+    """The users whose passwords the first plan sets. Passwords cannot be compared, so later plans leave them out."""
     new_secrets: frozenset[str] = frozenset()
+    """The mirrors whose secrets the first plan sets."""
 
     def observe(self) -> ObservedContents:
         """Return the contents of the cluster and of its registry."""
-        found = self.admin.perform(
+        observed = self.admin.perform(
             lambda cluster: observe_contents(cluster, self.wanted), "reading the cluster"
         )
         if self.subjects is None:
-            found = evolve(found, unreadable={**found.unreadable, "schema": NO_REGISTRY})
-        own = credentials.current()
+            observed = evolve(observed, unreadable={**observed.unreadable, "schema": NO_REGISTRY})
+        security = credentials.current()
         return evolve(
-            found,
+            observed,
             schemas={} if self.subjects is None else self.subjects.observe(),
             stale_passwords=self.new_passwords,
             stale_mirrors=self.new_secrets,
-            login=own.properties.get(USERNAME) if own else None,
+            login=security.properties.get(USERNAME) if security else None,
         )
 
     def checked(self, plan: ContentsPlan) -> ContentsPlan:
-        """Return a plan in which what the cluster would refuse is a problem. A user who may only read learns less."""
+        """Validate a plan's actions with the cluster, and turn those that it would refuse into problems.
+
+        An action that is refused only for lack of permission stays in the plan, so that a read-only user can plan
+        too.
+        """
         refused = [
-            one
+            failure
             for _, failed in self._perform(plan.actions, validate_only=True)
-            for one in failed
-            if not isinstance(one.error, NotAuthorized) and getattr(one.error, "status", 0) != FORBIDDEN
+            for failure in failed
+            if not isinstance(failure.error, NotAuthorized)
+            and getattr(failure.error, "status", 0) != FORBIDDEN
         ]
-        left_out = {_identity(one.action) for one in refused}
-        actions = [one for one in plan.actions if _identity(one) not in left_out]
+        left_out = {_identity(failure.action) for failure in refused}
+        actions = [action for action in plan.actions if _identity(action) not in left_out]
         return ContentsPlan(actions, [*plan.problems, *map(_problem, refused)], plan.kept)
 
     def apply(self, observed: ObservedContents, report: Callable[[ContentsAction], None]) -> ContentsPlan:
-        """Perform the plan, report each action that is done, and return those with the problems that remain.
+        """Perform the plan and report each completed action. Return those actions with the problems that remain.
 
-        Pruning comes last, and only if all else is done. It takes only what the first plan has named.
+        The cluster is observed and planned again after each round. Deletions by `--prune` come last, only if
+        everything else has succeeded, and only as far as the first plan named them.
         """
         first = plan = plan_contents(self.wanted, observed, prune=self.prune)
         self.new_passwords = self.new_secrets = frozenset()
@@ -96,8 +107,8 @@ class ContentsSession:
         def perform(actions: Sequence[ContentsAction]) -> None:
             for batch, failures in self._perform(actions, validate_only=False):
                 failed.extend(failures)
-                refused = {_identity(one.action) for one in failures}
-                for action in (one for one in batch if _identity(one) not in refused):
+                refused = {_identity(failure.action) for failure in failures}
+                for action in (candidate for candidate in batch if _identity(candidate) not in refused):
                     done.append(action)
                     report(action)
             self._await_brokers(observed.brokers, done)
@@ -105,25 +116,35 @@ class ContentsSession:
         timer = retry.RetryTimer(retry.OUTAGE_S)
         while True:
             tried = {_identity(one) for one in (*done, *(one.action for one in failed))}
-            waits = [one for one in plan.problems if one.is_temporary]
-            if due := [one for one in plan.actions if not one.is_pruning and _identity(one) not in tried]:
+            temporary = [problem for problem in plan.problems if problem.is_temporary]
+            if due := [
+                action for action in plan.actions if not action.is_pruning and _identity(action) not in tried
+            ]:
                 perform(due)
-            elif failed or not waits or not timer.wait(f"{waits[0].kind} {waits[0].name}: {waits[0].reason}"):
+            elif (
+                failed
+                or not temporary
+                or not timer.wait(f"{temporary[0].kind} {temporary[0].name}: {temporary[0].reason}")
+            ):
                 break
             plan = plan_contents(self.wanted, self.observe(), prune=self.prune)
-        pruning = [one for one in first.actions if one.is_pruning]
+        pruning = [action for action in first.actions if action.is_pruning]
         if pruning and not (failed or plan.problems):
             perform(pruning)
             pruning, plan = [], plan_contents(self.wanted, self.observe(), prune=self.prune)
         known = {_identity(one) for one in (*pruning, *(one.action for one in failed))}
         left = [one for one in plan.actions if _identity(one) not in known]
-        problems = [ContentsProblem(one.kind, one.name, f"it still differs: {one.reason}") for one in left]
+        problems = [
+            ContentsProblem(action.kind, action.name, f"it still differs: {action.reason}") for action in left
+        ]
         return ContentsPlan(done, [*plan.problems, *map(_problem, failed), *problems], first.kept + pruning)
 
     def _perform(
         self, actions: Sequence[ContentsAction], *, validate_only: bool
     ) -> Iterator[tuple[Sequence[ContentsAction], list[FailedAction]]]:
-        """Yield each batch with its failures. Each has the whole timeout, however long the plan is."""
+        """Yield each batch of actions with its failures. Every batch gets the whole timeout, however long the plan
+        is.
+        """
 
         def failures(batch: Sequence[ContentsAction]) -> list[FailedAction]:
             return self.admin.perform(
@@ -131,14 +152,14 @@ class ContentsSession:
                 "changing the cluster",
             )
 
-        for batch in batches_of([one for one in actions if one.kind != "schema"]):
+        for batch in batches_of([action for action in actions if action.kind != "schema"]):
             yield batch, failures(batch)
-        if self.subjects is not None and (batch := [one for one in actions if one.kind == "schema"]):
+        if self.subjects is not None and (batch := [action for action in actions if action.kind == "schema"]):
             yield batch, self.subjects.perform(batch, validate_only=validate_only)
 
     def _await_brokers(self, brokers: Sequence[int], done: Sequence[ContentsAction]) -> None:
         """Wait briefly until each broker that answers shows the changes, to clients and to the next plan."""
-        changes = {_identity(one) for one in done if one.kind != "schema"}
+        changes = {_identity(action) for action in done if action.kind != "schema"}
 
         def lags(cluster: NetworkClient, node: int) -> Steps[bool]:
             with suppress(ClientError):
@@ -159,6 +180,7 @@ class ContentsSession:
 
 
 def _identity(action: ContentsAction) -> tuple[object, ...]:
+    """Return a key by which the same action is recognized in successive plans."""
     topic_id = action.edit.topic_id if isinstance(action.edit, TopicDeletion) else None
     return action.verb, action.kind, action.name, action.reason, topic_id
 

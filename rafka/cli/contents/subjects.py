@@ -1,4 +1,7 @@
-"""The subjects of any registry with Confluent's API, as contents. It needs the extra `schemas`."""
+"""Reads and changes the subjects of a schema registry, for `rafka plan`, `apply` and `export`.
+
+It works with any registry that has Confluent's API, and needs the extra `schemas`.
+"""
 
 from collections.abc import Awaitable, Callable, Sequence
 from typing import Any, TypeVar
@@ -18,7 +21,7 @@ NOT_FOUND = 404
 
 
 class RegistrySubjects:
-    """The methods raise RegistryError if the registry cannot be reached."""
+    """Blocking access to a registry's subjects. The methods raise RegistryError if it cannot be reached."""
 
     def __init__(self, url: str, authority: str | None, wanted: WantedContents) -> None:
         self._url, self._wanted = url, wanted
@@ -49,49 +52,58 @@ def _config_path(subject: str) -> str:
 
 
 class _Session:
+    """The asynchronous implementation of `RegistrySubjects`, on one open client."""
+
     def __init__(self, client: RegistryClient, wanted: WantedContents) -> None:
         self._client, self._wanted = client, wanted
 
     async def observe(self) -> dict[str, ObservedSubject]:
         names = await self._client.get("/subjects")
-        found = {name: ObservedSubject() for name in names if self._wanted.covers("schema", name)}
+        subjects = {name: ObservedSubject() for name in names if self._wanted.covers("schema", name)}
         for name in self._wanted.schemas:
             level = await self._compatibility(name)
             has_wanted = await self._version_of(name) is not None
             if has_wanted or level or name in names:
-                found[name] = ObservedSubject(has_wanted, level, has_versions=has_wanted or name in names)
-        return found
+                subjects[name] = ObservedSubject(has_wanted, level, has_versions=has_wanted or name in names)
+        return subjects
 
     async def latest(self) -> dict[str, SubjectSchema]:
         names = [name for name in await self._client.get("/subjects") if self._wanted.covers("schema", name)]
         answers = {
             name: await self._client.get(f"{subject_path(name)}/versions/latest") for name in sorted(names)
         }
-        found = {}
+        subjects = {}
         for name, answer in answers.items():
             content = SchemaContent.from_json(answer)
             references = tuple(
                 (label, subject, None if answers.get(subject, {}).get("version") == version else version)
                 for label, subject, version in content.references
             )
-            found[name] = SubjectSchema(
+            subjects[name] = SubjectSchema(
                 content.text, content.kind, references, await self._compatibility(name)
             )
-        return found
+        return subjects
 
     async def perform(self, actions: Sequence[ContentsAction]) -> list[FailedAction]:
-        """References decide the order, so what has failed is tried again while others succeed."""
+        """Perform actions, and retry the failed ones while each round makes progress.
+
+        A schema can be registered only after the schemas that it refers to, and this finds that order.
+        """
         while True:
             failed = await self._failures(actions, self._perform)
             if len(failed) in (0, len(actions)):
                 return failed
-            actions = [one.action for one in failed]
+            actions = [failure.action for failure in failed]
 
     async def validate(self, actions: Sequence[ContentsAction]) -> list[FailedAction]:
-        """The registry would judge by the old compatibility where that is yet to change."""
-        edits = [(one, one.edit) for one in actions if isinstance(one.edit, SubjectEdit)]
-        changing = {one.name for one, edit in edits if edit.schema is None}
-        due = [one for one, _ in edits if one.verb == "create" or one.name not in changing]
+        """Ask whether the registry would accept the new schemas.
+
+        A new version of a subject whose compatibility level is also about to change is skipped, since the registry
+        would judge it by the old level.
+        """
+        edits = [(action, action.edit) for action in actions if isinstance(action.edit, SubjectEdit)]
+        changing = {action.name for action, edit in edits if edit.schema is None}
+        due = [action for action, _ in edits if action.verb == "create" or action.name not in changing]
         return await self._failures(due, self._validate)
 
     async def _failures(
@@ -134,6 +146,7 @@ class _Session:
                 raise RegistryError(RegistryCode.INCOMPATIBLE, f"the registry would refuse it: {why}")
 
     async def _found(self, method: str, path: str, body: object = None) -> Any:
+        """Send a request and return its result, or None if the registry answers 404."""
         try:
             return await self._client.request(method, path, body)
         except RegistryError as error:
@@ -147,7 +160,10 @@ class _Session:
         return level
 
     async def _version_of(self, subject: str, around: tuple[str, ...] = ()) -> int | None:
-        """Return the version that is a subject's wanted schema, or else its latest. around: those that refer to it."""
+        """Return the version that holds a subject's wanted schema, or the latest version if the files declare none.
+
+        `around` names the subjects that refer to this one, and stops a cycle of references.
+        """
         answer = None
         if (schema := self._wanted.schemas.get(subject)) is None:
             answer = await self._found("GET", f"{subject_path(subject)}/versions/latest")
@@ -162,12 +178,14 @@ class _Session:
     async def _body(self, schema: SubjectSchema, around: tuple[str, ...] = ()) -> object | None:
         """Return a schema as requests have it; None while one that it refers to is not registered."""
         references = []
-        for name, subject, given in schema.references:
-            if given is None:
+        for name, subject, pinned_version in schema.references:
+            if pinned_version is None:
                 version = await self._version_of(subject, around)
             else:
                 version = (
-                    given if await self._found("GET", f"{subject_path(subject)}/versions/{given}") else None
+                    pinned_version
+                    if await self._found("GET", f"{subject_path(subject)}/versions/{pinned_version}")
+                    else None
                 )
             if version is None:
                 return None

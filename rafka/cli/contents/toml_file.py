@@ -1,4 +1,7 @@
-"""A TOML file of contents, as docs/apply.md describes it."""
+"""Reads a TOML file of `rafka plan` and `rafka apply`, in the format that docs/apply.md describes.
+
+The private attrs classes give the keys and types that each kind of table may have.
+"""
 
 import inspect
 import math
@@ -44,7 +47,7 @@ from rafka.formats.units import without_unit
 T = TypeVar("T")
 DEFAULT_ENTITY = "<default>"
 ENTITY_KEYS = {"user": entity.USER, "client_id": entity.CLIENT_ID, "ip": entity.IP}
-MIRROR_SECRETS = [name for name, one in MIRROR_SETTINGS.items() if one.is_secret]
+MIRROR_SECRETS = [name for name, setting in MIRROR_SETTINGS.items() if setting.is_secret]
 TENANT_KEYS = [name for name in TENANT_SETTINGS if name not in ("id", "users", "admins")]
 
 
@@ -141,7 +144,9 @@ def add_toml(declared: Declarations, file: Path, text: str) -> None:
 
 
 def add_acl(declared: Declarations, acl: Acl, place: FilePlace) -> None:
-    """Declare an ACL. One that can never match gets only a warning, because clusters and their exports have such."""
+    """Declare an ACL. One that can never match gets only a warning, since real clusters and their exports have such
+    ACLs.
+    """
     try:
         arguments.check_effective(acl, is_prefix=acl.pattern_type is PatternType.PREFIXED)
     except click.UsageError as error:
@@ -152,6 +157,7 @@ def add_acl(declared: Declarations, acl: Acl, place: FilePlace) -> None:
 
 @contextmanager
 def _within(*path: str | int) -> Iterator[None]:
+    """Put `path` in front of the location of any error that the block raises."""
     try:
         yield
     except SettingError as error:
@@ -163,7 +169,11 @@ def _within(*path: str | int) -> Iterator[None]:
 def _leaves(
     table: Mapping[str, Any], path: SettingPath, secrets: Collection[str] = ()
 ) -> Iterator[tuple[SettingPath, object]]:
-    """secrets: the names, below the path's first key, whose tables are references."""
+    """Yield the path and value of each setting in nested tables.
+
+    `secrets` are dotted names, without the first key of the path. A table under such a name is a reference to a
+    secret, and is yielded whole.
+    """
     for key, content in table.items():
         if isinstance(content, dict) and content and ".".join(map(str, (*path[1:], key))) not in secrets:
             yield from _leaves(content, (*path, key), secrets)
@@ -178,6 +188,8 @@ def _with_units_resolved(key: str, text: str) -> str:
 
 
 class _TomlFile:
+    """Adds the tables of one file to the declarations."""
+
     def __init__(self, declared: Declarations, top: FilePlace) -> None:
         self._declared = declared
         self._top = top
@@ -201,9 +213,9 @@ class _TomlFile:
         for kind, tables, add in sections:
             if tables is not None:
                 self._declared.mention(kind)
-                for key, one in tables.items() if isinstance(tables, dict) else enumerate(tables):
+                for key, section in tables.items() if isinstance(tables, dict) else enumerate(tables):
                     with _within(f"{kind}s", key):
-                        add(one, self._top.within(f"{kind}s", key))
+                        add(section, self._top.within(f"{kind}s", key))
 
     def _read(self, kind: type[T], table: Mapping[str, Any], place: FilePlace) -> T:
         try:
@@ -225,14 +237,14 @@ class _TomlFile:
         self, kind: ContentKind, name: str, table: Mapping[str, Any], place: FilePlace, *under: str
     ) -> dict[str, tuple[SettingPath, str]]:
         """Return settings with their paths. Their names have dots, with quotes or without."""
-        found = {}
+        settings = {}
         for path, content in _leaves(table, under):
             key = ".".join(map(str, path[len(under) :]))
-            if key in found:
+            if key in settings:
                 raise SettingError(path, "this setting is there twice")
-            found[key] = path, _with_units_resolved(key, setting_text(path, content))
+            settings[key] = path, _with_units_resolved(key, setting_text(path, content))
             self._declared.add_part(kind, name, key, place.within(*path))
-        return found
+        return settings
 
     def _add_cluster(self, table: Mapping[str, Any]) -> None:
         self._declared.mention("cluster")
@@ -246,8 +258,8 @@ class _TomlFile:
         check_topic_name((), name)
         check_count(("partitions",), topic.partitions)
         check_count(("replication_factor",), topic.replication_factor, bits=15)
-        found = self._settings("topic", name, topic.settings, place, "settings")
-        settings = {key: text for key, (_, text) in found.items()}
+        with_paths = self._settings("topic", name, topic.settings, place, "settings")
+        settings = {key: text for key, (_, text) in with_paths.items()}
         wanted = WantedTopic(topic.partitions, topic.replication_factor, settings)
         self._declared.add("topic", name, name, wanted, place)
         self._declared.add_part("topic", name, "partitions", place.within("partitions"))
@@ -264,7 +276,7 @@ class _TomlFile:
             settings[key] = text
         if admins := list(dict.fromkeys(map(principal_of, tenant.admins))):
             settings["admins"] = principals_text(admins)
-        users = [one for one in admins if one != ANONYMOUS] if tenant.users is None else tenant.users
+        users = [admin for admin in admins if admin != ANONYMOUS] if tenant.users is None else tenant.users
         if users or tenant.users is not None:
             settings["users"] = principals_text(dict.fromkeys(map(principal_of, users)))
         self._declared.add("tenant", name, name, settings, place)
@@ -280,7 +292,10 @@ class _TomlFile:
         self._declared.add("user", name, name, WantedUser(password, mechanisms), place)
 
     def _secret(self, what: str, reference: object, place: FilePlace, *path: str | int) -> Secret | None:
-        """A secret that is not at hand matters only if it must be set: a check for drift needs none."""
+        """Resolve a reference to a secret. If its variable or file is missing, warn and return None.
+
+        That is no error, since checking a cluster for drift needs no secrets.
+        """
         try:
             return self._reader.read(_Password, {"password": reference}).password
         except SettingError as error:
@@ -298,10 +313,10 @@ class _TomlFile:
         return password
 
     def _add_mirror(self, table: Mapping[str, Any], place: FilePlace) -> None:
-        name, given = str(place.path[-1]), self._read(_Mirror, table, place)
+        name, mirror = str(place.path[-1]), self._read(_Mirror, table, place)
         paths: dict[str, SettingPath] = {}
         settings, secrets = {}, {}
-        for path, content in _leaves(given.settings, ("settings",), MIRROR_SECRETS):
+        for path, content in _leaves(mirror.settings, ("settings",), MIRROR_SECRETS):
             if (key := ".".join(map(str, path[1:]))) in paths:
                 raise SettingError(path, "this setting is there twice")
             paths[key] = path
@@ -312,7 +327,7 @@ class _TomlFile:
                 settings[key] = _with_units_resolved(key, setting_text(path, content))
         try:
             self._declared.add(
-                "mirror", name, name, checked_mirror(name, settings, secrets, given.paused), place
+                "mirror", name, name, checked_mirror(name, settings, secrets, mirror.paused), place
             )
         except SettingError as error:
             raise SettingError(paths[str(error.path[1])] if error.path else (), error.problem) from None
@@ -332,12 +347,12 @@ class _TomlFile:
             with _within("operations"):
                 literal = arguments.acls_of(rule.user, ",".join(rule.operations), [resource], (), ())
             acls = [
-                one._replace(
-                    pattern_type=arguments.pattern_of(one, is_prefix=rule.prefix),
+                allowed._replace(
+                    pattern_type=arguments.pattern_of(allowed, is_prefix=rule.prefix),
                     host=rule.host,
                     permission=permission,
                 )
-                for one in literal
+                for allowed in literal
             ]
             needs_registry = resource.lower().startswith("subject:") and not rule.deny
             for acl in arguments.with_registries(acls) if needs_registry else acls:
@@ -352,26 +367,28 @@ class _TomlFile:
                 name = name.removeprefix("User:") if key == "user" else name
                 name = (entity.canonical_address(name) or name) if key == "ip" else name
                 names[kind] = None if name == DEFAULT_ENTITY else name
-        whose, quotas = entity.entity_of(names.items()), {}
-        known = [*ENTITY_KEYS, *entity.CLIENT_KEYS, *entity.IP_KEYS]
-        for key in [key for key in table if key not in known]:
-            raise SettingError(key, f"{UNKNOWN}; {suggestion(key, known)}")
-        if why := entity.wrong_entity(whose):
+        quota_entity, quotas = entity.entity_of(names.items()), {}
+        valid_keys = [*ENTITY_KEYS, *entity.CLIENT_KEYS, *entity.IP_KEYS]
+        for key in [key for key in table if key not in valid_keys]:
+            raise SettingError(key, f"{UNKNOWN}; {suggestion(key, valid_keys)}")
+        if why := entity.wrong_entity(quota_entity):
             raise SettingError((), why.replace("client-id", "client_id"))
         for key in [key for key in table if key not in ENTITY_KEYS]:
             try:
                 quotas[key] = float(_with_units_resolved(key, setting_text((key,), table[key])))
             except ValueError:
                 raise SettingError(key, 'expected a number, or a byte rate such as "10MB"') from None
-            check_quota((key,), key, quotas[key], entity.keys_of(whose))
-        self._declared.add("quota", whose, entity.entity_text(whose), quotas, place)
+            check_quota((key,), key, quotas[key], entity.keys_of(quota_entity))
+        self._declared.add("quota", quota_entity, entity.entity_text(quota_entity), quotas, place)
 
     def _add_schema(self, table: Mapping[str, Any], place: FilePlace) -> None:
         name, schema = str(place.path[-1]), self._read(_Schema, table, place)
         if (schema.file is None) == (schema.text is None):
             raise SettingError((), "give either file or text")
         kind, text = _schema_in(schema.file) if schema.file else ("AVRO", schema.text or "")
-        references = tuple((one.name, one.subject, one.version) for one in schema.references)
+        references = tuple(
+            (reference.name, reference.subject, reference.version) for reference in schema.references
+        )
         wanted = SubjectSchema(text, schema.format or kind, references, schema.compatibility)
         self._declared.add("schema", name, name, wanted, place)
 

@@ -1,4 +1,4 @@
-"""`rafka cost`: what topics and tenants cost in a month."""
+"""`rafka cost`: estimate what topics and tenants cost per month, from their sizes and a sample of their traffic."""
 
 import time
 from pathlib import Path
@@ -65,16 +65,17 @@ def cost(*, file: Path, by: str, measure_s: float, local_s: float, bootstrap: st
     prices = read_prices(file)
     use = _measure(bootstrap, measure_s)
     parts = grouped(
-        (_subject(one.name, by), _row(one, prices, use.zones, round(local_s * 1000))) for one in use.topics
+        (_subject(topic.name, by), _row(topic, prices, use.zones, round(local_s * 1000)))
+        for topic in use.topics
     )
-    rows = {name: _sum(some) for name, some in parts.items()}
+    rows = {name: _sum(topic_rows) for name, topic_rows in parts.items()}
     order = sorted(rows, key=lambda name: (-(rows[name]["total"] or 0), name))
-    whole = _sum(list(rows.values()))
+    totals = _sum(list(rows.values()))
     if as_json:
         listed = [{by: name, **rows[name]} for name in order]
-        show_json({"measured_seconds": measure_s, "zones": use.zones, f"{by}s": listed, "sum": whole})
+        show_json({"measured_seconds": measure_s, "zones": use.zones, f"{by}s": listed, "sum": totals})
     else:
-        lines = [*((name, rows[name]) for name in order), ("(sum)", whole)]
+        lines = [*((name, rows[name]) for name in order), ("(sum)", totals)]
         show_table([by, *SIZES, *AMOUNTS], [[name, *_cells(row)] for name, row in lines])
     if not use.zones:
         click.echo("note: no broker has a broker.rack, so replication counts as within one zone", err=True)
@@ -88,14 +89,14 @@ def _measure(bootstrap: str, measure_s: float) -> "ClusterUse":
     from rafka.client.reports.storage.cost import cluster_use
     from rafka.client.reports.storage.description import describe_storage
 
-    with BrokerConnection(bootstrap) as wire:
-        first = run(wire, describe_storage)
+    with BrokerConnection(bootstrap) as connection:
+        first = run(connection, describe_storage)
     began = time.monotonic()
     time.sleep(measure_s)
-    with BrokerConnection(bootstrap) as wire:  # a new one: brokers close idle connections
-        last = run(wire, describe_storage)
-        apart_ms = (time.monotonic() - began) * 1000
-        return run(wire, lambda topology: cluster_use(topology, first, last, apart_ms))
+    with BrokerConnection(bootstrap) as connection:  # a new one: brokers close idle connections
+        last = run(connection, describe_storage)
+        elapsed_ms = (time.monotonic() - began) * 1000
+        return run(connection, lambda topology: cluster_use(topology, first, last, elapsed_ms))
 
 
 def _subject(topic: str, by: str) -> str:
@@ -105,22 +106,34 @@ def _subject(topic: str, by: str) -> str:
 
 
 def _row(use: "TopicUse", prices: "StoragePrices", zones: int, local_ms: int) -> _Row:
-    now = use.cost(prices, zones)
-    is_open = use.may_be_tiered and not use.is_tiered
-    if_tiered = use.tiered(local_ms).cost(prices, zones).total if is_open else None
-    may_change = use.may_be_diskless and not use.is_diskless
-    if_diskless = use.diskless().cost(prices, zones).total if may_change else None
-    numbers = use.disk_bytes, use.stored_bytes, now.disk, now.store, now.requests, now.traffic, now.total
+    current = use.cost(prices, zones)
+    can_be_tiered = use.may_be_tiered and not use.is_tiered
+    if_tiered = use.tiered(local_ms).cost(prices, zones).total if can_be_tiered else None
+    can_be_diskless = use.may_be_diskless and not use.is_diskless
+    if_diskless = use.diskless().cost(prices, zones).total if can_be_diskless else None
+    numbers = (
+        use.disk_bytes,
+        use.stored_bytes,
+        current.disk,
+        current.store,
+        current.requests,
+        current.traffic,
+        current.total,
+    )
     return dict(zip((*SIZES, *AMOUNTS), (*numbers, if_tiered, if_diskless), strict=True))
 
 
 def _sum(rows: list[_Row]) -> _Row:
-    """Add rows. One that cannot change counts with its present cost, unless none can."""
-    whole: _Row = {name: sum(row[name] or 0 for row in rows) for name in (*SIZES, *AMOUNTS)}
+    """Add up rows.
+
+    In `if_tiered` and `if_diskless`, a row that cannot be converted counts with its present cost. The sum is None
+    if no row can be converted.
+    """
+    totals: _Row = {name: sum(row[name] or 0 for row in rows) for name in (*SIZES, *AMOUNTS)}
     for name in ("if_tiered", "if_diskless"):
         unchanged = [row["total"] or 0 for row in rows if row[name] is None]
-        whole[name] = None if len(unchanged) == len(rows) else (whole[name] or 0) + sum(unchanged)
-    return whole
+        totals[name] = None if len(unchanged) == len(rows) else (totals[name] or 0) + sum(unchanged)
+    return totals
 
 
 def _cells(row: _Row) -> list[object]:

@@ -1,4 +1,4 @@
-"""The file of prices, as docs/cost.md describes it."""
+"""Reads the price file of `rafka cost`, in the format that docs/cost.md describes."""
 
 from pathlib import Path
 

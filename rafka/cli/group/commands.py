@@ -62,29 +62,33 @@ def group() -> None:
 def list_groups(*, types: tuple[str, ...], lag: bool, bootstrap: str, as_json: bool) -> None:
     """List groups with their states and types."""
     with ConnectionPool(bootstrap, None if lag else []) as cluster:
-        found = cluster.persist(lambda: sorted(listed(cluster)))
-        found = [row for row in found if not types or (row[2].lower() or "classic") in types]
-        rows = [(*row, *(summary(cluster, row[0]) if lag else ())) for row in found]
+        groups = cluster.persist(lambda: sorted(listed(cluster)))
+        groups = [row for row in groups if not types or (row[2].lower() or "classic") in types]
+        rows = [(*row, *(summary(cluster, row[0]) if lag else ())) for row in groups]
     show_listing(["group", "state", "type", "protocol", *["members", "lag"] * lag], rows, as_json=as_json)
 
 
 def summary(cluster: ConnectionPool, name: str) -> tuple[int | None, int | None]:
-    """Return a group's number of members and its lag. That is unknown without offsets or with an offline partition."""
+    """Return a group's number of members and its total lag.
+
+    The lag is None if the group has no offsets or a partition is offline. Both are None if the group cannot be
+    read.
+    """
     try:
-        found = lag_of(cluster, name, skips_offline=True)
+        report = lag_of(cluster, name, skips_offline=True)
     except Unavailable:
         raise
     except RafkaError as error:  # one group that may not be read must not hide the others
         click.echo(f"warning: {error}", err=True)
-        found = None
-    if found is None:
+        report = None
+    if report is None:
         return None, None
     lags = [
-        one.lag
-        for place, one in found.partitions.items()
-        if one.committed is not None and place.topic in cluster.topics
+        progress.lag
+        for partition, progress in report.partitions.items()
+        if progress.committed is not None and partition.topic in cluster.topics
     ]
-    return len(found.group.members), found.total if lags and None not in lags else None
+    return len(report.group.members), report.total if lags and None not in lags else None
 
 
 def lag_of(cluster: ConnectionPool, name: str, *, skips_offline: bool) -> GroupLag | None:
@@ -93,8 +97,8 @@ def lag_of(cluster: ConnectionPool, name: str, *, skips_offline: bool) -> GroupL
     def ask() -> GroupLag | None:
         offline = {
             TopicPartition(topic, partition)
-            for topic, known in (cluster.topics.items() if skips_offline else ())
-            for partition, leader in known.leaders.items()
+            for topic, metadata in (cluster.topics.items() if skips_offline else ())
+            for partition, leader in metadata.leaders.items()
             if leader not in cluster.topology.addresses
         }
         return run(cluster, lambda topology: group_lag(topology, cluster.described, name, offline))
@@ -107,8 +111,8 @@ def listed(cluster: ConnectionPool) -> Iterator[tuple[str, str, str, str]]:
     for node in cluster.nodes:
         answer = cluster.node(node).call(ListGroupsRequest(), ListGroupsResponse)
         check(answer.error_code, f"node {node}", None)
-        for found in answer.groups:
-            yield found.group_id, found.group_state, found.group_type, found.protocol_type
+        for listing in answer.groups:
+            yield listing.group_id, listing.group_state, listing.group_type, listing.protocol_type
 
 
 @group.command(
@@ -127,12 +131,12 @@ def describe(*, names: tuple[str, ...], everyone: bool, bootstrap: str, as_json:
         for name in dict.fromkeys(names) or [
             row[0] for row in cluster.persist(lambda: sorted(listed(cluster)))
         ]:
-            if (found := lag_of(cluster, name, skips_offline=everyone)) is None:
+            if (report := lag_of(cluster, name, skips_offline=everyone)) is None:
                 missing.append(name)
                 continue
             if not (is_first or as_json):
                 click.echo()
-            show_group(name, found, as_json=as_json)
+            show_group(name, report, as_json=as_json)
             is_first = False
     if missing and names:
         raise RafkaError(f"there is no group {', '.join(missing)}: see `rafka group list`")
@@ -193,14 +197,20 @@ def delete_one(cluster: ConnectionPool, name: str) -> DeletableGroupResult:
     """Ask the group's coordinator to delete it; return its answer."""
     request = DeleteGroupsRequest(groups_names=[name])
     coordinator = CoordinatorConnection(cluster, name)
-    return coordinator.ask(request, DeleteGroupsResponse, lambda told: told.results[0].error_code).results[0]
+    return coordinator.ask(
+        request, DeleteGroupsResponse, lambda response: response.results[0].error_code
+    ).results[0]
 
 
 def lag_rows(found: GroupLag) -> Iterator[LagRow]:
     """Yield a row for each partition that is committed or assigned, and one for each member without any."""
-    for place, one in found.partitions.items():
+    for partition, progress in found.partitions.items():
         yield dict(
-            zip(COLUMNS, (*place, one.committed, one.end, one.lag, *_member_cells(one.member)), strict=True)
+            zip(
+                COLUMNS,
+                (*partition, progress.committed, progress.end, progress.lag, *_member_cells(progress.member)),
+                strict=True,
+            )
         )
     for member in found.group.members:
         if not member.partitions:
@@ -215,11 +225,15 @@ def show_shared(found: GroupLag) -> None:
     """Print a share group's partitions and its members apart, since a partition may have many members."""
     if found.partitions:
         click.echo()
-        rows = [(*place, one.committed, one.end, one.lag) for place, one in found.partitions.items()]
+        rows = [
+            (*partition, progress.committed, progress.end, progress.lag)
+            for partition, progress in found.partitions.items()
+        ]
         show_table(["topic", "partition", "start", "end", "lag"], rows, keys=2)
     if found.group.members:
         click.echo()
         members = [
-            (*_member_cells(one), ",".join(map(str, one.partitions)) or None) for one in found.group.members
+            (*_member_cells(member), ",".join(map(str, member.partitions)) or None)
+            for member in found.group.members
         ]
         show_table([*COLUMNS[5:], "partitions"], members, ids=["member_id"])

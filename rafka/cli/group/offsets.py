@@ -76,8 +76,10 @@ def delete_offsets(*, name: str, topics: tuple[str, ...], bootstrap: str, as_jso
         refusals = coordinator.perform(
             lambda node: offset_reset.delete_offsets(node, name, offsets, is_share=is_share)
         )
-    if gone := {place: offset for place, offset in offsets.items() if place[0] not in refusals}:
-        show_offsets(gone, "deleted", as_json=as_json)
+    if deleted := {
+        partition: offset for partition, offset in offsets.items() if partition[0] not in refusals
+    }:
+        show_offsets(deleted, "deleted", as_json=as_json)
     for topic, (code, message) in refusals.items():
         if code == ErrorCode.GROUP_SUBSCRIBED_TO_TOPIC:
             raise RafkaError(f"a member of {name} reads {topic}: stop it first")
@@ -86,5 +88,5 @@ def delete_offsets(*, name: str, topics: tuple[str, ...], bootstrap: str, as_jso
 
 def show_offsets(offsets: Offsets, column: str, *, as_json: bool) -> None:
     """Print a row for each partition."""
-    rows = [(*place, offset) for place, offset in sorted(offsets.items())]
+    rows = [(*partition, offset) for partition, offset in sorted(offsets.items())]
     show_listing(["topic", "partition", column], rows, as_json=as_json, keys=2)

@@ -1,7 +1,9 @@
-"""A file of offsets: lines of topic,partition,offset, as `kafka-consumer-groups --export` writes them.
+"""Reads and writes files of offsets: lines of topic,partition,offset, as `kafka-consumer-groups --export` writes
+them.
 
-For several groups that tool puts the group first, and rpk separates by spaces. A spreadsheet or an editor may have
-changed the encoding and the separator, and added titles or a header. A number that it may have rounded is refused.
+The reader accepts several variants. For several groups, Kafka's tool puts the group first, and rpk separates the
+cells with spaces. A spreadsheet or an editor may have changed the encoding and the separator, and added titles or a
+header. A number that a spreadsheet may have rounded is refused.
 """
 
 import csv
@@ -28,7 +30,7 @@ def offsets_text(offsets: Mapping[PartitionKey, int]) -> str:
 
 
 def read_offsets_file(file: BinaryIO, group: str, notify: Callable[[str], None]) -> dict[PartitionKey, int]:
-    """Return the offsets in a file; if it names groups, those of one. Raises RafkaError."""
+    """Return the offsets in a file. If the file names groups, return those of `group`. Raises RafkaError."""
     name = getattr(file, "name", "<stdin>")
     try:
         groups = _by_group(_rows(_lines(file), lambda notice: notify(f"{name}: {notice}")), group)
@@ -90,10 +92,13 @@ def _rows(
 def _cells(text: str) -> list[str]:
     """Split a line at the separator that gives most cells, and drop the empty cells at its end."""
     try:
-        ways = [next(csv.reader([text], delimiter=one, skipinitialspace=True), []) for one in SEPARATORS]
+        splits = [
+            next(csv.reader([text], delimiter=separator, skipinitialspace=True), [])
+            for separator in SEPARATORS
+        ]
     except csv.Error:
         return [text]
-    cells = [cell.strip() for cell in max(ways, key=len)]
+    cells = [cell.strip() for cell in max(splits, key=len)]
     while cells and not cells[-1]:
         cells.pop()
     if len(cells) != 1:

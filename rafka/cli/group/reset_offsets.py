@@ -1,6 +1,6 @@
-"""`rafka group reset-offsets`: move a group's committed offsets, which only a group without members allows.
+"""`rafka group reset-offsets`: move the committed offsets of a group that has no members.
 
-A dry run unless told otherwise.
+The command is a dry run unless `--execute` is given.
 """
 
 from collections.abc import Iterable, Mapping
@@ -29,7 +29,7 @@ from rafka.core.errors import RafkaError
 
 Offsets = Mapping[PartitionKey, int]
 TopicChoice = tuple[str, list[int] | None]
-"""A topic and its partitions; None: all."""
+"""A topic and the chosen partitions of it. None chooses all partitions."""
 GOALS = "--to-earliest, --to-latest, --to-offset, --shift-by, --to-datetime, --to-current, --to-group, --from-file"
 
 
@@ -118,8 +118,8 @@ def reset_offsets(  # noqa: PLR0913 – one parameter for each option
         is_share = inactive_type(coordinator, is_named=bool(wanted) or not goals) == SHARE
         committed = share_offsets(coordinator) if is_share else coordinator.committed()
         if goals:
-            places = chosen(cluster, wanted) if wanted else sorted(committed)
-            asked = asked_by(cluster, goals[0], places, committed)
+            partitions = chosen(cluster, wanted) if wanted else sorted(committed)
+            asked = asked_by(cluster, goals[0], partitions, committed)
         else:
             asked = selected(group_offsets(cluster, to_group or "") if saved is None else saved, wanted)
         moved = targets(cluster, asked, asked, ResetGoal("shift"))  # by 0: into each log
@@ -145,11 +145,11 @@ def asked_by(
     match goal.kind:
         case "offset":
             return dict.fromkeys(places, goal.number)
-        case "shift" if all(place in committed for place in places):
-            return {place: committed[place] + goal.number for place in places}
+        case "shift" if all(partition in committed for partition in places):
+            return {partition: committed[partition] + goal.number for partition in places}
         case "current":
             ends = targets(cluster, places, committed, ResetGoal("latest"))
-            return {place: committed.get(place, end) for place, end in ends.items()}
+            return {partition: committed.get(partition, end) for partition, end in ends.items()}
         case _:
             return targets(cluster, places, committed, goal)
 
@@ -168,15 +168,15 @@ def group_offsets(cluster: ConnectionPool, name: str) -> Offsets:
 
 def selected(offsets: Offsets, wanted: list[TopicChoice]) -> Offsets:
     """Return the offsets of some topics, or all. Raises RafkaError if a named topic or partition has none."""
-    places: list[PartitionKey] = []
+    keys: list[PartitionKey] = []
     for topic, partitions in wanted:
-        found = sorted(partition for name, partition in offsets if name == topic)
-        if not found:
+        with_offsets = sorted(partition for name, partition in offsets if name == topic)
+        if not with_offsets:
             raise RafkaError(f"there are no offsets of {topic} to take")
-        if missing := sorted(set(partitions or ()) - set(found)):
+        if missing := sorted(set(partitions or ()) - set(with_offsets)):
             raise RafkaError(f"there is no offset of {topic}-{missing[0]} to take")
-        places += [(topic, partition) for partition in partitions or found]
-    return {place: offsets[place] for place in places or offsets}
+        keys += [(topic, partition) for partition in partitions or with_offsets]
+    return {key: offsets[key] for key in keys or offsets}
 
 
 def shortfalls(name: str, asked: Offsets, moved: Offsets) -> list[str]:
@@ -218,17 +218,17 @@ def inactive_type(coordinator: CoordinatorConnection, *, is_named: bool) -> str 
 def share_offsets(coordinator: CoordinatorConnection) -> dict[PartitionKey, int]:
     """Return the start offsets of a share group. Raises RafkaError."""
     starts = coordinator.perform(lambda node: start_offsets(node, coordinator.group))
-    return {place: start for place, (start, _) in starts.items()}
+    return {partition: start for partition, (start, _) in starts.items()}
 
 
 def chosen(cluster: ConnectionPool, wanted: Iterable[TopicChoice]) -> list[PartitionKey]:
     """Return the partitions that were named. Raises RafkaError when there is no such topic."""
-    places: list[PartitionKey] = []
+    keys: list[PartitionKey] = []
     for topic, partitions in wanted:
         if topic not in cluster.topics:
             raise no_such_topic(topic, cluster.topics)
-        places += [(topic, p) for p in partitions or sorted(cluster.topics[topic].leaders)]
-    return places
+        keys += [(topic, p) for p in partitions or sorted(cluster.topics[topic].leaders)]
+    return keys
 
 
 def targets(
@@ -238,19 +238,19 @@ def targets(
     goal: ResetGoal,
 ) -> dict[PartitionKey, int]:
     """Return each partition's new offset. Raises RafkaError for a shift without a committed offset."""
-    before = {TopicPartition(*place): committed.get(place) for place in places}
-    for place in before:
-        if place.topic not in cluster.topics:
-            raise RafkaError(f"there is no topic {place.topic}: --topic chooses among the others")
-        cluster.persist(partial(cluster.leader, *place))  # names a missing partition
+    before = {TopicPartition(*partition): committed.get(partition) for partition in places}
+    for partition in before:
+        if partition.topic not in cluster.topics:
+            raise RafkaError(f"there is no topic {partition.topic}: --topic chooses among the others")
+        cluster.persist(partial(cluster.leader, *partition))  # names a missing partition
     return dict(list(perform(cluster, reset_targets, before, goal).items()))
 
 
 def show(
     name: str, committed: Offsets, moved: Offsets, warnings: list[str], *, executed: bool, form: str
 ) -> None:
-    """Print the old and the new offsets. form: json, csv or table."""
-    rows = [(*place, committed.get(place), moved[place]) for place in sorted(moved)]
+    """Print the old and the new offsets. `form` is "json", "csv" or "table"."""
+    rows = [(*partition, committed.get(partition), moved[partition]) for partition in sorted(moved)]
     columns = ["topic", "partition", "committed", "new"]
     if form == "json":
         partitions = [dict(zip(columns, row, strict=True)) for row in rows]

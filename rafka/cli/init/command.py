@@ -57,6 +57,6 @@ def template_folder(name: str) -> Path:
 @with_json
 def init(*, folder: Path | None, template: str, as_json: bool) -> None:
     """Write the files of a working pipeline to FOLDER, which defaults to the template's name."""
-    sources = [template_folder(template), *(TEMPLATES / one for one in SHARED.get(template, ()))]
-    words = {"@TEMPLATE@": template} if template in NAMES else None
-    write_project(sources, folder or Path(template), words, as_json=as_json)
+    sources = [template_folder(template), *(TEMPLATES / shared for shared in SHARED.get(template, ()))]
+    replacements = {"@TEMPLATE@": template} if template in NAMES else None
+    write_project(sources, folder or Path(template), replacements, as_json=as_json)

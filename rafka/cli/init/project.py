@@ -25,7 +25,10 @@ def project_name(folder: Path) -> str:
 def write_project(
     sources: Iterable[Path], folder: Path, words: Mapping[str, str] | None = None, *, as_json: bool
 ) -> None:
-    """Write all files or, if one exists, none. words: what to replace in names and contents."""
+    """Copy the files of the source folders into `folder`. If any of them exists there, write none.
+
+    Each key of `words` is replaced by its value, in file names and in contents.
+    """
 
     def filled(text: bytes) -> bytes:
         for old, new in (words or {}).items():
@@ -33,10 +36,10 @@ def write_project(
         return text
 
     files = {
-        filled(one.relative_to(source).as_posix().removesuffix(SUFFIX).encode()).decode(): one
+        filled(file.relative_to(source).as_posix().removesuffix(SUFFIX).encode()).decode(): file
         for source in sources
-        for one in source.rglob("*")
-        if one.is_file() and "__pycache__" not in one.relative_to(source).parts
+        for file in source.rglob("*")
+        if file.is_file() and "__pycache__" not in file.relative_to(source).parts
     }
     names = sorted(files)
     if taken := [path for name in names if (path := folder / name).exists() or path.is_symlink()]:

@@ -1,4 +1,8 @@
-"""`rafka mirror`: topics that follow another cluster."""
+"""`rafka mirror`: manage mirrors, which are sets of read-only topics that follow another cluster.
+
+The followed cluster is the source. The cluster of `--bootstrap`, whose brokers do the copying, is the target. A
+partition's cut is the offset at which it stopped following the source.
+"""
 
 import time
 from collections.abc import Iterable
@@ -60,18 +64,22 @@ def with_mirror_settings(command: F) -> F:
 
 
 def _settings(rate: str | None, pairs: Iterable[str]) -> dict[str, str | None]:
-    found: dict[str, str | None] = dict(read_pairs(pairs, "--set"))
-    for name in found.keys() & {SERVERS, *LOGIN_SETTINGS}:
+    settings: dict[str, str | None] = dict(read_pairs(pairs, "--set"))
+    for name in settings.keys() & {SERVERS, *LOGIN_SETTINGS}:
         raise click.UsageError(f"{name} comes from --from, --from-profile or --from-config")
     if rate is not None:
-        found[RATE] = without_unit(rate)
-    return found
+        settings[RATE] = without_unit(rate)
+    return settings
 
 
 def _change(
     name: str, action: MirrorAction, settings: dict[str, str | None] | None = None, *, is_tried: bool = False
 ) -> MirrorProcedure[MirrorStatus]:
-    """Alter a mirror, and describe it. is_tried: wait a while for the brokers' first word with the source."""
+    """Alter a mirror, and return its status afterwards.
+
+    With `is_tried`, wait a while until the brokers have contacted the source with the new settings, so that the
+    status shows any problem.
+    """
     revision = yield from at(MirrorSide.TARGET, alter_mirror, name, action, settings)
     status = yield from status_of(name, revision=revision)
     for _ in range(FIRST_ROUND_POLLS if is_tried and status.state == "mirroring" else 0):
@@ -91,7 +99,10 @@ def _report(status: MirrorStatus, verb: str, *, as_json: bool) -> None:
 
 
 def _checked(checks: Iterable[MirrorProcedure[None]], *, force: bool) -> MirrorProcedure[None]:
-    """Refuse with the reasons of all checks, since --force overrides them together. With it, warn of each."""
+    """Run all checks and raise one error with all their reasons, since --force overrides them together.
+
+    With `force`, print each reason as a warning instead.
+    """
     reasons = []
     for check in checks:
         try:
@@ -100,14 +111,14 @@ def _checked(checks: Iterable[MirrorProcedure[None]], *, force: bool) -> MirrorP
             reasons.append(str(refusal))
     if reasons and not force:
         raise RafkaError(". Also, ".join(reasons))
-    warn([f"--force overrides this refusal: {one}" for one in reasons])
+    warn([f"--force overrides this refusal: {reason}" for reason in reasons])
 
 
 def _unmatched(status: MirrorStatus) -> list[str]:
-    """Return a warning for each pattern that has brought no topic, once the brokers have asked the source."""
+    """Return a warning for each topic pattern that matches no topic, once the brokers have asked the source."""
     if status.synced_revision < status.revision or status.own_problems:
         return []
-    names = [one.name.removeprefix(status.settings.get(TOPIC_PREFIX, "")) for one in status.topics]
+    names = [topic.name.removeprefix(status.settings.get(TOPIC_PREFIX, "")) for topic in status.topics]
     return [
         f"{pattern} selects no topic yet. It must match a whole name; the source hides topics that the mirror's user "
         "may not describe; topics that came from this cluster need `rafka mirror reverse`; and with a prefix, "
@@ -122,7 +133,7 @@ def _left_behind(offsets: range) -> str:
 
 
 def find_source(clusters: MirrorClusters, name: str) -> None:
-    """Take the mirror's own addresses, if no option has named others."""
+    """Use the source addresses that are stored in the mirror, unless an option has named others."""
     if clusters.source.servers:
         return
     settings = clusters.run(status_of(name)).settings
@@ -177,9 +188,15 @@ def create(  # noqa: PLR0913 – options
     The brokers store the credentials for the source in their metadata. That user needs the permissions Read and
     DescribeConfigs on topics, and Describe on groups.
     """
-    given = {"topics.include": ",".join(topics), TOPIC_PREFIX: prefix, COPIES_ACLS: "true" if acls else None}
+    from_options = {
+        "topics.include": ",".join(topics),
+        TOPIC_PREFIX: prefix,
+        COPIES_ACLS: "true" if acls else None,
+    }
     settings = (
-        source_settings(source) | {key: text for key, text in given.items() if text} | _settings(rate, pairs)
+        source_settings(source)
+        | {key: text for key, text in from_options.items() if text}
+        | _settings(rate, pairs)
     )
     with clusters_of(bootstrap) as clusters:
         status = clusters.run(_change(name, MirrorAction.CREATE, settings, is_tried=True))
@@ -223,8 +240,8 @@ def alter(
 def list_(*, bootstrap: str, as_json: bool) -> None:
     """List the mirrors. The lag is shown in offsets, and in seconds since the slowest partition last caught up."""
     with clusters_of(bootstrap) as clusters:
-        found = clusters.run(at(MirrorSide.TARGET, describe_mirrors))
-    show_mirrors([one for one in found if one.revision >= 0], as_json=as_json)
+        mirrors = clusters.run(at(MirrorSide.TARGET, describe_mirrors))
+    show_mirrors([status for status in mirrors if status.revision >= 0], as_json=as_json)
 
 
 @mirror.command(
@@ -259,7 +276,7 @@ def resume(*, name: str, truncate: bool, timeout: float, bootstrap: str, as_json
     with clusters_of(bootstrap) as clusters:
         before = clusters.run(status_of(name))
         status = clusters.run(_change(name, MirrorAction.RESUME))
-        warn(f"cleared: {one}" for one in before.notices if one not in before.own_notices)
+        warn(f"cleared: {notice}" for notice in before.notices if notice not in before.own_notices)
         if truncate:
             show_rewound(name, clusters.run(rewind.truncate(name, Compression()), timeout), as_json=as_json)
             return
@@ -345,8 +362,10 @@ def promote(  # noqa: PLR0913 – the options of a command
             "they are read-only at the source; `rafka mirror reverse` there makes them follow this cluster"
         )
     if done.missed:
-        places = ", ".join(f"{place} from offset {missed.start}" for place, missed in done.missed.items())
-        raise RafkaError(f"the source has taken writes meanwhile, which are not here: {places}")
+        partitions = ", ".join(
+            f"{partition} from offset {missed.start}" for partition, missed in done.missed.items()
+        )
+        raise RafkaError(f"the source has taken writes meanwhile, which are not here: {partitions}")
 
 
 @mirror.command(
@@ -364,11 +383,13 @@ def failover(*, name: str, topics: tuple[str, ...], timeout: float, bootstrap: s
     with clusters_of(bootstrap) as clusters:
         before = clusters.run(status_of(name))
         stopped = clusters.run(moves.fail_over(name, topics), timeout)
-    seen = {(topic.name, one.index): one.source_end_offset for topic, one in before.followed}
+    source_ends = {
+        (topic.name, partition.index): partition.source_end_offset for topic, partition in before.followed
+    }
     lag = sum(
-        max(seen.get((topic.name, one.index), 0) - one.cut_offset, 0)
+        max(source_ends.get((topic.name, partition.index), 0) - partition.cut_offset, 0)
         for topic in stopped
-        for one in topic.partitions
+        for partition in topic.partitions
     )
     show_stopped(name, stopped, {"known_lag": lag}, as_json=as_json)
     if lag:
@@ -427,28 +448,44 @@ def verify(
     """
     with clusters_of(bootstrap, source) as clusters:
         find_source(clusters, name)
-        found = clusters.run(compare(name, topics, Compression()))
+        comparisons = clusters.run(compare(name, topics, Compression()))
         early = clusters.run(omissions.before_starts(name, topics, int(time.time() * 1000)))
         unreversed = [] if topics else clusters.run(omissions.unreversed(name))
-    found += [PartitionComparison(TopicPartition(one, 0), 0, 0, 0, UNREVERSED) for one in unreversed]
-    found = [
-        evolve(one, offset=early[one.place].start, difference=omissions.missing_text(early[one.place]))
-        if one.place in early and not one.difference
-        else one
-        for one in found
+    comparisons += [
+        PartitionComparison(TopicPartition(topic, 0), 0, 0, 0, UNREVERSED) for topic in unreversed
     ]
-    found = [
-        evolve(one, offset=one.left_behind.start, difference=_left_behind(one.left_behind))
-        if one.left_behind and not one.difference
-        else one
-        for one in found
+    comparisons = [
+        evolve(
+            comparison,
+            offset=early[comparison.place].start,
+            difference=omissions.missing_text(early[comparison.place]),
+        )
+        if comparison.place in early and not comparison.difference
+        else comparison
+        for comparison in comparisons
+    ]
+    comparisons = [
+        evolve(
+            comparison, offset=comparison.left_behind.start, difference=_left_behind(comparison.left_behind)
+        )
+        if comparison.left_behind and not comparison.difference
+        else comparison
+        for comparison in comparisons
     ]
     rows = [
-        (*one.place, one.start, one.end, one.offset if one.difference else None, one.difference or None)
-        for one in found
+        (
+            *comparison.place,
+            comparison.start,
+            comparison.end,
+            comparison.offset if comparison.difference else None,
+            comparison.difference or None,
+        )
+        for comparison in comparisons
     ]
     show_listing(
         ("topic", "partition", "start", "end", "differs_at", "difference"), rows, as_json=as_json, keys=2
     )
-    if wrong := [one for one in found if one.difference]:
-        raise RafkaError(f"{wrong[0].place} differs at offset {wrong[0].offset}: {wrong[0].difference}")
+    if differing := [comparison for comparison in comparisons if comparison.difference]:
+        raise RafkaError(
+            f"{differing[0].place} differs at offset {differing[0].offset}: {differing[0].difference}"
+        )

@@ -1,4 +1,4 @@
-"""What the commands about mirrors print."""
+"""Prints the results of the `rafka mirror` commands, as text or as JSON."""
 
 from collections.abc import Iterable, Sequence
 
@@ -16,8 +16,8 @@ PARTITION_COLUMNS = ("topic", "partition", "state", "end", "source_end", "lag", 
 
 def warn(sentences: Iterable[str]) -> None:
     """Print warnings."""
-    for one in sentences:
-        click.echo(f"warning: {printable(one)}", err=True)
+    for sentence in sentences:
+        click.echo(f"warning: {printable(sentence)}", err=True)
 
 
 def _known(number: int) -> int | None:
@@ -31,13 +31,15 @@ def _seconds(ms: int) -> float | None:
 def show_mirrors(mirrors: Sequence[MirrorStatus], *, as_json: bool) -> None:
     """Print a line for each mirror."""
     rows = []
-    for one in mirrors:
-        followed = [partition for _, partition in one.followed]
+    for mirror in mirrors:
+        followed = [partition for _, partition in mirror.followed]
         lags = [partition.lag for partition in followed]
         lag = sum(lags) if min(lags, default=0) >= 0 else None
         age = _seconds(max((partition.lag_ms for partition in followed), default=-1))
-        count = len(one.problems) + len(one.notices)
-        rows.append((one.name, one.state, one.settings.get(SERVERS), len(one.topics), lag, age, count))
+        count = len(mirror.problems) + len(mirror.notices)
+        rows.append(
+            (mirror.name, mirror.state, mirror.settings.get(SERVERS), len(mirror.topics), lag, age, count)
+        )
     show_listing(
         ("mirror", "state", "source", "topics", "lag", "lag_seconds", "problems"), rows, as_json=as_json
     )
@@ -51,7 +53,7 @@ def _row(topic: MirrorTopicStatus, one: MirrorPartitionStatus) -> tuple[object, 
 
 def show_mirror(status: MirrorStatus, *, as_json: bool) -> None:
     """Print a mirror with its settings, partitions and problems."""
-    rows = [_row(topic, one) for topic in status.topics for one in topic.partitions]
+    rows = [_row(topic, partition) for topic in status.topics for partition in topic.partitions]
     if as_json:
         partitions = [dict(zip(PARTITION_COLUMNS, row, strict=True)) for row in rows]
         about = {"mirror": status.name, "state": status.state, "settings": dict(status.settings)}
@@ -70,21 +72,30 @@ def show_stopped(
     name: str, topics: Sequence[MirrorTopicStatus], more: dict[str, object], *, as_json: bool
 ) -> None:
     """Print the outcome of a promotion or failover, and the reports of missing records, which end with it."""
-    places = [(topic.name, one) for topic in topics for one in topic.partitions]
-    aborted = [(topic, one.index, *pair) for topic, one in places for pair in one.aborted.items()]
+    partitions = [(topic.name, partition) for topic in topics for partition in topic.partitions]
+    aborted = [
+        (topic, partition.index, *pair)
+        for topic, partition in partitions
+        for pair in partition.aborted.items()
+    ]
     columns = ("topic", "partition", "producer_id", "first_offset")
-    warn(f"{topic}-{one.index}: {what}" for topic, one in places for what in one.notices)
     warn(
-        f"{topic}-{one.index}: {one.divergence}; they stay here, and what it has written since was not copied"
-        for topic, one in places
-        if one.divergence
+        f"{topic}-{partition.index}: {what}" for topic, partition in partitions for what in partition.notices
+    )
+    warn(
+        f"{topic}-{partition.index}: {partition.divergence}; they stay here, and what it has written since was not copied"
+        for topic, partition in partitions
+        if partition.divergence
     )
     if as_json:
-        cuts = [{"topic": topic, "partition": one.index, "cut": one.cut_offset} for topic, one in places]
+        cuts = [
+            {"topic": topic, "partition": partition.index, "cut": partition.cut_offset}
+            for topic, partition in partitions
+        ]
         transactions = [dict(zip(columns, row, strict=True)) for row in aborted]
         show_json({"mirror": name, "partitions": cuts, "aborted": transactions, **more})
         return
-    click.echo(f"taking writes: {', '.join(one.name for one in topics) or 'no topic'}")
+    click.echo(f"taking writes: {', '.join(topic.name for topic in topics) or 'no topic'}")
     if aborted:
         click.echo(
             "These transactions were open, and are aborted. Their parts in other partitions may be committed:"
@@ -95,11 +106,12 @@ def show_stopped(
 def show_rewound(name: str, done: Rewinding, *, as_json: bool) -> None:
     """Print the outcome of a reversal or truncation."""
     warn(
-        f"{one}: all its records were saved, also those that the source has or has replaced"
-        for one in done.saved_whole
+        f"{subject}: all its records were saved, also those that the source has or has replaced"
+        for subject in done.saved_whole
     )
     warn(
-        f"{one} could not be compared with the source: see `rafka mirror describe`" for one in done.uncompared
+        f"{subject} could not be compared with the source: see `rafka mirror describe`"
+        for subject in done.uncompared
     )
     if as_json:
         cuts = [
@@ -108,7 +120,7 @@ def show_rewound(name: str, done: Rewinding, *, as_json: bool) -> None:
         ]
         show_json({"mirror": name, "partitions": cuts, "saved": done.saved, "groups_moved_back": done.groups})
         return
-    topics = ", ".join(dict.fromkeys(place.topic for place in done.cuts))
+    topics = ", ".join(dict.fromkeys(partition.topic for partition in done.cuts))
     click.echo(f"following the source again: {topics}" if topics else "no partition had to be cut")
     for topic, count in done.saved.items():
         click.echo(f"saved {count} records {'' if done.saved_whole else 'that the source lacks '}in {topic}")

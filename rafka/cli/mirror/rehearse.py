@@ -70,12 +70,12 @@ def rehearse(
         find_source(clusters, name)
         status = clusters.run(status_of(name))
         layout = clusters.run(layout_of(status, topics, sample_for * 1000))
-    done = rehearsal.rehearse(layout, round_trip, cut_for * 1000)
+    outcome = rehearsal.rehearse(layout, round_trip, cut_for * 1000)
     rows = []
-    for topic, lost in done.lost.items():
-        rates = [rate for place, rate in layout.rates.items() if place.topic == topic]
+    for topic, lost in outcome.lost.items():
+        rates = [rate for partition, rate in layout.rates.items() if partition.topic == topic]
         rows.append((topic, len(rates), round(sum(rates)), layout.lag[topic], lost))
-    times = {"failover": done.failover_ms, "reverse": done.reverse_ms, "promote": done.promote_ms}
+    times = {"failover": outcome.failover_ms, "reverse": outcome.reverse_ms, "promote": outcome.promote_ms}
     problems = status.problems if status.state == "mirroring" else [f"the mirror is {status.state}"]
     if as_json:
         about = {
@@ -86,17 +86,17 @@ def rehearse(
         listed = [dict(zip(COLUMNS, row, strict=True)) for row in rows]
         seconds: dict[str, float | None] = {step: ms / 1000 for step, ms in times.items()}
         seconds |= {"reverse": None, "promote": None} if layout.irreversible else {}
-        saved = None if layout.irreversible else done.saved
+        saved = None if layout.irreversible else outcome.saved
         show_json(about | {"topics": listed, "saved": saved, "seconds": seconds, "problems": problems})
         return
     sides = f"{counted(layout.source_brokers, 'broker')} at the source and {layout.target_brokers} here"
     click.echo(f"simulated {sides}, with a round trip of {round_trip} ms\n")
     show_table(COLUMNS, rows)
-    lost_text = counted(sum(done.lost.values()), "acknowledged record")
+    lost_text = counted(sum(outcome.lost.values()), "acknowledged record")
     click.echo(f"\nfailover  {times['failover'] / 1000:.2f} s, without {lost_text}")
     if layout.irreversible:
         click.echo(f"reverse   is not possible, as {layout.irreversible}")
     else:
-        click.echo(f"reverse   {times['reverse'] / 1000:.2f} s, saving {counted(done.saved, 'record')}")
+        click.echo(f"reverse   {times['reverse'] / 1000:.2f} s, saving {counted(outcome.saved, 'record')}")
         click.echo(f"promote   {times['promote'] / 1000:.2f} s, to move the writes back")
-    warn(f"{one}; a failover now would also lose lag_now, and what follows it" for one in problems)
+    warn(f"{problem}; a failover now would also lose lag_now, and what follows it" for problem in problems)

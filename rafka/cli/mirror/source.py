@@ -1,4 +1,8 @@
-"""The other cluster of a mirror: the options that name it, its login as the brokers store it, and procedures."""
+"""Access to the other cluster of a mirror, for the `rafka mirror` commands.
+
+This module has the options that name that cluster, converts its credentials into the settings that the brokers
+store, and runs procedures. A procedure is a generator whose steps each go to the source or to the target cluster.
+"""
 
 import sys
 import time
@@ -27,11 +31,13 @@ NOTICE_AFTER_S = 2.0
 
 
 class OtherCluster(NamedTuple):
-    """servers: empty if no option names them."""
+    """The other cluster of a mirror, as the options `--from`, `--from-profile` and `--from-config` name it."""
 
     servers: str = ""
+    """Empty if no option names the addresses."""
     security: "ClientSecurity | None" = None
     is_given: bool = False
+    """Whether any of the options was given."""
 
 
 def _remember(ctx: click.Context, param: click.Parameter, text: str | None) -> None:
@@ -39,7 +45,10 @@ def _remember(ctx: click.Context, param: click.Parameter, text: str | None) -> N
 
 
 def _chosen(ctx: click.Context, param: click.Parameter, text: str | None) -> OtherCluster:
-    """Combine the three options. The environment's credentials are this cluster's, and never go to the other."""
+    """Combine the three options.
+
+    Credentials from the environment belong to the local cluster, and are never sent to the other one.
+    """
     profile, path = ctx.meta.get("rafka.from_profile"), ctx.meta.get("rafka.from_config")
     if ctx.resilient_parsing:
         return OtherCluster()
@@ -93,15 +102,15 @@ def source_settings(source: OtherCluster) -> dict[str, str | None]:
     """Return the settings with which brokers reach a cluster, with the content of its files. Raises RafkaError."""
     if not source.servers:
         raise click.UsageError("name the other cluster with --from, --from-profile or --from-config")
-    found: dict[str, str | None] = {**dict.fromkeys(LOGIN_SETTINGS), SERVERS: source.servers}
+    settings: dict[str, str | None] = {**dict.fromkeys(LOGIN_SETTINGS), SERVERS: source.servers}
     if (security := source.security) is None:
-        return found
+        return settings
     if security.needs_token or security.is_set("sasl.tokenauth"):
         raise RafkaError("a mirror logs in by password or certificate, because a token would expire")
-    found |= {name: text for name, text in security.properties.items() if name in LOGIN_SETTINGS}
-    found["security.protocol"] = security.protocol
-    found["sasl.mechanism"] = security.mechanism or None
-    return found | (_stores_as_text(security.properties) if security.uses_tls else {})
+    settings |= {name: text for name, text in security.properties.items() if name in LOGIN_SETTINGS}
+    settings["security.protocol"] = security.protocol
+    settings["sasl.mechanism"] = security.mechanism or None
+    return settings | (_stores_as_text(security.properties) if security.uses_tls else {})
 
 
 def _stores_as_text(properties: Mapping[str, str]) -> dict[str, str | None]:
@@ -111,17 +120,19 @@ def _stores_as_text(properties: Mapping[str, str]) -> dict[str, str | None]:
     from rafka.tls.stores import authorities_of, key_entry_of, read_stores
 
     stores = read_stores(properties)
-    found: dict[str, str | None] = {}
+    settings: dict[str, str | None] = {}
     if stores.trust is not None:
-        found["ssl.truststore.certificates"] = pem_text(
-            one.encoded for one in authorities_of(stores, properties)
+        settings["ssl.truststore.certificates"] = pem_text(
+            certificate.encoded for certificate in authorities_of(stores, properties)
         )
     if (pair := key_entry_of(stores, properties)) is not None:
-        found["ssl.keystore.key"] = pair.key.private_bytes(
+        settings["ssl.keystore.key"] = pair.key.private_bytes(
             Encoding.PEM, PrivateFormat.PKCS8, NoEncryption()
         ).decode()
-        found["ssl.keystore.certificate.chain"] = pem_text(one.encoded for one in pair.chain)
-    return found
+        settings["ssl.keystore.certificate.chain"] = pem_text(
+            certificate.encoded for certificate in pair.chain
+        )
+    return settings
 
 
 @contextmanager
@@ -142,17 +153,20 @@ class MirrorClusters:
         self._pool: ConnectionPool | None = None
 
     def run(self, procedure: MirrorProcedure[T], timeout_s: float = 120) -> T:
-        """Drive a procedure. It hears of a timeout and of Ctrl-C, so that it can undo its work. Raises RafkaError."""
-        began, told = time.monotonic(), ""
+        """Run a procedure to its end. Raises RafkaError.
+
+        A timeout and Ctrl-C are raised inside the procedure, so that it can undo its work.
+        """
+        began, last_notice = time.monotonic(), ""
 
         @_interruptible()
         def wait(step: Patience) -> None:
-            nonlocal told
+            nonlocal last_notice
             waited_s = time.monotonic() - began
             if waited_s > timeout_s:
                 raise RafkaError(f"gave up after {waited_s:.0f} s: {step.why}")
-            if waited_s + step.ms / 1000 > NOTICE_AFTER_S and step.why[:12] != told:
-                told = step.why[:12]
+            if waited_s + step.ms / 1000 > NOTICE_AFTER_S and step.why[:12] != last_notice:
+                last_notice = step.why[:12]
                 sys.stderr.write(f"waiting: {step.why}\n")
             time.sleep(step.ms / 1000)
 
@@ -161,7 +175,10 @@ class MirrorClusters:
 
     @_interruptible()
     def _visit(self, visit: Visit, timeout_s: float) -> object:
-        """Each step has the whole timeout for its retries, so that those which undo the work have time left."""
+        """Run one step against its cluster.
+
+        Each step has the whole timeout for its retries, so that the steps that undo the work still have time.
+        """
 
         def perform(pool: ConnectionPool) -> object:
             return persist(lambda: run(pool, visit.script), pool.learn, at_most(timeout_s))

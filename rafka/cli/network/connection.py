@@ -40,27 +40,31 @@ NO_BROKER = ": is that the port of a broker, {} TLS?"
 
 
 class BrokerConnection:
-    """A connection after its handshake, for a `with` statement. address: the broker's, as it was given."""
+    """A blocking connection to one broker that has completed its handshake. Use it in a `with` statement.
+
+    Its attribute `address` is the broker's address as the caller wrote it.
+    """
 
     def __init__(self, bootstrap: str, answer_timeout_s: float | None = None) -> None:
         """Connect to the first of the comma-separated addresses that answers.
 
-        answer_timeout_s: None for the default, which --retry-for may shorten. Raises Unavailable if no address answers,
-        RafkaError for another protocol, and a usage error for a malformed address.
+        If `answer_timeout_s` is None, the default applies, which --retry-for may shorten. Raises Unavailable if no
+        address answers, RafkaError if the server speaks another protocol, and a usage error for a malformed
+        address.
         """
         limit_s = at_most(ANSWER_S) * ANSWER_TIMES if answer_timeout_s is None else answer_timeout_s
         self._answer_timeout_s = limit_s
         self._security = credentials.current()
-        trouble = Unavailable(f"cannot connect to {bootstrap}: is a broker running there?")
-        for address, place in addresses_in(bootstrap).items():
+        failure = Unavailable(f"cannot connect to {bootstrap}: is a broker running there?")
+        for address, endpoint in addresses_in(bootstrap).items():
             self.address = address
             self._answers = 0
             try:
                 self._direct = DirectConnection(
-                    place, credentials.client_id(), min(HANDSHAKE_S, limit_s), self._security
+                    endpoint, credentials.client_id(), min(HANDSHAKE_S, limit_s), self._security
                 )
             except socket.gaierror as error:
-                trouble = Unavailable(f"cannot connect to {address}: {_resolver_error(place[0], error)}")
+                failure = Unavailable(f"cannot connect to {address}: {_resolver_error(endpoint[0], error)}")
             except (OSError, UnicodeError):  # the latter for an invalid host name
                 continue
             else:
@@ -69,13 +73,13 @@ class BrokerConnection:
                         self._direct.handshake()
                 except Unavailable as error:  # the broker may be stalled
                     self._direct.close()
-                    trouble = error
+                    failure = error
                 except BaseException:
                     self._direct.close()
                     raise
                 else:
                     return
-        raise trouble
+        raise failure
 
     def __enter__(self) -> Self:
         return self
@@ -93,9 +97,10 @@ class BrokerConnection:
         waits_for_others: bool = False,
         version_max: int | None = None,
     ) -> R:
-        """Send a request and return its response. Raises RafkaError: Unavailable if there is no response.
+        """Send a request and return its response. Raises RafkaError, and Unavailable if there is no response.
 
-        waits_for_others: the response depends on other clients, so --retry-for does not shorten its timeout.
+        Set `waits_for_others` if the response depends on other clients. --retry-for then does not shorten its
+        timeout.
         """
         if (api := APIS[request.API_KEY]).is_own:  # type: ignore[attr-defined]  # every request has a key
             self._require(api.name)
@@ -132,7 +137,7 @@ class BrokerConnection:
 
     @contextmanager
     def _exchange(self) -> Iterator[None]:
-        """Count a response, or explain its absence."""
+        """Count a completed exchange, or turn its failure into an error that names the broker."""
         try:
             yield
             self._answers += 1
@@ -155,11 +160,11 @@ class BrokerConnection:
         if self._answers < 2:
             from rafka.cli.network import security
 
-            place = split_address(self.address)
-            if not self._direct.session.is_greeted and security.wants_tls(place):
+            endpoint = split_address(self.address)
+            if not self._direct.session.is_greeted and security.wants_tls(endpoint):
                 return self._refused(NEEDS_TLS)
             has_login = self._security is not None and self._security.mechanism
-            if self._answers == 1 and not has_login and (why := security.wanted_login(place)):
+            if self._answers == 1 and not has_login and (why := security.wanted_login(endpoint)):
                 return self._refused(why)
         return Unavailable(f"{self.address} closed the connection{self._port_hint}")
 

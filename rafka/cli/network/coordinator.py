@@ -34,7 +34,10 @@ class CommitPending(Unavailable):
 
 
 class CoordinatorConnection:
-    """The connection to a group's current coordinator. node, address: its id and advertised address."""
+    """The connection to the current coordinator of a group or a transactional id.
+
+    The attributes `node` and `address` are the coordinator's id and its advertised address.
+    """
 
     def __init__(self, cluster: ConnectionPool, group: str, key_type: int = GROUP_KEY) -> None:
         """Find the coordinator. Raises RafkaError when there is none."""
@@ -59,15 +62,15 @@ class CoordinatorConnection:
     ) -> R:
         """Send a request, and retry at the new coordinator while the old one is unavailable or has moved.
 
-        Raises RafkaError if none is found in time. The caller handles all other error codes. waits_for_others: see
-        `BrokerConnection.call`.
+        Raises RafkaError if no coordinator is found in time. The caller handles all other error codes. `code_of`
+        extracts the error code from a response. For `waits_for_others`, see `BrokerConnection.call`.
         """
 
         def ask() -> R:
-            wire = self.cluster.at(self.node, self.address)
-            told = wire.call(request, answer, waits_for_others=waits_for_others)
-            check_transient(code_of(told), self.group)
-            return told
+            connection = self.cluster.at(self.node, self.address)
+            response = connection.call(request, answer, waits_for_others=waits_for_others)
+            check_transient(code_of(response), self.group)
+            return response
 
         return persist(ask, self._learn, self.limit_s)
 
@@ -87,7 +90,7 @@ class CoordinatorConnection:
 
     def committed(self) -> dict[PartitionKey, int]:
         """Return every offset that the group has committed, of topics that still exist. Raises RafkaError."""
-        return {place: position.offset for place, position in self._positions(None).items()}
+        return {partition: position.offset for partition, position in self._positions(None).items()}
 
     def stable_positions(self, places: Collection[PartitionKey]) -> dict[PartitionKey, Position]:
         """Return the committed positions of some partitions, for a member that is to read them.
@@ -97,11 +100,11 @@ class CoordinatorConnection:
         return self._positions(places) if places else {}
 
     def _positions(self, stable: Collection[PartitionKey] | None) -> dict[PartitionKey, Position]:
-        places = None if stable is None else sorted(stable)
+        partitions = None if stable is None else sorted(stable)
         request = offset_fetch_request(
-            self.cluster.topology, self.group, places, require_stable=stable is not None
+            self.cluster.topology, self.group, partitions, require_stable=stable is not None
         )
-        response = self.ask(request, OffsetFetchResponse, lambda told: told.groups[0].error_code)
+        response = self.ask(request, OffsetFetchResponse, lambda fetched: fetched.groups[0].error_code)
         try:
             return dict(read_offsets(self.cluster.topology, response, self.group).items())
         except BrokerError as error:
@@ -122,8 +125,8 @@ class CoordinatorConnection:
         if not offsets:
             return ErrorCode.NONE
         positions = {
-            TopicPartition(*place): at if isinstance(at, Position) else Position(at)
-            for place, at in sorted(offsets.items())
+            TopicPartition(*partition): offset if isinstance(offset, Position) else Position(offset)
+            for partition, offset in sorted(offsets.items())
         }
         request = commit_request(self.cluster.topology, self.group, positions, member_id, generation)
         return first_error(self.ask(request, OffsetCommitResponse, first_error))
@@ -131,5 +134,5 @@ class CoordinatorConnection:
 
 def first_error(answer: OffsetCommitResponse) -> int:
     """Return the first error code in an answer to a commit."""
-    codes = (one.error_code for topic in answer.topics for one in topic.partitions)
+    codes = (partition.error_code for topic in answer.topics for partition in topic.partitions)
     return next(filter(None, codes), ErrorCode.NONE)

@@ -8,7 +8,9 @@ if TYPE_CHECKING:
     from rafka.client.security.settings import ClientSecurity
 
 _IN_USE: "list[tuple[ClientSecurity | None, str]]" = [(None, "")]
-"""A stack, and no context variable: the command's threads need it too."""
+"""A stack of security settings and client ids. It is not a context variable, since the command's threads need it
+too.
+"""
 
 
 def current() -> "ClientSecurity | None":

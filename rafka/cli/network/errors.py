@@ -44,15 +44,15 @@ def check(error_code: int, name: str, message: str | None) -> None:
 
 def error_of(error_code: int, name: str, message: str | None) -> RafkaError:
     """Return the error that `check` raises."""
-    kind = Unavailable if error_code in TRANSIENT else RafkaError
+    error_class = Unavailable if error_code in TRANSIENT else RafkaError
     text = None if message == GENERIC_MESSAGE else message
     if text and error_code in (ErrorCode.INVALID_CONFIG, ErrorCode.INVALID_REQUEST):
         text = _newer_setting(text) or text
-    return kind(f"{name}: {denial(error_code, text) or text or meaning(error_code)}")
+    return error_class(f"{name}: {denial(error_code, text) or text or meaning(error_code)}")
 
 
 def _newer_setting(message: str) -> str | None:
-    """Return the true cause if a server calls a setting unknown that this version has."""
+    """Return a better message if a broker rejects as unknown a setting that this version of Rafka has."""
     from rafka.core.config.broker import BROKER_SETTINGS
     from rafka.core.config.topic import TOPIC_SETTINGS
 

@@ -23,11 +23,11 @@ def list_offsets(cluster: ConnectionPool, asked: Mapping[PartitionKey, int]) -> 
 
 def _list_offsets(cluster: ConnectionPool, asked: Mapping[PartitionKey, int]) -> dict[PartitionKey, int]:
     by_leader(cluster, asked)  # raises for a missing partition or leader
-    times = {TopicPartition(*place): timestamp for place, timestamp in asked.items()}
-    found, errors = run(cluster, lambda topology: ask_leaders(topology, times, cluster.isolation))
+    times = {TopicPartition(*partition): timestamp for partition, timestamp in asked.items()}
+    results, errors = run(cluster, lambda topology: ask_leaders(topology, times, cluster.isolation))
     if errors:
         raise explain(errors[0])
-    return {place: one.offset for place, one in found.items()}
+    return {partition: result.offset for partition, result in results.items()}
 
 
 def by_leader(cluster: ConnectionPool, places: Mapping[PartitionKey, int]) -> dict[int, list[PartitionKey]]:

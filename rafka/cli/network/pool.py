@@ -21,14 +21,18 @@ T = TypeVar("T")
 
 
 class ConnectionPool:
-    """Connections and metadata, for a `with` statement. topics: by name; described: the last Metadata response."""
+    """A cluster's metadata and connections to its brokers. Use it in a `with` statement.
+
+    The attribute `topics` has the topics by name, and `described` is the last Metadata response.
+    """
 
     def __init__(
         self, bootstrap: str, names: Sequence[str] | None = None, *, may_create: bool = False
     ) -> None:
-        """Fetch the metadata of these topics; None: of all. Raises RafkaError if one does not exist.
+        """Fetch the metadata of the topics `names`, or of all topics if that is None.
 
-        may_create: let the broker create missing topics, if its settings allow that.
+        Raises RafkaError if one does not exist. With `may_create`, the broker creates missing topics if its
+        settings allow that.
         """
         self._bootstrap = bootstrap
         self._names = names
@@ -89,8 +93,8 @@ class ConnectionPool:
     def any(self) -> BrokerConnection:
         """The connection to the broker that answered first. Raises RafkaError when none can be reached."""
         if self._any is None:
-            known = dict.fromkeys([*self._bootstrap.split(","), *self.addresses.values()])
-            self._any = self._open.enter_context(BrokerConnection(",".join(known)))
+            addresses = dict.fromkeys([*self._bootstrap.split(","), *self.addresses.values()])
+            self._any = self._open.enter_context(BrokerConnection(",".join(addresses)))
         return self._any
 
     @property
@@ -135,10 +139,10 @@ class ConnectionPool:
 
     def _learn(self, *, may_create: bool) -> None:
         answer = self._ask(may_create=may_create)
-        for found in answer.topics if self._names is not None else ():
-            if found.error_code == ErrorCode.UNKNOWN_TOPIC_OR_PARTITION:
-                raise no_such_topic(found.name or "", topic_names(self.any))
-            check(found.error_code, found.name or "", None)
+        for topic in answer.topics if self._names is not None else ():
+            if topic.error_code == ErrorCode.UNKNOWN_TOPIC_OR_PARTITION:
+                raise no_such_topic(topic.name or "", topic_names(self.any))
+            check(topic.error_code, topic.name or "", None)
         self.described = answer
         self.topology = Topology()  # a new one, without the topics that were deleted
         self.topology.learn(answer)

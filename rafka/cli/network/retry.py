@@ -40,7 +40,9 @@ class RetryTimer:
         self._is_announced = False
 
     def wait(self, why: str) -> bool:
-        """Sleep before a retry; return False at once if the limit is reached. why: the last error."""
+        """Sleep before a retry and return True, or return False at once if the limit is reached. `why` is the last
+        error.
+        """
         waited_s = time.monotonic() - self._began_s
         if waited_s >= self._limit_s:
             return False
@@ -80,9 +82,9 @@ def until_ready(
 
 
 def persist(ask: Callable[[], T], renew: Callable[[], object], limit_s: float | None = None) -> T:
-    """Repeat `ask` while it raises Unavailable, up to a time limit (None: OUTAGE_S).
+    """Repeat `ask` while it raises Unavailable, for up to `limit_s`, or OUTAGE_S if that is None.
 
-    renew: finds the responsible broker before each retry, and may raise Unavailable too.
+    `renew` is called before each retry to find the responsible broker, and may raise Unavailable too.
     """
     timer = RetryTimer(OUTAGE_S if limit_s is None else limit_s)
     is_first = True

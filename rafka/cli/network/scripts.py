@@ -1,5 +1,7 @@
 """Runs the scripts of `rafka.client` on the command's own connections (decision 37).
 
+A script is a generator without I/O: it yields requests and pauses, and is sent the responses.
+
 A request with its own timeout may never be answered. It gets a separate connection, and several such requests wait
 in parallel. All other requests are sent one at a time on the connections that are already open.
 """
@@ -101,7 +103,7 @@ def _send(
 
     with ThreadPoolExecutor(THREADS_MAX) as threads:
         results = threads.map(_call_separately, addresses, by_node.values())
-        replies = {node: iter(some) for node, some in zip(by_node, results, strict=True)}
+        replies = {node: iter(node_replies) for node, node_replies in zip(by_node, results, strict=True)}
     return [next(replies[step.node]) for step in steps]
 
 

@@ -29,7 +29,7 @@ def wants_tls(place: tuple[str, int]) -> bool:
     try:
         with socket.create_connection(place, TIMEOUT_S) as connection:
             connection.sendall(outgoing.read())
-            return connection.recv(1)[:1] in [bytes([kind]) for kind in TLS_RECORDS]
+            return connection.recv(1)[:1] in [bytes([record_type]) for record_type in TLS_RECORDS]
     except OSError:
         return False
 

@@ -1,7 +1,7 @@
-"""The choice of a command's cluster and credentials among its options, the environment and the profile in use.
+"""Chooses a command's cluster and credentials among its options, the environment and the profile in use.
 
-An option beats a variable, or a deletion could hit the wrong cluster. A profile's credentials go only to its own
-addresses, unless --profile is typed.
+An option takes precedence over an environment variable, since a deletion could otherwise reach the wrong cluster. A
+profile's credentials are sent only to the profile's own addresses, unless --profile is on the command line.
 """
 
 from functools import partial

@@ -65,8 +65,8 @@ def examine(data_dir: Path) -> DoctorReport:
 
     choice = choose("auto")
     soft, hard = open_files()
-    place = nearest_existing(data_dir.absolute())
-    latency, trouble = sync_latency_ms(place)
+    directory = nearest_existing(data_dir.absolute())
+    latency, trouble = sync_latency_ms(directory)
     in_the_way = nearest_existing(data_dir.absolute(), Path.exists)
     if not in_the_way.is_dir():
         trouble = f"{in_the_way} is not a directory"
@@ -79,8 +79,8 @@ def examine(data_dir: Path) -> DoctorReport:
         "driver_reason": choice.reason,
         "open_files_soft": soft,
         "open_files_hard": hard,
-        "measured_dir": str(place),
-        "free_bytes": free_bytes(place),
+        "measured_dir": str(directory),
+        "free_bytes": free_bytes(directory),
         "sync_latency_ms": latency,
         "disk_trouble": trouble,
     }
@@ -125,7 +125,7 @@ def open_files() -> tuple[int | None, int | None]:
 
 def nearest_existing(path: Path, exists: Callable[[Path], bool] = Path.is_dir) -> Path:
     """Return the path itself, or its nearest parent that is a directory, or is there at all."""
-    return next(place for place in (path, *path.parents) if exists(place))
+    return next(candidate for candidate in (path, *path.parents) if exists(candidate))
 
 
 def free_bytes(place: Path) -> int | None:

@@ -36,13 +36,13 @@ def create(*, name: str, key_file: str, as_json: bool) -> None:
 
     from rafka.io.encryption_keys import append_key, read_key_file
 
-    if wrong := wrong_with_key_name(name):
-        raise click.BadParameter(wrong, param_hint="NAME")
+    if problem := wrong_with_key_name(name):
+        raise click.BadParameter(problem, param_hint="NAME")
     try:
-        known = read_key_file(key_file, "--key-file") if Path(key_file).exists() else {}
-        if name in known:
+        existing = read_key_file(key_file, "--key-file") if Path(key_file).exists() else {}
+        if name in existing:
             raise RafkaError(f"{key_file} already has a key named {name}: choose another name")
-        if len(known) == KEYS_MAX:
+        if len(existing) == KEYS_MAX:
             raise RafkaError(f"{key_file} has {KEYS_MAX} keys, which is the limit: remove retired ones")
         key_id = Keyring({name: append_key(key_file, name)}).ids[name]
     except OSError as error:
@@ -68,7 +68,7 @@ def list_keys(*, key_file: str | None, key_provider: str | None, as_json: bool) 
     """List the keys of a file or a provider, with the ids that topics have in encryption.key.ids."""
     if not (key_file or key_provider):
         raise click.UsageError("give --key-file or --key-provider")
-    rows = [list(one) for one in keyring_from(key_file, key_provider).ids.items()]
+    rows = [list(name_and_id) for name_and_id in keyring_from(key_file, key_provider).ids.items()]
     show_listing(["name", "id"], rows, as_json=as_json)
 
 
@@ -87,7 +87,7 @@ def usage(*, paths: tuple[Path, ...], key_file: str | None, key_provider: str | 
 
     Keys that are not given are shown by their fingerprints. Damage makes the counts incomplete, and gives exit code 1.
     """
-    ids = {fingerprint_in(one): one for one in keyring_from(key_file, key_provider).ids.values()}
+    ids = {fingerprint_in(key_id): key_id for key_id in keyring_from(key_file, key_provider).ids.values()}
     counts: Counter[str] = Counter()
     rows: list[list[object]] = []
     is_damaged = False
@@ -99,7 +99,10 @@ def usage(*, paths: tuple[Path, ...], key_file: str | None, key_provider: str | 
     for directory in (directory for path in paths for directory in logs_in(path)):
         counts.clear()
         report = inspected(directory, count)
-        rows += ([report.directory, ids.get(one, one) or None, records] for one, records in counts.items())
+        rows += (
+            [report.directory, ids.get(fingerprint, fingerprint) or None, records]
+            for fingerprint, records in counts.items()
+        )
         if report.is_damaged:
             is_damaged = True
             show_findings(report.findings)

@@ -1,8 +1,11 @@
 """`rafka log dump|verify|repair`: work on a log's files without a broker.
 
-A path is a partition directory (`data/orders-0`), a segment file or a data directory. `dump` and `verify` only read, so
-they work on copies, on another user's files and on Kafka's. `repair` needs the directory's lock, and refuses while a
-broker holds it. Only `repair` replays the journal; the others refuse a log that lacks records of it.
+A path is a partition directory (`data/orders-0`), a segment file or a data directory. `dump` and `verify` only
+read, so they work on copies, on another user's files and on Kafka's. `repair` needs the directory's lock, and
+refuses while a broker holds it.
+
+After a crash, acknowledged records may be only in the data directory's journal, its shared write-ahead log. Only
+`repair` replays the journal. The other commands refuse a log that lacks such records.
 """
 
 import os
@@ -228,10 +231,10 @@ def logs_in(path: Path) -> list[Path]:
     """Return a partition's directory, or every one in a data directory. Raises RafkaError if there is none."""
     if is_log(path):
         return [path]
-    found = sorted(entry for entry in path.iterdir() if entry.is_dir() and is_log(entry))
-    if not found:
+    directories = sorted(entry for entry in path.iterdir() if entry.is_dir() and is_log(entry))
+    if not directories:
         raise RafkaError(f"{path} is not a partition directory and contains none")
-    return found
+    return directories
 
 
 def is_log(path: Path) -> bool:
@@ -269,7 +272,7 @@ def need_replayed(directories: list[Path]) -> None:
     from rafka.io.storage.script_runner import ReadOnlyRunner
 
     logs = {directory.resolve() for directory in directories}
-    for data_dir in sorted({one.parent for one in logs if has_journal(one.parent)}):
+    for data_dir in sorted({directory.parent for directory in logs if has_journal(directory.parent)}):
         for segment in ReadOnlyRunner(str(data_dir)).run(incomplete_segments(Outbox())):
             if (data_dir / segment).parent in logs:
                 raise RafkaError(
@@ -320,7 +323,10 @@ def replay(data_dir: Path) -> None:
 
 
 def cut_at_damage(path: Path, report: "LogReport") -> None:
-    """Truncate the log at the first damage, and delete all later segments. Give up missing ones before the first."""
+    """Truncate the log at the first damage, and delete all later segments.
+
+    If segments before the first remaining one are missing, move the log start offset up to that segment.
+    """
     from rafka.core.log.formats.checkpoint import LOG_START, log_start_text
     from rafka.core.log.recovery.inspection import DAMAGE
     from rafka.core.types import File
@@ -328,22 +334,24 @@ def cut_at_damage(path: Path, report: "LogReport") -> None:
     damaged = {Path(finding.file).name.split(".")[0] for finding in report.findings if finding.kind == DAMAGE}
     if LOG_START in damaged:
         (path / LOG_START).write_bytes(log_start_text(File(path.name), report.segments[0].base_offset))
-    doomed = False
+    is_past_damage = False
     for segment in report.segments:
         stem = segment.file.split(".")[0]
         positions = [
-            f.position for f in report.findings if f.kind == DAMAGE and Path(f.file).name.startswith(stem)
+            finding.position
+            for finding in report.findings
+            if finding.kind == DAMAGE and Path(finding.file).name.startswith(stem)
         ]
         end = max(0, min(positions, default=segment.size_bytes))
         # The first segment stays even if it is empty: its name holds the log start offset.
         is_first = segment is report.segments[0]
-        if doomed or (stem in damaged and end == 0 and not is_first):
-            doomed = True
+        if is_past_damage or (stem in damaged and end == 0 and not is_first):
+            is_past_damage = True
             (path / segment.file).unlink()
         elif stem in damaged:
-            doomed = True
+            is_past_damage = True
             os.truncate(path / segment.file, end)
-        if doomed:
+        if is_past_damage:
             for name in path.glob(f"{stem}.*"):
                 if name.suffix != ".log":
                     name.unlink()
@@ -384,8 +392,8 @@ def show_notes(out: "Outbox") -> None:
 
     for effect in out.drain():
         if isinstance(effect, Note):
-            words = " ".join(f"{name}={value}" for name, value in effect.fields.items())
-            click.echo(f"{effect.name}: {words}", err=True)
+            fields = " ".join(f"{name}={value}" for name, value in effect.fields.items())
+            click.echo(f"{effect.name}: {fields}", err=True)
 
 
 def show_batches(batches: list[dict[str, Any]]) -> None:
@@ -395,7 +403,8 @@ def show_batches(batches: list[dict[str, Any]]) -> None:
         rows.append(list(cells_of(batch).values()))
         records = batch.get("records", ())
         rows += [
-            ["", "", one["offset"], *[""] * 5, time_of(one["timestamp"]), one["text"]] for one in records
+            ["", "", record["offset"], *[""] * 5, time_of(record["timestamp"]), record["text"]]
+            for record in records
         ]
     show_table(COLUMNS, rows)
 
@@ -403,15 +412,18 @@ def show_batches(batches: list[dict[str, Any]]) -> None:
 def draw_batches(batches: list[dict[str, Any]]) -> None:
     """Print for a terminal: each segment's name, a table of its batches, and a table of its records."""
     columns = ["base", "last", "count", "position", "bytes", "codec", "epoch", "timestamp", "producer"]
-    if not any(one["producer"] for one in batches):
+    if not any(facts["producer"] for facts in batches):
         columns.pop()
-    for number, (file, grouped) in enumerate(groupby(batches, lambda one: one["file"])):
+    for number, (file, grouped) in enumerate(groupby(batches, lambda facts: facts["file"])):
         segment = list(grouped)
         click.echo(f"\n{file}" if number else file)
         show_table(columns, [[cells[name] for name in columns] for cells in map(cells_of, segment)])
-        if records := [one for batch in segment for one in batch.get("records", ())]:
+        if records := [record for batch in segment for record in batch.get("records", ())]:
             click.echo()
-            rows = [[one["offset"], time_of(one["timestamp"]), one["key"], one["value"]] for one in records]
+            rows = [
+                [record["offset"], time_of(record["timestamp"]), record["key"], record["value"]]
+                for record in records
+            ]
             show_table(["offset", "timestamp", "key", "value"], rows)
 
 
@@ -479,12 +491,18 @@ def summary(report: "LogReport") -> list[object]:
 def report_data(report: "LogReport") -> dict[str, Any]:
     """Return a report for JSON."""
     segments = [
-        {"file": s.file, "base_offset": s.base_offset, "end_offset": s.end_offset, "batches": s.batches}
-        | {"records": s.records, "size_bytes": s.size_bytes, "whole_bytes": s.whole_bytes}
-        for s in report.segments
+        {
+            "file": segment.file,
+            "base_offset": segment.base_offset,
+            "end_offset": segment.end_offset,
+            "batches": segment.batches,
+        }
+        | {"records": segment.records, "size_bytes": segment.size_bytes, "whole_bytes": segment.whole_bytes}
+        for segment in report.segments
     ]
     findings = [
-        {"kind": f.kind, "file": f.file, "position": f.position, "what": f.what} for f in report.findings
+        {"kind": finding.kind, "file": finding.file, "position": finding.position, "what": finding.what}
+        for finding in report.findings
     ]
     topic_id = None if report.topic_id is None else report.topic_id.hex()
     facts: dict[str, Any] = {"log": report.directory, "topic_id": topic_id, "is_damaged": report.is_damaged}

@@ -1,4 +1,4 @@
-"""The options --native and --websocket of `rafka run`."""
+"""Turns the options --native and --websocket of `rafka run` into listener settings."""
 
 from collections.abc import Mapping
 from typing import Any
@@ -12,20 +12,23 @@ from rafka.io.native_setup import NATIVE, WEBSOCKET, with_native
 
 
 def native_settings(settings: Mapping[str, str], options: Mapping[str, Any]) -> dict[str, str]:
-    """Return the settings with all listeners, in place of the options. Raises ConfigError."""
+    """Return the settings with the listeners that the options ask for, including that of --listen. Raises
+    ConfigError.
+    """
     names = [name for name in (NATIVE, WEBSOCKET) if options[name.lower()] is not None]
     addresses = {name: _address(f"--{name.lower()}", options[name.lower()]) for name in names}
     prefixes = tuple(override_name("", name) for name in names)
-    own = {key: text for key, text in settings.items() if key.lower().startswith(prefixes)}
-    others = {key: text for key, text in settings.items() if key not in own}
+    listener_settings = {key: text for key, text in settings.items() if key.lower().startswith(prefixes)}
+    others = {key: text for key, text in settings.items() if key not in listener_settings}
     base = settings_of(others, *(options[name] for name in ("data_dir", "listen", "advertise", "node_id")))
-    return with_native(base, addresses) | own
+    return with_native(base, addresses) | listener_settings
 
 
 def _address(option: str, text: str) -> tuple[str | None, int]:
+    """Parse `[HOST:]PORT`. The host is "" for `:PORT`, and None if there is only a port."""
     host, colon, port = text.rpartition(":")
     try:
-        known, number = split_address(f"{host or '*'}:{port}")
+        parsed_host, number = split_address(f"{host or '*'}:{port}")
     except ValueError as error:
         raise click.BadParameter(f"{text!r} is neither a port nor host:port", param_hint=option) from error
-    return (known if host else "" if colon else None), number
+    return (parsed_host if host else "" if colon else None), number

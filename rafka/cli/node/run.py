@@ -217,16 +217,16 @@ def run(  # noqa: PLR0913 – one parameter for each option
     elif not ctx.params["testing"]:  # its launcher checks both, and seldom uses `data_dir`
         refuse_idle(ctx, ("secure_dir",), "--secure")
         refuse_downgrade(settings, _data_dir(settings, data_dir))
-    given: dict[str, Any] = {**ctx.params, "listen": listen, "advertise": advertise}
-    if given["native"] is not None or given["websocket"] is not None:
-        settings = load("rafka.cli.node.native").native_settings(settings, given)
-        given |= {"listen": DEFAULT_BOOTSTRAP, "advertise": None}
-    with _format_advised(settings, given), _make_advised():
+    options: dict[str, Any] = {**ctx.params, "listen": listen, "advertise": advertise}
+    if options["native"] is not None or options["websocket"] is not None:
+        settings = load("rafka.cli.node.native").native_settings(settings, options)
+        options |= {"listen": DEFAULT_BOOTSTRAP, "advertise": None}
+    with _format_advised(settings, options), _make_advised():
         code = launcher.run(
             settings=settings,
             data_dir=data_dir,
-            listen=given["listen"],
-            advertise=given["advertise"],
+            listen=options["listen"],
+            advertise=options["advertise"],
             node_id=node_id,
             driver=driver,
             ready_file=ready_file,
@@ -235,7 +235,7 @@ def run(  # noqa: PLR0913 – one parameter for each option
             record=record,
             record_bytes=record_bytes,
             about=None if record is None else about(),
-            **_callbacks(settings, given, on_ready),
+            **_callbacks(settings, options, on_ready),
         )
     ctx.exit(code)
 
@@ -320,7 +320,10 @@ def _warn(log_level: str, log_format: str, sentence: str) -> None:
 
 @contextmanager
 def _format_advised(settings: Mapping[str, str], given: Mapping[str, Any]) -> Iterator[None]:
-    """Add the whole `rafka format` command to the refusal of a new directory. given: the options of `rafka run`."""
+    """If the data directory is not formatted, add the complete `rafka format` command to the error.
+
+    `given` has the options of `rafka run`.
+    """
     from rafka.io.storage.datadir import NotFormatted
 
     try:
@@ -331,14 +334,14 @@ def _format_advised(settings: Mapping[str, str], given: Mapping[str, Any]) -> It
 
         options = [given[name] for name in ("data_dir", "listen", "advertise", "node_id")]
         pairs = [*given["pairs"], *(f"{name}={text}" for name, text in option_settings(*options).items())]
-        words = [word for source in given["sources"] for word in ("--config", source)]
-        words += [word for pair in pairs for word in ("--set", _without_secret(pair))]
-        raise RafkaError(f"{error}\n{format_advice(settings_of(settings, *options), words)}") from error
+        arguments = [word for source in given["sources"] for word in ("--config", source)]
+        arguments += [word for pair in pairs for word in ("--set", _without_secret(pair))]
+        raise RafkaError(f"{error}\n{format_advice(settings_of(settings, *options), arguments)}") from error
 
 
 @contextmanager
 def _make_advised() -> Iterator[None]:
-    """Under make, add to the advice to use --listen how `make run` takes that option."""
+    """Under make, extend an error that advises --listen with the way to pass that option through `make run`."""
     try:
         yield
     except RafkaError as error:

@@ -18,7 +18,11 @@ from rafka.io.storage.datadir import secure_dir_of
 
 
 class SecureStart:
-    """Prepares a secure broker. settings: with the listeners, in place of the options. Raises RafkaError."""
+    """The setup of a broker that runs with --secure. The constructor raises RafkaError.
+
+    The attribute `settings` has the broker's settings, including the listeners that replace --listen and
+    --advertise.
+    """
 
     def __init__(
         self,
@@ -28,26 +32,29 @@ class SecureStart:
         listen: str,
         advertise: str | None,
     ) -> None:
-        given, directory = dict(settings), directory or secure_dir_of(data_dir)
+        configured, directory = dict(settings), directory or secure_dir_of(data_dir)
         options = {
             "listeners": None if listen == DEFAULT_LISTEN else listen,
             "advertised.listeners": advertise,
         }
         for name, address in options.items():
-            if address is not None and given.setdefault(name, text := f"{PROTOCOL}://{address}") != text:
+            if address is not None and configured.setdefault(name, text := f"{PROTOCOL}://{address}") != text:
                 raise ConfigError(
-                    name, given[name], "contradicts an option of the command", f"which says {text}"
+                    name, configured[name], "contradicts an option of the command", f"which says {text}"
                 )
-        given.setdefault("listeners", f"{PROTOCOL}://{listen}")
+        configured.setdefault("listeners", f"{PROTOCOL}://{listen}")
         if Path(directory).resolve().is_relative_to(Path(data_dir).resolve()):
             raise RafkaError(f"{directory} is in the data directory: choose another with --secure-dir")
         self._had_data = Path(data_dir, "meta.properties").exists()
         self._advertised = advertise if advertise is not None and split_address(advertise)[1] else None
-        self._setup = SecureSetup(directory, given)
+        self._setup = SecureSetup(directory, configured)
         self.settings = self._setup.settings
 
     def announce(self, address: str) -> None:
-        """Write and print the administrator's settings. Only a terminal gets the password: all else may be a log."""
+        """Write and print the administrator's client settings.
+
+        The password is printed only to a terminal, since any other output may end up in a log.
+        """
         servers = self._advertised or address
         try:
             self._setup.publish(servers)
@@ -76,6 +83,7 @@ class SecureStart:
         if setup.is_new and self._had_data:
             head += "The password is new: it works only if the data directory had no SCRAM users before.\n"
         head += "".join(
-            f"warning: {one}\n" for one in setup.doubts(split_address(servers.split(",", maxsplit=1)[0])[0])
+            f"warning: {warning}\n"
+            for warning in setup.doubts(split_address(servers.split(",", maxsplit=1)[0])[0])
         )
         return "\n".join([head, *(f"{title}:\n{indent(text, '    ')}" for title, text in sections.items())])

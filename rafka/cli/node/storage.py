@@ -81,18 +81,18 @@ def format_(  # noqa: PLR0913 – one parameter for each option
     A controller needs one of --standalone, --initial-controllers and --no-initial-controllers; a broker needs none.
     A single node needs no formatting: `rafka run` does it at the first start.
     """
-    given = read_settings(sources, read_pairs(pairs, "--set"), partial(click.echo, err=True))
-    cluster_id = add_options(given, data_dir, node_id, cluster_id)
+    configured = read_settings(sources, read_pairs(pairs, "--set"), partial(click.echo, err=True))
+    cluster_id = add_options(configured, data_dir, node_id, cluster_id)
     if standalone + no_initial_controllers + (initial_controllers is not None) > 1:
         raise click.UsageError("give one of --standalone, --initial-controllers and --no-initial-controllers")
     from rafka.core.node.quorum.bootstrap import formatted, only_voter
     from rafka.io.storage.datadir import format_data_dir, identity_of, random_uuid, uuid_text
 
-    settings, voters, directory_id = first_voters(given, initial_controllers, is_alone=standalone)
+    settings, voters, directory_id = first_voters(configured, initial_controllers, is_alone=standalone)
     if directory_id is None:
         directory_id = random_uuid()
-    is_silent = not (standalone or initial_controllers or no_initial_controllers)
-    if is_silent and "controller" in settings.membership.roles:
+    names_no_voters = not (standalone or initial_controllers or no_initial_controllers)
+    if names_no_voters and "controller" in settings.membership.roles:
         raise click.UsageError(
             "this node is a controller: give --standalone for a new cluster of one voter, --initial-controllers for "
             "one of several, or --no-initial-controllers to join one"
@@ -106,9 +106,9 @@ def format_(  # noqa: PLR0913 – one parameter for each option
         voters = only_voter(settings, directory_id)
     cluster = cluster_id or uuid_text(random_uuid())
     path = settings.log_dirs or DEFAULT_DATA_DIR
-    found = identity_of(path, settings.node_id) if ignore_formatted else None
-    if found is not None and cluster_id in (None, found.cluster_id):
-        cluster = found.cluster_id
+    identity = identity_of(path, settings.node_id) if ignore_formatted else None
+    if identity is not None and cluster_id in (None, identity.cluster_id):
+        cluster = identity.cluster_id
     else:
         format_data_dir(
             path, cluster, settings.node_id, directory_id, formatted(voters, int(time.time() * 1000), users)
@@ -146,17 +146,17 @@ def _first_users(values: tuple[str, ...], *, is_first_voter: bool) -> "list[Mess
         click.echo(
             "--add-scram does nothing on a node that joins: the first voters supply the users", err=True
         )
-    return [parse_add_scram(one, SystemEntropy()) for one in values]
+    return [parse_add_scram(credential, SystemEntropy()) for credential in values]
 
 
 def add_options(
     given: dict[str, str], data_dir: str | None, node_id: int | None, cluster_id: str | None
 ) -> str | None:
-    """Add the options that stand for settings; return the cluster id, from either."""
+    """Add the options that stand for settings to `given`. Return the cluster id from the option or the settings."""
     from rafka.core.config.quorum import CLUSTER_ID, wrong_with_cluster_id
 
-    if cluster_id is not None and (wrong := wrong_with_cluster_id(cluster_id)):
-        raise click.BadParameter(f"{cluster_id!r} {wrong}", param_hint="--cluster-id")
+    if cluster_id is not None and (problem := wrong_with_cluster_id(cluster_id)):
+        raise click.BadParameter(f"{cluster_id!r} {problem}", param_hint="--cluster-id")
     for name, option in (("node.id", node_id), ("log.dirs", data_dir), (CLUSTER_ID, cluster_id)):
         if option is not None and given.setdefault(name, str(option)) != str(option):
             raise ConfigError(
@@ -188,10 +188,10 @@ def first_voters(
     if text is None:
         return settings, NO_VOTERS, None
     voters = voters_in(text, member.controller_names[0])
-    mine = voters.key_of(settings.node_id)
-    if is_controller and mine is None:
+    own_key = voters.key_of(settings.node_id)
+    if is_controller and own_key is None:
         why = f"does not name this node, {settings.node_id}"
         raise ConfigError(OPTION, text, why, "give --no-initial-controllers to join the voters")
-    if not is_controller and mine is not None:
+    if not is_controller and own_key is not None:
         raise ConfigError(OPTION, text, f"names this node, {settings.node_id}, which is no controller")
-    return settings, voters, None if mine is None else Uuid(mine.directory_id)
+    return settings, voters, None if own_key is None else Uuid(own_key.directory_id)

@@ -21,7 +21,7 @@ EXCLUDED = ("secure", "secure_dir", "add_scram", "workers", "record", "metrics_l
 
 
 class ControlledLauncher:
-    """A `BrokerLauncher`. Raises a usage error."""
+    """The `BrokerLauncher` of `rafka run --testing`. Its constructor raises a usage error for conflicting options."""
 
     def __init__(self, ctx: click.Context) -> None:
         refuse_idle(ctx, EXCLUDED, "a broker without --testing")
@@ -33,18 +33,18 @@ class ControlledLauncher:
     ) -> int:
         """Serve until told to stop. The data is temporary, unless --data-dir or a setting names a directory."""
         data_dir, ready_file = options["data_dir"] if self._has_data_dir else None, options["ready_file"]
-        obeyed = settings_of(
+        effective = settings_of(
             settings, *(options[name] for name in ("data_dir", "listen", "advertise", "node_id"))
         )
-        levels = obeyed.given.get(LOGGER_LEVELS, "")
+        levels = effective.given.get(LOGGER_LEVELS, "")
         notes = open_log_output(options["log_level"], options["log_format"], loggers=levels)
-        for warning in obeyed.warnings:
+        for warning in effective.warnings:
             notes(Note("warning", "setting", {"what": warning}))
         data_dir = settings.get("log.dirs") or settings.get("log.dir") or data_dir
         if data_dir is not None:
             refuse_downgrade(settings, data_dir.strip())
         check_ready_file(ready_file)
-        broker = ServedBroker(obeyed, data_dir, options["driver"], notes)
+        broker = ServedBroker(effective, data_dir, options["driver"], notes)
         remove_ready_file(ready_file)
         try:
             broker.serve(self._address, StartupReporter(notes, ready_file, on_ready).tell)
