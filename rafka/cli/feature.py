@@ -180,8 +180,8 @@ def update_levels(
     return levels
 
 
-def _described(wire: BrokerConnection) -> ApiVersionsResponse:
-    answer = wire.call(versions_request(), ApiVersionsResponse)
+def _described(connection: BrokerConnection) -> ApiVersionsResponse:
+    answer = connection.call(versions_request(), ApiVersionsResponse)
     check(answer.error_code, "features", None)
     return answer
 

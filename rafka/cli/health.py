@@ -128,7 +128,7 @@ def _faults(faults: ServiceFaults) -> dict[str, object]:
     }
 
 
-def _rows(found: ClusterHealth, trouble: str) -> list[dict[str, object]]:
+def _rows(report: ClusterHealth, trouble: str) -> list[dict[str, object]]:
     return [
         {
             "topic": partition.topic,
@@ -139,6 +139,6 @@ def _rows(found: ClusterHealth, trouble: str) -> list[dict[str, object]]:
             "eligible": partition.eligible,
             "min_in_sync": partition.min_in_sync,
         }
-        for partition in found.unhealthy
+        for partition in report.unhealthy
         if partition.problem == trouble
     ]

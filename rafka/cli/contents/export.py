@@ -69,8 +69,8 @@ def _variable(*words: str) -> str:
     return re.sub(r"\W", "_", "_".join(words), flags=re.ASCII).upper()
 
 
-def _mirrors(scope: WantedContents, found: ObservedContents) -> Iterator[str]:
-    for name, mirror in sorted(found.mirrors.items()):
+def _mirrors(scope: WantedContents, observed: ObservedContents) -> Iterator[str]:
+    for name, mirror in sorted(observed.mirrors.items()):
         if scope.covers("mirror", name):
             secrets = {
                 f"settings.{_key(key)}": {"env": _variable("MIRROR", name, key)}
@@ -81,33 +81,33 @@ def _mirrors(scope: WantedContents, found: ObservedContents) -> Iterator[str]:
             yield _table(f"[mirrors.{_key(name)}]", {**state, **_settings(mirror.settings), **secrets})
 
 
-def _named(scope: WantedContents, found: ObservedContents) -> Iterator[str]:
+def _named(scope: WantedContents, observed: ObservedContents) -> Iterator[str]:
     """Yield the tables of the cluster's settings, its tenants, its topics and its users."""
-    if scope.covers("cluster", "") and (settings := _settings(found.cluster, "")):
+    if scope.covers("cluster", "") and (settings := _settings(observed.cluster, "")):
         yield _table("[cluster]", settings)
-    for name, overrides in sorted(found.tenants.items()):
+    for name, overrides in sorted(observed.tenants.items()):
         if scope.covers("tenant", name):
             lists = {
                 key: list(principals_in(overrides[key])) for key in ("users", "admins") if key in overrides
             }
             settings = _settings({key: text for key, text in overrides.items() if key in TENANT_KEYS})
             yield _table(f"[tenants.{_key(name)}]", {**lists, **settings})
-    for name, topic in sorted(found.topics.items()):
+    for name, topic in sorted(observed.topics.items()):
         if topic.is_mirrored:
             continue
         factor = min(topic.replica_counts) if len(topic.replica_counts) == 1 else None
         counts = {"partitions": topic.partitions, "replication_factor": factor}
         yield _table(f"[topics.{_key(name)}]", {**counts, **_settings(topic.settings)})
-    for name, mechanisms in sorted(found.users.items()):
+    for name, mechanisms in sorted(observed.users.items()):
         if scope.covers("user", name):
             hint = f'# password = {{ env = "{_variable("PASSWORD", name)}" }}\n'
             yield _table(f"[users.{_key(name)}]", {"mechanisms": list(mechanisms)}) + hint
 
 
-def _acls(scope: WantedContents, found: ObservedContents) -> Iterator[str]:
+def _acls(scope: WantedContents, observed: ObservedContents) -> Iterator[str]:
     """Yield as few `[[acls]]` tables as possible, by grouping operations per resource and then resources per rule."""
     operations = defaultdict[tuple[str, bool, bool, str, str], list[str]](list)
-    for acl in sorted(entry for entry in found.acls if is_own_acl(scope, entry)):
+    for acl in sorted(entry for entry in observed.acls if is_own_acl(scope, entry)):
         is_cluster = acl.resource_type is ResourceType.CLUSTER
         resource = "cluster" if is_cluster else f"{word_of(acl.resource_type)}:{acl.name}"
         flags = acl.pattern_type is PatternType.PREFIXED, acl.permission is AclPermission.DENY
@@ -125,12 +125,12 @@ def _acls(scope: WantedContents, found: ObservedContents) -> Iterator[str]:
         yield _table("[[acls]]", {**rule, **optional})
 
 
-def _quotas(scope: WantedContents, found: ObservedContents) -> Iterator[str]:
-    for entity in sorted(found.quotas, key=entity_text):
+def _quotas(scope: WantedContents, observed: ObservedContents) -> Iterator[str]:
+    for entity in sorted(observed.quotas, key=entity_text):
         if is_own_quota(scope, entity):
             names = {kind: DEFAULT_ENTITY if name is None else name for kind, name in entity}
             entity_fields = {key: names.get(kind) for key, kind in ENTITY_KEYS.items()}
-            yield _table("[[quotas]]", {**entity_fields, **dict(sorted(found.quotas[entity].items()))})
+            yield _table("[[quotas]]", {**entity_fields, **dict(sorted(observed.quotas[entity].items()))})
 
 
 def _schemas(schemas: Mapping[str, SubjectSchema]) -> Iterator[str]:

@@ -103,7 +103,8 @@ class ResourceFiles:
             raise RafkaError(printable(f"{place}: {why}"))
 
     def _add_user(self, declared: Declarations, resource: _Resource) -> None:
-        user, place = user_of(resource.content), resource.place
+        user = user_of(resource.content)
+        place = resource.place
         declared.mention("user", "acl", "quota")
         if resource.is_unmanaged:
             declared.unmanaged |= {("user", user.name), ("acl", user.name), ("quota", user.name)}
@@ -151,7 +152,8 @@ def _check_keys(resource: _Resource) -> None:
 
 
 def _add_topic(declared: Declarations, resource: _Resource) -> None:
-    (name, topic), place = topic_of(resource.content), resource.place
+    name, topic = topic_of(resource.content)
+    place = resource.place
     declared.mention("topic")
     if resource.is_unmanaged:
         declared.unmanaged.add(("topic", name))

@@ -115,7 +115,7 @@ class ContentsSession:
 
         timer = retry.RetryTimer(retry.OUTAGE_S)
         while True:
-            tried = {_identity(one) for one in (*done, *(one.action for one in failed))}
+            tried = {_identity(action) for action in (*done, *(failure.action for failure in failed))}
             temporary = [problem for problem in plan.problems if problem.is_temporary]
             if due := [
                 action for action in plan.actions if not action.is_pruning and _identity(action) not in tried
@@ -131,9 +131,10 @@ class ContentsSession:
         pruning = [action for action in first.actions if action.is_pruning]
         if pruning and not (failed or plan.problems):
             perform(pruning)
-            pruning, plan = [], plan_contents(self.wanted, self.observe(), prune=self.prune)
-        known = {_identity(one) for one in (*pruning, *(one.action for one in failed))}
-        left = [one for one in plan.actions if _identity(one) not in known]
+            pruning = []
+            plan = plan_contents(self.wanted, self.observe(), prune=self.prune)
+        accounted = {_identity(action) for action in (*pruning, *(failure.action for failure in failed))}
+        left = [action for action in plan.actions if _identity(action) not in accounted]
         problems = [
             ContentsProblem(action.kind, action.name, f"it still differs: {action.reason}") for action in left
         ]

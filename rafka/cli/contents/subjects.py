@@ -24,7 +24,8 @@ class RegistrySubjects:
     """Blocking access to a registry's subjects. The methods raise RegistryError if it cannot be reached."""
 
     def __init__(self, url: str, authority: str | None, wanted: WantedContents) -> None:
-        self._url, self._wanted = url, wanted
+        self._url = url
+        self._wanted = wanted
         self._token, self._tls = registry_login(url, authority)
 
     def observe(self) -> dict[str, ObservedSubject]:
@@ -55,7 +56,8 @@ class _Session:
     """The asynchronous implementation of `RegistrySubjects`, on one open client."""
 
     def __init__(self, client: RegistryClient, wanted: WantedContents) -> None:
-        self._client, self._wanted = client, wanted
+        self._client = client
+        self._wanted = wanted
 
     async def observe(self) -> dict[str, ObservedSubject]:
         names = await self._client.get("/subjects")
@@ -120,7 +122,8 @@ class _Session:
         return failed
 
     async def _perform(self, action: ContentsAction) -> None:
-        edit, request = action.edit, self._client.request
+        edit = action.edit
+        request = self._client.request
         assert isinstance(edit, SubjectEdit)
         if edit.schema is not None:
             if (body := await self._body(edit.schema)) is None:

@@ -254,7 +254,8 @@ class _TomlFile:
             self._declared.add("cluster", key, "", text, self._top.within(*path))
 
     def _add_topic(self, table: Mapping[str, Any], place: FilePlace) -> None:
-        name, topic = str(place.path[-1]), self._read(_Topic, table, place)
+        name = str(place.path[-1])
+        topic = self._read(_Topic, table, place)
         check_topic_name((), name)
         check_count(("partitions",), topic.partitions)
         check_count(("replication_factor",), topic.replication_factor, bits=15)
@@ -266,7 +267,8 @@ class _TomlFile:
         self._declared.add_part("topic", name, "replica", place.within("replication_factor"))
 
     def _add_tenant(self, table: Mapping[str, Any], place: FilePlace) -> None:
-        name, tenant = str(place.path[-1]), self._read(_Tenant, table, place)
+        name = str(place.path[-1])
+        tenant = self._read(_Tenant, table, place)
         if why := wrong_with_tenant(name):
             raise SettingError((), why)
         settings = {}
@@ -282,7 +284,8 @@ class _TomlFile:
         self._declared.add("tenant", name, name, settings, place)
 
     def _add_user(self, table: Mapping[str, Any], place: FilePlace) -> None:
-        name, user = str(place.path[-1]), self._read(_User, table, place)
+        name = str(place.path[-1])
+        user = self._read(_User, table, place)
         if not name or name != name.strip() or name.startswith("User:"):
             raise SettingError((), "a user's name has neither the prefix User: nor outer blanks")
         if user.password is not None and user.mechanisms == ():
@@ -313,7 +316,8 @@ class _TomlFile:
         return password
 
     def _add_mirror(self, table: Mapping[str, Any], place: FilePlace) -> None:
-        name, mirror = str(place.path[-1]), self._read(_Mirror, table, place)
+        name = str(place.path[-1])
+        mirror = self._read(_Mirror, table, place)
         paths: dict[str, SettingPath] = {}
         settings, secrets = {}, {}
         for path, content in _leaves(mirror.settings, ("settings",), MIRROR_SECRETS):
@@ -367,7 +371,8 @@ class _TomlFile:
                 name = name.removeprefix("User:") if key == "user" else name
                 name = (entity.canonical_address(name) or name) if key == "ip" else name
                 names[kind] = None if name == DEFAULT_ENTITY else name
-        quota_entity, quotas = entity.entity_of(names.items()), {}
+        quota_entity = entity.entity_of(names.items())
+        quotas = {}
         valid_keys = [*ENTITY_KEYS, *entity.CLIENT_KEYS, *entity.IP_KEYS]
         for key in [key for key in table if key not in valid_keys]:
             raise SettingError(key, f"{UNKNOWN}; {suggestion(key, valid_keys)}")
@@ -382,7 +387,8 @@ class _TomlFile:
         self._declared.add("quota", quota_entity, entity.entity_text(quota_entity), quotas, place)
 
     def _add_schema(self, table: Mapping[str, Any], place: FilePlace) -> None:
-        name, schema = str(place.path[-1]), self._read(_Schema, table, place)
+        name = str(place.path[-1])
+        schema = self._read(_Schema, table, place)
         if (schema.file is None) == (schema.text is None):
             raise SettingError((), "give either file or text")
         kind, text = _schema_in(schema.file) if schema.file else ("AVRO", schema.text or "")

@@ -65,7 +65,8 @@ def list_groups(*, types: tuple[str, ...], lag: bool, bootstrap: str, as_json: b
         groups = cluster.persist(lambda: sorted(listed(cluster)))
         groups = [row for row in groups if not types or (row[2].lower() or "classic") in types]
         rows = [(*row, *(summary(cluster, row[0]) if lag else ())) for row in groups]
-    show_listing(["group", "state", "type", "protocol", *["members", "lag"] * lag], rows, as_json=as_json)
+    lag_columns = ["members", "lag"] if lag else []
+    show_listing(["group", "state", "type", "protocol", *lag_columns], rows, as_json=as_json)
 
 
 def summary(cluster: ConnectionPool, name: str) -> tuple[int | None, int | None]:
@@ -126,7 +127,8 @@ def describe(*, names: tuple[str, ...], everyone: bool, bootstrap: str, as_json:
     """Show the members of each group NAME, their assigned partitions, the committed offsets and the lag."""
     if bool(names) == everyone:
         raise click.UsageError("give the NAME of a group, or --all")
-    missing, is_first = [], True
+    missing = []
+    is_first = True
     with ConnectionPool(bootstrap) as cluster:
         for name in dict.fromkeys(names) or [
             row[0] for row in cluster.persist(lambda: sorted(listed(cluster)))
@@ -144,7 +146,9 @@ def describe(*, names: tuple[str, ...], everyone: bool, bootstrap: str, as_json:
 
 def show_group(name: str, found: GroupLag, *, as_json: bool) -> None:
     """Print a group's facts, members and partitions."""
-    described, coordinator, rows = found.group, found.coordinator, list(lag_rows(found))
+    described = found.group
+    coordinator = found.coordinator
+    rows = list(lag_rows(found))
     facts = {
         "group": name,
         "state": described.state,

@@ -46,7 +46,9 @@ def read_offsets_file(file: BinaryIO, group: str, notify: Callable[[str], None])
 def _by_group(rows: Iterable[tuple[int, dict[str, str]]], default: str) -> dict[str, dict[PartitionKey, int]]:
     groups: dict[str, dict[PartitionKey, int]] = {}
     for line, row in rows:
-        topic, partition, offset = row["topic"], _whole(row, "partition", line), _whole(row, "offset", line)
+        topic = row["topic"]
+        partition = _whole(row, "partition", line)
+        offset = _whole(row, "offset", line)
         if groups.setdefault(row.get(GROUP, default), {}).setdefault((topic, partition), offset) != offset:
             raise InputError(line, f"an earlier line gives {topic}-{partition} another offset")
     return groups

@@ -122,7 +122,8 @@ def reset_offsets(  # noqa: PLR0913 – one parameter for each option
             asked = asked_by(cluster, goals[0], partitions, committed)
         else:
             asked = selected(group_offsets(cluster, to_group or "") if saved is None else saved, wanted)
-        moved = targets(cluster, asked, asked, ResetGoal("shift"))  # by 0: into each log
+        # A shift by 0 clamps each offset to the range of its log.
+        moved = targets(cluster, asked, asked, ResetGoal("shift"))
         if execute and is_share:
             coordinator.perform(lambda node: alter_start_offsets(node, name, moved.items()))
         elif execute:

@@ -45,10 +45,18 @@ def show_mirrors(mirrors: Sequence[MirrorStatus], *, as_json: bool) -> None:
     )
 
 
-def _row(topic: MirrorTopicStatus, one: MirrorPartitionStatus) -> tuple[object, ...]:
-    state = "failing" if topic.state == MIRRORING and one.problem else topic.state
-    ends = _known(one.end_offset), _known(one.source_end_offset)
-    return topic.name, one.index, state, *ends, _known(one.lag), _seconds(one.lag_ms), _known(one.cut_offset)
+def _row(topic: MirrorTopicStatus, partition: MirrorPartitionStatus) -> tuple[object, ...]:
+    state = "failing" if topic.state == MIRRORING and partition.problem else topic.state
+    ends = _known(partition.end_offset), _known(partition.source_end_offset)
+    return (
+        topic.name,
+        partition.index,
+        state,
+        *ends,
+        _known(partition.lag),
+        _seconds(partition.lag_ms),
+        _known(partition.cut_offset),
+    )
 
 
 def show_mirror(status: MirrorStatus, *, as_json: bool) -> None:
@@ -83,7 +91,8 @@ def show_stopped(
         f"{topic}-{partition.index}: {what}" for topic, partition in partitions for what in partition.notices
     )
     warn(
-        f"{topic}-{partition.index}: {partition.divergence}; they stay here, and what it has written since was not copied"
+        f"{topic}-{partition.index}: {partition.divergence}; "
+        "they stay here, and what it has written since was not copied"
         for topic, partition in partitions
         if partition.divergence
     )
@@ -106,12 +115,12 @@ def show_stopped(
 def show_rewound(name: str, done: Rewinding, *, as_json: bool) -> None:
     """Print the outcome of a reversal or truncation."""
     warn(
-        f"{subject}: all its records were saved, also those that the source has or has replaced"
-        for subject in done.saved_whole
+        f"{partition}: all its records were saved, also those that the source has or has replaced"
+        for partition in done.saved_whole
     )
     warn(
-        f"{subject} could not be compared with the source: see `rafka mirror describe`"
-        for subject in done.uncompared
+        f"{partition} could not be compared with the source: see `rafka mirror describe`"
+        for partition in done.uncompared
     )
     if as_json:
         cuts = [

@@ -157,7 +157,8 @@ class MirrorClusters:
 
         A timeout and Ctrl-C are raised inside the procedure, so that it can undo its work.
         """
-        began, last_notice = time.monotonic(), ""
+        began = time.monotonic()
+        last_notice = ""
 
         @_interruptible()
         def wait(step: Patience) -> None:

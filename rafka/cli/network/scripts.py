@@ -33,7 +33,8 @@ def run(source: BrokerConnection | ConnectionPool, script: Callable[[Topology], 
     topology = source.topology if isinstance(source, ConnectionPool) else Topology()
     steps = script(topology)
     reply: object = None
-    timer, asked_s = RetryTimer(0), 0.0
+    timer = RetryTimer(0)
+    asked_s = 0.0
     with explained_errors():
         while True:
             try:

@@ -107,4 +107,4 @@ def usage(*, paths: tuple[Path, ...], key_file: str | None, key_provider: str | 
             is_damaged = True
             show_findings(report.findings)
     show_listing(["log", "key", "records"], rows, as_json=as_json)
-    click.get_current_context().exit(int(is_damaged))
+    click.get_current_context().exit(1 if is_damaged else 0)

@@ -83,7 +83,8 @@ def dump(
     directory, only = (path, None) if path.is_dir() else (path.parent, path.name)
     if only is not None and not only.endswith(".log"):
         raise click.BadParameter(f"{path} is neither a directory nor a .log file", param_hint="PATH")
-    codecs, keyring = Compression(), keyring_from(key_file, key_provider)
+    codecs = Compression()
+    keyring = keyring_from(key_file, key_provider)
     shown = 0
     batches: list[dict[str, Any]] = []
 

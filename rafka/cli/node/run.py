@@ -213,7 +213,10 @@ def run(  # noqa: PLR0913 – one parameter for each option
         from rafka.cli.node.secure import SecureStart
 
         start = SecureStart(settings, secure_dir, _data_dir(settings, data_dir), listen, advertise)
-        settings, listen, advertise, on_ready = start.settings, DEFAULT_BOOTSTRAP, None, start.announce
+        settings = start.settings
+        listen = DEFAULT_BOOTSTRAP
+        advertise = None
+        on_ready = start.announce
     elif not ctx.params["testing"]:  # its launcher checks both, and seldom uses `data_dir`
         refuse_idle(ctx, ("secure_dir",), "--secure")
         refuse_downgrade(settings, _data_dir(settings, data_dir))
@@ -247,10 +250,10 @@ def _check_addresses(listen: str, advertise: str | None) -> None:
 
 
 def _callbacks(
-    settings: dict[str, str], given: dict[str, Any], on_ready: Callable[[str], None] | None
+    settings: dict[str, str], options: dict[str, Any], on_ready: Callable[[str], None] | None
 ) -> dict[str, Any]:
     """Return the launcher's arguments that start the console, and then call `on_ready`."""
-    if (console := console_of(settings, given)) is None:
+    if (console := console_of(settings, options)) is None:
         return {"on_ready": on_ready}
     return {"on_ready": partial(_announce, [console.start, on_ready]), "on_tls": console.follow}
 

@@ -32,7 +32,8 @@ class SecureStart:
         listen: str,
         advertise: str | None,
     ) -> None:
-        configured, directory = dict(settings), directory or secure_dir_of(data_dir)
+        configured = dict(settings)
+        directory = directory or secure_dir_of(data_dir)
         options = {
             "listeners": None if listen == DEFAULT_LISTEN else listen,
             "advertised.listeners": advertise,

@@ -32,7 +32,8 @@ class ControlledLauncher:
         self, *, settings: Mapping[str, str], on_ready: Callable[[str], None] | None, **options: Any
     ) -> int:
         """Serve until told to stop. The data is temporary, unless --data-dir or a setting names a directory."""
-        data_dir, ready_file = options["data_dir"] if self._has_data_dir else None, options["ready_file"]
+        data_dir = options["data_dir"] if self._has_data_dir else None
+        ready_file = options["ready_file"]
         effective = settings_of(
             settings, *(options[name] for name in ("data_dir", "listen", "advertise", "node_id"))
         )
